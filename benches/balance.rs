@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use sinew_balance::{BalanceConfig, Balancer, Candidate, Choice, InstanceId, Outcome};
+use sinew_services::choice::{BalanceConfig, Balancer, Candidate, Choice, InstanceId, Outcome};
 use sinew_wire::call::Strategy;
 use sinew_wire::{PeerId, ProviderHealth};
 

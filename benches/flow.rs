@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use sinew_flow::{Batch, Budget, DropReason, Limits, Policy, Queue, ReceiveWindow, SendWindow};
+use sinew_core::{Batch, Budget, DropReason, Limits, Policy, Queue, ReceiveWindow, SendWindow};
 
 /// What one message charges.
 const MESSAGE: usize = 128;

@@ -19,10 +19,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::seq::SliceRandom;
-use sinew_discovery::{AnnounceSpec, Discovery, DiscoveryConfig, LocalChanges, Owner};
 use sinew_link::Identity;
 use sinew_observe::{CacheCounters, Metrics, Registry};
 use sinew_overlay::{Overlay, OverlayConfig, Started};
+use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, LocalChanges, Owner};
 use sinew_wire::{LookupOutcome, PeerId};
 use tokio::task::JoinSet;
 

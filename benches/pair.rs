@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use sinew_flow::Budget;
+use sinew_core::Budget;
 use sinew_observe::{Metrics, Registry};
 use sinew_pubsub::{
     Next, Origin, Outbox, PubSub, PubSubConfig, Publisher, Run, Submission, Subscription, SubscriptionSpec, WriteBatch,

@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use sinew_registry::{LeaseId, Limits, Offer, Owner, Registry};
+use sinew_services::leases::{LeaseId, Limits, Offer, Owner, Registry};
 use sinew_wire::PeerId;
 
 fn owner(number: u32) -> Owner {

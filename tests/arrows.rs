@@ -1,7 +1,7 @@
 //! The dependency arrows of `docs/architecture.md`, asserted from the manifests.
 //!
-//! Imports go down only: a crate sees the floors below its own, and a
-//! neighbour on the same floor only along an arrow named here. Some outside
+//! Imports go down only: a crate uses the floors below its own, never a
+//! neighbour on the same floor. Some outside
 //! crates have one home, so that their types cannot leak through the house.
 //!
 //! Normal and build dependencies count. Development dependencies are exempt: a
@@ -9,51 +9,20 @@
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
-/// One workspace crate and what it may see.
-struct Room {
-    name: &'static str,
-    floor: u8,
-    /// The highest floor it may look at; lower than `floor - 1` for a crate
-    /// that must not know the services.
-    sees_up_to: u8,
-    /// Neighbours on its own floor that it may use.
-    sideways: &'static [&'static str],
-}
-
-const fn room(floor: u8, name: &'static str) -> Room {
-    Room { name, floor, sees_up_to: floor.saturating_sub(1), sideways: &[] }
-}
-
-const HOUSE: &[Room] = &[
-    room(0, "sinew-topic"),
-    room(0, "sinew-wire"),
-    room(1, "sinew-flow"),
-    room(1, "sinew-balance"),
-    room(1, "sinew-membership"),
-    room(1, "sinew-registry"),
-    room(1, "sinew-live"),
-    room(2, "sinew-link"),
-    // One identity for both planes, and a link over a relayed stream.
-    Room { sideways: &["sinew-link"], ..room(2, "sinew-overlay") },
-    room(3, "sinew-observe"),
-    Room { sideways: &["sinew-observe"], ..room(3, "sinew-pubsub") },
-    Room { sideways: &["sinew-observe"], ..room(3, "sinew-discovery") },
-    Room { sideways: &["sinew-discovery", "sinew-observe"], ..room(3, "sinew-rpc") },
-    Room { sideways: &["sinew-rpc", "sinew-pubsub", "sinew-discovery", "sinew-observe"], ..room(3, "sinew-mesh") },
-    Room {
-        sideways: &["sinew-mesh", "sinew-rpc", "sinew-pubsub", "sinew-discovery", "sinew-observe"],
-        ..room(3, "sinew-gateway")
-    },
-    // The SDK speaks the protocol; it never sees a service behind it.
-    Room { sees_up_to: 2, ..room(4, "sinew-client") },
-    room(4, "sinew-node"),
-    room(5, "sinew"),
-    room(5, "sinew-examples"),
-    room(5, "sinew-tests"),
-    // Networks and containers around what the other tests have.
-    Room { sideways: &["sinew-tests"], ..room(5, "sinew-system-tests") },
-    room(5, "sinew-benches"),
+/// The crates of each floor, from the lowest.
+const FLOORS: &[&[&str]] = &[
+    &["sinew-topic", "sinew-wire"],
+    &["sinew-core", "sinew-link", "sinew-membership", "sinew-live"],
+    &["sinew-connection", "sinew-overlay", "sinew-observe"],
+    &["sinew-pubsub", "sinew-services", "sinew-client"],
+    &["sinew-peers"],
+    &["sinew-node"],
+    &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],
+    &["sinew-system-tests"],
 ];
+
+/// Crates of lower floors that only a node needs, and that would make the SDK heavy.
+const NOT_IN_THE_SDK: &[&str] = &["sinew-overlay", "sinew-observe", "sinew-membership", "sinew-live"];
 
 /// Outside crates that only the named workspace crates may use.
 const HOMES: &[(&str, &[&str])] = &[
@@ -76,8 +45,8 @@ const HOMES: &[(&str, &[&str])] = &[
 /// Nobody builds on these: they may use any outside crate, as a test may.
 const UNSHIPPED: &[&str] = &["sinew-examples", "sinew-tests", "sinew-system-tests", "sinew-benches"];
 
-/// Floors up to this one are pure: no runtime, no sockets, no ambient chance.
-const PURE_UP_TO: u8 = 1;
+/// Crates without a runtime, sockets or a source of randomness.
+const PURE: &[&str] = &["sinew-topic", "sinew-wire", "sinew-core", "sinew-membership", "sinew-live"];
 
 /// What a pure crate must not use. A name ending in `*` stands for all that
 /// begin like it.
@@ -114,21 +83,20 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// Says what is wrong with the arrow from `room` to the crate `used`, if anything.
-fn broken_arrow(room: &Room, used: &str) -> Option<String> {
-    let name = room.name;
-    if let Some(below) = HOUSE.iter().find(|r| r.name == used) {
-        let down = below.floor < room.floor && below.floor <= room.sees_up_to;
-        let sideways = below.floor == room.floor && room.sideways.contains(&used);
-        return (!down && !sideways).then(|| {
-            format!(
-                "{name} (floor {}) must not use {used} (floor {}): imports go down only, and {name} sees floors up to {}",
-                room.floor, below.floor, room.sees_up_to
-            )
-        });
+fn floor(name: &str) -> Option<usize> {
+    FLOORS.iter().position(|crates| crates.contains(&name)).map(|index| index + 1)
+}
+
+/// Says what is wrong with the arrow from the crate `name`, on floor `own`, to the crate `used`, if anything.
+fn broken_arrow(name: &str, own: usize, used: &str) -> Option<String> {
+    if let Some(other) = floor(used).filter(|other| *other >= own) {
+        return Some(format!("{name} (floor {own}) must not use {used} (floor {other}): imports go down only"));
     }
-    if room.floor <= PURE_UP_TO && IMPURE.iter().any(|pattern| matches(pattern, used)) {
-        return Some(format!("{name} (floor {}) is pure and must not use {used}", room.floor));
+    if name == "sinew-client" && NOT_IN_THE_SDK.contains(&used) {
+        return Some(format!("{name} must not use {used}, which is for nodes only"));
+    }
+    if PURE.contains(&name) && IMPURE.iter().any(|pattern| matches(pattern, used)) {
+        return Some(format!("{name} is pure and must not use {used}"));
     }
     let (_, homes) = HOMES.iter().find(|(outside, _)| *outside == used)?;
     (!homes.contains(&name) && !UNSHIPPED.contains(&name))
@@ -139,14 +107,14 @@ fn broken_arrow(room: &Room, used: &str) -> Option<String> {
 fn broken_arrows(crates: &[Crate]) -> Vec<String> {
     let mut wrong = Vec::new();
     for package in crates {
-        let Some(room) = HOUSE.iter().find(|r| r.name == package.name) else {
+        let Some(own) = floor(&package.name) else {
             wrong.push(format!(
-                "{} has no floor: give it a row in HOUSE of tests/arrows.rs and in docs/architecture.md",
+                "{} has no floor: give it one in FLOORS of tests/arrows.rs and in docs/architecture.md",
                 package.name
             ));
             continue;
         };
-        wrong.extend(package.uses.iter().filter_map(|used| broken_arrow(room, used)));
+        wrong.extend(package.uses.iter().filter_map(|used| broken_arrow(&package.name, own, used)));
     }
     wrong
 }
@@ -182,11 +150,11 @@ fn arrows_point_down() {
 }
 
 #[test]
-fn every_room_is_lived_in() {
+fn every_listed_crate_exists() {
     let crates = workspace();
     let empty: Vec<_> =
-        HOUSE.iter().map(|room| room.name).filter(|name| crates.iter().all(|package| package.name != *name)).collect();
-    assert!(empty.is_empty(), "rows of HOUSE without a crate: {empty:?}");
+        FLOORS.concat().into_iter().filter(|name| crates.iter().all(|package| package.name != *name)).collect();
+    assert!(empty.is_empty(), "names in FLOORS without a crate: {empty:?}");
 }
 
 #[test]
@@ -196,26 +164,26 @@ fn wrong_arrows_are_named() {
         !broken_arrows(&[package]).is_empty()
     };
     for (name, used) in [
-        ("sinew-topic", "sinew-flow"),
+        ("sinew-topic", "sinew-core"),
         ("sinew-topic", "sinew-wire"),
         ("sinew-wire", "tokio"),
-        ("sinew-flow", "tokio-util"),
-        ("sinew-flow", "rand"),
+        ("sinew-core", "tokio-util"),
+        ("sinew-core", "rand"),
         ("sinew-observe", "sinew-pubsub"),
-        ("sinew-pubsub", "sinew-gateway"),
+        ("sinew-pubsub", "sinew-peers"),
         ("sinew-client", "sinew-pubsub"),
         ("sinew-client", "sinew-observe"),
         ("sinew-client", "sinew-node"),
         ("sinew-node", "sinew"),
-        ("sinew-gateway", "quinn"),
+        ("sinew-peers", "quinn"),
         ("sinew-pubsub", "prometheus-client"),
         ("sinew-stranger", "serde"),
     ] {
         assert!(refused(name, used), "{name} -> {used} passed");
     }
     for (name, used) in [
-        ("sinew-flow", "sinew-topic"),
-        ("sinew-gateway", "sinew-pubsub"),
+        ("sinew-core", "sinew-topic"),
+        ("sinew-peers", "sinew-pubsub"),
         ("sinew-client", "sinew-link"),
         ("sinew-link", "quinn"),
         ("sinew-observe", "axum"),

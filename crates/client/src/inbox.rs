@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use parking_lot::Mutex;
-use sinew_flow::{Overrun, ReceiveWindow};
+use sinew_core::{Overrun, ReceiveWindow};
 use sinew_topic::{NameError, Pattern, Topic};
 use sinew_wire::{Control, PeerId, Policy, Subscribe};
 use tokio::sync::oneshot;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use sinew_flow::Unanswered;
+use sinew_core::Unanswered;
 use sinew_link::{LinkReader, Probe, Signs};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep_until};

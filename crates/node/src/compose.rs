@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 use std::thread::available_parallelism;
 
-use sinew_discovery::{DiscoveryConfig, Limits};
-use sinew_gateway::{GatewayConfig, most_pending};
 use sinew_link::LinkConfig;
 use sinew_link::pool::PoolConfig;
-use sinew_mesh::MeshConfig;
 use sinew_overlay::{OverlayConfig, Reserve};
+use sinew_peers::client::{GatewayConfig, most_pending};
+use sinew_peers::realm::MeshConfig;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, RunLimits};
-use sinew_rpc::{CacheConfig, CallsConfig};
+use sinew_services::calls::{CacheConfig, CallsConfig};
+use sinew_services::find::{DiscoveryConfig, Limits};
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::{FrameLimits, PeerId};
 

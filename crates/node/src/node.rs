@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use sinew_discovery::Discovery;
-use sinew_flow::Budget;
-use sinew_gateway::{Gateway, Services};
+use sinew_core::Budget;
 use sinew_link::{Address, BindError, Listener};
-use sinew_mesh::PeerInfo;
 use sinew_observe::{
     Admin, AdminConfig, Allowance, Check, Health, Jam, Metrics, Queues, Readings, Registry, Scope, UsageMeter, Viewers,
     wall_clock_ms,
 };
 use sinew_overlay::{Overlay, OverlayError};
+use sinew_peers::client::{Gateway, Services};
+use sinew_peers::realm::PeerInfo;
 use sinew_pubsub::PubSub;
+use sinew_services::find::Discovery;
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;

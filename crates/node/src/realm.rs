@@ -4,14 +4,14 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_discovery::Discovery;
-use sinew_flow::Budget;
+use sinew_core::Budget;
 use sinew_link::{Address, Dialer, Identity};
-use sinew_mesh::{Mesh, MeshParts, NodeInfo, Signer};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
+use sinew_peers::realm::{Mesh, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
-use sinew_rpc::Calls;
+use sinew_services::calls::Calls;
+use sinew_services::find::Discovery;
 use sinew_wire::Features;
 
 use crate::{Config, MESH_PORT, advertise, compose};

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use serde_json::{Map, Value, json};
-use sinew_flow::Budget;
-use sinew_gateway::Gateway;
+use sinew_core::Budget;
 use sinew_link::Address;
 use sinew_link::pool::Closed;
-use sinew_mesh::{LostPeer, Path, PeerInfo};
 use sinew_observe::{Metrics, Viewers, Views};
+use sinew_peers::client::Gateway;
+use sinew_peers::realm::{LostPeer, Path, PeerInfo};
 use sinew_pubsub::PubSub;
-use sinew_rpc::{BreakerState, InstanceView, ProcedureView, ProviderView};
+use sinew_services::calls::{BreakerState, InstanceView, ProcedureView, ProviderView};
 use sinew_wire::{PeerId, ProviderHealth};
 use tokio::runtime::Handle;
 
@@ -236,7 +236,7 @@ fn pool(sources: &Sources) -> Value {
 }
 
 fn clients(sources: &Sources) -> Value {
-    let slow = |slow: &sinew_gateway::SlowSubscription| {
+    let slow = |slow: &sinew_peers::client::SlowSubscription| {
         json!({
             "pattern": slow.pattern.as_str(),
             "queued": slow.queued,
@@ -244,7 +244,7 @@ fn clients(sources: &Sources) -> Value {
             "missed": slow.missed,
         })
     };
-    let row = |client: sinew_gateway::ClientInfo| {
+    let row = |client: sinew_peers::client::ClientInfo| {
         json!({
             "session": client.session,
             "peer": client.peer.to_string(),

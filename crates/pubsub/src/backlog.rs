@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hashbrown::HashSet;
-use sinew_flow::{Budget, Reservation};
+use sinew_core::{Budget, Reservation};
 use tokio::sync::Notify;
 
 /// What a bounded queue of the service has beside its messages: its place in an outbox, who waits for room, and the

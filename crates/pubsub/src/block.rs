@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_flow::Budget;
+use sinew_core::Budget;
 use sinew_topic::Topic;
 use sinew_wire::entry::{self, EntryLimits};
 use sinew_wire::{FrameLimits, Refusal, pack};

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use sinew_flow::Batch as _;
+use sinew_core::Batch as _;
 use sinew_wire::Features;
 use sinew_wire::forward::{Flags, ForwardHeader};
 
 use crate::ack::Wants;
-use crate::outbox::WriteBatch;
 use crate::recipients::Forwarded;
+use sinew_connection::WriteBatch;
 
 /// Writes a run for another node. `token`: under which it answers with the result, 0 for none.
 pub(crate) fn encode(item: &Forwarded, token: u64, features: Features, now: Instant, batch: &mut WriteBatch) {

@@ -1,6 +1,6 @@
 use std::collections::VecDeque;
 
-use sinew_flow::{Batch, Limits, Policy, Queue};
+use sinew_core::{Batch, Limits, Policy, Queue};
 
 use crate::recipients::Forwarded;
 

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use sinew_flow::Batch;
+use sinew_core::Batch;
 use sinew_observe::DropReason;
 use tokio::sync::Notify;
 

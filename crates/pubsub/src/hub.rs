@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use sinew_flow::Budget;
+use sinew_core::Budget;
 use sinew_observe::{CacheCounters, DropReason, Metrics, Pulse};
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::{Features, Limit, PeerId, Policy};

@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use sinew_flow::{Batch, Overgranted};
+use sinew_core::{Batch, Overgranted};
 use sinew_topic::Topic;
 use sinew_wire::MeshControl;
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
-use sinew_flow::Reservation;
+use sinew_core::Reservation;
 use sinew_observe::DropReason;
 use sinew_topic::{NameError, Topic};
 use sinew_wire::{Control, Limit, Refusal, RefusedRun, live};

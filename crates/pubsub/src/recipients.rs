@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use sinew_flow::Batch;
+use sinew_core::Batch;
 use sinew_topic::Pattern;
 use sinew_wire::forward::GroupList;
 

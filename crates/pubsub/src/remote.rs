@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard};
-use sinew_flow::Limits;
+use sinew_core::Limits;
 use sinew_topic::Pattern;
 use sinew_wire::{Features, Limit, MeshControl, PeerId, Refusal};
 use tokio::sync::Notify;
@@ -20,8 +20,9 @@ use crate::forward_queue::ForwardQueue;
 use crate::hub::Shared;
 use crate::in_flight::InFlight;
 use crate::missed::Missed;
-use crate::outbox::{Outbox, Source};
+use crate::outbox::Outbox;
 use crate::run::Origin;
+use sinew_connection::{Outgoing, Source, WriteBatch};
 
 /// Publishers that one node may hold back. It remembers fewer.
 const MAX_HELD: usize = 65_536;
@@ -253,7 +254,7 @@ impl Remote {
             let (outbox, number) = (Arc::clone(&link.outbox), link.number);
             state.backlog.listed = true;
             drop(state);
-            outbox.list(Source::Remote(Arc::clone(self), number));
+            outbox.schedule(Arc::new(OnLink(Arc::clone(self), number)));
         }
     }
 
@@ -372,5 +373,14 @@ pub(crate) struct OpenResult {
 impl OpenResult {
     pub(crate) fn send(self, outcome: Outcome) {
         self.remote.answer(self.token, outcome);
+    }
+}
+
+#[derive(Debug)]
+struct OnLink(Arc<Remote>, u64);
+
+impl Source for OnLink {
+    fn write(&self, _: &Outgoing, now: std::time::Instant, max_bytes: usize, batch: &mut WriteBatch) -> bool {
+        self.0.take(self.1, now, max_bytes, batch)
     }
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use lru::LruCache;
 use parking_lot::Mutex;
-use sinew_flow::Batch;
+use sinew_core::Batch;
 use sinew_topic::{Pattern, Topic};
 use tracing::warn;
 

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use sinew_flow::{Batch, Budget, Reservation};
+use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::Topic;
 use sinew_wire::{PeerId, entry};
 

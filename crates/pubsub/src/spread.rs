@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use sinew_flow::Batch;
+use sinew_core::Batch;
 
 use crate::group::GroupRemote;
 use crate::plan::{Plan, together};

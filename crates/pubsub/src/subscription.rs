@@ -7,17 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
-use sinew_flow::{self as flow, Limits, Queue, SendWindow};
+use sinew_core::{self as flow, Limits, Queue, SendWindow};
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::{Limit, Policy};
 
 use crate::backlog::{Backlog, Load};
 use crate::hub::Shared;
 use crate::lag::Lag;
-use crate::outbox::{Outbox, Source};
+use crate::outbox::Outbox;
 use crate::run::Slice;
 use crate::suspended::Absence;
 use crate::untaken::Untaken;
+use sinew_connection::{Outgoing, Source, WriteBatch};
 
 pub(crate) use leaving::Leaving;
 pub(crate) use queueing::count_unqueued;
@@ -237,7 +238,7 @@ impl Subscription {
         state.backlog.listed |= list;
         drop(state);
         if list {
-            self.outbox.list(Source::Subscription(Arc::clone(self)));
+            self.outbox.schedule(Arc::<Self>::clone(self));
         }
     }
 
@@ -268,5 +269,11 @@ impl State {
     fn has_work(&self) -> bool {
         !self.backlog.closed
             && (self.missed.is_untold() || (!self.queue.is_empty() && self.window.available() > 0 && !self.silent))
+    }
+}
+
+impl Source for Subscription {
+    fn write(&self, _: &Outgoing, now: Instant, max_bytes: usize, batch: &mut WriteBatch) -> bool {
+        self.take(now, max_bytes, batch)
     }
 }

@@ -55,7 +55,7 @@ impl Tap {
     /// while there is more. Returns how many messages were given up since the last call because a queue was full, here or on
     /// their way.
     pub fn take(&mut self, now: Instant, mut heard: impl FnMut(Heard)) -> u64 {
-        self.outbox.unlist();
+        self.outbox.unschedule_all();
         let (missed, more) = self.subscription.take_slices(now, TAKE_BYTES, &mut self.slices);
         if more {
             self.outbox.wake();

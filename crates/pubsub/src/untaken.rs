@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use sinew_flow::Batch;
+use sinew_core::Batch;
 
 use crate::run::Slice;
 

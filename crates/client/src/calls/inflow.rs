@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use sinew_flow::{Overrun, ReceiveWindow};
+use sinew_core::{Overrun, ReceiveWindow};
 
 /// Bytes that are given back at once, at the latest: half of it. A node may have cut the window that was asked for, so that
 /// waiting for half of that could be waiting for ever.

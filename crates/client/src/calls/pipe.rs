@@ -2,7 +2,7 @@ use std::fmt;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use sinew_flow::Overrun;
+use sinew_core::Overrun;
 use tokio::sync::Notify;
 
 use crate::calls::inflow::{Inflow, Taken};

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
-use sinew_flow::SendWindow;
+use sinew_core::SendWindow;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::{Control, Features, Welcome, encode_control};
 
@@ -152,7 +152,7 @@ impl Shared {
     }
 
     /// Publish credit has come back. The error is the node's: it returned more than was spent.
-    pub(crate) fn grant(&self, bytes: u64) -> Result<(), sinew_flow::Overgranted> {
+    pub(crate) fn grant(&self, bytes: u64) -> Result<(), sinew_core::Overgranted> {
         let mut state = self.state.lock();
         state.window.grant(bytes)?;
         state.ledger.credit(bytes);

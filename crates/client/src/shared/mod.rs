@@ -18,7 +18,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use sinew_flow::SendWindow;
+use sinew_core::SendWindow;
 use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
 use tokio::sync::{Notify, Semaphore, broadcast, oneshot};

@@ -1,9 +1,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sinew_gateway::Gateway;
 use sinew_link::Listener;
 use sinew_observe::{Health, Jam, Pulse, Scope};
+use sinew_peers::client::Gateway;
 
 use super::MAX_SILENCE;
 use crate::realm::Realm;

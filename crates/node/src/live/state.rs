@@ -2,9 +2,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use sinew_gateway::{ClientInfo, Gateway, SlowSubscription};
-use sinew_mesh::PeerInfo;
 use sinew_observe::{Health, Metrics, Queues, Scope, UsageMeter, resident_bytes};
+use sinew_peers::client::{ClientInfo, Gateway, SlowSubscription};
+use sinew_peers::realm::PeerInfo;
 use sinew_pubsub::PubSub;
 use sinew_wire::PeerId;
 use sinew_wire::live::{LinkState, MAX_LIST, MAX_SLOW, Queue, Slow, State, Totals};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sinew_flow::Batch;
+use sinew_core::Batch;
 use sinew_observe::DropReason;
 use tokio::sync::Notify;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sinew_flow::{Batch, Overgranted};
+use sinew_core::{Batch, Overgranted};
 use sinew_observe::DropReason;
 use sinew_wire::{MeshControl, encode_mesh};
 
@@ -13,8 +13,8 @@ use crate::accounts::Account;
 use crate::backlog;
 use crate::forward_frame::encode;
 use crate::in_flight::Sent;
-use crate::outbox::WriteBatch;
 use crate::recipients::Forwarded;
+use sinew_connection::WriteBatch;
 
 impl Remote {
     /// Moves up to about `max_bytes` into the batch of the link with this number. Returns whether there is more to send.

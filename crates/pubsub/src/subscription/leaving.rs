@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use hashbrown::HashSet;
 use parking_lot::MutexGuard;
-use sinew_flow::Batch;
+use sinew_core::Batch;
 use sinew_observe::DropReason;
 use sinew_topic::Topic;
 use sinew_wire::{Features, Policy};

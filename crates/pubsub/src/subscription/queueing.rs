@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sinew_flow::{self as flow, Batch};
+use sinew_core::{self as flow, Batch};
 use sinew_observe::DropReason;
 use sinew_wire::{Headers, Policy};
 use tokio::sync::Notify;

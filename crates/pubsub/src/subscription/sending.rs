@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sinew_flow::{self as flow, Batch};
+use sinew_core::{self as flow, Batch};
 use sinew_observe::DropReason;
 use sinew_wire::deliver::{DeliverHeader, Flags};
 use sinew_wire::{Control, Features, encode_control};
@@ -11,9 +11,9 @@ use sinew_wire::{Control, Features, encode_control};
 use super::Subscription;
 use crate::ack::Wants;
 use crate::backlog;
-use crate::outbox::WriteBatch;
 use crate::run::Slice;
 use crate::trace;
+use sinew_connection::WriteBatch;
 
 impl Subscription {
     /// The client took so many entry bytes. An error means that it returned more than it was sent.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use sinew_flow::Budget;
+use sinew_core::Budget;
 use sinew_observe::{DropReason, Metrics, Registry};
 use sinew_pubsub::{
     ForwardConfig, Next, Origin, Outbox, PubSub, PubSubConfig, Publisher, Run, Submission, Subscription,

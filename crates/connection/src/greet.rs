@@ -1,0 +1,93 @@
+use std::time::Duration;
+
+use bytes::BytesMut;
+use sinew_link::{Fill, Link, LinkReader, LinkWriter, Transport};
+use sinew_wire::{Control, Frame, FrameKind, Goodbye, Hello, MeshControl, PeerId, Refusal, encode_control};
+use tokio::time::timeout;
+
+use crate::end::End;
+
+/// A new link, while the hello and its answers are exchanged one frame at a time.
+///
+/// Every step fails with [`End::Silent`] after the timeout, and with [`End::Goodbye`] if the peer refuses.
+#[derive(Debug)]
+pub struct Greeting {
+    /// The identity that the other end has proven.
+    pub peer: PeerId,
+    /// What the link runs over.
+    pub transport: Transport,
+    /// The peer's address, for display.
+    pub remote: String,
+    reader: LinkReader,
+    writer: LinkWriter,
+    timeout: Duration,
+}
+
+impl Greeting {
+    /// `timeout` applies to each step.
+    pub fn new(link: Link, timeout: Duration) -> Self {
+        let (peer, transport, remote) = (link.peer(), link.transport(), link.remote().to_owned());
+        let (reader, writer) = link.split();
+        Self { peer, transport, remote, reader, writer, timeout }
+    }
+
+    /// Sends the frame that `encode` appends.
+    pub async fn send(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), End> {
+        let mut frame = BytesMut::new();
+        encode(&mut frame);
+        let sent = timeout(self.timeout, self.writer.send(&mut vec![frame.freeze()])).await;
+        Ok(sent.map_err(|_| End::Silent(self.timeout))??)
+    }
+
+    /// Reads the dialer's first frame.
+    pub async fn read_hello(&mut self) -> Result<Hello, End> {
+        match self.read_control().await {
+            Ok(Some(Control::Hello(hello))) => Ok(hello),
+            Ok(_) | Err(End::Goodbye(_)) => Err(End::violation("the first frame is not a hello")),
+            Err(End::Eof) => Err(End::violation("the link ended before the hello")),
+            Err(end) => Err(end),
+        }
+    }
+
+    /// Reads one frame. `None` if it is not a control frame.
+    pub async fn read_control(&mut self) -> Result<Option<Control>, End> {
+        control(self.read().await?)
+    }
+
+    /// Reads one frame. `None` if it is not a mesh frame.
+    pub async fn read_mesh(&mut self) -> Result<Option<MeshControl>, End> {
+        match self.read().await? {
+            Frame { kind: FrameKind::Mesh, body } => Ok(Some(MeshControl::decode(body)?)),
+            other => control(other).map(|_| None),
+        }
+    }
+
+    async fn read(&mut self) -> Result<Frame<'_>, End> {
+        match timeout(self.timeout, self.reader.fill()).await.map_err(|_| End::Silent(self.timeout))?? {
+            Fill::Frames => self.reader.next_frame()?.ok_or(End::Eof),
+            Fill::End => Err(End::Eof),
+        }
+    }
+
+    /// Sends a goodbye and closes the link, whether or not the peer reads it in time.
+    pub async fn refuse(self, reason: Refusal) {
+        let mut goodbye = BytesMut::new();
+        encode_control(&Control::Goodbye(Goodbye { reason }), &mut goodbye);
+        let _unread = timeout(self.timeout, self.writer.finish(vec![goodbye.freeze()])).await;
+    }
+
+    /// Returns the halves of the link once the greeting has succeeded.
+    pub fn finish(self) -> (LinkReader, LinkWriter) {
+        (self.reader, self.writer)
+    }
+}
+
+fn control(frame: Frame<'_>) -> Result<Option<Control>, End> {
+    if frame.kind != FrameKind::Control {
+        return Ok(None);
+    }
+    match Control::decode(frame.body)? {
+        Control::Goodbye(goodbye) => Err(End::Goodbye(goodbye.reason)),
+        control => Ok(Some(control)),
+    }
+}

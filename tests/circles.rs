@@ -1,0 +1,187 @@
+//! No import circle between the files of a crate, and no runtime in the pure folders.
+//!
+//! A file imports the file that defines each name it uses, followed through re-exports. `mod` declarations, `pub use`
+//! lines and `#[cfg(test)]` items are not imports.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::{Path, PathBuf};
+
+use syn::visit::{self, Visit};
+use syn::{Attribute, Item, UseTree, Visibility};
+
+/// A path such as `crate::route::Route`, by segments.
+type Name = Vec<String>;
+
+/// Folders that are as pure as the pure crates, inside a crate that is not.
+const PURE: &[&str] = &["crates/services/src/leases", "crates/services/src/choice"];
+
+/// What one file declares and uses.
+#[derive(Debug, Default)]
+struct Module {
+    file: PathBuf,
+    children: Vec<String>,
+    /// The path behind each name that a `use` brings into scope.
+    scope: BTreeMap<String, Name>,
+    uses: Vec<Name>,
+}
+
+fn is_test_only(attributes: &[Attribute]) -> bool {
+    attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok()).any(|list| {
+        let condition = list.tokens.to_string().replace(' ', "");
+        list.path.is_ident("cfg") && (condition == "test" || condition.starts_with("all(test,"))
+    })
+}
+
+impl Module {
+    fn add_use(&mut self, mut path: Name, tree: &UseTree, is_import: bool) {
+        let (name, alias) = match tree {
+            UseTree::Path(step) => {
+                path.push(step.ident.to_string());
+                return self.add_use(path, &step.tree, is_import);
+            }
+            UseTree::Group(group) => {
+                return group.items.iter().for_each(|tree| self.add_use(path.clone(), tree, is_import));
+            }
+            UseTree::Glob(_) => ("*".to_owned(), None),
+            UseTree::Name(name) => (name.ident.to_string(), None),
+            UseTree::Rename(name) => (name.ident.to_string(), Some(name.rename.to_string())),
+        };
+        if name != "self" {
+            path.push(name);
+        }
+        self.scope.insert(alias.unwrap_or_else(|| path[path.len() - 1].clone()), path.clone());
+        if is_import {
+            self.uses.push(path);
+        }
+    }
+}
+
+impl Visit<'_> for Module {
+    fn visit_item(&mut self, item: &Item) {
+        match item {
+            Item::Mod(syn::ItemMod { attrs, .. }) | Item::Use(syn::ItemUse { attrs, .. }) if is_test_only(attrs) => {}
+            Item::Mod(child) if child.content.is_none() => self.children.push(child.ident.to_string()),
+            Item::Use(item) => self.add_use(Name::new(), &item.tree, matches!(item.vis, Visibility::Inherited)),
+            _ => visit::visit_item(self, item),
+        }
+    }
+
+    fn visit_path(&mut self, path: &syn::Path) {
+        let name: Name = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
+        // A single word in lower case may be a variable that has the name of a module.
+        if name.len() > 1 || name[0].starts_with(char::is_uppercase) {
+            self.uses.push(name);
+        }
+        visit::visit_path(self, path);
+    }
+
+    fn visit_visibility(&mut self, _: &Visibility) {}
+}
+
+/// The files of a crate, by module path.
+#[derive(Debug, Default)]
+struct Crate(BTreeMap<Name, Module>);
+
+impl Crate {
+    fn read(src: &Path) -> Self {
+        let (mut modules, mut unread) = (BTreeMap::new(), vec![Name::new()]);
+        while let Some(name) = unread.pop() {
+            let base = src.join(name.join("/"));
+            let files = [base.with_extension("rs"), base.join("mod.rs"), base.join("lib.rs"), base.join("main.rs")];
+            let file = files.into_iter().find(|file| file.exists()).unwrap_or_else(|| panic!("no file for {base:?}"));
+            let syntax = syn::parse_file(&std::fs::read_to_string(&file).unwrap()).expect("valid Rust");
+            let mut module = Module { file, ..Module::default() };
+            module.visit_file(&syntax);
+            unread.extend(module.children.iter().map(|child| [name.clone(), vec![child.clone()]].concat()));
+            modules.insert(name, module);
+        }
+        Self(modules)
+    }
+
+    /// The module that defines `path` as seen from the module `at`. For a name of another crate that is `at` itself.
+    fn resolve(&self, mut at: Name, path: &[String]) -> Name {
+        let Some((first, rest)) = path.split_first() else { return at };
+        let module = &self.0[&at];
+        match first.as_str() {
+            "crate" => at.clear(),
+            "super" => drop(at.pop()),
+            "self" => {}
+            _ if module.children.contains(first) => at.push(first.clone()),
+            _ => {
+                return match module.scope.get(first).filter(|full| full[0] != *first) {
+                    Some(full) => self.resolve(at, &[full, rest].concat()),
+                    None => at,
+                };
+            }
+        }
+        self.resolve(at, rest)
+    }
+
+    /// The shortest circle through each file that is part of one, as `file (imported name) -> ...`.
+    fn circles(&self) -> Vec<String> {
+        let imports = |(name, module): (&Name, &Module)| {
+            let targets = module.uses.iter().rev().map(|path| (self.resolve(name.clone(), path), path.join("::")));
+            (name.clone(), targets.filter(|(target, _)| target != name).collect())
+        };
+        let graph: BTreeMap<Name, BTreeMap<Name, String>> = self.0.iter().map(imports).collect();
+        let through = |start: &Name| {
+            let (mut seen, mut open) = (BTreeSet::new(), VecDeque::from([(start, String::new())]));
+            while let Some((at, way)) = open.pop_front() {
+                for (next, import) in graph[at].iter().filter(|(next, _)| seen.insert(*next)) {
+                    let way = format!("{way}{} ({import}) -> ", self.0[at].file.display());
+                    if next == start {
+                        return Some(way + "back");
+                    }
+                    open.push_back((next, way));
+                }
+            }
+            None
+        };
+        graph.keys().filter_map(through).collect()
+    }
+}
+
+/// Relative to this package, in which cargo runs its tests.
+fn product() -> impl Iterator<Item = Crate> {
+    let crates = std::fs::read_dir("../crates").unwrap().map(|entry| entry.unwrap().path());
+    crates.chain([PathBuf::from("../node")]).map(|root| Crate::read(&root.join("src")))
+}
+
+#[test]
+fn no_file_is_part_of_an_import_circle() {
+    let circles: Vec<String> = product().flat_map(|package| package.circles()).collect();
+    assert!(circles.is_empty(), "\n{}\n", circles.join("\n"));
+}
+
+#[test]
+fn pure_folders_use_no_runtime_clock_or_randomness() {
+    const IMPURE: &[&str] = &["tokio", "futures", "rand", "moka", "sinew_connection", "sinew_overlay", "sinew_observe"];
+    let services = Crate::read(Path::new("../crates/services/src"));
+    let is_pure = |module: &Module| PURE.iter().any(|folder| module.file.starts_with(Path::new("..").join(folder)));
+    let pure: Vec<_> = services.0.iter().filter(|(_, module)| is_pure(module)).collect();
+    assert!(pure.len() > PURE.len(), "the folders have moved");
+    for (name, module) in pure {
+        for path in &module.uses {
+            let source = &services.0[&services.resolve(name.clone(), path)];
+            let impure = IMPURE.contains(&&*path[0]) || path[path.len() - 1] == "now" || !is_pure(source);
+            assert!(!impure, "{} uses {}", module.file.display(), path.join("::"));
+        }
+    }
+}
+
+#[test]
+fn a_circle_is_found_through_re_exports_and_not_through_tests() {
+    for (second, files_in_circles) in [
+        ("use crate::A; pub struct B(A);", 2),
+        ("pub struct B(super::a::A);", 2),
+        ("use crate::{a::{self as first}}; pub struct B(first::A);", 2),
+        ("pub struct B; #[cfg(test)] mod tests { use crate::A; }", 0),
+    ] {
+        let src = tempfile::tempdir().unwrap();
+        let root = "mod a; mod b; pub use a::A; pub use b::B;";
+        for (file, text) in [("lib.rs", root), ("a.rs", "use crate::B; pub struct A(Box<B>);"), ("b.rs", second)] {
+            std::fs::write(src.path().join(file), text).unwrap();
+        }
+        assert_eq!(Crate::read(src.path()).circles().len(), files_in_circles, "{second}");
+    }
+}
