@@ -112,6 +112,11 @@ impl Aggregate {
         self.nodes.usage(from, usage);
     }
 
+    /// Names a node that has sent a state. The name stays while the node is listed, even as lost.
+    pub fn set_name(&mut self, node: PeerId, name: Option<&str>) {
+        self.nodes.set_name(node, name);
+    }
+
     /// The realm holds a node dead: it is shown as lost until it tells how it is again.
     pub fn gone(&mut self, peer: PeerId, now: Instant) {
         self.nodes.gone(peer, now);

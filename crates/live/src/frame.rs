@@ -163,6 +163,8 @@ pub enum NodeState {
 pub struct Node {
     /// Its id.
     pub node: String,
+    /// Its name. Nodes of older releases have none.
+    pub name: Option<String>,
     /// Its region label; may be empty.
     pub region: String,
     /// Whether it is there.

@@ -35,6 +35,7 @@ pub(crate) struct Nodes {
 #[derive(Debug)]
 struct Known {
     text: String,
+    name: Option<String>,
     heard: Instant,
     /// When the realm held it dead, after it was heard.
     gone: Option<Instant>,
@@ -73,6 +74,12 @@ impl Nodes {
     pub(crate) fn usage(&mut self, from: PeerId, usage: Usage) {
         if let Some(known) = self.nodes.get_mut(&from) {
             known.usage = usage;
+        }
+    }
+
+    pub(crate) fn set_name(&mut self, node: PeerId, name: Option<&str>) {
+        if let Some(known) = self.nodes.get_mut(&node) {
+            known.name = name.map(str::to_owned);
         }
     }
 
@@ -118,6 +125,7 @@ impl Known {
         let delivered = VecDeque::from([(state.uptime_ms, state.deliver.clone())]);
         Self {
             text: from.to_string(),
+            name: None,
             heard: now,
             gone: None,
             state,
@@ -171,6 +179,7 @@ impl Known {
             self.state;
         frame::Node {
             node: self.text.clone(),
+            name: self.name.clone(),
             region: region.clone(),
             state: self.stands(now).0,
             heard_ms: u64::try_from(now.saturating_duration_since(self.heard).as_millis()).unwrap_or(u64::MAX),

@@ -161,6 +161,7 @@ pub(crate) fn mesh(config: &Config) -> MeshConfig {
         ..PoolConfig::default()
     };
     let mut made = MeshConfig {
+        name: config.node_name(),
         pool,
         seed: rand::random(),
         call_dead_after: config.limits.provider_silence,

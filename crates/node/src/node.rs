@@ -9,7 +9,7 @@ use sinew_core::Budget;
 use sinew_link::{Address, BindError, Listener};
 use sinew_observe::{
     Admin, AdminConfig, Allowance, Check, Health, Jam, Metrics, Queues, Readings, Registry, Scope, UsageMeter, Viewers,
-    wall_clock_ms,
+    register_node_info, wall_clock_ms,
 };
 use sinew_overlay::{Overlay, OverlayError};
 use sinew_peers::client::{Gateway, Services};
@@ -91,6 +91,7 @@ impl From<OverlayError> for StartError {
 #[derive(Debug)]
 pub struct Node {
     peer: PeerId,
+    name: String,
     addresses: Vec<Address>,
     drain_timeout: Duration,
     gateway: Gateway,
@@ -134,6 +135,8 @@ impl Node {
         let peer = storage.identity.peer_id();
 
         let mut registry = Registry::default();
+        let name = config.node_name();
+        register_node_info(&mut registry, &name, peer, &config.realm);
         let metrics = Metrics::new(&mut registry);
         metrics.open.set(i64::from(config.open));
         let health = Health::new();
@@ -182,6 +185,7 @@ impl Node {
         let viewers = Viewers::default();
         let facts = live::Facts {
             node: peer,
+            name: name.clone(),
             realm_name: config.realm.clone(),
             region: config.mesh.region.clone(),
             epoch: wall_clock_ms(),
@@ -205,6 +209,7 @@ impl Node {
         let sources = Sources {
             node: peer,
             realm: config.realm.clone(),
+            name: name.clone(),
             open: config.open,
             addresses: addresses.clone(),
             started: Instant::now(),
@@ -224,10 +229,11 @@ impl Node {
             None => None,
         };
         serving.pass();
-        info!(node = %peer, realm = config.realm, open = config.open, "serving");
+        info!(name, node = %peer, realm = config.realm, open = config.open, "serving");
         let drain_timeout = config.drain_timeout;
         Ok(Self {
             peer,
+            name,
             addresses,
             drain_timeout,
             gateway,
@@ -247,6 +253,11 @@ impl Node {
     /// The node's identity.
     pub const fn peer_id(&self) -> PeerId {
         self.peer
+    }
+
+    /// The node's name: [`Config::name`], or else the host name.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// Where clients connect, with the real ports.
@@ -322,7 +333,7 @@ impl Node {
         self.serving.fail("draining");
         self.tasks.end();
         self.live.leave().await;
-        info!(clients = self.client_count(), "draining");
+        info!(name = self.name, clients = self.client_count(), "draining");
         self.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.gateway.drain(left(Step::Clients)).await;
         // After the clients: what they had published is on its way to other nodes.
@@ -347,7 +358,7 @@ impl Node {
         if let Some(admin) = self.admin.take() {
             admin.shutdown().await;
         }
-        info!("stopped");
+        info!(name = self.name, "stopped");
         drained
     }
 }

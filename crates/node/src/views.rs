@@ -27,6 +27,7 @@ const MAX_INSTANCES: usize = 256;
 #[derive(Debug, Clone)]
 pub(crate) struct Sources {
     pub(crate) node: PeerId,
+    pub(crate) name: String,
     pub(crate) realm: String,
     pub(crate) open: bool,
     pub(crate) addresses: Vec<Address>,
@@ -62,6 +63,7 @@ fn node(sources: &Sources) -> Value {
     let metrics = &sources.metrics;
     json!({
         "node": sources.node.to_string(),
+        "name": sources.name,
         "version": env!("CARGO_PKG_VERSION"),
         "protocol": sinew_wire::PROTOCOL_VERSION,
         "realm": sources.realm,

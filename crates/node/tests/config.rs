@@ -270,7 +270,7 @@ fn what_is_shown_reads_back() {
     assert_eq!(again.config.mesh.listeners(), loaded.config.mesh.listeners());
     let fixed = |config: &Config| {
         let mesh = Mesh { listen: None, ..config.mesh.clone() };
-        Config { listen: None, identity: None, mesh, ..config.clone() }
+        Config { name: None, listen: None, identity: None, mesh, ..config.clone() }
     };
     assert_eq!(fixed(&again.config), fixed(&loaded.config), "\n{shown}");
     assert!(shown.contains("queue_memory = \"1GiB\""), "{shown}");
@@ -304,5 +304,18 @@ fn the_admin_token_is_checked_and_never_shown() {
     ] {
         let error = complaint(&format!("admin_token = \"{wrong}\"\n"));
         assert!(error.contains(problem) && !error.contains(wrong), "{error}");
+    }
+}
+
+#[test]
+fn names_are_validated_and_numbered() {
+    let config = read("name = \" küche_2.eu \"").expect("is valid").config;
+    assert_eq!(config.node_name(), "küche_2.eu");
+    assert_eq!(config.nth(0).expect("is valid").node_name(), "küche_2.eu-1");
+    let unnamed = Config::default();
+    assert!(unnamed.nth(4).expect("is valid").node_name().ends_with("-5"));
+    for (name, problem) in [("", "0 bytes long"), (&*"x".repeat(65), "not 1 to 64"), ("a b", "contains ' '")] {
+        let error = complaint(&format!("name = \"{name}\""));
+        assert!(error.starts_with("sinew.toml:1: name: ") && error.contains(problem), "{error}");
     }
 }

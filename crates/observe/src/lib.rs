@@ -27,7 +27,8 @@ pub use admin::{Admin, AdminConfig, View, Views};
 pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
 pub use health::{Check, CheckState, Failing, Health, Heartbeat, Report, Scope, Turn};
 pub use metrics::{
-    CacheCounters, Fill, Handles, Histogram, Metrics, Queues, Reading, Readings, Registry, encode, resident_bytes,
+    CacheCounters, Fill, Handles, Histogram, Metrics, Queues, Reading, Readings, Registry, encode, register_node_info,
+    resident_bytes,
 };
 pub use outlet::{Outlet, Reported};
 pub use prometheus_client::metrics::counter::Counter;

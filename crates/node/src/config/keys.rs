@@ -24,6 +24,7 @@ pub struct Key {
 
 /// The field a key stands for, by type. The accessors are mutable only; reading goes through a clone.
 enum Field {
+    Name,
     Listen,
     MeshListen,
     Addresses(fn(&mut Config) -> &mut Vec<Address>),
@@ -54,6 +55,7 @@ const fn flagged(name: &'static str, alias: &'static str, field: Field, help: &'
 
 /// Every key, in the order they are shown.
 pub const KEYS: &[Key] = &[
+    key("name", Field::Name, "name of the node, for people"),
     key(
         "listen",
         Field::Listen,
@@ -341,6 +343,7 @@ impl Key {
         let text = text.trim();
         match self.field {
             Field::Listen | Field::MeshListen | Field::Addresses(_) | Field::Texts(_) => {}
+            Field::Name => config.name = Some(text.to_owned()),
             Field::Identity => config.identity = Some(parse_path(text)?),
             Field::Admin => config.admin = parse_admin(text)?,
             Field::AdminToken => config.admin_token = Some(Secret::new(text)),
@@ -369,6 +372,7 @@ impl Key {
             },
             Field::Addresses(field) => field(&mut config).iter().map(ToString::to_string).collect(),
             Field::Texts(field) => json!(field(&mut config)),
+            Field::Name => json!(config.node_name()),
             Field::Identity => json!(config.identity_file()),
             Field::Admin => config.admin.map_or_else(|| json!("off"), |admin| json!(admin.to_string())),
             Field::AdminToken => json!(config.admin_token.map(|_| Secret::MASK)),

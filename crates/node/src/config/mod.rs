@@ -2,6 +2,7 @@
 
 mod keys;
 mod load;
+mod name;
 mod secret;
 mod several;
 mod show;
@@ -51,6 +52,8 @@ pub const IDENTITY_NAME: &str = "identity";
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
+    /// Name of the node, for people. `None` uses the host name.
+    pub name: Option<String>,
     /// Where clients connect. `None` for QUIC and TLS on port 4400 of the loopback address, and a Unix socket in the
     /// data directory if there is one.
     pub listen: Option<Vec<Address>>,
@@ -251,6 +254,7 @@ pub struct Limits {
 impl Default for Config {
     fn default() -> Self {
         Self {
+            name: None,
             listen: None,
             data_dir: None,
             identity: None,
@@ -378,6 +382,11 @@ impl Config {
     /// ```
     pub fn embedded(name: &str) -> Self {
         Self { listen: Some(vec![Address::Memory(name.to_owned())]), admin: None, ..Self::default() }
+    }
+
+    /// The configured name, or else the host name.
+    pub fn node_name(&self) -> String {
+        self.name.clone().unwrap_or_else(name::of_host)
     }
 
     /// Where clients connect, with the defaults filled in.

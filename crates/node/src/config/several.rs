@@ -15,6 +15,7 @@ impl Config {
         if self.identity.is_some() {
             return Err(Invalid { key: "identity", problem: "can't be that of several nodes".to_owned() });
         }
+        config.name = Some(super::name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1)));
         config.data_dir = self.data_dir.as_ref().map(|dir| dir.join(format!("node-{index}")));
         config.admin = match self.admin {
             Some(admin) => Some(SocketAddr::new(admin.ip(), shift("admin", admin.port(), index)?)),

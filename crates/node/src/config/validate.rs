@@ -41,6 +41,7 @@ fn ensure(ok: bool, key: &'static str, problem: impl FnOnce() -> String) -> Resu
 impl Config {
     /// Checks every value, alone and against the others. [`Node::start`](crate::Node::start) does it too.
     pub fn validate(&self) -> Result<(), Invalid> {
+        super::name::check(&self.node_name()).map_err(|problem| Invalid { key: "name", problem })?;
         self.validate_realm()?;
         self.validate_listeners()?;
         self.validate_mesh()?;

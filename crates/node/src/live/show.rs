@@ -137,6 +137,7 @@ impl Scene {
 
     /// What the realm holds dead is gone before it is missed.
     fn look_for_the_dead(&mut self, facts: &Facts, now: Instant) {
+        self.aggregate.set_name(facts.node, Some(&facts.name));
         let Some(others) = &facts.realm.others else { return };
         let peers: HashSet<PeerId> = others.mesh.peers().iter().map(|peer| peer.info.peer).collect();
         for dead in self.peers.difference(&peers) {

@@ -15,6 +15,7 @@ use crate::realm::Realm;
 #[derive(Debug, Clone)]
 pub(crate) struct Facts {
     pub(crate) node: PeerId,
+    pub(crate) name: String,
     pub(crate) realm_name: String,
     pub(crate) region: String,
     /// When the node started: milliseconds since 1970.

@@ -15,8 +15,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 pub use prometheus_client::registry::Registry;
 use prometheus_client::registry::Unit;
-use sinew_wire::Limit;
 use sinew_wire::call::Status;
+use sinew_wire::{Limit, PeerId};
 
 pub use self::histogram::Histogram;
 pub use self::process::resident_bytes;
@@ -286,6 +286,12 @@ fn rows<const N: usize>(
 ) -> [Counter; N] {
     let family: Family<Label, Counter> = family(registry, name, help);
     values.map(|value| family.get_or_create_owned(&[(label, value)]))
+}
+
+/// Registers `sinew_node_info`, whose labels identify the node. The values must need no escaping.
+pub fn register_node_info(registry: &mut Registry, name: &str, node: PeerId, realm: &str) {
+    let info = Info::new([("name", name.to_owned()), ("node", node.to_string()), ("realm", realm.to_owned())]);
+    registry.sub_registry_with_prefix(PREFIX).register("node", "Name, id and realm of the node", info);
 }
 
 /// Everything in the registry as OpenMetrics text.
