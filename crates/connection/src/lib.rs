@@ -2,7 +2,7 @@
 //!
 //! Three roles hold a connection: a node towards a client, a node towards another node, and the SDK. Each exchanges
 //! its first frames through a [`Greeting`], reads the later ones through a [`Connection`] with a [`Handler`] of its own,
-//! and gets an [`End`] that says why the connection is over.
+//! tracks its peer with [`Liveness`], and gets an [`End`] that says why the connection is over.
 //!
 //! A node writes with [`write()`], which empties two queues: [`Outgoing`] for control frames and messages, and
 //! [`CallQueue`] for the frames of calls. They have a lock each, so that a call never waits for a publisher.
@@ -13,6 +13,7 @@ mod call_queue;
 mod driver;
 mod end;
 mod greet;
+mod liveness;
 mod outgoing;
 mod writer;
 
@@ -20,5 +21,6 @@ pub use call_queue::{Body, CallQueue, CallQueueError};
 pub use driver::{CLOSE_TIMEOUT, Connection, Handler, SHORT_CLOSE_TIMEOUT, TIME_SLICE, sleep_until};
 pub use end::End;
 pub use greet::Greeting;
+pub use liveness::Liveness;
 pub use outgoing::{Next, Outgoing, Source, WriteBatch};
-pub use writer::{Wrote, not_sent, write};
+pub use writer::{Wrote, not_sent, overflow, write};

@@ -1,104 +1,109 @@
-//! The sending half of a link whose frames come from an outbox and, where they belong to calls, from a lane.
+//! The writing task of a node's connection.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use sinew_link::{LinkError, LinkWriter};
+use sinew_link::LinkWriter;
 use sinew_wire::call::{Reply, Status};
-use sinew_wire::{HEADER_LEN, Refusal};
+use sinew_wire::{HEADER_LEN, Limit, Refusal};
 
 use crate::call_queue::CallQueue;
+use crate::end::End;
 use crate::outgoing::{Next, Outgoing, WriteBatch};
 
-/// About how much of each of the two goes out with one write. Large enough that system calls don't count, small enough
-/// that a control frame is not kept waiting, nor calls by messages, nor messages by calls.
+/// About how many bytes each queue adds to one write. Large enough to make system calls cheap, and small enough that
+/// control frames, calls and messages don't delay each other.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// How long a writer works before other tasks have their turn. tokio's budget counts writes, and one of thousands of small
-/// frames takes a millisecond.
-const STRETCH: Duration = Duration::from_millis(5);
+/// How long a writer works before it yields. tokio's budget is not enough: it counts writes, and a single write of
+/// thousands of small frames takes a millisecond.
+const WRITE_SLICE: Duration = Duration::from_millis(5);
 
-/// What a writer tells of its work.
+/// What a writer reports to its connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wrote {
-    /// So much was handed to the transport.
+    /// Bytes were passed to the transport.
     Sent {
         /// All bytes.
         bytes: usize,
-        /// Those of calls.
+        /// The part of them that belongs to calls.
         calls: usize,
     },
-    /// Calls wait behind the [guard](CallQueue::guard) of the lane: the peer is to be asked whether it is there.
+    /// Calls are held back by [`CallQueue::guard`]. The peer has to be pinged.
     Held,
 }
 
-/// Writes what stands in an outbox and in a lane until the outbox is closed, then the goodbye and the end of the
-/// stream. Serves sessions of clients as well as links between nodes: what they have in common are these two.
+/// Empties both queues into the link until `outgoing` is closed, then sends the goodbye and ends the stream.
 ///
-/// `wrote` hears of all that goes out, and of what has to wait.
-///
-/// Returns the reason of the goodbye. Waits as long as the transport pushes back: whoever needs it to end drops it.
+/// Blocks for as long as the transport pushes back. Drop the future to stop it.
 pub async fn write(
     mut link: LinkWriter,
-    outbox: Arc<Outgoing>,
-    lane: Arc<CallQueue>,
+    outgoing: Arc<Outgoing>,
+    calls: Arc<CallQueue>,
     mut wrote: impl FnMut(Wrote) + Send,
-) -> Result<Refusal, LinkError> {
+) -> End {
     let mut batch = WriteBatch::default();
-    let mut calls: Vec<Bytes> = Vec::new();
-    // Told once, for as long as it lasts.
+    let mut call_chunks: Vec<Bytes> = Vec::new();
+    // Whether `Wrote::Held` was reported for the calls that are held back now.
     let mut held = false;
     let mut busy_since = None;
     loop {
         let now = Instant::now();
-        if now.saturating_duration_since(*busy_since.get_or_insert(now)) >= STRETCH {
+        if now.saturating_duration_since(*busy_since.get_or_insert(now)) >= WRITE_SLICE {
             busy_since = None;
             tokio::task::yield_now().await;
             continue;
         }
-        let next = outbox.collect(now, &mut batch, WRITE_BYTES);
+        let next = outgoing.collect(now, &mut batch, WRITE_BYTES);
         if let Next::Finish(reason) = next {
-            // The goodbye is the last word: all that waits goes before it.
-            let of_calls = lane.collect(&mut calls, usize::MAX);
-            let bytes = batch.bytes() + of_calls;
-            calls.append(&mut batch.chunks);
-            // Told before: a peer that hangs up at the goodbye makes an error of an end at which all has arrived.
-            wrote(Wrote::Sent { bytes, calls: of_calls });
-            link.finish(calls).await?;
-            return Ok(reason);
+            // The goodbye must be the last frame, so queued calls go first.
+            let call_bytes = calls.collect(&mut call_chunks, usize::MAX);
+            let bytes = batch.bytes() + call_bytes;
+            call_chunks.append(&mut batch.chunks);
+            // Reported first: if the peer hangs up on the goodbye, `finish` fails although everything arrived.
+            wrote(Wrote::Sent { bytes, calls: call_bytes });
+            return link.finish(call_chunks).await.map_or_else(End::Broken, |()| End::Closed(reason));
         }
-        let of_calls = lane.collect(&mut calls, WRITE_BYTES);
-        let bytes = batch.bytes() + of_calls;
-        held &= of_calls == 0;
-        batch.chunks.append(&mut calls);
+        let call_bytes = calls.collect(&mut call_chunks, WRITE_BYTES);
+        let bytes = batch.bytes() + call_bytes;
+        held &= call_bytes == 0;
+        batch.chunks.append(&mut call_chunks);
         if bytes > 0 {
-            link.send(&mut batch.chunks).await?;
-            wrote(Wrote::Sent { bytes, calls: of_calls });
+            if let Err(error) = link.send(&mut batch.chunks).await {
+                return End::Broken(error);
+            }
+            wrote(Wrote::Sent { bytes, calls: call_bytes });
             tokio::task::consume_budget().await;
-        } else if !held && lane.is_held() {
+        } else if !held && calls.is_held() {
             held = true;
             wrote(Wrote::Held);
         } else {
             busy_since = None;
             batch.release();
-            calls = Vec::new();
+            call_chunks = Vec::new();
             tokio::select! {
-                () = outbox.woken() => {}
-                // The peer was heard; if that is too long ago by now, it is to be asked again.
-                () = lane.woken() => held = false,
+                () = outgoing.woken() => {}
+                // The peer has answered. If the guard has expired again since, it needs another ping.
+                () = calls.woken() => held = false,
             }
         }
     }
 }
 
-/// Replies to calls whose requests were thrown away before they were written ([`CallQueue::close`]): the certainty that they
-/// were not executed, in the form in which a peer would say so.
+/// Why the connection has to end, if one of its queues has overflowed or was closed. The reading task checks this,
+/// because the writer is blocked in a write when the peer does not read.
+pub fn overflow(outgoing: &Outgoing, calls: &CallQueue) -> Option<Refusal> {
+    let full = || Refusal::Limit { limit: Limit::CallQueue, allowed: calls.max() as u64 };
+    outgoing.closing().or_else(|| calls.stuck().then(full))
+}
+
+/// Produces a `NotSent` reply, as the peer would, for each call that [`CallQueue::close`] has discarded.
 pub fn not_sent(calls: Vec<u64>, mut reply: impl FnMut(&[u8])) {
     let mut frame = BytesMut::new();
     for call in calls {
         frame.clear();
-        Reply::failure(call, Status::NotSent, "the link was lost before").encode(&mut frame);
+        Reply::failure(call, Status::NotSent, "the link was lost before the call was sent").encode(&mut frame);
         reply(&frame[HEADER_LEN..]);
     }
 }
@@ -116,17 +121,17 @@ mod tests {
         let (read, write) = tokio::io::split(tokio::io::duplex(1 << 10).0);
         let (peer, config) = (PeerId::from_public_key([1; 32]), LinkConfig::default());
         let (_reader, link) = Link::over(peer, Transport::Overlay, String::new(), read, write, &config).split();
-        let lane = CallQueue::new(1 << 10);
+        let calls = CallQueue::new(1 << 10);
         // Whenever the writer looks, the peer was heard too long ago.
-        lane.guard(Duration::ZERO);
-        lane.push_always(|out| sinew_wire::call::encode_cancel(1, out));
+        calls.guard(Duration::ZERO);
+        calls.push_always(|out| sinew_wire::call::encode_cancel(1, out));
         let (tell, mut told) = mpsc::channel(10);
         let tell = move |wrote| tell.try_send(wrote).expect("has room");
-        tokio::spawn(super::write(link, Arc::default(), Arc::clone(&lane), tell));
+        tokio::spawn(super::write(link, Arc::default(), Arc::clone(&calls), tell));
         for _ in 0..3 {
             let asks = tokio::time::timeout(Duration::from_secs(10), told.recv()).await;
             assert_eq!(asks, Ok(Some(Wrote::Held)));
-            lane.heard(Instant::now());
+            calls.heard(Instant::now());
         }
     }
 }

@@ -1,18 +1,17 @@
 use std::time::{Duration, Instant};
 
-/// How long a question to a peer has been unanswered: the one rule by which clients, gateways and nodes give a silent peer up.
+/// How long a ping has been unanswered. The SDK and the node both use it to give up on a silent peer.
 ///
-/// Only time in which this side was running counts. A process that was itself stopped, or got no turn, has heard nobody,
-/// and must not blame its peers when it wakes. So [`Unanswered::look`] is to be called regularly while a question is
-/// open, at least every [`Unanswered::STEP`].
+/// Only time in which this process was running counts: a process that was stopped has read nothing, and must not drop
+/// its peers when it resumes. So call [`Unanswered::look`] at least every [`Unanswered::STEP`] while a ping is open.
 ///
 /// ```
 /// # use std::time::{Duration, Instant};
-/// let (mut question, start) = (sinew_core::Unanswered::default(), Instant::now());
-/// question.ask(start);
-/// assert_eq!(question.look(start + Duration::from_millis(250)), Some(Duration::from_millis(250)));
-/// question.heard();
-/// assert_eq!(question.look(start + Duration::from_millis(500)), None);
+/// let (mut ping, start) = (sinew_core::Unanswered::default(), Instant::now());
+/// ping.ask(start);
+/// assert_eq!(ping.look(start + Duration::from_millis(250)), Some(Duration::from_millis(250)));
+/// ping.heard();
+/// assert_eq!(ping.look(start + Duration::from_millis(500)), None);
 /// ```
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Unanswered(Option<Open>);
@@ -24,27 +23,27 @@ struct Open {
 }
 
 impl Unanswered {
-    /// The most that the time between two looks counts for.
+    /// The most that the time between two calls of [`Unanswered::look`] counts for.
     pub const STEP: Duration = Duration::from_millis(500);
 
-    /// The peer was asked for a sign of life. Asking again while a question is open changes nothing.
+    /// Records that a ping was sent. Does nothing while an earlier ping is unanswered.
     pub const fn ask(&mut self, now: Instant) {
         if self.0.is_none() {
             self.0 = Some(Open { waited: Duration::ZERO, looked: now });
         }
     }
 
-    /// The peer has given a sign of life.
+    /// Records that the peer has answered.
     pub const fn heard(&mut self) {
         self.0 = None;
     }
 
-    /// Whether a question is open.
+    /// Whether a ping is unanswered.
     pub const fn is_open(&self) -> bool {
         self.0.is_some()
     }
 
-    /// How long the open question has been unanswered by now; `None` if there is none.
+    /// How long the ping has been unanswered, or `None` if there is no such ping.
     pub fn look(&mut self, now: Instant) -> Option<Duration> {
         let open = self.0.as_mut()?;
         open.waited += now.saturating_duration_since(open.looked).min(Self::STEP);

@@ -18,8 +18,6 @@
 //! The first word on a link is the dialer's: over QUIC the listener learns of the stream only when something is written
 //! to it, and [`Incoming::establish`] waits for that.
 //!
-//! [`pool`] keeps the books of links that are made on demand: how many, which goes first, who is dialled again when.
-//!
 //! Types of quinn, rustls and libp2p do not leave this crate, except the key pair that the overlay shares. Why its defaults are what they are, with the measurements,
 //! stands in `docs/decisions/0003-quic-transport.md`.
 
@@ -39,7 +37,6 @@ mod memory;
 #[cfg(all(test, unix))]
 mod narrow;
 mod over;
-pub mod pool;
 mod probe;
 mod quic;
 #[cfg(unix)]

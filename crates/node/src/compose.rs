@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::thread::available_parallelism;
 
 use sinew_link::LinkConfig;
-use sinew_link::pool::PoolConfig;
 use sinew_overlay::{OverlayConfig, Reserve};
-use sinew_peers::client::{GatewayConfig, most_pending};
-use sinew_peers::realm::MeshConfig;
+use sinew_peers::MeshConfig;
+use sinew_peers::pool::PoolConfig;
+use sinew_peers::{GatewayConfig, most_pending};
 use sinew_pubsub::{ForwardConfig, PubSubConfig, RunLimits};
 use sinew_services::calls::{CacheConfig, CallsConfig};
 use sinew_services::find::{DiscoveryConfig, Limits};

@@ -12,8 +12,8 @@ use sinew_observe::{
     register_node_info, wall_clock_ms,
 };
 use sinew_overlay::{Overlay, OverlayError};
-use sinew_peers::client::{Gateway, Services};
-use sinew_peers::realm::PeerInfo;
+use sinew_peers::PeerInfo;
+use sinew_peers::{Gateway, Services};
 use sinew_pubsub::PubSub;
 use sinew_services::find::Discovery;
 use sinew_wire::PeerId;

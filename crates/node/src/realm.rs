@@ -8,7 +8,7 @@ use sinew_core::Budget;
 use sinew_link::{Address, Dialer, Identity};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
-use sinew_peers::realm::{Mesh, MeshParts, NodeInfo, Signer};
+use sinew_peers::{Mesh, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;

@@ -6,10 +6,10 @@ use std::time::Instant;
 use serde_json::{Map, Value, json};
 use sinew_core::Budget;
 use sinew_link::Address;
-use sinew_link::pool::Closed;
 use sinew_observe::{Metrics, Viewers, Views};
-use sinew_peers::client::Gateway;
-use sinew_peers::realm::{LostPeer, Path, PeerInfo};
+use sinew_peers::Gateway;
+use sinew_peers::pool::Closed;
+use sinew_peers::{LostPeer, Path, PeerInfo};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureView, ProviderView};
 use sinew_wire::{PeerId, ProviderHealth};
@@ -238,7 +238,7 @@ fn pool(sources: &Sources) -> Value {
 }
 
 fn clients(sources: &Sources) -> Value {
-    let slow = |slow: &sinew_peers::client::SlowSubscription| {
+    let slow = |slow: &sinew_peers::SlowSubscription| {
         json!({
             "pattern": slow.pattern.as_str(),
             "queued": slow.queued,
@@ -246,7 +246,7 @@ fn clients(sources: &Sources) -> Value {
             "missed": slow.missed,
         })
     };
-    let row = |client: sinew_peers::client::ClientInfo| {
+    let row = |client: sinew_peers::ClientInfo| {
         json!({
             "session": client.session,
             "peer": client.peer.to_string(),

@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use sinew_connection::{CLOSE_TIMEOUT, Greeting};
 use sinew_link::{Dialer, Fill, Identity, Link, LinkConfig, LinkReader, LinkWriter, Transport};
-use sinew_peers::realm::LinkFacts;
 use sinew_wire::forward::{Flags, ForwardHeader, Groups};
 use sinew_wire::{
     Control, Features, FrameHeader, FrameKind, Hello, MeshControl, PROTOCOL_VERSION, Policy, Refusal, Role,
@@ -316,8 +316,7 @@ async fn what_waits_for_a_slow_subscriber_goes_on_though_more_comes_without_end(
     let flood = Endless { next: next.freeze(), again: again.repeat(1_000).into() };
     let (peer, transport, config) = (disguise.peer(), Transport::Overlay, LinkConfig::default());
     let link = Link::over(peer, transport, String::new(), flood, tokio::io::sink(), &config);
-    let facts = LinkFacts { peer, transport, remote: String::new() };
-    let serving = node.mesh.accept(link.split(), facts, hello(&realm, disguise.epoch));
+    let serving = node.mesh.accept(Greeting::new(link, CLOSE_TIMEOUT), hello(&realm, disguise.epoch));
     let reading = async {
         for _ in 0..MESSAGES {
             assert_eq!(slow.payload(1).await, "x");
@@ -325,6 +324,6 @@ async fn what_waits_for_a_slow_subscriber_goes_on_though_more_comes_without_end(
     };
     tokio::select! {
         () = reading => {}
-        () = serving => panic!("the link has ended"),
+        _ = serving => panic!("the link has ended"),
     }
 }

@@ -4,8 +4,8 @@ mod support;
 
 use std::time::{Duration, Instant};
 
-use sinew_link::pool::Closed;
-use sinew_peers::realm::Path;
+use sinew_peers::Path;
+use sinew_peers::pool::Closed;
 use sinew_wire::Policy;
 use support::{Client, Gate, Node, PATIENCE, Seen, Setup, eventually, nodes, realm};
 

@@ -5,7 +5,7 @@ mod support;
 use std::time::Duration;
 
 use sinew_link::Identity;
-use sinew_peers::realm::Path;
+use sinew_peers::Path;
 use sinew_wire::Policy;
 use support::{PATIENCE, Seen, Setup, eventually, nodes, realm};
 

@@ -1,7 +1,7 @@
 use std::time::{Duration, Instant};
 
 use sinew_observe::{Check, Health, Metrics, Scope};
-use sinew_peers::realm::{Blocked, Mesh};
+use sinew_peers::{Blocked, Mesh};
 
 /// How long a link may fail to come up: longer than it takes to learn that the other node is gone.
 const PATIENCE: Duration = Duration::from_secs(12);

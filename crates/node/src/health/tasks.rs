@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sinew_link::Listener;
 use sinew_observe::{Health, Jam, Pulse, Scope};
-use sinew_peers::client::Gateway;
+use sinew_peers::Gateway;
 
 use super::MAX_SILENCE;
 use crate::realm::Realm;

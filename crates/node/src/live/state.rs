@@ -3,8 +3,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use sinew_observe::{Health, Metrics, Queues, Scope, UsageMeter, resident_bytes};
-use sinew_peers::client::{ClientInfo, Gateway, SlowSubscription};
-use sinew_peers::realm::PeerInfo;
+use sinew_peers::PeerInfo;
+use sinew_peers::{ClientInfo, Gateway, SlowSubscription};
 use sinew_pubsub::PubSub;
 use sinew_wire::PeerId;
 use sinew_wire::live::{LinkState, MAX_LIST, MAX_SLOW, Queue, Slow, State, Totals};

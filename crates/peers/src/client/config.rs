@@ -4,7 +4,7 @@ use std::time::Duration;
 use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
 
-/// Limits of the gateway. The defaults are those of the contract.
+/// Limits and timeouts for listeners and clients.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
     /// This node.
@@ -17,26 +17,26 @@ pub struct GatewayConfig {
     pub max_subscriptions_per_client: usize,
     /// Largest payload and headers of one message.
     pub message: EntryLimits,
-    /// Handshakes under way at once, for each listener, of which one address may have half. Others wait for their turn, up to
-    /// 32 times as many; beyond it a connection is refused unheard.
+    /// Concurrent handshakes per listener. One address may use half of them. Up to 32 times as many connections wait;
+    /// further ones are refused.
     pub max_pending_handshakes: usize,
-    /// Time for a connection to say something, and then, once it has its turn, to get to its hello.
+    /// Timeout for a connection's first bytes, and again for its handshake and hello.
     pub handshake_timeout: Duration,
-    /// Send a ping when nothing was sent for so long.
+    /// A ping is sent after this long without a write.
     pub keep_alive: Duration,
-    /// Close a link on which nothing was received for so long.
+    /// A connection is closed after this long without a read.
     pub idle_timeout: Duration,
-    /// Entry bytes one client may have published without the node having processed them.
+    /// Published bytes of one client that the node may hold unprocessed.
     pub publish_window: u64,
-    /// Publishes of one client that may wait for their result, for clients to know. Who counts them is the service behind.
+    /// Publishes of one client that may wait for their result. Sent in the welcome; pub/sub enforces it.
     pub max_open_acks: usize,
     /// Longest deadline of an acknowledged publish; longer ones are cut to it.
     pub max_deadline: Duration,
-    /// A client that has calls to answer and says nothing for so long, though asked, is given up.
+    /// A provider with open calls is disconnected after this much silence.
     pub provider_silence: Duration,
     /// Bytes of calls that may wait to be written to one client.
     pub call_queue: usize,
-    /// Where the admin server of the node listens, for clients to know.
+    /// The address of the node's admin server, sent in the welcome.
     pub admin: Option<SocketAddr>,
 }
 

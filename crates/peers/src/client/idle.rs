@@ -1,21 +1,22 @@
-//! Links on which nothing happens: when to send a ping, and when to give them up.
+//! When to ping an idle connection, and when to close it.
 
 use std::time::Duration;
 
-/// How long a link may be idle, in passes over all clients. Passes and not time: a node that was stopped has read nothing
-/// meanwhile, and its clients are not to blame.
+/// Idle limits, counted in passes over all clients instead of in time. A node that was stopped has made no passes, so
+/// it does not close connections that it had no chance to read.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
-    /// From one pass to the next.
+pub(crate) struct IdleLimits {
+    /// The time between two passes.
     pub(crate) interval: Duration,
     keep_alive: u32,
     timeout: u32,
 }
 
-impl Patience {
-    /// With passes that are at most `longest` apart.
+impl IdleLimits {
+    /// Chooses an interval of at most `longest`.
     pub(crate) fn new(keep_alive: Duration, timeout: Duration, longest: Duration) -> Self {
-        // A link is closed up to two passes late. That must be before QUIC gives it up without a goodbye, a quarter late.
+        // A connection is closed up to two passes late. That must happen before QUIC's own timeout, which is 25 %
+        // longer and sends no goodbye.
         let interval = keep_alive.min(timeout / 20).clamp(Duration::from_millis(1), longest);
         let passes = |time: Duration| time.as_millis().div_ceil(interval.as_millis()).try_into();
         Self {
@@ -26,7 +27,7 @@ impl Patience {
     }
 }
 
-/// Bytes read from a link and writes to it, as of the last pass, and for how many passes each has not changed.
+/// A connection's read and write counters at the last pass, and for how many passes each has not changed.
 #[derive(Debug, Default)]
 pub(crate) struct Idle {
     read: u64,
@@ -43,15 +44,16 @@ pub(crate) enum Due {
 }
 
 impl Idle {
-    pub(crate) fn pass(&mut self, read: u64, writes: u64, patience: Patience) -> Option<Due> {
+    pub(crate) fn pass(&mut self, read: u64, writes: u64, limits: IdleLimits) -> Option<Due> {
         self.unread = if read == self.read { self.unread.saturating_add(1) } else { 0 };
         self.unwritten = if writes == self.writes { self.unwritten.saturating_add(1) } else { 0 };
         (self.read, self.writes) = (read, writes);
-        if self.unread >= patience.timeout {
+        if self.unread >= limits.timeout {
             return Some(Due::Close);
         }
-        // Once for each such time: the ping is a write. A client that only receives is asked before it is given up.
-        (self.unwritten == patience.keep_alive || self.unread == patience.timeout / 2).then_some(Due::Ping)
+        // The ping is itself a write, which restarts the count. A client that only receives is pinged at half the
+        // timeout.
+        (self.unwritten == limits.keep_alive || self.unread == limits.timeout / 2).then_some(Due::Ping)
     }
 }
 
@@ -59,14 +61,14 @@ impl Idle {
 mod tests {
     use super::*;
 
-    const PATIENCE: Patience = Patience { interval: Duration::from_secs(1), keep_alive: 15, timeout: 60 };
+    const LIMITS: IdleLimits = IdleLimits { interval: Duration::from_secs(1), keep_alive: 15, timeout: 60 };
 
     /// What was due, and in which pass. `traffic` gives the bytes read and the writes done by then.
     fn run(traffic: impl Fn(u64) -> (u64, u64)) -> Vec<(u64, Due)> {
         let mut idle = Idle::default();
         let due = |pass| {
             let (read, writes) = traffic(pass);
-            idle.pass(read, writes, PATIENCE).map(|due| (pass, due))
+            idle.pass(read, writes, LIMITS).map(|due| (pass, due))
         };
         (1..=60).filter_map(due).collect()
     }
@@ -82,9 +84,9 @@ mod tests {
 
     #[test]
     fn times_are_rounded_up_to_passes() {
-        let patience = Patience::new(Duration::from_millis(1_001), Duration::MAX, Duration::from_secs(1));
-        assert_eq!((patience.keep_alive, patience.timeout), (2, u32::MAX));
-        let short = Patience::new(Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(1));
+        let limits = IdleLimits::new(Duration::from_millis(1_001), Duration::MAX, Duration::from_secs(1));
+        assert_eq!((limits.keep_alive, limits.timeout), (2, u32::MAX));
+        let short = IdleLimits::new(Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(1));
         assert_eq!((short.interval, short.keep_alive, short.timeout), (Duration::from_millis(50), 4, 20));
     }
 }

@@ -1,480 +1,380 @@
-use std::fmt;
+//! Serves one client, from the welcome to the goodbye.
+
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use sinew_connection::CallQueue;
-use sinew_connection::{self as writer, Wrote};
+use sinew_connection::{
+    CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, Handler, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote, not_sent,
+    overflow, sleep_until, write,
+};
 use sinew_core::ReceiveWindow;
-use sinew_link::{Fill, LinkError, LinkReader, LinkWriter};
+use sinew_link::LinkError;
 use sinew_observe::CloseReason;
-use sinew_pubsub::{Origin, Outbox, Publisher, Subscription};
+use sinew_pubsub::{Block, Origin, Outbox, Publisher, Submission, Wants};
 use sinew_services::calls::Port;
 use sinew_services::find::Owner;
-use sinew_wire::{Control, Features, Limit, Refusal, Welcome};
-use tokio::task::JoinHandle;
+use sinew_wire::publish::{Flags, PublishHeader};
+use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, Welcome};
 use tracing::{debug, info};
 
-use crate::client::gateway::Context;
-use crate::client::pulse::{Awake, Beat, Pulse};
-use crate::client::questions::Questions;
-use crate::client::roster::{Member, Seat};
-use crate::client::vital::GONE;
-use crate::client::watch::{State, Watching};
+use crate::client::context::Context;
+use crate::client::liveness::DEAD_AFTER;
+use crate::client::monitor::{Findings, Registration};
+use crate::client::provider::{ProviderCheck, Trigger, Verdict};
+use crate::client::requests::Requests;
+use crate::client::subscriptions::Subscriptions;
+use crate::client::table::{Client, ClientSlot};
 
-/// How long a client's frames may be worked on at a stretch before others have their turn, and how many of them are handled
-/// before the clock is looked at.
-const STRETCH: Duration = Duration::from_millis(1);
-const BETWEEN_LOOKS: usize = 8;
-
-/// After a pause of so long a client is idle: it gets no memory that it has no use for.
+/// A client that pauses this long between frames is idle, and its buffers are freed after each read.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// How long the peer may take to end its side after our goodbye.
-const FAREWELL: Duration = Duration::from_secs(1);
-/// And one that does not answer.
-const SHORT_FAREWELL: Duration = Duration::from_millis(50);
+/// Pings and runs that may queue behind a blocked run, whatever their size.
+const MAX_BACKLOG: usize = 65_536;
 
-/// A link that was admitted.
-#[derive(Debug)]
-pub(crate) struct Parts {
-    pub(crate) reader: LinkReader,
-    pub(crate) writer: LinkWriter,
-    pub(crate) welcome: Welcome,
-    pub(crate) member: Arc<Member>,
-}
+/// Default deadline of an acknowledged publish.
+const ACK_DEADLINE: Duration = Duration::from_secs(10);
 
-/// What the reader task of a session owns.
+/// Default deadline of a delivery report. It is shorter than the realm needs to declare a node dead.
+const REPORT_DEADLINE: Duration = Duration::from_secs(2);
+
 struct Session {
     context: Arc<Context>,
-    member: Arc<Member>,
-    outbox: Arc<Outbox>,
+    client: Arc<Client>,
+    outgoing: Arc<Outgoing>,
+    calls: Arc<CallQueue>,
     publisher: Publisher,
-    subscriptions: HashMap<u32, Arc<Subscription>>,
-    /// Those that are members of queue groups.
-    shares: usize,
     credit: ReceiveWindow,
-    calls: Served,
-    pulse: Pulse,
-    watching: Watching,
-    /// When the client was last heard after so long a silence that it may have given the link up.
-    heard_late: Option<Instant>,
-    /// It does not answer, and others do what they can of its work.
-    silent: bool,
-    /// No more is taken than is under way.
-    draining: bool,
-    /// It has announced a procedure just now.
-    serves: bool,
-    /// When the client was heard last.
-    heard: Instant,
-}
-
-/// What others reach the client by.
-struct Served {
-    questions: Questions,
+    subscriptions: Subscriptions,
+    requests: Requests,
     port: Port,
-    lane: Arc<CallQueue>,
+    provider: ProviderCheck,
+    monitor: Registration,
+    /// When the last frame arrived.
+    heard: Instant,
+    /// When a frame last arrived after a pause so long that the client may have given up on this connection.
+    heard_late: Option<Instant>,
+    draining: bool,
+    /// The current batch of frames has announced a procedure.
+    serves: bool,
 }
 
 /// Runs a session to its end.
-pub(crate) async fn run(parts: Parts, seat: Seat, context: Arc<Context>) {
-    let Parts { mut reader, writer, welcome, member } = parts;
-    let metrics = context.metrics.clone();
+pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientSlot, context: Arc<Context>) {
+    let (client, metrics) = (&slot.client, &context.metrics);
     metrics.links_opened.inc();
     metrics.clients.inc();
-    info!(session = member.session, peer = %member.peer.short(), name = %member.name, remote = %member.remote, "client connected");
+    info!(session = client.session, peer = %client.peer.short(), name = %client.name, remote = %client.remote, "client connected");
 
-    let outbox = Outbox::new(welcome.features);
-    let features = welcome.features;
-    outbox.control(&Control::Welcome(welcome));
-    if features.contains(Features::LIMITS) {
-        let allowed = context.calls.max_per_client() as u64;
-        outbox.control(&Control::Limit { limit: Limit::CallsPerClient, allowed });
+    let (mut session, mut connection) = Session::start(*greeting, welcome, client, &context);
+    let Err(end) = session.serve(&mut connection).await;
+    if matches!(end, End::Closed(Refusal::Draining)) {
+        // The client may have published more before it read the goodbye.
+        connection.read_to_end(&mut session, CLOSE_TIMEOUT).await;
     }
-    let lane = CallQueue::new(context.config.call_queue);
-    let (awake, watching) = (Arc::new(Awake::default()), context.watch.begin(Arc::clone(&outbox), reader.signs()));
-    let (bytes_out, written, told) = (metrics.bytes_out.clone(), watching.written(), Arc::clone(&awake));
-    let mut writing = tokio::spawn(writer::write(writer, Arc::clone(&**outbox), Arc::clone(&lane), move |wrote| {
-        if let Wrote::Sent { bytes, .. } = wrote {
-            bytes_out.inc_by(bytes as u64);
-            written();
+    let (close, reason) = match &end {
+        End::Goodbye(Refusal::Idle(_)) => {
+            (CloseReason::Client, "the client timed out waiting for this node".to_owned())
         }
-        told.note(wrote);
-    }));
-
-    let pulse = Pulse::new(awake, Arc::clone(&lane), reader.probe(), context.config.provider_silence);
-    let links = Links { outbox: Arc::clone(&outbox), lane, pulse, watching };
-    let mut session = Session::new(&context, Arc::clone(&member), links);
-    let end = session.serve(&mut reader, &mut writing).await;
-    if matches!(end, End::Writer(Some(Refusal::Draining))) {
-        session.read_rest(&mut reader).await;
-    }
-    let reason = end.to_string();
-    let close = session.end(end, &mut writing).await;
+        End::Goodbye(_) => (CloseReason::Client, Refusal::Closed.to_string()),
+        End::Closed(reason) | End::Refused(reason) => (reason.into(), reason.to_string()),
+        End::Eof | End::Broken(_) | End::Silent(_) => {
+            (CloseReason::Lost, format!("the client was killed or vanished: {end}"))
+        }
+    };
+    // Boxed, so that an idle session does not carry a second copy of its state.
+    Box::pin(session.end(&end, close, &mut connection)).await;
 
     metrics.clients.dec();
     metrics.link_closed(close).inc();
-    info!(session = member.session, peer = %member.peer.short(), reason, "client gone");
-    drop(seat);
-}
-
-/// How much of what is buffered was handled.
-enum Read {
-    All,
-    Some,
-}
-
-/// How a session's work came to its end.
-#[derive(Debug)]
-enum End {
-    /// The peer said goodbye.
-    Goodbye,
-    /// The peer said goodbye because it has heard nothing from this node.
-    GaveUp,
-    /// The peer ended its stream without a word.
-    Peer,
-    /// We refuse to go on.
-    Refused(Refusal),
-    /// It has given no sign of life for so long, though asked, or its host says that nobody is there any more.
-    Gone(Duration),
-    /// The writer is done: the outbox was closed, or the link broke.
-    Writer(Option<Refusal>),
-    /// The link broke.
-    Broken(LinkError),
-    /// The drain ran out of patience.
-    Aborted,
-}
-
-/// For the log.
-impl fmt::Display for End {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const LOST: &str = "the client was killed or vanished";
-        match self {
-            Self::Goodbye => Refusal::Closed.fmt(f),
-            Self::GaveUp => f.write_str("the client has heard nothing from this node for too long"),
-            Self::Peer => write!(f, "{LOST}: its connection ended without a goodbye"),
-            Self::Writer(None) => write!(f, "{LOST}: its connection broke"),
-            Self::Broken(error) => write!(f, "{LOST}: {error}"),
-            Self::Gone(silence) => write!(f, "{LOST}: nothing received for {} ms", silence.as_millis()),
-            Self::Refused(refusal) | Self::Writer(Some(refusal)) => refusal.fmt(f),
-            Self::Aborted => Refusal::Draining.fmt(f),
-        }
-    }
-}
-
-impl End {
-    /// What the peer is told, and what is counted.
-    fn reason(self) -> (Refusal, CloseReason) {
-        match self {
-            Self::Goodbye | Self::GaveUp => (Refusal::Closed, CloseReason::Client),
-            Self::Peer => (Refusal::Closed, CloseReason::Lost),
-            Self::Writer(None) => (Refusal::Protocol("the link broke".to_owned()), CloseReason::Lost),
-            Self::Broken(error) => (Refusal::Protocol(error.to_string()), CloseReason::Lost),
-            Self::Gone(silence) => (Refusal::Idle(silence.as_millis() as u64), CloseReason::Lost),
-            Self::Aborted => (Refusal::Draining, CloseReason::Draining),
-            Self::Refused(refusal) | Self::Writer(Some(refusal)) => {
-                let close = CloseReason::from(&refusal);
-                (refusal, close)
-            }
-        }
-    }
-}
-
-impl Served {
-    /// The link is gone. What was not written to it is known not to have been executed.
-    fn end(self) {
-        let Self { questions, mut port, lane } = self;
-        let unwritten = lane.close();
-        // Who calls from now on finds the client gone from the listing.
-        drop(questions);
-        writer::not_sent(unwritten, |frame| _ = port.frame(frame, Instant::now()));
-    }
-}
-
-/// What belongs to the link of a session.
-struct Links {
-    outbox: Arc<Outbox>,
-    lane: Arc<CallQueue>,
-    pulse: Pulse,
-    watching: Watching,
+    info!(session = client.session, peer = %client.peer.short(), reason, "client gone");
 }
 
 impl Session {
-    fn new(context: &Arc<Context>, member: Arc<Member>, links: Links) -> Self {
-        let Links { outbox, lane, pulse, watching } = links;
-        let origin = Arc::new(Origin { peer: member.peer, instance: member.instance });
-        let owner = Owner { session: member.session, peer: member.peer, instance: member.instance };
-        let largest = context.bounds.run.frame.run as u64;
-        Self {
-            publisher: context.pubsub.publisher(origin, Arc::clone(&outbox)),
-            credit: ReceiveWindow::new(context.config.publish_window, largest),
-            calls: Served {
-                questions: Questions::new(context, &outbox, owner),
-                port: context.calls.client(owner, Arc::clone(&lane)),
-                lane,
+    fn start(greeting: Greeting, welcome: Welcome, client: &Arc<Client>, context: &Arc<Context>) -> (Self, Connection) {
+        let (config, features, (reader, writer)) = (&context.config, welcome.features, greeting.finish());
+        let outbox = Outbox::new(features);
+        let (outgoing, calls) = (Arc::clone(&**outbox), CallQueue::new(config.call_queue));
+        outgoing.control(&Control::Welcome(welcome));
+        if features.contains(Features::LIMITS) {
+            let allowed = context.calls.max_per_client() as u64;
+            outgoing.control(&Control::Limit { limit: Limit::CallsPerClient, allowed });
+        }
+        let origin = Arc::new(Origin { peer: client.peer, instance: client.instance });
+        let owner = Owner { session: client.session, peer: client.peer, instance: client.instance };
+        let trigger = Arc::new(Trigger::default());
+        let session = Self {
+            context: Arc::clone(context),
+            client: Arc::clone(client),
+            outgoing: Arc::clone(&outgoing),
+            calls: Arc::clone(&calls),
+            publisher: context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&outbox)),
+            credit: ReceiveWindow::new(config.publish_window, context.run_limits.frame.run as u64),
+            subscriptions: Subscriptions {
+                context: Arc::clone(context),
+                client: Arc::clone(client),
+                origin,
+                outbox,
+                outgoing: Arc::clone(&outgoing),
+                active: HashMap::new(),
+                in_groups: 0,
             },
-            pulse,
-            watching,
+            requests: Requests::new(context, &outgoing, owner),
+            port: context.calls.client(owner, Arc::clone(&calls)),
+            provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),
+            monitor: context.monitor.register(Arc::clone(&outgoing), reader.signs()),
+            heard: Instant::now(),
             heard_late: None,
-            silent: false,
             draining: false,
             serves: false,
-            heard: Instant::now(),
-            context: Arc::clone(context),
-            member,
-            outbox,
-            subscriptions: HashMap::new(),
-            shares: 0,
-        }
+        };
+        let (bytes_out, written) = (context.metrics.bytes_out.clone(), session.monitor.written());
+        let writer = write(writer, outgoing, calls, move |wrote| {
+            if let Wrote::Sent { bytes, .. } = wrote {
+                bytes_out.inc_by(bytes as u64);
+                written();
+            }
+            trigger.note(wrote);
+        });
+        (session, Connection::new(reader, writer))
     }
 
-    /// Reads frames until the session ends for one reason or another.
-    async fn serve(&mut self, reader: &mut LinkReader, writing: &mut JoinHandle<Result<Refusal, LinkError>>) -> End {
-        let woken = self.publisher.woken();
-        // The node may have begun to drain before there was anybody to tell.
-        if let Err(end) = self.hear_news() {
-            return end;
-        }
+    async fn serve(&mut self, connection: &mut Connection) -> Result<std::convert::Infallible, End> {
+        let unblocked = self.publisher.woken();
+        // A drain may have started before the session registered with the monitor.
+        self.check_monitor()?;
         loop {
-            let patience = self.publisher.deadline();
-            let mut done = Read::All;
+            let deadline = self.publisher.deadline();
             tokio::select! {
                 biased;
-                () = self.watching.news() => if let Err(end) = self.hear_news() {
-                    return end;
-                },
-                written = &mut *writing => return match written {
-                    Ok(Ok(reason)) => End::Writer(Some(reason)),
-                    Ok(Err(error)) => End::Broken(error),
-                    Err(_panicked) => End::Writer(None),
-                },
-                // Before the reader, which has something to do for as long as the client talks.
-                () = woken.notified(), if self.publisher.is_parked() => self.publisher.advance(Instant::now()),
-                filled = reader.fill() => {
-                    let before = std::mem::replace(&mut self.heard, Instant::now());
-                    let pause = self.heard.saturating_duration_since(before);
-                    if self.is_long(pause) {
-                        self.heard_late = Some(self.heard);
-                    }
-                    match filled {
-                        Ok(Fill::Frames) => self.pulse.heard(self.heard),
-                        Ok(Fill::End) => return End::Peer,
-                        Err(LinkError::Frame(error)) => return End::Refused(error.into()),
-                        Err(error) => return End::Broken(error),
-                    }
-                    match self.read(reader, self.heard) {
-                        Ok(read) => done = read,
-                        Err(end) => return end,
-                    }
-                    if patience.is_some_and(|at| at <= self.heard) {
-                        self.publisher.advance(self.heard);
-                    }
-                    if pause >= IDLE {
-                        reader.shrink();
-                        self.calls.lane.shrink();
-                    }
-                }
-                () = self.pulse.due() => if let Err(end) = self.look() {
-                    return end;
-                },
-                () = sleep_until(patience) => self.publisher.advance(Instant::now()),
-            }
-            if std::mem::take(&mut self.serves) {
-                self.pulse.serves(reader);
+                // These two come first, because the connection of a busy client is always readable.
+                () = self.monitor.changed() => self.check_monitor()?,
+                () = unblocked.notified(), if self.publisher.is_parked() => self.publisher.advance(Instant::now()),
+                readable = connection.readable() => self.read(readable, connection, deadline)?,
+                () = self.provider.due() => self.check_provider()?,
+                () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
             }
             self.return_credit();
             if !self.draining
-                && let Some(reason) = self.stuck()
+                && let Some(reason) = overflow(&self.outgoing, &self.calls)
             {
-                return End::Refused(reason);
+                return Err(reason.into());
             }
-            // A publisher whose data never runs dry must not keep the others from their turn.
-            match done {
-                Read::All => tokio::task::consume_budget().await,
-                Read::Some => {
-                    self.watching.note_backlog();
-                    tokio::task::yield_now().await;
-                }
-            }
+            connection.yield_now().await;
         }
     }
 
-    /// Looks whether a client that has calls to answer is alive.
-    fn look(&mut self) -> Result<(), End> {
-        let port = &self.calls.port;
-        match self.pulse.look(|| port.open(), self.heard, Instant::now()) {
-            Beat::Fine => {}
-            Beat::Ask => self.outbox.control(&Control::Ping { nonce: 0 }),
-            Beat::Silent(reason) => return Err(End::Refused(reason)),
-            Beat::Gone(silence) => return Err(End::Gone(silence)),
+    fn read(
+        &mut self,
+        readable: Result<(), End>,
+        connection: &mut Connection,
+        deadline: Option<Instant>,
+    ) -> Result<(), End> {
+        let now = Instant::now();
+        let pause = now.saturating_duration_since(std::mem::replace(&mut self.heard, now));
+        if self.is_long(pause) {
+            self.heard_late = Some(now);
+        }
+        readable?;
+        self.provider.received(now);
+        connection.dispatch(self, now)?;
+        if connection.has_backlog() {
+            self.monitor.note_backlog();
+        }
+        // The deadline's timer is not polled while there is more to read.
+        if deadline.is_some_and(|at| at <= now) {
+            self.publisher.advance(now);
+        }
+        if std::mem::take(&mut self.serves) {
+            self.provider.serves(connection.reader());
+        }
+        if pause >= IDLE {
+            connection.reader().shrink();
+            self.calls.shrink();
         }
         Ok(())
     }
 
-    /// What was found out about the client's life, and whether the node drains. Credit that was kept back goes out with it.
-    fn hear_news(&mut self) -> Result<(), End> {
+    fn publish(&mut self, body: &[u8], now: Instant) -> Result<(), Refusal> {
+        let (header, bytes) = PublishHeader::decode(body)?;
+        let PublishHeader { flags, topic, entries_len, messages, first_seq, ttl_ms, deadline_ms } = header;
+        let topic = self.publisher.topic(topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+        if topic.is_reserved() {
+            return Err(Refusal::Reserved);
+        }
+        let block = Block { bytes, packed: flags.contains(Flags::PACKED), entries_len, messages, first_seq, ttl_ms };
+        let run = self.publisher.read(topic, block, &self.context.run_limits, now)?;
+        let config = &self.context.config;
+        if self.credit.receive(run.entries.len() as u64).is_err() {
+            return Err(Refusal::Limit { limit: Limit::PublishCredit, allowed: config.publish_window });
+        }
+        let (retain, require_subscribers) = (flags.contains(Flags::RETAIN), flags.contains(Flags::REQUIRE_SUBSCRIBERS));
+        let (wants, default) = if flags.contains(Flags::ACKED) {
+            (Some(Wants::Confirmed), ACK_DEADLINE)
+        } else if flags.contains(Flags::REPORT) || require_subscribers {
+            (Some(Wants::Queued), REPORT_DEADLINE)
+        } else {
+            (None, ACK_DEADLINE)
+        };
+        let deadline = if deadline_ms == 0 { default } else { Duration::from_millis(deadline_ms.into()) };
+        let deadline = deadline.min(config.max_deadline);
+        self.publisher.submit(Submission { run, wants, deadline, retain, require_subscribers }, now);
+        Ok(())
+    }
+
+    fn control(&mut self, control: Control, now: Instant) -> Result<(), End> {
+        match control {
+            Control::DeliverCredit { subscription, bytes } => {
+                // An unknown number is no error: the credit may have crossed the subscription's end on the link.
+                if let Some(subscription) = self.subscriptions.active.get(&subscription) {
+                    subscription.grant(bytes).map_err(|_| End::violation("more delivery credit than was spent"))?;
+                }
+            }
+            Control::DeliverAck { token } => self.subscriptions.outbox.confirm(token),
+            Control::Subscribe(subscribe) => self.subscriptions.subscribe(subscribe, None, now)?,
+            Control::Resume { subscribe, position } => self.subscriptions.subscribe(subscribe, Some(position), now)?,
+            Control::Unsubscribe { subscription } => self.subscriptions.unsubscribe(subscription),
+            Control::Ping { .. } if self.publisher.backlog() > MAX_BACKLOG => {
+                return Err(End::violation("too much sent while a publish waits"));
+            }
+            Control::Ping { nonce } => self.publisher.barrier(nonce),
+            Control::Pong { .. } => {}
+            Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),
+            Control::Hello(_) => return Err(End::violation("a second hello")),
+            request => {
+                self.serves |= matches!(request, Control::Serve(_));
+                if !self.requests.handle(request) {
+                    return Err(End::violation("a frame that only a node sends"));
+                }
+            }
+        }
+        self.monitor.in_group.store(self.subscriptions.in_groups > 0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn check_provider(&mut self) -> Result<(), End> {
+        match self.provider.check(|| self.port.open(), self.heard, Instant::now()) {
+            Verdict::Fine => {}
+            Verdict::Ping => self.outgoing.control(&Control::Ping { nonce: 0 }),
+            Verdict::Silent(reason) => return Err(reason.into()),
+            Verdict::Dead(silence) => return Err(End::Silent(silence)),
+        }
+        Ok(())
+    }
+
+    /// Acts on the monitor's findings and on a drain, and returns any remaining credit.
+    fn check_monitor(&mut self) -> Result<(), End> {
         if self.context.abort.is_cancelled() {
-            return Err(End::Aborted);
+            return Err(Refusal::Draining.into());
         }
-        let State { silent, gone, idle } = self.watching.state();
-        if std::mem::replace(&mut self.silent, silent) != silent {
-            debug!(session = self.member.session, silent, "whether the client answers has changed");
-            self.outbox.set_silent(silent);
-        }
+        let Findings { silent, dead, idle } = self.monitor.findings();
+        self.subscriptions.outbox.set_silent(silent);
         self.flush_credit();
         if self.context.draining.is_cancelled() && !std::mem::replace(&mut self.draining, true) {
-            self.outbox.close(Refusal::Draining, true);
+            self.outgoing.close(Refusal::Draining, true);
         }
-        if let Some(silence) = gone {
-            return Err(End::Gone(silence));
-        }
-        if idle {
-            let allowed = self.context.config.idle_timeout.as_millis() as u64;
-            return Err(End::Refused(Refusal::Limit { limit: Limit::IdleTime, allowed }));
-        }
-        Ok(())
-    }
-
-    /// Outbox and lane give a client up that does not read; its writer, stuck in a write, would not notice.
-    fn stuck(&self) -> Option<Refusal> {
-        let lane = &self.calls.lane;
-        let stuck = || Refusal::Limit { limit: Limit::CallQueue, allowed: lane.max() as u64 };
-        self.outbox.closing().or_else(|| lane.stuck().then(stuck))
-    }
-
-    /// After a drain's goodbye: takes what the client had sent before it read that, until it ends its side.
-    async fn read_rest(&mut self, reader: &mut LinkReader) {
-        let rest = async {
-            while let Ok(Fill::Frames) = reader.fill().await
-                && self.read(reader, Instant::now()).is_ok()
-            {
-                tokio::task::yield_now().await;
-            }
-        };
-        let _timed_out = tokio::time::timeout(FAREWELL, rest).await;
-    }
-
-    /// Handles the whole frames that are buffered, for a while.
-    fn read(&mut self, reader: &mut LinkReader, now: Instant) -> Result<Read, End> {
-        let begun = Instant::now();
-        loop {
-            for _ in 0..BETWEEN_LOOKS {
-                match reader.next_frame() {
-                    Ok(Some(frame)) => self.handle(frame, now)?,
-                    Ok(None) => return Ok(Read::All),
-                    Err(LinkError::Frame(error)) => return Err(End::Refused(error.into())),
-                    Err(error) => return Err(End::Broken(error)),
-                }
-                // One such frame may take longer than thousands of others.
-                if self.publisher.has_searched() {
-                    break;
-                }
-            }
-            if begun.elapsed() >= STRETCH {
-                return Ok(Read::Some);
-            }
+        let allowed = self.context.config.idle_timeout.as_millis() as u64;
+        match dead {
+            Some(silence) => Err(End::Silent(silence)),
+            None if idle => Err(Refusal::Limit { limit: Limit::IdleTime, allowed }.into()),
+            None => Ok(()),
         }
     }
 
-    /// Credit goes back by the half window, which costs few frames; a rest goes soon after, and before a goodbye.
+    /// Returns credit half a window at a time, to save frames. The remainder follows at the monitor's next check.
     fn return_credit(&mut self) {
         let processed = self.publisher.take_processed();
         if processed == 0 {
             return;
         }
         match self.credit.consume(processed) {
-            Some(bytes) => self.outbox.control(&Control::PublishCredit { bytes }),
+            Some(bytes) => self.outgoing.control(&Control::PublishCredit { bytes }),
             None if self.draining => self.flush_credit(),
-            None => self.watching.owe(),
+            None => self.monitor.schedule_credit(),
         }
     }
 
     fn flush_credit(&mut self) {
         if let Some(bytes) = self.credit.flush() {
-            self.outbox.control(&Control::PublishCredit { bytes });
+            self.outgoing.control(&Control::PublishCredit { bytes });
         }
     }
 
-    /// Whether a pause between two reads is longer than keep-alives allow: one of the two was stopped, or the network cut.
+    /// Whether a pause is longer than keep-alives allow. Then the client or the node was stopped, or the network cut.
     fn is_long(&self, pause: Duration) -> bool {
         pause > self.context.config.idle_timeout * 3 / 4
     }
 
-    /// Whether the session ends for silence of either side, so that the client may come back and ask what it has missed.
+    /// Whether the session ended by a timeout on either side, so that the client may come back.
     fn may_resume(&self, end: &End) -> bool {
         match end {
-            End::GaveUp
+            End::Goodbye(Refusal::Idle(_))
             | End::Broken(LinkError::TimedOut)
             | End::Refused(Refusal::Limit { limit: Limit::IdleTime, .. }) => true,
-            End::Gone(silence) if *silence >= GONE => true,
-            // As for a killed client, unless the silence before or a new link says otherwise.
-            End::Peer | End::Broken(_) | End::Gone(_) => {
+            End::Silent(silence) if *silence >= DEAD_AFTER => true,
+            // The client was probably killed, unless a long pause came first or it has already reconnected.
+            End::Eof | End::Broken(_) | End::Silent(_) => {
                 self.is_long(self.heard.elapsed())
-                    || self.heard_late.is_some_and(|at| at.elapsed() < GONE)
-                    || !self.context.roster.other_sessions(&self.member).is_empty()
+                    || self.heard_late.is_some_and(|at| at.elapsed() < DEAD_AFTER)
+                    || !self.context.clients.other_sessions(&self.client).is_empty()
             }
-            End::Goodbye | End::Refused(_) | End::Writer(_) | End::Aborted => false,
+            End::Goodbye(_) | End::Refused(_) | End::Closed(_) => false,
         }
     }
 
-    /// Settles everything the session held. Returns the reason for the metric.
-    async fn end(self, end: End, writing: &mut JoinHandle<Result<Refusal, LinkError>>) -> CloseReason {
-        let may_resume = self.may_resume(&end);
-        let Self { context, member, outbox, publisher, subscriptions, calls, .. } = self;
-        debug!(session = member.session, ?end, "session ends");
-        calls.end();
-        let patience = if matches!(end, End::Gone(_)) { SHORT_FAREWELL } else { FAREWELL };
-        let (reason, close) = end.reason();
+    /// Releases everything that the session holds, and sends the goodbye.
+    async fn end(self, end: &End, close: CloseReason, connection: &mut Connection) {
+        let may_resume = self.may_resume(end);
+        let Self { context, client, outgoing, calls, publisher, mut subscriptions, requests, mut port, .. } = self;
+        debug!(session = client.session, ?end, "session ends");
+        let unwritten = calls.close();
+        // Its leases end first, so that the retries of these calls choose another provider.
+        drop(requests);
+        not_sent(unwritten, |frame| _ = port.frame(frame, Instant::now()));
+        drop(port);
         if close == CloseReason::Lost {
-            // What it has not confirmed is for others.
-            outbox.set_silent(true);
+            // Passes its unconfirmed messages to the other members of its queue groups.
+            subscriptions.outbox.set_silent(true);
         }
-        let mut begun = Instant::now();
-        for number in subscriptions.into_keys() {
-            match member.subscriptions.lock().remove(&number) {
-                Some(subscription) if may_resume => context.pubsub.suspend(&subscription, publisher.origin(), begun),
-                Some(subscription) => context.pubsub.end(&subscription),
-                None => {}
-            }
-            // A thousand full queues take long to empty.
-            if begun.elapsed() >= STRETCH {
-                tokio::task::yield_now().await;
-                begun = Instant::now();
-            }
-        }
+        subscriptions.end(may_resume).await;
         drain_publisher(publisher, &context).await;
-        outbox.close(reason.clone(), false);
-        if !writing.is_finished() && tokio::time::timeout(patience, &mut *writing).await.is_err() {
-            writing.abort();
-        }
-        outbox.abandon();
-        if let Refusal::Limit { limit, .. } = &reason {
-            context.metrics.limit_refused(*limit).inc();
-        }
-        close
+        let reason = if let End::Broken(error) = end { Refusal::Protocol(error.to_string()) } else { end.goodbye() };
+        outgoing.close(context.counted(reason), false);
+        connection.close(if matches!(end, End::Silent(_)) { SHORT_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT }).await;
+        subscriptions.outbox.abandon();
     }
 }
 
-/// What the client had published before it left is still delivered: each run waits as long as it may.
+impl Handler for Session {
+    fn frame(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), End> {
+        self.context.metrics.bytes_in.inc_by((HEADER_LEN + frame.body.len()) as u64);
+        match frame.kind {
+            FrameKind::Publish => Ok(self.publish(frame.body, now)?),
+            FrameKind::Control => self.control(Control::decode(frame.body)?, now),
+            FrameKind::Call => Ok(self.port.frame(frame.body, now)?),
+            FrameKind::Deliver => Err(End::violation("a client does not send deliver frames")),
+            FrameKind::Forward | FrameKind::Mesh => Err(End::violation("a client does not send frames between nodes")),
+        }
+    }
+
+    fn was_expensive(&mut self) -> bool {
+        self.publisher.has_searched()
+    }
+}
+
+/// Delivers the blocked runs of a client that has left. Each waits no longer than its own deadline.
 async fn drain_publisher(mut publisher: Publisher, context: &Context) {
-    let woken = publisher.woken();
+    let unblocked = publisher.woken();
     while publisher.is_parked() {
         tokio::select! {
             () = context.abort.cancelled() => return,
-            () = woken.notified() => {}
+            () = unblocked.notified() => {}
             () = sleep_until(publisher.deadline()) => {}
         }
         publisher.advance(Instant::now());
     }
 }
 
-async fn sleep_until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at.into()).await,
-        None => std::future::pending().await,
-    }
-}
-
-mod frames;
 #[cfg(test)]
 mod tests;

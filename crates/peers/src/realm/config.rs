@@ -1,15 +1,19 @@
 use std::time::Duration;
 
-use sinew_link::pool::PoolConfig;
 use sinew_membership::MembershipConfig;
 use sinew_wire::Features;
 
-/// Limits and times of the mesh. The defaults are for up to several hundred nodes.
+use crate::pool::PoolConfig;
+
+/// How long a node that leaves gives the overlay to announce that, before it closes its links.
+pub(crate) const LEAVE_TIME: Duration = Duration::from_millis(200);
+
+/// Limits and timeouts of the mesh. The defaults suit up to several hundred nodes.
 #[derive(Debug, Clone)]
 pub struct MeshConfig {
-    /// The realm: in every hello and every record.
+    /// The realm's name, sent in every hello and record.
     pub realm: String,
-    /// What this node calls itself in its hello, for people.
+    /// The node's name for people, published in its record. May be empty.
     pub name: String,
     /// Limits and times of the membership.
     pub membership: MembershipConfig,
@@ -17,7 +21,7 @@ pub struct MeshConfig {
     pub pool: PoolConfig,
     /// What this node can do beyond the base protocol.
     pub features: Features,
-    /// Time for each step of a handshake: the answer to a hello, and to that. Default 3 s.
+    /// Timeout for each step of a greeting. Default 3 s.
     pub handshake_timeout: Duration,
     /// How long a link from a node whose record is not known yet may wait for it. Default 3 s.
     pub stranger_timeout: Duration,
@@ -31,24 +35,23 @@ pub struct MeshConfig {
     pub direct_first: Duration,
     /// Pause between the first tries of a peer's addresses. Default 250 ms.
     pub stagger: Duration,
-    /// A peer from which nothing was heard for so long is asked for a sign of life, while something is on its way to it.
-    /// Default 500 ms.
+    /// While messages to a peer are in flight, it is pinged after this much silence. Default 500 ms.
     pub ping_after: Duration,
-    /// After so long without one the link is lost, and dialled again. Time in which this process itself did not run does not
-    /// count. Default 2.75 s.
+    /// The link is dropped and redialled after this much silence, not counting time in which this process was stopped.
+    /// Default 2.75 s.
     pub dead_after: Duration,
-    /// The same two times for a link with calls under way: who has sent them wants to know soon. Defaults 400 ms and 2 s.
+    /// Replaces `ping_after` while calls are open. Default 400 ms.
     pub call_ping_after: Duration,
-    /// See [`MeshConfig::call_ping_after`].
+    /// Replaces `dead_after` while calls are open. Default 2 s.
     pub call_dead_after: Duration,
     /// Bytes of calls that may wait to be written to one node. Default 16 MiB.
     pub call_queue: usize,
-    /// The same for a link with nothing on its way: it is asked after this time, and lost after twice of it. Default 15 s.
+    /// An idle link is pinged after this much silence, and dropped after twice as much. Default 15 s.
     pub keep_alive: Duration,
-    /// How often a better path is looked for while a link runs over the overlay, or over TLS though the peer has a QUIC
-    /// address; of the latter ever more seldom, up to 16 times as long. Default 30 s.
+    /// How often a link over the overlay or TLS tries a better path. For TLS the interval doubles after each failure,
+    /// up to 16 times this value. Default 30 s.
     pub upgrade_interval: Duration,
-    /// Decides about jitter; of two nodes with the same seed nothing worse comes than dialling at the same time.
+    /// Seeds the jitter. Two nodes with the same seed only tend to dial at the same time.
     pub seed: u64,
 }
 

@@ -3,8 +3,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use sinew_connection::Greeting;
 use sinew_link::Dialer;
-use sinew_link::pool::Closed;
 use sinew_membership::{NodeInfo, Record};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::Overlay;
@@ -14,10 +14,12 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::pool::Closed;
+use crate::pool::handle::Pool;
 use crate::realm::config::MeshConfig;
 use crate::realm::counters::MeshCounters;
-use crate::realm::nodes::Nodes;
-use crate::realm::pool::Pool;
+use crate::realm::info::{LinkInfo, Path};
+use crate::realm::members::Members;
 
 /// What the tasks of the mesh share.
 #[derive(Debug)]
@@ -27,29 +29,29 @@ pub(crate) struct Context {
     pub(crate) peer: PeerId,
     /// See [`Context::epoch`].
     epoch: AtomicU64,
-    pub(crate) nodes: Nodes,
+    pub(crate) members: Members,
     pub(crate) pool: Pool,
     pub(crate) overlay: Overlay,
     pub(crate) dialer: Dialer,
     pub(crate) calls: Calls,
     pub(crate) metrics: Metrics,
-    /// By the number of the reason.
+    /// Indexed by [`Closed`].
     pub(crate) closed: [Counter; Closed::ALL.len()],
     pub(crate) counters: MeshCounters,
-    /// What the membership has counted, as of a moment ago.
+    /// A recent copy of the membership's counters.
     pub(crate) membership: ArcSwap<sinew_membership::Counters>,
-    /// Members that failed, and since when, as of a moment ago.
+    /// A recent copy of the failed members, with the time of each failure.
     pub(crate) failed: ArcSwap<Vec<(Arc<Record>, Instant)>>,
     /// One permit per dial that has not reached its peer yet.
     pub(crate) dials: Semaphore,
     /// One permit per link that waits for the record of its node.
     pub(crate) strangers: Semaphore,
     pub(crate) tasks: TaskTracker,
-    /// The mesh is over.
+    /// Cancelled to stop all tasks of the mesh.
     pub(crate) stop: CancellationToken,
-    /// Of the membership task.
+    /// Heartbeat of the membership task.
     pub(crate) driver_pulse: Pulse,
-    /// Of the pool task.
+    /// Heartbeat of the pool task.
     pub(crate) pool_pulse: Pulse,
 }
 
@@ -66,12 +68,12 @@ impl Context {
         Self {
             peer: info.peer,
             epoch: AtomicU64::new(info.epoch),
-            nodes: Nodes::default(),
+            members: Members::default(),
             pool,
             overlay,
             dialer,
             calls,
-            closed: Self::closed(&metrics),
+            closed: Closed::ALL.map(|reason| metrics.pool_closed(reason.as_str())),
             metrics,
             counters: MeshCounters::default(),
             membership: ArcSwap::default(),
@@ -86,8 +88,8 @@ impl Context {
         }
     }
 
-    /// Which incarnation of this node it is, as its record says. The membership raises it when the clock went back since the
-    /// last start: others know a later one.
+    /// The epoch in this node's record. The membership raises it if the clock went back and other nodes know a later
+    /// one.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
     }
@@ -101,9 +103,8 @@ impl Context {
         self.overlay.peers().iter().any(|known| known.peer == *peer && known.direct)
     }
 
-    fn closed(metrics: &Metrics) -> [Counter; Closed::ALL.len()] {
-        Closed::ALL.map(|reason| metrics.pool_closed(reason.as_str()))
+    pub(crate) fn link_info(&self, greeting: &Greeting, dialled: bool) -> LinkInfo {
+        let path = Path::new(greeting.transport, !self.is_direct(&greeting.peer));
+        LinkInfo { path, remote: greeting.remote.clone(), dialled, since: Instant::now() }
     }
 }
-
-pub(crate) type Shared = Arc<Context>;

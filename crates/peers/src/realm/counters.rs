@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sinew_membership::Counters;
 use sinew_observe::Reading;
 
-/// One number that only rises.
+/// A counter.
 #[derive(Debug, Default)]
 pub(crate) struct Count(AtomicU64);
 
@@ -35,19 +35,19 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Messages that the overlay did not take.
+    /// Membership messages that the overlay could not queue.
     messages_not_sent,
     /// Messages of nodes that the membership refused.
     messages_refused,
     /// Requests of nodes that the membership refused.
     requests_refused,
-    /// Patterns and services that could not be published, or not with all queue groups, because a limit was reached.
+    /// Patterns and services that a limit kept from being published in full.
     unpublished,
-    /// Patterns of other nodes refused, because the node has more than it may.
+    /// Patterns of other nodes that were refused at the limit per node.
     interest_refused,
     /// Links refused, because their node is no member.
     strangers_refused,
-    /// Links refused for want of room for those that wait for their node's record.
+    /// Links refused because too many were waiting for their node's record.
     strangers_turned_away,
     /// Links refused in the handshake for another reason: another realm, say.
     hellos_refused,
@@ -57,7 +57,7 @@ counters! {
     yielded,
     /// Links ended because the peer broke the protocol.
     violations,
-    /// Links ended because nothing was heard of the peer.
+    /// Links ended because the peer was silent.
     silent,
 }
 

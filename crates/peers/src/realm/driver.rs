@@ -1,5 +1,5 @@
-//! The membership task: owns the state machine, carries what it says to the overlay, and what it learns to pub/sub,
-//! discovery and the pool.
+//! The membership task. It owns the state machine, sends its messages over the overlay, and passes its events to
+//! pub/sub, discovery and the pool.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
+use sinew_connection::sleep_until;
 use sinew_membership::{
-    Counters, DownReason, Event, Interest, Key, MAX_GROUPS, Member, Membership, Output, Record, ServiceSummary, Value,
+    Counters, DownReason, Event, Interest, Key, MAX_GROUPS, Membership, Output, Record, ServiceSummary, Value,
 };
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, PubSub};
@@ -19,55 +20,56 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
-use crate::realm::accept;
-use crate::realm::context::Shared;
+use crate::node::accept;
+use crate::realm::context::Context;
 use crate::realm::info::Settled;
-use crate::realm::mesh::ClientAddresses;
-use crate::realm::node::Node;
-use crate::realm::time::sleep_until;
+use crate::realm::member::Member;
 
-/// Changes of our own state taken at once, so that a flood of them leaves room for the others' messages.
+/// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;
 
-/// Events of the overlay handled before what the membership wants is looked at.
+/// Overlay events handled before the membership's outputs are processed.
 const EVENTS: usize = 64;
 
-/// How often the counters are shown, and who does not answer.
-const SHOW: Duration = Duration::from_millis(500);
+/// How often the counters and the suspects are copied for other tasks.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the handle asks for.
+/// A request from [`crate::Mesh`].
 #[derive(Debug)]
 pub(crate) enum Command {
     /// Wait until all members know what we published.
     Settle { answer: oneshot::Sender<Settled> },
-    /// Leave the realm; answered when the others have been told.
+    /// Leave the realm. Answered when the announcements are queued.
     Leave { done: oneshot::Sender<()> },
 }
 
-/// An answer to a request, or that there is none.
+/// Derives the URLs of the client listeners from the overlay's multiaddresses.
+pub type ClientAddresses = Box<dyn Fn(&[String]) -> Vec<String> + Send>;
+
+/// The peer, id and outcome of a request.
 type Response = (PeerId, u64, Result<Bytes, RequestError>);
 
 pub(crate) struct Driver {
-    context: Shared,
+    context: Arc<Context>,
     membership: Membership,
     pubsub: PubSub,
     discovery: Discovery,
     changes: LocalChanges,
     /// Where our client listeners can be reached.
     data: ClientAddresses,
-    /// Where the overlay can be reached, as far as it knows by now.
+    /// The overlay's current addresses.
     mesh: Vec<String>,
-    /// Nodes that do not answer any more, and may never have ended: as they were. Bounded by what the membership remembers.
-    away: HashMap<PeerId, Arc<Node>>,
+    /// Failed members, which may only be unreachable. Bounded by the number that the membership remembers.
+    away: HashMap<PeerId, Arc<Member>>,
     requests: JoinSet<Response>,
     settles: HashMap<u64, oneshot::Sender<Settled>>,
     next_settle: u64,
-    shown: Instant,
+    last_snapshot: Instant,
 }
 
 impl Driver {
     pub(crate) fn new(
-        context: Shared,
+        context: Arc<Context>,
         membership: Membership,
         (pubsub, discovery, changes): (PubSub, Discovery, LocalChanges),
         data: ClientAddresses,
@@ -84,7 +86,7 @@ impl Driver {
             requests: JoinSet::new(),
             settles: HashMap::new(),
             next_settle: 0,
-            shown: Instant::now(),
+            last_snapshot: Instant::now(),
         }
     }
 
@@ -101,7 +103,7 @@ impl Driver {
         let mut beats = self.context.driver_pulse.beats();
         loop {
             self.perform();
-            self.show();
+            self.snapshot();
             tokio::select! {
                 () = stop.cancelled() => break,
                 event = events.recv(), if !overlay_ended => match event {
@@ -113,7 +115,7 @@ impl Driver {
                         }
                     }
                     None => {
-                        warn!("the overlay has ended: the other nodes can't be heard any more");
+                        warn!("the overlay has ended: membership messages of other nodes no longer arrive");
                         overlay_ended = true;
                     }
                 },
@@ -133,8 +135,8 @@ impl Driver {
             }
             tokio::task::consume_budget().await;
         }
-        for node in self.context.nodes.list() {
-            self.down(node.peer, None);
+        for member in self.context.members.list() {
+            self.down(member.peer, None);
         }
         for peer in self.away.keys().copied().collect::<Vec<_>>() {
             self.forget(peer);
@@ -147,16 +149,16 @@ impl Driver {
             overlay::Event::Connected { peer, direct } => {
                 self.membership.introduce(peer, now);
                 if direct {
-                    self.context.nodes.tell_direct(peer);
+                    self.context.members.mark_direct(peer);
                 }
             }
             overlay::Event::Path { peer, direct } => {
                 debug!(peer = %peer.short(), direct, "the overlay's path has changed");
                 if direct {
-                    self.context.nodes.tell_direct(peer);
+                    self.context.members.mark_direct(peer);
                 }
             }
-            // Whether it is gone is for the members to find out.
+            // Only the membership decides whether a node has failed.
             overlay::Event::Disconnected { .. } => {}
             overlay::Event::Message { from, body } => {
                 if let Err(refused) = self.membership.handle_message(from, &body, now) {
@@ -166,7 +168,7 @@ impl Driver {
             }
             overlay::Event::Request(ask) => {
                 let answer = self.membership.handle_request(ask.from, &ask.body, now);
-                // What the answer says may rest on what the same call has changed.
+                // Apply the events first, because the answer may confirm them.
                 self.perform();
                 match answer {
                     Ok(answer) => ask.reply(answer.into()),
@@ -191,10 +193,10 @@ impl Driver {
         let now = Instant::now();
         match command {
             Command::Settle { answer } => {
-                // What was subscribed before has to be published before.
+                // The answer must cover every earlier subscription.
                 self.take_interest(usize::MAX);
                 self.next_settle += 1;
-                // Who asked may have lost patience meanwhile.
+                // Drop the requests that have timed out.
                 self.settles.retain(|_, waiting| !waiting.is_closed());
                 self.settles.insert(self.next_settle, answer);
                 self.membership.settle(self.next_settle, now);
@@ -217,7 +219,10 @@ impl Driver {
                 && groups.len() > MAX_GROUPS
             {
                 self.context.counters.unpublished.inc();
-                warn!(pattern = pattern.as_str(), "other nodes are told of only {MAX_GROUPS} of its queue groups");
+                warn!(
+                    pattern = pattern.as_str(),
+                    "only {MAX_GROUPS} queue groups of this pattern are published to other nodes"
+                );
                 groups.truncate(MAX_GROUPS);
             }
             self.publish(Key::Interest(pattern.as_str().to_owned()), interest.map(published));
@@ -236,7 +241,7 @@ impl Driver {
             Ok(version) => self.pubsub.interest().published(version),
             Err(error) => {
                 self.context.counters.unpublished.inc();
-                warn!(%error, "other nodes can't be told what is subscribed or announced here");
+                warn!(%error, "a subscription or service could not be published to other nodes");
             }
         }
     }
@@ -254,9 +259,9 @@ impl Driver {
         }
     }
 
-    /// Does what the membership wants. Nothing here waits.
+    /// Executes the membership's outputs, without blocking.
     fn perform(&mut self) {
-        // Before anybody hears of a new one: links that say another are refused.
+        // First, because members that get a record with a new epoch refuse hellos with the old one.
         self.context.set_epoch(self.membership.record().info.epoch);
         while let Some(output) = self.membership.poll_output() {
             match output {
@@ -269,7 +274,7 @@ impl Driver {
                 Output::Request { id, to, body } => {
                     let timeout = self.context.config.membership.request_timeout;
                     let asking = self.context.overlay.request(to, Purpose::Membership, body, timeout);
-                    // Bounded: the membership has only so many under way.
+                    // Bounded: the membership limits its open requests.
                     self.requests.spawn(async move { (to, id, asking.await) });
                 }
                 Output::Event(event) => self.apply(event),
@@ -287,7 +292,7 @@ impl Driver {
             Event::Changed { peer, key, value, version } => self.changed(peer, key, value, version),
             Event::Settled { token, nodes, missing } => {
                 if let Some(answer) = self.settles.remove(&token) {
-                    let _lost_patience = answer.send(Settled { nodes, missing });
+                    let _timed_out = answer.send(Settled { nodes, missing });
                 }
             }
         }
@@ -299,15 +304,15 @@ impl Driver {
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         let remote = self.pubsub.add_remote(peer);
         let inbound = self.pubsub.inbound(&remote);
-        self.insert(Node::new(record, remote, inbound, self.context.calls.clone()));
+        self.insert(Member::new(record, remote, inbound, self.context.calls.clone()));
     }
 
-    fn insert(&self, node: Arc<Node>) {
-        self.context.nodes.insert(node);
-        self.context.metrics.peers.set(self.context.nodes.len() as i64);
+    fn insert(&self, member: Arc<Member>) {
+        self.context.members.insert(member);
+        self.context.metrics.peers.set(self.context.members.len() as i64);
     }
 
-    /// It had only been out of reach: what was on its way to it and from it goes on.
+    /// The same incarnation is reachable again, so forwarding resumes where it stopped.
     fn back(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
         let Some(before) = self.away.remove(&peer) else { return self.up(record) };
@@ -315,8 +320,8 @@ impl Driver {
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         self.pubsub.remote_back(&before.remote);
         self.insert(before.back(record));
-        // Discovery had been told that all of it is gone; pub/sub has kept what it knew.
-        let published = self.membership.member(&peer).into_iter().flat_map(Member::published);
+        // Discovery dropped its services when it failed. Pub/sub has kept its subscriptions.
+        let published = self.membership.member(&peer).into_iter().flat_map(sinew_membership::Member::published);
         for (key, value) in published {
             if let (Key::Service(name), Value::Service(ServiceSummary { instances })) = (key, value) {
                 self.discovery.remote_changed(peer, name, Some(*instances));
@@ -324,62 +329,62 @@ impl Driver {
         }
     }
 
-    /// A node that was away will not be back as it was.
+    /// Gives up on a failed member.
     fn forget(&mut self, peer: PeerId) {
-        if let Some(node) = self.away.remove(&peer) {
-            self.end(node);
+        if let Some(member) = self.away.remove(&peer) {
+            self.end(member);
         }
     }
 
-    /// What was queued for this incarnation of a node, and what was expected of it, is lost.
-    fn end(&self, node: Arc<Node>) {
-        self.pubsub.remove_remote(&node.remote);
-        self.context.tasks.spawn(async move { node.retire().await });
+    /// Ends an incarnation. Messages that are queued for it are dropped and counted.
+    fn end(&self, member: Arc<Member>) {
+        self.pubsub.remove_remote(&member.remote);
+        self.context.tasks.spawn(async move { member.retire().await });
     }
 
     fn updated(&self, record: Arc<Record>) {
         let peer = record.info.peer;
-        let Some(node) = self.context.nodes.get(&peer) else { return };
-        let before = node.record.swap(Arc::clone(&record));
+        let Some(member) = self.context.members.get(&peer) else { return };
+        let before = member.record.swap(Arc::clone(&record));
         if before.info.mesh != record.info.mesh {
             self.context.overlay.add_addresses(peer, &record.info.mesh);
         }
         if before.info.data != record.info.data {
-            self.context.nodes.tell(peer);
+            self.context.members.mark_changed(peer);
         }
     }
 
-    /// Without a reason it is this node that ends.
+    /// `reason` is `None` when this node itself stops.
     fn down(&mut self, peer: PeerId, reason: Option<DownReason>) {
-        let Some(node) = self.context.nodes.get(&peer) else { return };
+        let Some(member) = self.context.members.get(&peer) else { return };
         info!(peer = %peer.short(), ?reason, "a node is gone");
-        // First of all: with the removal the pool learns of it, and ends the link.
-        node.left.store(reason == Some(DownReason::Left), Ordering::Release);
-        self.context.nodes.remove(&peer);
-        node.gone.cancel();
+        // Set before the removal, which makes the pool close the link.
+        member.left.store(reason == Some(DownReason::Left), Ordering::Release);
+        self.context.members.remove(&peer);
+        member.gone.cancel();
         self.discovery.remote_gone(peer);
-        self.context.metrics.peers.set(self.context.nodes.len() as i64);
+        self.context.metrics.peers.set(self.context.members.len() as i64);
         if reason == Some(DownReason::Failed) {
             self.context.overlay.disconnect(peer);
-            self.pubsub.remote_away(&node.remote);
-            self.away.insert(peer, node);
+            self.pubsub.remote_away(&member.remote);
+            self.away.insert(peer, member);
         } else {
-            self.end(node);
+            self.end(member);
         }
     }
 
     fn changed(&self, peer: PeerId, key: Key, value: Option<Value>, version: u64) {
-        let Some(node) = self.context.nodes.get(&peer) else { return };
+        let Some(member) = self.context.members.get(&peer) else { return };
         match (key, value) {
             (Key::Interest(text), value) => {
                 // The membership has checked it.
                 let Ok(pattern) = Pattern::parse(&text) else { return };
                 let interest = match value {
-                    Some(Value::Interest(interest)) => Some(understood(interest)),
+                    Some(Value::Interest(interest)) => Some(from_published(interest)),
                     _ => None,
                 };
-                node.remote.knows(version);
-                if !self.pubsub.set_remote_interest(&node.remote, &pattern, interest) {
+                member.remote.knows(version);
+                if !self.pubsub.set_remote_interest(&member.remote, &pattern, interest) {
                     self.context.counters.interest_refused.inc();
                 }
             }
@@ -393,18 +398,18 @@ impl Driver {
         }
     }
 
-    fn show(&mut self) {
-        if self.shown.elapsed() >= SHOW {
-            self.shown = Instant::now();
+    fn snapshot(&mut self) {
+        if self.last_snapshot.elapsed() >= SNAPSHOT_INTERVAL {
+            self.last_snapshot = Instant::now();
             let counters: Counters = self.membership.counters();
             self.context.membership.store(Arc::new(counters));
             let suspects: HashSet<PeerId> = self.membership.suspects().collect();
-            for node in self.context.nodes.list() {
-                let suspect = suspects.contains(&node.peer);
-                if suspect && !node.suspect.swap(suspect, Ordering::Relaxed) {
-                    self.context.overlay.doubt(node.peer);
+            for member in self.context.members.list() {
+                let suspect = suspects.contains(&member.peer);
+                if suspect && !member.suspect.swap(suspect, Ordering::Relaxed) {
+                    self.context.overlay.doubt(member.peer);
                 }
-                node.suspect.store(suspect, Ordering::Relaxed);
+                member.suspect.store(suspect, Ordering::Relaxed);
             }
             let failed = self.membership.failed().map(|member| (Arc::clone(member.record()), member.since()));
             self.context.failed.store(Arc::new(failed.collect()));
@@ -418,7 +423,7 @@ fn published(interest: NodeInterest) -> Value {
     Value::Interest(Interest { direct, blocking, groups })
 }
 
-fn understood(interest: Interest) -> NodeInterest {
+fn from_published(interest: Interest) -> NodeInterest {
     let Interest { direct, blocking, groups } = interest;
     let groups = groups.into_iter().map(|(name, members)| (Arc::from(name), members)).collect();
     NodeInterest { direct, blocking, groups }

@@ -5,7 +5,7 @@ use sinew_link::Transport;
 use sinew_membership::NodeInfo;
 use sinew_wire::PeerId;
 
-/// What a link runs over, as far as it matters to people: how good the path is.
+/// The kind of path that a link takes, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Path {
     /// Our own QUIC, straight to the node.
@@ -28,8 +28,8 @@ impl Path {
         }
     }
 
-    /// To one of the addresses that the node tells, without the overlay.
-    pub(crate) const fn is_straight(self) -> bool {
+    /// Whether the link goes to one of the node's listeners, without the overlay.
+    pub(crate) const fn is_direct(self) -> bool {
         matches!(self, Self::Quic | Self::Tls)
     }
 
@@ -55,7 +55,7 @@ impl fmt::Display for Path {
 pub struct LinkInfo {
     /// What it runs over.
     pub path: Path,
-    /// Where the peer is, for people.
+    /// The peer's address, for display.
     pub remote: String,
     /// Whether this node dialled.
     pub dialled: bool,
@@ -63,30 +63,30 @@ pub struct LinkInfo {
     pub since: Instant,
 }
 
-/// A node that is up and for which there is work, but to which no link comes about.
+/// A member that is up and has work waiting, but cannot be dialled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocked {
     /// The node.
     pub peer: PeerId,
-    /// When the first dial failed; all have since.
+    /// When the current series of failed dials began.
     pub since: Instant,
-    /// Why the last one did, for people.
+    /// Why the last dial failed.
     pub reason: String,
 }
 
-/// Another node of the realm that is up, for listings. All numbers count from the moment when it was found to be up
-/// ([`PeerInfo::since`]): one that was gone for a while begins anew.
+/// A member that is up, for listings. Its counters start at [`PeerInfo::since`], and restart when it returns from a
+/// failure.
 #[derive(Debug, Clone)]
 pub struct PeerInfo {
-    /// What it says of itself: who it is, its addresses, where it stands.
+    /// Its identity, addresses and region, from its record.
     pub info: NodeInfo,
     /// Version of its published state that it last signed.
     pub version: u64,
     /// Since when it has been known to be up.
     pub since: Instant,
-    /// It does not answer, and will be taken for gone within seconds unless it does.
+    /// It does not answer, and will be declared failed within seconds.
     pub suspect: bool,
-    /// The link to it, while there is one: they are made on demand.
+    /// The link to it, if there is one. Links are opened on demand.
     pub link: Option<LinkInfo>,
     /// Whether the overlay has a connection to it, and if so whether a direct one.
     pub overlay: Option<bool>,
@@ -94,7 +94,7 @@ pub struct PeerInfo {
     pub rtt: Option<Duration>,
     /// Patterns that its subscribers listen to.
     pub interest: usize,
-    /// Messages forwarded to it, each counted once, whatever became of the links in between.
+    /// Messages forwarded to it. Retransmissions are not counted.
     pub sent_messages: u64,
     /// Messages that it forwarded to this node, each counted once.
     pub received_messages: u64,
@@ -104,22 +104,22 @@ pub struct PeerInfo {
     pub received_bytes: u64,
     /// Messages that wait to be forwarded to it.
     pub queued: usize,
-    /// Frames on their way to it, or arrived and not confirmed.
+    /// Frames sent and not yet acknowledged.
     pub in_flight: usize,
     /// Messages for it that were dropped.
     pub dropped: u64,
 }
 
-/// Another node of the realm that is taken for gone, and has not said goodbye. It is tried again for some minutes.
+/// A member that has failed without a goodbye. The membership keeps trying to reach it for some minutes.
 #[derive(Debug, Clone)]
 pub struct LostPeer {
-    /// What it said of itself.
+    /// Its identity, addresses and region, from its last record.
     pub info: NodeInfo,
-    /// Since when it is taken for gone.
+    /// When it was declared failed.
     pub since: Instant,
 }
 
-/// Answer of [`crate::realm::Mesh::settle`].
+/// Answer of [`crate::Mesh::settle`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settled {
     /// Other nodes that are up.
@@ -131,12 +131,12 @@ pub struct Settled {
 /// The pool, for listings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PoolInfo {
-    /// Links there are.
+    /// Open links.
     pub links: usize,
     /// Dials under way.
     pub dialling: usize,
-    /// Most of both together.
+    /// The limit for links and dials together.
     pub max: usize,
     /// What happened since the start.
-    pub counters: sinew_link::pool::Counters,
+    pub counters: crate::pool::Counters,
 }

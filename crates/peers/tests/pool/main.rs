@@ -9,6 +9,7 @@ mod fake;
 mod player;
 #[path = "../support/mod.rs"]
 mod support;
+mod table;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use std::time::{Duration, Instant};
 use crowd::{Crowd, Order, Why};
 use fake::{ROW, TOUCHED};
 use player::Role;
-use sinew_link::pool::Closed;
-use sinew_peers::realm::Mesh;
+use sinew_peers::Mesh;
+use sinew_peers::pool::Closed;
 use sinew_wire::Policy;
 use support::{Client, Node, PATIENCE, Setup, eventually, realm};
 use tokio::task::JoinHandle;

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use sinew_connection::Greeting;
 use sinew_core::Budget;
 use sinew_link::{Address, Dialer, Fill, Identity, LinkConfig, LinkReader, Listener};
 use sinew_observe::{Metrics, Readings, Registry, encode};
 use sinew_overlay::{Overlay, OverlayConfig, Started};
-use sinew_peers::realm::{LinkFacts, Mesh, MeshConfig, MeshParts, NodeInfo, PeerInfo, Signer};
+use sinew_peers::{Mesh, MeshConfig, MeshParts, NodeInfo, PeerInfo, Signer};
 use sinew_pubsub::{PubSub, PubSubConfig};
 use sinew_services::calls::{Calls, CallsConfig};
 use sinew_services::find::{Discovery, DiscoveryConfig};
@@ -196,21 +197,11 @@ async fn accept(mut listener: Listener, mesh: Mesh) {
         let mesh = mesh.clone();
         tokio::spawn(async move {
             let Ok(link) = incoming.establish().await else { return };
-            let facts = LinkFacts { peer: link.peer(), transport: link.transport(), remote: link.remote().to_owned() };
-            let (mut reader, writer) = link.split();
-            if let Some(hello) = read_hello(&mut reader).await {
-                mesh.accept((reader, writer), facts, hello).await;
+            let mut greeting = Greeting::new(link, Duration::from_secs(3));
+            if let Ok(hello) = greeting.read_hello().await {
+                mesh.accept(greeting, hello);
             }
         });
-    }
-}
-
-async fn read_hello(reader: &mut LinkReader) -> Option<Hello> {
-    let Ok(Fill::Frames) = reader.fill().await else { return None };
-    let Ok(Some(frame)) = reader.next_frame() else { return None };
-    match Control::decode(frame.body) {
-        Ok(Control::Hello(hello)) => Some(hello),
-        _ => None,
     }
 }
 

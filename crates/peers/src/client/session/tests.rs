@@ -3,15 +3,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use sinew_link::{Link, LinkConfig, Transport};
+use sinew_link::{Fill, Link, LinkConfig, Transport};
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::{Flags, PublishHeader};
 use sinew_wire::{Features, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Policy, Role, Subscribe, encode_control};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::*;
-use crate::client::admission::{Admitted, admit};
-use crate::client::gateway::testing;
+use crate::accept::admission::{Admitted, admit};
+use crate::client::context::testing;
 
 /// A client whose data never runs dry.
 struct Chatterbox {
@@ -60,7 +60,7 @@ async fn a_deadline_passes_also_while_the_client_keeps_talking() {
     let (to_client, from_node) = tokio::io::duplex(64 << 10);
     let config = LinkConfig::default();
     let link = Link::over(peer, Transport::Memory, String::new(), client, to_client, &config);
-    let (reader, writer) = link.split();
+    let greeting = Box::new(Greeting::new(link, CLOSE_TIMEOUT));
 
     let hello = Hello {
         version: PROTOCOL_VERSION,
@@ -71,18 +71,8 @@ async fn a_deadline_passes_also_while_the_client_keeps_talking() {
         features: Features::default(),
     };
     let Ok(Admitted::Client(welcome)) = admit(&hello, 1, &context.config) else { panic!("is not admitted") };
-    let member = Arc::new(Member {
-        session: 1,
-        peer,
-        name: String::new(),
-        transport: Transport::Memory,
-        remote: String::new(),
-        instance: 1,
-        since: Instant::now(),
-        subscriptions: parking_lot::Mutex::default(),
-    });
-    let seat = context.roster.take(&member).expect("the only client");
-    tokio::spawn(run(Parts { reader, writer, welcome, member }, seat, context));
+    let slot = context.clients.take(&Client::new(1, &greeting, hello)).expect("the only client");
+    tokio::spawn(run(greeting, welcome, slot, context));
 
     let link = Link::over(peer, Transport::Memory, String::new(), from_node, tokio::io::sink(), &config);
     let (mut heard, _writer) = link.split();

@@ -1,0 +1,95 @@
+use std::sync::Arc;
+
+use sinew_observe::Metrics;
+use sinew_pubsub::{PubSub, RunLimits};
+use sinew_services::calls::Calls;
+use sinew_services::find::Discovery;
+use sinew_wire::Refusal;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::client::config::GatewayConfig;
+use crate::client::monitor::Monitor;
+use crate::client::table::ClientTable;
+use crate::mesh::Mesh;
+
+/// The parts of a node that serve its clients.
+#[derive(Debug, Clone)]
+pub struct Services {
+    /// Messages.
+    pub pubsub: PubSub,
+    /// Services of applications.
+    pub discovery: Discovery,
+    /// Remote calls.
+    pub calls: Calls,
+    /// The other nodes of the realm. With `None`, links from nodes are refused.
+    pub mesh: Option<Mesh>,
+}
+
+/// What accept loops and sessions share.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) config: GatewayConfig,
+    pub(crate) run_limits: RunLimits,
+    pub(crate) pubsub: PubSub,
+    pub(crate) discovery: Discovery,
+    pub(crate) calls: Calls,
+    pub(crate) mesh: Option<Mesh>,
+    pub(crate) metrics: Metrics,
+    pub(crate) clients: Arc<ClientTable>,
+    pub(crate) monitor: Monitor,
+    pub(crate) tasks: TaskTracker,
+    /// Cancelled when the drain starts: sessions deliver their queued messages and send a goodbye.
+    pub(crate) draining: CancellationToken,
+    /// Cancelled when the drain times out: sessions stop at once.
+    pub(crate) abort: CancellationToken,
+}
+
+impl Context {
+    pub(crate) fn new(config: GatewayConfig, services: Services, metrics: Metrics) -> Arc<Self> {
+        Arc::new(Self {
+            run_limits: RunLimits::for_message(config.message),
+            pubsub: services.pubsub,
+            discovery: services.discovery,
+            calls: services.calls,
+            mesh: services.mesh,
+            metrics,
+            clients: ClientTable::new(config.max_clients),
+            monitor: Monitor::new(&config),
+            tasks: TaskTracker::new(),
+            draining: CancellationToken::new(),
+            abort: CancellationToken::new(),
+            config,
+        })
+    }
+
+    /// Returns the refusal, after counting it if it names a limit.
+    pub(crate) fn counted(&self, refusal: Refusal) -> Refusal {
+        if let Refusal::Limit { limit, .. } = &refusal {
+            self.metrics.limit_refused(*limit).inc();
+        }
+        refusal
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod testing {
+    use sinew_core::Budget;
+    use sinew_observe::Registry;
+    use sinew_pubsub::PubSubConfig;
+    use sinew_services::calls::CallsConfig;
+    use sinew_services::find::DiscoveryConfig;
+    use sinew_wire::PeerId;
+
+    use super::*;
+
+    /// What sessions share on a node that is alone.
+    pub(crate) fn context() -> Arc<Context> {
+        let (node, budget) = (PeerId::from_public_key([1; 32]), Arc::new(Budget::new(64 << 20)));
+        let metrics = Metrics::new(&mut Registry::default());
+        let pubsub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics.clone());
+        let (discovery, _changes) = Discovery::start(DiscoveryConfig::default(), node, None, None, metrics.clone());
+        let calls = Calls::start(CallsConfig::default(), node, discovery.clone(), budget, metrics.clone());
+        Context::new(GatewayConfig::new(node), Services { pubsub, discovery, calls, mesh: None }, metrics)
+    }
+}

@@ -1,0 +1,214 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use hashbrown::HashMap;
+use sinew_connection::Outgoing;
+use sinew_services::find::{AnnounceSpec, Owner, Watch, Watched};
+use sinew_wire::{Announce, Control, Limit, LookupOutcome, Refusal};
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::client::context::Context;
+
+/// Most open lookups and settle requests of one client.
+const MAX_OPEN: usize = 256;
+
+/// Most watches of one client.
+const MAX_WATCHES: usize = 16;
+
+/// Rows of one page of the service listing; fewer if they don't fit into a frame.
+const PAGE: usize = 512;
+
+/// Service changes sent in one batch.
+const CHANGES_PER_BATCH: usize = 256;
+
+/// How often a watch retries while the client's outgoing queue is full.
+const FULL_RETRY: Duration = Duration::from_millis(10);
+
+/// How long to wait for the other nodes to confirm that they know of a client's subscriptions.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+
+/// A client's requests about the realm: leases, lookups, watches, and waiting until all nodes know its subscriptions.
+///
+/// Slow requests run in tasks of their own, so that messages don't wait for them. Dropping this ends those tasks and
+/// the client's leases.
+#[derive(Debug)]
+pub(crate) struct Requests {
+    context: Arc<Context>,
+    outgoing: Arc<Outgoing>,
+    owner: Owner,
+    open: JoinSet<()>,
+    watches: HashMap<u32, AbortHandle>,
+}
+
+impl Requests {
+    pub(crate) fn new(context: &Arc<Context>, outgoing: &Arc<Outgoing>, owner: Owner) -> Self {
+        Self {
+            context: Arc::clone(context),
+            outgoing: Arc::clone(outgoing),
+            owner,
+            open: JoinSet::new(),
+            watches: HashMap::new(),
+        }
+    }
+
+    /// Returns `false` if the frame is not a request.
+    pub(crate) fn handle(&mut self, control: Control) -> bool {
+        match control {
+            Control::Settle { nonce } => self.settle(nonce),
+            Control::Announce(announce) => self.announce(announce),
+            Control::Serve(serve) => self.lease(serve.lease, self.context.calls.serve(self.owner, serve)),
+            Control::ServeHealth { lease, health } => {
+                // Fails if the lease has just ended. Another frame reports that.
+                let _ended = self.context.calls.health(self.owner.session, lease, health);
+            }
+            Control::Renew { lease } => self.lease(lease, self.context.discovery.renew(self.owner.session, lease)),
+            Control::Withdraw { lease } => {
+                let refusal = self.context.calls.withdraw(self.owner.session, lease).err();
+                self.outgoing.control(&Control::LeaseEnded { lease, refusal });
+            }
+            Control::Lookup { request, name, deadline_ms } => self.lookup(request, name, deadline_ms),
+            Control::ListServices { request, after } => {
+                let (services, more) = self.context.discovery.list(after.as_deref(), PAGE);
+                self.outgoing.control(&Control::service_page(request, services, more));
+            }
+            Control::WatchServices { request, prefix } => self.watch(request, &prefix),
+            Control::Unwatch { request } => {
+                if let Some(watch) = self.watches.remove(&request) {
+                    watch.abort();
+                }
+                self.outgoing.control(&Control::WatchEnded { request, refusal: None });
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn announce(&self, announce: Announce) {
+        let Announce { lease, name, ttl_ms, metadata } = announce;
+        let spec = AnnounceSpec { lease, name, ttl: Duration::from_millis(ttl_ms), metadata, procedure: None };
+        self.lease(lease, self.context.discovery.announce(self.owner, spec).map(|grant| grant.ttl));
+    }
+
+    fn lease(&self, lease: u32, outcome: Result<Duration, Refusal>) {
+        self.outgoing.control(&match outcome {
+            Ok(ttl) => Control::Announced { lease, ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) },
+            Err(refusal) => Control::LeaseEnded { lease, refusal: Some(self.context.counted(refusal)) },
+        });
+    }
+
+    fn settle(&mut self, nonce: u64) {
+        let Some(mesh) = self.context.mesh.clone() else {
+            return self.outgoing.control(&Control::Settled { nonce, nodes: 0, missing: 0 });
+        };
+        if !self.has_room() {
+            // Nothing was confirmed, so every node counts as missing.
+            let missing = u32::try_from(mesh.peers().len()).unwrap_or(u32::MAX);
+            return self.outgoing.control(&Control::Settled { nonce, nodes: 0, missing });
+        }
+        let outgoing = Arc::clone(&self.outgoing);
+        self.open.spawn(async move {
+            let settled = mesh.settle(SETTLE_TIME).await;
+            outgoing.control(&Control::Settled { nonce, nodes: settled.nodes, missing: settled.missing });
+        });
+    }
+
+    fn lookup(&mut self, request: u32, name: String, deadline_ms: u64) {
+        if !self.has_room() {
+            let refusal = Refusal::Limit { limit: Limit::Lookups, allowed: MAX_OPEN as u64 };
+            let outcome = LookupOutcome::Refused(refusal);
+            return self.outgoing.control(&Control::LookupResult { request, outcome });
+        }
+        let (discovery, outgoing) = (self.context.discovery.clone(), Arc::clone(&self.outgoing));
+        self.open.spawn(async move {
+            let outcome = discovery.lookup(&name, Duration::from_millis(deadline_ms)).await;
+            outgoing.control(&Control::LookupResult { request, outcome });
+        });
+    }
+
+    fn watch(&mut self, request: u32, prefix: &str) {
+        self.forget_ended();
+        self.watches.retain(|_, watch| !watch.is_finished());
+        let started = if self.watches.contains_key(&request) {
+            Err(Refusal::Protocol("a watch number that is in use".to_owned()))
+        } else if self.watches.len() >= MAX_WATCHES {
+            Err(Refusal::Limit { limit: Limit::Watches, allowed: MAX_WATCHES as u64 })
+        } else {
+            self.context.discovery.watch(prefix)
+        };
+        match started {
+            Ok(watch) => {
+                let task = self.open.spawn(send_changes(watch, request, Arc::clone(&self.outgoing)));
+                self.watches.insert(request, task);
+            }
+            Err(refusal) => {
+                self.outgoing.control(&Control::WatchEnded { request, refusal: Some(self.context.counted(refusal)) });
+            }
+        }
+    }
+
+    fn forget_ended(&mut self) {
+        while self.open.try_join_next().is_some() {}
+    }
+
+    /// Whether one more task may run.
+    fn has_room(&mut self) -> bool {
+        self.forget_ended();
+        let room = self.open.len() < MAX_OPEN + MAX_WATCHES;
+        if !room {
+            self.context.metrics.limit_refused(Limit::Lookups).inc();
+        }
+        room
+    }
+}
+
+impl Drop for Requests {
+    fn drop(&mut self) {
+        self.context.discovery.session_lost(self.owner.session);
+    }
+}
+
+/// Sends the changes of a watch to the client. Ends the watch if the client falls too far behind.
+async fn send_changes(mut watch: Watch, request: u32, outgoing: Arc<Outgoing>) {
+    loop {
+        watch.changed().await;
+        while !outgoing.has_room() {
+            tokio::time::sleep(FULL_RETRY).await;
+        }
+        for change in watch.take(CHANGES_PER_BATCH) {
+            match change {
+                Watched::Changed { name, instances } => {
+                    outgoing.control(&Control::ServiceChanged { request, name: name.to_string(), instances });
+                }
+                Watched::Resync => {
+                    let refusal =
+                        Refusal::Unavailable("services changed faster than the watch was read: watch again".to_owned());
+                    outgoing.control(&Control::WatchEnded { request, refusal: Some(refusal) });
+                    return;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sinew_wire::PeerId;
+
+    use super::*;
+    use crate::client::context::testing;
+
+    #[tokio::test]
+    async fn a_client_that_watches_and_stops_leaves_nothing_behind() {
+        let (context, outgoing) = (testing::context(), Arc::default());
+        let owner = Owner { session: 1, peer: PeerId::from_public_key([2; 32]), instance: 1 };
+        let mut requests = Requests::new(&context, &outgoing, owner);
+        for request in 0..100 {
+            for asked in [Control::WatchServices { request, prefix: "a".to_owned() }, Control::Unwatch { request }] {
+                assert!(requests.handle(asked));
+            }
+            // The watch ends.
+            tokio::task::yield_now().await;
+        }
+        assert!(requests.open.len() <= MAX_WATCHES, "{} tasks", requests.open.len());
+    }
+}

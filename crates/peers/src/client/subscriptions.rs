@@ -1,0 +1,121 @@
+use std::sync::Arc;
+use std::time::Instant;
+
+use hashbrown::HashMap;
+use sinew_connection::{End, Outgoing, TIME_SLICE};
+use sinew_pubsub::{Origin, Outbox, SubscribeError, Subscription, SubscriptionSpec};
+use sinew_topic::Pattern;
+use sinew_wire::{Control, Limit, Refusal, Subscribe};
+
+use crate::client::context::Context;
+use crate::client::table::Client;
+
+/// The subscriptions of one session.
+pub(super) struct Subscriptions {
+    pub(super) context: Arc<Context>,
+    pub(super) client: Arc<Client>,
+    pub(super) origin: Arc<Origin>,
+    pub(super) outbox: Arc<Outbox>,
+    pub(super) outgoing: Arc<Outgoing>,
+    /// A copy of [`Client::subscriptions`] that needs no lock.
+    pub(super) active: HashMap<u32, Arc<Subscription>>,
+    /// How many of them are in queue groups.
+    pub(super) in_groups: usize,
+}
+
+impl Subscriptions {
+    /// `position` is where a subscription of a previous session resumes. A refusal is sent to the client; only a
+    /// duplicate number ends the session.
+    pub(super) fn subscribe(&mut self, subscribe: Subscribe, position: Option<u64>, now: Instant) -> Result<(), End> {
+        let number = subscribe.subscription;
+        if self.active.contains_key(&number) {
+            return Err(End::violation("a subscription number that is in use"));
+        }
+        if position.is_some() {
+            self.take_over(number);
+        }
+        match self.try_subscribe(subscribe, position, now) {
+            Ok(subscription) => {
+                self.client.subscriptions.lock().insert(number, Arc::clone(&subscription));
+                self.in_groups += usize::from(subscription.group().is_some());
+                self.active.insert(number, subscription);
+            }
+            Err(refusal) => {
+                self.outgoing.control(&Control::Unsubscribed { subscription: number, refusal: Some(refusal) })
+            }
+        }
+        Ok(())
+    }
+
+    /// Suspends the subscription in the client's previous session, if the node has not noticed the end of that link yet.
+    fn take_over(&self, number: u32) {
+        for previous in self.context.clients.other_sessions(&self.client) {
+            if previous.session < self.client.session
+                && let Some(subscription) = previous.subscriptions.lock().remove(&number)
+            {
+                self.context.pubsub.suspend(&subscription, &self.origin, Instant::now());
+            }
+        }
+    }
+
+    fn try_subscribe(
+        &self,
+        subscribe: Subscribe,
+        position: Option<u64>,
+        now: Instant,
+    ) -> Result<Arc<Subscription>, Refusal> {
+        let allowed = self.context.config.max_subscriptions_per_client;
+        if self.active.len() >= allowed {
+            self.context.metrics.limit_refused(Limit::SubscriptionsPerClient).inc();
+            return Err(Refusal::Limit { limit: Limit::SubscriptionsPerClient, allowed: allowed as u64 });
+        }
+        let pattern = Pattern::parse(&subscribe.pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+        // Reserved topics carry messages between nodes. `>` does not match them either.
+        if sinew_topic::is_reserved(pattern.as_str()) {
+            return Err(Refusal::Reserved);
+        }
+        let number = subscribe.subscription;
+        let spec = SubscriptionSpec {
+            number,
+            pattern,
+            group: subscribe.group.map(Arc::from),
+            policy: subscribe.policy,
+            buffer: subscribe.buffer as usize,
+            last: subscribe.last,
+            window: subscribe.window,
+        };
+        let confirm = || self.outgoing.control(&Control::Subscribed { subscription: number });
+        let client = (&*self.origin, position);
+        self.context.pubsub.resume(spec, client, &self.outbox, now, confirm).map_err(|error| match error {
+            SubscribeError::Limit { limit, allowed } => Refusal::Limit { limit, allowed: allowed as u64 },
+        })
+    }
+
+    /// An unknown number is confirmed too: the node's refusal may have crossed this request on the link.
+    pub(super) fn unsubscribe(&mut self, number: u32) {
+        if let Some(subscription) = self.active.remove(&number) {
+            if let Some(subscription) = self.client.subscriptions.lock().remove(&number) {
+                self.context.pubsub.unsubscribe(&subscription);
+            }
+            self.in_groups -= usize::from(subscription.group().is_some());
+        }
+        self.outgoing.control(&Control::Unsubscribed { subscription: number, refusal: None });
+    }
+
+    /// Ends all subscriptions, or suspends them if the client may come back and ask what it has missed.
+    pub(super) async fn end(&mut self, suspend: bool) {
+        let mut begun = Instant::now();
+        for number in std::mem::take(&mut self.active).into_keys() {
+            match self.client.subscriptions.lock().remove(&number) {
+                Some(subscription) if suspend => self.context.pubsub.suspend(&subscription, &self.origin, begun),
+                Some(subscription) => self.context.pubsub.end(&subscription),
+                None => {}
+            }
+            // A thousand full queues take long to empty.
+            if begun.elapsed() >= TIME_SLICE {
+                tokio::task::yield_now().await;
+                begun = Instant::now();
+            }
+        }
+    }
+}

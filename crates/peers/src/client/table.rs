@@ -1,0 +1,266 @@
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use sinew_connection::Greeting;
+use sinew_link::Transport;
+use sinew_pubsub::{Lagging, Subscription};
+use sinew_topic::Pattern;
+use sinew_wire::{Hello, PeerId};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+/// Locks of the table. Sessions take one only when they start and end, so a few are enough.
+const STRIPES: usize = 16;
+
+/// The connected clients. Bounded: each session holds a [`ClientSlot`].
+#[derive(Debug)]
+pub(crate) struct ClientTable {
+    stripes: [Stripe; STRIPES],
+    slots: Arc<Semaphore>,
+    max: usize,
+    /// One permit for each client that waits for a slot.
+    waiting: Semaphore,
+    last_session: AtomicU64,
+}
+
+/// By instance and session, so that the sessions of one client are neighbours.
+type Stripe = Mutex<BTreeMap<(u64, u64), Arc<Client>>>;
+
+/// Most clients that wait for a slot. Further ones are refused at once.
+const MAX_WAITING: usize = 64;
+
+/// The state of a session that other tasks can read.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) session: u64,
+    pub(crate) peer: PeerId,
+    /// Tells apart the clients that share an identity.
+    pub(crate) instance: u64,
+    pub(crate) name: String,
+    pub(crate) transport: Transport,
+    pub(crate) remote: String,
+    pub(crate) since: Instant,
+    /// By the client's subscription number. The session that removes one from this map ends it, while holding the lock.
+    pub(crate) subscriptions: Mutex<HashMap<u32, Arc<Subscription>>>,
+}
+
+impl Client {
+    pub(crate) fn new(session: u64, greeting: &Greeting, hello: Hello) -> Arc<Self> {
+        let (peer, transport, remote) = (greeting.peer, greeting.transport, greeting.remote.clone());
+        let Hello { instance, name, .. } = hello;
+        let (since, subscriptions) = (Instant::now(), Mutex::default());
+        Arc::new(Self { session, peer, instance, name, transport, remote, since, subscriptions })
+    }
+}
+
+/// A connected client, for listings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientInfo {
+    /// Number of the session on this node.
+    pub session: u64,
+    /// The authenticated peer.
+    pub peer: PeerId,
+    /// Name the client gave itself; may be empty.
+    pub name: String,
+    /// What the link runs over.
+    pub transport: Transport,
+    /// Where it comes from.
+    pub remote: String,
+    /// Since when, on the monotonic clock.
+    pub since: Instant,
+    /// Subscriptions in place.
+    pub subscriptions: usize,
+    /// Messages queued for all of them.
+    pub queued: usize,
+    /// Messages that its subscriptions did not get, since each began.
+    pub missed: u64,
+    /// Its slow subscriptions, the furthest behind first. At most [`ClientInfo::MAX_SLOW`].
+    pub slow: Vec<SlowSubscription>,
+    /// The pattern that has matched the most messages, and their number.
+    pub busiest: Option<(Pattern, u64)>,
+}
+
+/// A subscription that does not keep up: its queue is half full or more, or it has missed something within the last 10 s.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SlowSubscription {
+    /// What it listens to.
+    pub pattern: Pattern,
+    /// Messages queued.
+    pub queued: usize,
+    /// Messages that its queue can hold, or fewer if the byte limit comes first.
+    pub capacity: usize,
+    /// Messages it did not get, since it began.
+    pub missed: u64,
+}
+
+/// A subscription counts as slow for this long after it has missed a message.
+const RECENT: Duration = Duration::from_secs(10);
+
+impl ClientInfo {
+    /// Most subscriptions in [`ClientInfo::slow`].
+    pub const MAX_SLOW: usize = 10;
+
+    fn of(client: &Client, now: Instant) -> Self {
+        // Copied, so that the session is not locked out while each subscription is read.
+        let subscriptions: Vec<_> = client.subscriptions.lock().values().cloned().collect();
+        let (mut queued, mut missed, mut slow) = (0, 0u64, Vec::new());
+        for subscription in &subscriptions {
+            let lagging = subscription.lagging();
+            queued += lagging.queued;
+            missed = missed.saturating_add(lagging.missed);
+            slow.extend(SlowSubscription::of(subscription.pattern(), lagging, now));
+        }
+        slow.sort_by(SlowSubscription::furthest_first);
+        slow.truncate(Self::MAX_SLOW);
+        let busiest = subscriptions.iter().map(|one| (one.pattern(), one.matched())).max_by_key(|(_, count)| *count);
+        Self {
+            session: client.session,
+            peer: client.peer,
+            name: client.name.clone(),
+            transport: client.transport,
+            remote: client.remote.clone(),
+            since: client.since,
+            subscriptions: subscriptions.len(),
+            queued,
+            missed,
+            slow,
+            busiest: busiest.map(|(pattern, count)| (pattern.clone(), count)),
+        }
+    }
+}
+
+impl SlowSubscription {
+    fn of(pattern: &Pattern, lagging: Lagging, now: Instant) -> Option<Self> {
+        let Lagging { queued, capacity, queued_bytes, capacity_bytes, missed, last_missed } = lagging;
+        let is_recent = last_missed.is_some_and(|at| now.saturating_duration_since(at) <= RECENT);
+        let is_full = queued >= capacity.div_ceil(2) || queued_bytes >= capacity_bytes.div_ceil(2);
+        if !(is_recent || is_full && queued > 0) {
+            return None;
+        }
+        // How many messages of the current average size fit.
+        let by_bytes = (queued as u128 * capacity_bytes as u128).checked_div(queued_bytes as u128);
+        let by_bytes = by_bytes.map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX));
+        let capacity = capacity.min(by_bytes).max(queued);
+        Some(Self { pattern: pattern.clone(), queued, capacity, missed })
+    }
+
+    /// Orders by how full the queues are, then by what was missed.
+    pub fn furthest_first(a: &Self, b: &Self) -> Ordering {
+        let full = |one: &Self| one.queued as u128 * 1_000_000 / one.capacity.max(1) as u128;
+        full(b).cmp(&full(a)).then(b.missed.cmp(&a.missed)).then_with(|| a.pattern.cmp(&b.pattern))
+    }
+}
+
+/// A client's entry in the table, removed on drop.
+#[derive(Debug)]
+pub(crate) struct ClientSlot {
+    table: Arc<ClientTable>,
+    pub(crate) client: Arc<Client>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl ClientTable {
+    pub(crate) fn new(slots: usize) -> Arc<Self> {
+        Arc::new(Self {
+            stripes: Default::default(),
+            slots: Arc::new(Semaphore::new(slots.min(Semaphore::MAX_PERMITS))),
+            max: slots.min(Semaphore::MAX_PERMITS),
+            waiting: Semaphore::new(MAX_WAITING),
+            last_session: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn next_session(&self) -> u64 {
+        self.last_session.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Returns `None` if the table is full.
+    pub(crate) fn take(self: &Arc<Self>, client: &Arc<Client>) -> Option<ClientSlot> {
+        let permit = Arc::clone(&self.slots).try_acquire_owned().ok()?;
+        Some(self.insert(client, permit))
+    }
+
+    /// The permit to [wait](Self::wait), or `None` if too many clients are waiting.
+    pub(crate) fn may_wait(&self) -> Option<SemaphorePermit<'_>> {
+        self.waiting.try_acquire().ok()
+    }
+
+    /// Takes the next slot that becomes free within `limit`.
+    pub(crate) async fn wait(self: &Arc<Self>, client: &Arc<Client>, limit: Duration) -> Option<ClientSlot> {
+        let permit = timeout(limit, Arc::clone(&self.slots).acquire_owned()).await.ok()?.ok()?;
+        Some(self.insert(client, permit))
+    }
+
+    fn insert(self: &Arc<Self>, client: &Arc<Client>, permit: OwnedSemaphorePermit) -> ClientSlot {
+        let key = (client.instance, client.session);
+        self.stripe(client.instance).lock().insert(key, Arc::clone(client));
+        ClientSlot { table: Arc::clone(self), client: Arc::clone(client), _permit: permit }
+    }
+
+    /// Other sessions of the same client: it opens a new link before it leaves a silent one.
+    pub(crate) fn other_sessions(&self, of: &Client) -> Vec<Arc<Client>> {
+        let stripe = self.stripe(of.instance).lock();
+        let sessions = stripe.range((of.instance, 0)..=(of.instance, u64::MAX)).map(|(_, client)| client);
+        sessions.filter(|client| client.peer == of.peer && client.session != of.session).cloned().collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.max - self.slots.available_permits()
+    }
+
+    pub(crate) fn list(&self) -> Vec<ClientInfo> {
+        let now = Instant::now();
+        let mut clients = Vec::with_capacity(self.count());
+        for stripe in &self.stripes {
+            // Copied, so that the stripe is not locked while subscriptions are read.
+            let copied: Vec<_> = stripe.lock().values().cloned().collect();
+            clients.extend(copied.iter().map(|client| ClientInfo::of(client, now)));
+        }
+        clients.sort_by_key(|client| client.session);
+        clients
+    }
+
+    fn stripe(&self, instance: u64) -> &Stripe {
+        &self.stripes[(instance % STRIPES as u64) as usize]
+    }
+}
+
+impl Drop for ClientSlot {
+    fn drop(&mut self) {
+        self.table.stripe(self.client.instance).lock().remove(&(self.client.instance, self.client.session));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slow(
+        queued: (usize, usize),
+        bytes: (usize, usize),
+        missed: u64,
+        ago: Option<u64>,
+    ) -> Option<(usize, usize, u64)> {
+        let (now, pattern) = (Instant::now() + RECENT * 2, Pattern::parse("a").expect("a pattern"));
+        let last_missed = ago.map(|ms| now - Duration::from_millis(ms));
+        let (queued, capacity) = queued;
+        let (queued_bytes, capacity_bytes) = bytes;
+        let lagging = Lagging { queued, capacity, queued_bytes, capacity_bytes, missed, last_missed };
+        SlowSubscription::of(&pattern, lagging, now).map(|slow| (slow.queued, slow.capacity, slow.missed))
+    }
+
+    #[test]
+    fn half_full_is_slow_and_so_is_who_missed_something_lately() {
+        assert_eq!(slow((49, 100), (490, 10_000), 0, None), None);
+        assert_eq!(slow((50, 100), (500, 10_000), 0, None), Some((50, 100, 0)));
+        assert_eq!(slow((4, 100), (5_000, 10_000), 0, None), Some((4, 8, 0)), "large messages fill it by bytes");
+        assert_eq!(slow((0, 100), (0, 10_000), 7, Some(10_000)), Some((0, 100, 7)));
+        assert_eq!(slow((0, 100), (0, 10_000), 7, Some(10_001)), None);
+        assert_eq!(slow((0, 0), (0, 10_000), 0, None), None, "nothing waits for it");
+    }
+}

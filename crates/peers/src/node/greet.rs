@@ -1,0 +1,54 @@
+//! The greeting between two nodes: `Hello` from the dialer, `Accepted` back, then `Resume` from the dialer.
+
+use sinew_connection::{End, Greeting};
+use sinew_wire::{Control, Features, Hello, MeshControl, PROTOCOL_VERSION, Role, encode_control, encode_mesh};
+
+use crate::realm::context::Context;
+
+/// Where forwarding to one side resumes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Position {
+    /// Frames that it has received over all earlier links.
+    pub(crate) received: u64,
+    pub(crate) window: u64,
+}
+
+/// Sends the dialer's hello. Returns the peer's epoch, its position and the common features.
+pub(crate) async fn say_hello(greeting: &mut Greeting, context: &Context) -> Result<(u64, Position, Features), End> {
+    let hello = Hello {
+        version: PROTOCOL_VERSION,
+        role: Role::Node,
+        realm: context.config.realm.clone(),
+        instance: context.epoch(),
+        name: String::new(),
+        features: context.config.features,
+    };
+    greeting.send(|out| encode_control(&Control::Hello(hello), out)).await?;
+    let Some(MeshControl::Accepted { instance, received, window, features }) = greeting.read_mesh().await? else {
+        return Err(End::violation("no answer to the hello"));
+    };
+    Ok((instance, Position { received, window }, features.common(context.config.features)))
+}
+
+/// Answers a hello with our position, and returns the dialer's.
+pub(super) async fn accept(
+    greeting: &mut Greeting,
+    context: &Context,
+    ours: Position,
+    features: Features,
+) -> Result<Position, End> {
+    let (Position { received, window }, features) = (ours, features.common(context.config.features));
+    let accepted = MeshControl::Accepted { instance: context.epoch(), received, window, features };
+    greeting.send(|out| encode_mesh(&accepted, out)).await?;
+    match greeting.read_mesh().await {
+        Ok(Some(MeshControl::Resume { received, window })) => Ok(Position { received, window }),
+        Ok(_) => Err(End::violation("no resume after the hello was accepted")),
+        Err(End::Eof) => Err(End::Broken(sinew_link::LinkError::Reset)),
+        Err(end) => Err(end),
+    }
+}
+
+/// Sends the dialer's position.
+pub(super) async fn resume(greeting: &mut Greeting, Position { received, window }: Position) -> Result<(), End> {
+    greeting.send(|out| encode_mesh(&MeshControl::Resume { received, window }, out)).await
+}

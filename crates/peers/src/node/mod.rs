@@ -1,0 +1,5 @@
+//! A connection to another node of the realm. Start with `session`.
+
+pub(crate) mod accept;
+pub(crate) mod greet;
+pub(crate) mod session;

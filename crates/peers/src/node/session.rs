@@ -1,0 +1,353 @@
+//! Serves one link to another node, from the end of its greeting to the goodbye.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use sinew_connection::{
+    CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, Handler, Liveness, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote,
+    not_sent, overflow, sleep_until, write,
+};
+use sinew_link::Signs;
+use sinew_pubsub::Inbound;
+use sinew_services::calls::Port;
+use sinew_wire::forward::ForwardHeader;
+use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, MeshControl, Refusal};
+use tokio::sync::Notify;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use tracing::info;
+
+use crate::node::greet::{self, Position};
+use crate::pool::Closed;
+use crate::pool::handle::{Admission, Close};
+use crate::realm::config::LEAVE_TIME;
+use crate::realm::context::Context;
+use crate::realm::inbound::InboundGuard;
+use crate::realm::member::Member;
+
+/// The longest time between two liveness checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A link that the pool has admitted.
+#[derive(Debug)]
+pub(crate) struct Opened {
+    pub(crate) member: Arc<Member>,
+    pub(crate) admission: Admission,
+    pub(crate) greeting: Greeting,
+    /// From the peer's answer to our hello. `None` if the peer dialled.
+    pub(crate) position: Option<Position>,
+    pub(crate) features: Features,
+}
+
+/// Finishes the greeting, serves the link, and reports its end to the pool.
+pub(crate) async fn run(context: &Context, opened: Opened) {
+    let Opened { member, admission: Admission { link, close, info }, mut greeting, position, features } = opened;
+    let mut guard = None;
+    let resuming = async {
+        let inbound = guard.insert(lock_inbound(context, &member, &close).await?).inbound();
+        let ours = Position { received: inbound.received(), window: inbound.window() };
+        match position {
+            Some(theirs) => greet::resume(&mut greeting, ours).await.map(|()| (inbound, theirs)),
+            None => Ok((inbound, greet::accept(&mut greeting, context, ours, features).await?)),
+        }
+    };
+    let resumed = tokio::select! {
+        biased;
+        reason = close.wanted() => Err(closed(context, reason)),
+        resumed = resuming => resumed,
+    };
+    let end = match resumed {
+        Ok((inbound, position)) => serve(context, &member, inbound, greeting, position, features, &close).await,
+        Err(end) => {
+            // A link that replaces this one waits for the guard, and must not wait for a goodbye as well.
+            let is_awaited = guard.is_some() && matches!(end, End::Closed(Refusal::Replaced));
+            if is_awaited || matches!(end, End::Broken(_) | End::Goodbye(_)) {
+                drop(greeting);
+            } else {
+                greeting.refuse(end.goodbye()).await;
+            }
+            end
+        }
+    };
+    info!(peer = %member.peer.short(), path = %info.path, %end, lasted = ?info.since.elapsed(), "link to a node ended");
+    context.pool.ended(member.peer, link, count(context, &end, &close)).await;
+    if let Some(guard) = guard {
+        guard.deliver_blocked(&context.stop).await;
+    }
+}
+
+/// Waits until the previous link to the member, if there is one, has ended.
+async fn lock_inbound(context: &Context, member: &Member, close: &Close) -> Result<InboundGuard, End> {
+    let locked = timeout(context.config.handshake_timeout, member.lock_inbound()).await;
+    locked.map_err(|_| Refusal::Unavailable("the previous link has not ended yet".to_owned()))?.ok_or_else(|| {
+        close.now(Closed::Gone);
+        closed(context, Closed::Gone)
+    })
+}
+
+/// The end of a link that the pool closes.
+fn closed(context: &Context, reason: Closed) -> End {
+    End::Closed(match reason {
+        Closed::Idle => Refusal::Idle(context.config.pool.idle.as_millis() as u64),
+        Closed::Evicted => Refusal::Limit { limit: Limit::Peers, allowed: context.config.pool.max as u64 },
+        Closed::Replaced => Refusal::Replaced,
+        Closed::Gone => Refusal::Denied("not a member of the realm any more".to_owned()),
+        _ => Refusal::Draining,
+    })
+}
+
+/// Counts the end of a link, and returns its reason for the pool.
+fn count(context: &Context, end: &End, close: &Close) -> Closed {
+    match end {
+        End::Closed(_) => close.reason(),
+        End::Goodbye(Refusal::Replaced) => Closed::Replaced,
+        End::Goodbye(_) | End::Eof => Closed::Peer,
+        End::Broken(_) => Closed::Lost,
+        End::Silent(_) => {
+            context.counters.silent.inc();
+            Closed::Lost
+        }
+        End::Refused(refusal) => {
+            if let Refusal::Limit { limit, .. } = refusal {
+                context.metrics.limit_refused(*limit).inc();
+            }
+            context.counters.violations.inc();
+            Closed::Refused
+        }
+    }
+}
+
+async fn serve(
+    context: &Context,
+    member: &Arc<Member>,
+    inbound: &mut Inbound,
+    greeting: Greeting,
+    position: Position,
+    features: Features,
+    close: &Close,
+) -> End {
+    let ((reader, writer), now) = (greeting.finish(), Instant::now());
+    let outbox = member.remote.link_up(position.received, position.window, features);
+    let (outgoing, calls) = (Arc::clone(&**outbox), CallQueue::new(context.config.call_queue));
+    let mut session = Session {
+        context,
+        member,
+        inbound,
+        outgoing: &outgoing,
+        calls: &calls,
+        port: context.calls.node(member.peer, Arc::clone(&calls)),
+        liveness: Liveness::default(),
+        heard: now,
+        signs: reader.signs(),
+        last_signs: (0, None, 0),
+        ping: None,
+        pings: 0,
+        forwarded: member.remote.stats().forwarded,
+        batch_messages: 0,
+        batch_bytes: 0,
+    };
+    session.liveness.enable_probe(&reader, Some(&calls));
+    member.activity.touch(now);
+    member.take_waiting_calls();
+
+    let calls_held = Arc::new(Notify::new());
+    let (to, held, bytes_out) = (Arc::clone(member), Arc::clone(&calls_held), context.metrics.peer_bytes_out.clone());
+    let writer = write(writer, Arc::clone(&outgoing), Arc::clone(&calls), move |wrote| match wrote {
+        Wrote::Sent { bytes, calls } => {
+            to.traffic.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            bytes_out.inc_by(bytes as u64);
+            if calls > 0 {
+                to.activity.touch(Instant::now());
+            }
+        }
+        Wrote::Held => held.notify_one(),
+    });
+    let mut connection = Connection::new(reader, writer);
+    let Err(end) = session.run(&mut connection, &calls_held, close).await;
+
+    not_sent(calls.close(), |frame| _ = session.port.frame(frame, Instant::now()));
+    drop(session);
+    outgoing.close(end.goodbye(), false);
+    let hurry = matches!(end, End::Closed(Refusal::Replaced) | End::Broken(_) | End::Silent(_));
+    connection.close(if hurry { SHORT_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT }).await;
+    member.remote.link_down(&outbox);
+    end
+}
+
+struct Session<'a> {
+    context: &'a Context,
+    member: &'a Member,
+    inbound: &'a mut Inbound,
+    outgoing: &'a Outgoing,
+    calls: &'a CallQueue,
+    port: Port,
+    liveness: Liveness,
+    /// When the last frame arrived.
+    heard: Instant,
+    signs: Signs,
+    /// The counters of `signs` at the last check.
+    last_signs: (u64, Option<u64>, u64),
+    /// When ping number `pings` was sent, until its pong arrives.
+    ping: Option<Instant>,
+    pings: u64,
+    /// Messages forwarded to the member as of the last check.
+    forwarded: u64,
+    /// Received in the current batch of frames. The shared counters are updated once per batch.
+    batch_messages: u64,
+    batch_bytes: u64,
+}
+
+impl Session<'_> {
+    async fn run(
+        &mut self,
+        connection: &mut Connection,
+        calls_held: &Notify,
+        close: &Close,
+    ) -> Result<Infallible, End> {
+        let (config, unblocked) = (&self.context.config, self.inbound.woken());
+        let mut checks = interval(CHECK_INTERVAL.min(config.ping_after.min(config.call_ping_after) / 2));
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        checks.reset();
+        loop {
+            let deadline = self.inbound.deadline();
+            tokio::select! {
+                biased;
+                reason = close.wanted() => {
+                    // A member announces over the overlay that it leaves, which may overtake its last replies here.
+                    if self.member.left.load(Ordering::Acquire) {
+                        connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
+                    }
+                    return Err(closed(self.context, reason));
+                }
+                () = unblocked.notified(), if self.inbound.is_parked() => self.inbound.advance(Instant::now()),
+                readable = connection.readable() => match readable {
+                    Ok(()) => self.read(connection, deadline)?,
+                    // Only an overflow closes the outgoing queue while this loop runs.
+                    Err(End::Closed(reason)) => return Err(End::Refused(reason)),
+                    // A write failed. The peer's goodbye, if there is one, has the better reason.
+                    Err(end) if connection.writer_ended() => {
+                        return Err(connection.read_to_end(self, SHORT_CLOSE_TIMEOUT).await.unwrap_or(end));
+                    }
+                    Err(end) => return Err(end),
+                },
+                () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
+                () = calls_held.notified() => if self.calls.is_held() {
+                    self.send_ping(Instant::now());
+                },
+                () = self.liveness.port_closed() => match self.ping {
+                    Some(sent) if self.heard <= sent => return Err(End::Silent(self.heard.elapsed())),
+                    _ => self.liveness.set_probing(false),
+                },
+                _ = checks.tick() => {
+                    self.check(Instant::now())?;
+                    connection.reader().shrink();
+                    self.calls.shrink();
+                }
+            }
+            if let Some(reason) = overflow(self.outgoing, self.calls) {
+                return Err(reason.into());
+            }
+            connection.yield_now().await;
+        }
+    }
+
+    fn read(&mut self, connection: &mut Connection, deadline: Option<Instant>) -> Result<(), End> {
+        let now = Instant::now();
+        self.heard = now;
+        self.liveness.received(now);
+        connection.dispatch(self, now)?;
+        // The deadline's timer is not polled while there is more to read.
+        if deadline.is_some_and(|at| at <= now) {
+            self.inbound.advance(now);
+        }
+        Ok(())
+    }
+
+    /// Pings a silent peer, and ends the link if the ping times out.
+    fn check(&mut self, now: Instant) -> Result<(), End> {
+        let (config, forwarded) = (&self.context.config, self.member.remote.stats().forwarded);
+        if std::mem::replace(&mut self.forwarded, forwarded) != forwarded {
+            self.member.activity.touch(now);
+        }
+        let (silence, has_calls) = (now.saturating_duration_since(self.heard), self.port.open() > 0);
+        let (ping_after, ping_timeout) = if has_calls {
+            (config.call_ping_after, config.call_dead_after.saturating_sub(config.call_ping_after))
+        } else if self.member.is_busy() {
+            (config.ping_after, config.dead_after.saturating_sub(config.ping_after))
+        } else {
+            (config.keep_alive, config.keep_alive)
+        };
+        // A QUIC acknowledgement or part of a frame also shows that the peer runs.
+        let signs = (self.signs.bytes(), self.signs.received(), self.signs.made_room());
+        if std::mem::replace(&mut self.last_signs, signs) != signs {
+            self.liveness.reset();
+        }
+        self.liveness.set_probing(has_calls && silence >= ping_after);
+        match self.liveness.unanswered(now) {
+            Some(waited) if waited >= ping_timeout => return Err(End::Silent(silence)),
+            // The first ping goes out at once, to measure the round trip.
+            None if silence >= ping_after || self.pings == 0 => self.send_ping(now),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn send_ping(&mut self, now: Instant) {
+        self.pings += 1;
+        self.ping = Some(now);
+        self.liveness.pinged(now);
+        self.outgoing.control(&Control::Ping { nonce: self.pings });
+        if self.calls.is_held() {
+            // Calls are waiting, so restart the probe instead of waiting for its next retry.
+            self.liveness.set_probing(false);
+            self.liveness.set_probing(true);
+        }
+    }
+}
+
+impl Handler for Session<'_> {
+    fn frame(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), End> {
+        self.batch_bytes += (HEADER_LEN + frame.body.len()) as u64;
+        match frame.kind {
+            FrameKind::Forward => {
+                let (header, entries) = ForwardHeader::decode(frame.body)?;
+                self.member.activity.touch(now);
+                // Neither node counts messages on reserved topics.
+                let messages = if sinew_topic::is_reserved(header.topic) { 0 } else { u64::from(header.messages) };
+                self.inbound.forward(header, entries, now)?;
+                self.batch_messages += messages;
+            }
+            FrameKind::Mesh => self.inbound.control(MeshControl::decode(frame.body)?, now)?,
+            FrameKind::Call => {
+                self.member.activity.touch(now);
+                self.port.frame(frame.body, now)?;
+            }
+            FrameKind::Control => match Control::decode(frame.body)? {
+                Control::Ping { nonce } => self.outgoing.control(&Control::Pong { nonce }),
+                Control::Pong { nonce } => {
+                    if let Some(sent) = self.ping.take_if(|_| nonce == self.pings) {
+                        self.member.activity.measured(now.saturating_duration_since(sent));
+                    }
+                }
+                Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),
+                _ => return Err(End::violation("a frame that nodes don't send each other")),
+            },
+            FrameKind::Publish | FrameKind::Deliver => {
+                return Err(End::violation("a node neither publishes nor delivers to another"));
+            }
+        }
+        Ok(())
+    }
+
+    fn was_expensive(&mut self) -> bool {
+        self.inbound.has_searched()
+    }
+
+    fn batch_done(&mut self) {
+        let (messages, bytes) = (std::mem::take(&mut self.batch_messages), std::mem::take(&mut self.batch_bytes));
+        self.member.traffic.received_messages.fetch_add(messages, Ordering::Relaxed);
+        self.member.traffic.received_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.context.metrics.peer_bytes_in.inc_by(bytes);
+    }
+}

@@ -1,0 +1,184 @@
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sinew_connection::{End, Greeting};
+use sinew_link::{Address, Link};
+use sinew_membership::MAX_ADDRESSES;
+use sinew_wire::Refusal;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::handle::Failure;
+use crate::node::greet;
+use crate::node::session;
+use crate::realm::context::Context;
+use crate::realm::info::Path;
+use crate::realm::member::Member;
+
+/// After this many direct links in a row have ended before the hello was answered, the next dial uses only the overlay.
+/// A proxy may be in the way, or the peer may reject our certificate because its clock is wrong.
+const CUT_SHORT: u32 = 2;
+
+/// What a dial is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// There is no link: any will do.
+    Any,
+    /// Replace a link over this path.
+    BetterThan(Path),
+}
+
+/// Dials a member, greets it, and serves the link. The pool cancels `given_up` if it no longer wants the link, but
+/// never after admitting it.
+pub(super) async fn run(
+    context: Arc<Context>,
+    member: Arc<Member>,
+    dial: u64,
+    goal: Goal,
+    given_up: CancellationToken,
+) {
+    // Boxed, so that an idle link does not keep the memory of its dial.
+    let dialling = Box::pin(async {
+        let Ok(permit) = context.dials.acquire().await else {
+            return Err(Failure::Failed("this node stops".to_owned()));
+        };
+        let limit = context.config.dial_timeout;
+        let connected = tokio::time::timeout(limit, connect(&context, &member, goal)).await;
+        let link = connected.unwrap_or_else(|_| Err(format!("no answer within {limit:?}"))).map_err(Failure::Failed)?;
+        drop(permit);
+        introduce(&context, &member, dial, link).await
+    });
+    let opened = tokio::select! {
+        biased;
+        () = given_up.cancelled() => return,
+        opened = dialling => opened,
+    };
+    match opened {
+        Ok(opened) => session::run(&context, opened).await,
+        Err(failure) => context.pool.failed(member.peer, dial, failure).await,
+    }
+}
+
+/// Tries the addresses in the member's record, and after a delay the overlay as well. Returns the first link, or all
+/// errors.
+async fn connect(context: &Context, member: &Member, goal: Goal) -> Result<Link, String> {
+    let config = &context.config;
+    let mut addresses = addresses(&member.record.load().info.data);
+    if goal == Goal::Any && member.cut_short.load(Ordering::Relaxed) >= CUT_SHORT {
+        member.cut_short.store(0, Ordering::Relaxed);
+        addresses.clear();
+    }
+    if goal == Goal::BetterThan(Path::Tls) {
+        addresses.retain(is_quic);
+    }
+    let may_overlay = match goal {
+        Goal::Any => true,
+        Goal::BetterThan(Path::Relayed) => context.is_direct(&member.peer),
+        Goal::BetterThan(_) => false,
+    };
+    let wait = if addresses.is_empty() { std::time::Duration::ZERO } else { config.direct_first };
+    let direct = context.dialer.dial_first(&addresses, member.peer, config.stagger);
+    let overlay = context.overlay.open_link(member.peer, config.dial_timeout);
+    tokio::pin!(direct, overlay);
+    let (mut direct_failed, mut overlay_failed) = (false, !may_overlay);
+    let start = tokio::time::sleep(wait);
+    tokio::pin!(start);
+    let mut started = false;
+    let mut problems = Vec::new();
+    while !direct_failed || !overlay_failed {
+        tokio::select! {
+            biased;
+            dialled = &mut direct, if !direct_failed => match dialled {
+                Ok(link) => return Ok(link),
+                Err(error) => {
+                    direct_failed = true;
+                    started = true;
+                    if let Some(error) = error {
+                        debug!(peer = %member.peer.short(), %error, "no direct link");
+                        problems.push(error.to_string());
+                    }
+                }
+            },
+            () = &mut start, if !started => started = true,
+            opened = &mut overlay, if started && !overlay_failed => match opened {
+                Ok(link) => return Ok(link),
+                Err(error) => {
+                    overlay_failed = true;
+                    debug!(peer = %member.peer.short(), %error, "no link over the overlay");
+                    problems.push(error.to_string());
+                }
+            },
+        }
+    }
+    Err(if problems.is_empty() { "it has no address".to_owned() } else { problems.join("; ") })
+}
+
+/// The addresses to dial, QUIC before TLS. Unix sockets are skipped, since the member may be on another host.
+fn addresses(texts: &[String]) -> Vec<Address> {
+    let parsed = texts.iter().take(MAX_ADDRESSES).filter_map(|text| text.parse().ok());
+    let (mut quic, other): (Vec<Address>, Vec<Address>) = parsed.partition(is_quic);
+    quic.extend(other.into_iter().filter(|address| matches!(address, Address::Tls { .. })));
+    quic
+}
+
+const fn is_quic(address: &Address) -> bool {
+    matches!(address, Address::Quic { .. })
+}
+
+/// Whether the member has a QUIC address.
+pub(super) fn has_quic(member: &Member) -> bool {
+    addresses(&member.record.load().info.data).first().is_some_and(is_quic)
+}
+
+/// Exchanges hello and answer, then asks the pool to admit the link.
+async fn introduce(
+    context: &Arc<Context>,
+    member: &Arc<Member>,
+    dial: u64,
+    link: Link,
+) -> Result<session::Opened, Failure> {
+    let peer = member.peer;
+    let mut greeting = Greeting::new(link, context.config.handshake_timeout);
+    let info = context.link_info(&greeting, true);
+    context.pool.reached(peer, dial).await;
+    let (epoch, position, features) = match greet::say_hello(&mut greeting, context).await {
+        Ok(accepted) => {
+            member.cut_short.store(0, Ordering::Relaxed);
+            accepted
+        }
+        Err(End::Goodbye(Refusal::Replaced)) => return Err(Failure::Yielded),
+        Err(error) => {
+            debug!(peer = %peer.short(), %error, "a node did not accept our link");
+            if info.path.is_direct() && !matches!(error, End::Goodbye(_)) {
+                member.cut_short.fetch_add(1, Ordering::Relaxed);
+            }
+            return Err(Failure::Failed(error.to_string()));
+        }
+    };
+    if !member.is_incarnation(epoch).await {
+        // It has restarted, and its new record has not arrived yet.
+        greeting.refuse(Refusal::Replaced).await;
+        return Err(Failure::Failed("it has restarted".to_owned()));
+    }
+    match context.pool.accepted(peer, dial, info).await {
+        Ok(admission) => {
+            Ok(session::Opened { member: Arc::clone(member), admission, greeting, position: Some(position), features })
+        }
+        Err(refusal) => {
+            greeting.refuse(refusal).await;
+            Err(Failure::Yielded)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quic_goes_first_and_nonsense_is_left_out() {
+        let texts = ["tls://10.0.0.1:1", "nonsense", "unix:///x", "quic://10.0.0.1:2", "quic://[::1]:3"];
+        let dialled: Vec<String> = addresses(&texts.map(str::to_owned)).iter().map(Address::to_string).collect();
+        assert_eq!(dialled, ["quic://10.0.0.1:2", "quic://[::1]:3", "tls://10.0.0.1:1"]);
+    }
+}

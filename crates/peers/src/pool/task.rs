@@ -1,0 +1,526 @@
+//! The pool task. It makes every decision about links and never blocks, so competing links are judged on one state.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use hashbrown::HashMap;
+use sinew_connection::sleep_until;
+use sinew_wire::{Limit, PeerId, Refusal};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::dial::{self, Goal};
+use super::handle::{Admission, Close, Failure, PoolRequest, PoolRequests};
+use super::rules::{self, Present};
+use crate::pool::{Closed, Counters, Dial, LinkId, PoolFull, State, Table};
+use crate::realm::context::Context;
+use crate::realm::info::{LinkInfo, Path, PoolInfo};
+use crate::realm::member::Member;
+
+/// How long to wait for the peer's link after our dial has yielded to it.
+const YIELD: Duration = Duration::from_millis(500);
+
+/// The delay before another dial while the pool is full of busy links.
+const FULL: Duration = Duration::from_millis(100);
+
+/// How often links are checked for a better path.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Most concurrent dials for a better path, so that they don't delay dials with waiting work.
+const MAX_UPGRADES: usize = 8;
+
+/// How often the upgrade interval of a TLS link doubles. A firewall that blocks UDP rarely changes.
+const MAX_DOUBLINGS: u32 = 4;
+
+/// What the pool knows of one node.
+struct Slot {
+    member: Arc<Member>,
+    dial: Option<Dialling>,
+    link: Option<Up>,
+    /// Numbers the futures that wait for work. Only the latest one counts.
+    round: u64,
+    /// The latest of those futures is pending.
+    waiting: bool,
+    /// When to try a better path next, and how many tries have failed.
+    upgrade: Instant,
+    failed_upgrades: u32,
+}
+
+impl Slot {
+    fn new(member: Arc<Member>) -> Self {
+        Self { member, dial: None, link: None, round: 0, waiting: false, upgrade: Instant::now(), failed_upgrades: 0 }
+    }
+
+    /// Removes its link, and cancels a dial for a better path, since any path will do now. A dial that has sent its
+    /// hello continues, because the peer may have accepted it.
+    fn unlink(&mut self) -> Option<Up> {
+        if let Some(search) = self.dial.take_if(|dialling| !dialling.said_hello) {
+            search.given_up.cancel();
+        }
+        *self.member.link.lock() = None;
+        self.link.take()
+    }
+
+    /// Cancels its dial and closes its link.
+    fn shut(&mut self, table: &mut Table<PeerId>, reason: Closed) {
+        if let Some(dialling) = self.dial.take() {
+            dialling.given_up.cancel();
+        }
+        table.dial_dropped(&self.member.peer);
+        if let Some(up) = self.unlink() {
+            table.down(&self.member.peer, up.id, reason, Instant::now());
+            up.close.now(reason);
+        }
+    }
+
+    /// The path of its link, if it is time to look for a better one.
+    fn wants_better(&self, now: Instant) -> Option<Path> {
+        let up = self.link.as_ref()?;
+        let may_be = match up.info.path {
+            Path::Quic => false,
+            Path::Tls => dial::has_quic(&self.member) && !self.member.has_calls(),
+            Path::Overlay | Path::Relayed => true,
+        };
+        let due = self.dial.is_none()
+            && self.upgrade <= now
+            && now.saturating_duration_since(up.info.since) >= rules::SIMULTANEOUS;
+        (may_be && due).then_some(up.info.path)
+    }
+}
+
+struct Dialling {
+    number: u64,
+    goal: Goal,
+    said_hello: bool,
+    given_up: CancellationToken,
+}
+
+struct Up {
+    id: LinkId,
+    close: Close,
+    info: LinkInfo,
+}
+
+/// Resolves when a member has work or is gone, with its id and [`Slot::round`].
+type Work = BoxFuture<'static, (PeerId, u64)>;
+
+struct Task {
+    context: Arc<Context>,
+    table: Table<PeerId>,
+    slots: HashMap<PeerId, Slot>,
+    work: FuturesUnordered<Work>,
+    next: u64,
+    draining: bool,
+    published: Counters,
+}
+
+/// Runs the pool until the mesh stops.
+pub(crate) async fn run(context: Arc<Context>, PoolRequests(mut requests): PoolRequests) {
+    let mut task = Task::new(Arc::clone(&context));
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let beats = context.pool_pulse.beats();
+    loop {
+        tokio::select! {
+            () = context.stop.cancelled() => break,
+            () = context.members.has_changes() => task.reconcile(),
+            ask = requests.recv() => match ask {
+                Some(ask) => task.answer(ask),
+                None => break,
+            },
+            peer = context.calls.wanted() => task.wanted(peer),
+            Some((peer, round)) = task.work.next(), if !task.work.is_empty() => task.has_work(peer, round),
+            () = sleep_until(task.table.next_sweep()) => task.sweep(),
+            _ = tick.tick() => {
+                task.upgrade();
+                beats.beat().await;
+            }
+        }
+        task.publish();
+    }
+    task.drain();
+    task.publish();
+}
+
+impl Task {
+    fn new(context: Arc<Context>) -> Self {
+        Self {
+            table: Table::new(context.config.pool.clone(), context.config.seed),
+            slots: HashMap::new(),
+            work: FuturesUnordered::new(),
+            next: 0,
+            draining: false,
+            published: Counters::default(),
+            context,
+        }
+    }
+
+    fn answer(&mut self, ask: PoolRequest) {
+        match ask {
+            PoolRequest::Hello { peer, epoch, link, answer } => {
+                // The link may arrive before the notification that its member is up.
+                self.reconcile();
+                let admitted = self.hello(peer, epoch, link);
+                self.reply(peer, answer, admitted);
+            }
+            PoolRequest::Reached { peer, dial, answer } => self.reached(peer, dial, answer),
+            PoolRequest::Accepted { peer, dial, link, answer } => {
+                let admitted = match self.dialling(peer, dial) {
+                    Some(_) => self.admit(peer, link),
+                    None => Err(Refusal::Replaced),
+                };
+                // A refused dial is removed when it reports its failure.
+                if admitted.is_ok() {
+                    self.slots.get_mut(&peer).expect("it has the dial").dial = None;
+                }
+                self.reply(peer, answer, admitted);
+            }
+            PoolRequest::Failed { peer, dial, failure } => self.failed(peer, dial, failure),
+            PoolRequest::Ended { peer, link, reason } => self.ended(peer, link, reason),
+            PoolRequest::Info { answer } => {
+                let _gone = answer.send(self.info());
+            }
+            PoolRequest::Drain => self.drain(),
+        }
+    }
+
+    /// Sends the answer. If the receiver is gone, the admitted link counts as ended.
+    fn reply(
+        &mut self,
+        peer: PeerId,
+        answer: oneshot::Sender<Result<Admission, Refusal>>,
+        admitted: Result<Admission, Refusal>,
+    ) {
+        if let Err(Ok(Admission { link, .. })) = answer.send(admitted) {
+            self.ended(peer, link, Closed::Lost);
+        }
+    }
+
+    /// Decides whether a dial may send its hello, which will end the current link.
+    fn reached(&mut self, peer: PeerId, dial: u64, answer: oneshot::Sender<()>) {
+        let Some(slot) = self.slots.get_mut(&peer) else { return };
+        let has_calls = slot.member.has_calls();
+        let Some(dialling) = slot.dial.as_mut().filter(|dialling| dialling.number == dial) else { return };
+        if dialling.goal == Goal::BetterThan(Path::Tls) && has_calls {
+            // Open calls would fail with the old link, and TLS is good enough for now.
+            dialling.given_up.cancel();
+            slot.dial = None;
+            slot.upgrade = Instant::now() + self.context.config.upgrade_interval;
+            return;
+        }
+        dialling.said_hello = true;
+        let _given_up = answer.send(());
+    }
+
+    fn hello(&mut self, peer: PeerId, epoch: u64, link: LinkInfo) -> Result<Admission, Refusal> {
+        if self.draining {
+            return Err(Refusal::Draining);
+        }
+        let Some(slot) = self.slots.get(&peer).filter(|slot| slot.member.epoch == epoch) else {
+            return Err(Refusal::Denied("not a member of the realm".to_owned()));
+        };
+        let present = match (&slot.dial, &slot.link) {
+            (Some(Dialling { said_hello: true, .. }), _) => Present::SaidHello,
+            (_, Some(up)) => Present::Up { dialled: up.info.dialled, age: up.info.since.elapsed() },
+            _ => Present::Nothing,
+        };
+        if !rules::takes(&self.context.peer, &peer, present) {
+            return Err(Refusal::Replaced);
+        }
+        let admitted = self.admit(peer, link)?;
+        if let Some(dialling) = self.slots.get_mut(&peer).and_then(|slot| slot.dial.take()) {
+            dialling.given_up.cancel();
+        }
+        Ok(admitted)
+    }
+
+    /// Admits a link. It replaces the peer's current one, or evicts another peer's if the pool is full.
+    fn admit(&mut self, peer: PeerId, info: LinkInfo) -> Result<Admission, Refusal> {
+        if self.draining {
+            self.table.dial_dropped(&peer);
+            return Err(Refusal::Draining);
+        }
+        self.refresh_if_full();
+        let admitted = self.table.up(&peer, Instant::now()).map_err(|full| {
+            self.context.metrics.limit_refused(Limit::Peers).inc();
+            Refusal::Limit { limit: Limit::Peers, allowed: full.max as u64 }
+        })?;
+        self.close_evicted(admitted.evicted);
+        let interval = self.context.config.upgrade_interval;
+        let slot = self.slots.get_mut(&peer).expect("every caller has checked the slot");
+        if let Some(replaced) = slot.link.take() {
+            replaced.close.now(Closed::Replaced);
+        }
+        let close = Close::default();
+        debug!(peer = %peer.short(), path = %info.path, dialled = info.dialled, "link to a node");
+        *slot.member.link.lock() = Some(info.clone());
+        *slot.member.failed.lock() = None;
+        // Staggered, so that the two nodes don't try to upgrade at the same time.
+        let delay = if info.dialled { rules::SIMULTANEOUS * 2 } else { rules::SIMULTANEOUS * 4 };
+        slot.upgrade = Instant::now() + delay.min(interval);
+        slot.failed_upgrades = 0;
+        slot.link = Some(Up { id: admitted.link, close: close.clone(), info: info.clone() });
+        Ok(Admission { link: admitted.link, close, info })
+    }
+
+    fn close_evicted(&mut self, evicted: Option<(PeerId, LinkId)>) {
+        if let Some((peer, _)) = evicted {
+            self.close(peer, Closed::Evicted);
+        }
+    }
+
+    /// Closes a link that is out of the table already.
+    fn close(&mut self, peer: PeerId, reason: Closed) {
+        let Some(slot) = self.slots.get_mut(&peer) else { return };
+        if let Some(up) = slot.unlink() {
+            up.close.now(reason);
+        }
+        self.arm(peer, None);
+    }
+
+    fn ended(&mut self, peer: PeerId, link: LinkId, reason: Closed) {
+        let now = Instant::now();
+        if !self.table.down(&peer, link, reason, now) {
+            return;
+        }
+        if let Some(slot) = self.slots.get_mut(&peer) {
+            slot.unlink();
+            // Calls may have arrived while the link was ending.
+            if slot.member.take_waiting_calls() {
+                self.wanted(peer);
+            }
+            self.arm(peer, None);
+        }
+    }
+
+    fn failed(&mut self, peer: PeerId, dial: u64, failure: Failure) {
+        if self.dialling(peer, dial).is_none() {
+            return;
+        }
+        let now = Instant::now();
+        let slot = self.slots.get_mut(&peer).expect("it has the dial");
+        let goal = slot.dial.take().map(|dialling| dialling.goal);
+        if slot.link.is_some() {
+            // An upgrade has failed. The old link stays.
+            let doubled =
+                if goal == Some(Goal::BetterThan(Path::Tls)) { slot.failed_upgrades.min(MAX_DOUBLINGS) } else { 0 };
+            slot.upgrade = now + self.context.config.upgrade_interval * 2u32.pow(doubled);
+            slot.failed_upgrades += 1;
+            return;
+        }
+        let next = match failure {
+            Failure::Failed(problem) => {
+                slot.member.dial_failed(problem, now);
+                self.fail_waiting_calls(peer);
+                self.table.dial_failed(&peer, now)
+            }
+            Failure::Yielded => {
+                self.table.dial_dropped(&peer);
+                Some(now + YIELD)
+            }
+        };
+        self.arm(peer, next);
+    }
+
+    /// Starts waiting for work for a member, from `not_before` on.
+    fn arm(&mut self, peer: PeerId, not_before: Option<Instant>) {
+        let Some(slot) = self.slots.get_mut(&peer) else { return };
+        if slot.waiting || self.draining {
+            return;
+        }
+        slot.waiting = true;
+        slot.round += 1;
+        let (member, round) = (Arc::clone(&slot.member), slot.round);
+        self.work.push(Box::pin(async move {
+            let work = async {
+                if not_before.is_some() {
+                    sleep_until(not_before).await;
+                }
+                member.has_work().await;
+            };
+            tokio::select! {
+                () = member.gone.cancelled() => {}
+                () = work => {}
+            }
+            (peer, round)
+        }));
+    }
+
+    fn has_work(&mut self, peer: PeerId, round: u64) {
+        let Some(slot) = self.slots.get_mut(&peer).filter(|slot| slot.round == round) else { return };
+        slot.waiting = false;
+        // An existing link does the work. The wait starts again when it ends.
+        if slot.member.gone.is_cancelled() || slot.link.is_some() || slot.dial.is_some() || self.draining {
+            return;
+        }
+        match self.try_dial(peer) {
+            Ok(Dial::Wait(until)) => self.arm(peer, Some(until)),
+            Ok(Dial::Go { .. } | Dial::Known(_)) => {}
+            Err(_) => self.arm(peer, Some(Instant::now() + FULL)),
+        }
+    }
+
+    /// Dials a member for waiting calls. If no link is possible now, the calls fail over to other providers.
+    fn wanted(&mut self, peer: PeerId) {
+        self.reconcile();
+        let Some(slot) = self.slots.get(&peer).filter(|_| !self.draining) else {
+            return self.context.calls.unreachable(peer);
+        };
+        slot.member.set_calls_waiting();
+        if slot.link.is_some() || slot.dial.is_some() {
+            return;
+        }
+        // Unlike messages, calls don't wait out a backoff.
+        match self.try_dial(peer) {
+            Ok(Dial::Go { .. } | Dial::Known(_)) => {}
+            Ok(Dial::Wait(_)) | Err(_) => self.fail_waiting_calls(peer),
+        }
+    }
+
+    /// Dials, if there is room for another link and it is not too early.
+    fn try_dial(&mut self, peer: PeerId) -> Result<Dial<PeerId>, PoolFull> {
+        self.refresh_if_full();
+        let outcome = self.table.dial(&peer, Instant::now());
+        match &outcome {
+            Ok(Dial::Go { evicted }) => {
+                self.close_evicted(*evicted);
+                self.dial(peer, Goal::Any);
+            }
+            Ok(Dial::Wait(_) | Dial::Known(_)) => {}
+            Err(_) => {
+                self.context.metrics.limit_refused(Limit::Peers).inc();
+            }
+        }
+        outcome
+    }
+
+    /// Fails the calls that wait for a link to this member.
+    fn fail_waiting_calls(&self, peer: PeerId) {
+        if self.slots.get(&peer).is_some_and(|slot| slot.member.take_waiting_calls()) {
+            self.context.calls.unreachable(peer);
+        }
+    }
+
+    fn dial(&mut self, peer: PeerId, goal: Goal) {
+        let Some(slot) = self.slots.get_mut(&peer) else { return };
+        self.next += 1;
+        let (number, given_up) = (self.next, CancellationToken::new());
+        let dialling = dial::run(Arc::clone(&self.context), Arc::clone(&slot.member), number, goal, given_up.clone());
+        slot.dial = Some(Dialling { number, goal, said_hello: false, given_up });
+        self.context.tasks.spawn(dialling);
+    }
+
+    fn dialling(&mut self, peer: PeerId, dial: u64) -> Option<&mut Dialling> {
+        self.slots.get_mut(&peer)?.dial.as_mut().filter(|dialling| dialling.number == dial)
+    }
+
+    /// Updates the slots to match the members that are up.
+    fn reconcile(&mut self) {
+        let pending = self.context.members.take_changes();
+        for peer in pending.changed {
+            let member = self.context.members.get(&peer);
+            let same = match (&member, self.slots.get(&peer)) {
+                (Some(member), Some(slot)) => Arc::ptr_eq(member, &slot.member),
+                _ => false,
+            };
+            if same {
+                // It may have new addresses, so its backoff ends.
+                self.table.forgive(&peer);
+                if let Some(slot) = self.slots.get_mut(&peer) {
+                    slot.waiting = false;
+                    if slot.link.is_none() && slot.dial.is_none() {
+                        self.arm(peer, None);
+                    }
+                }
+                continue;
+            }
+            self.forget(peer);
+            if let Some(member) = member {
+                self.table.forgive(&peer);
+                self.slots.insert(peer, Slot::new(member));
+                self.arm(peer, None);
+            }
+        }
+        for peer in pending.direct {
+            if let Some(slot) = self.slots.get_mut(&peer)
+                && slot.link.as_ref().is_some_and(|up| up.info.path == Path::Relayed)
+            {
+                slot.upgrade = Instant::now();
+            }
+        }
+    }
+
+    fn forget(&mut self, peer: PeerId) {
+        self.fail_waiting_calls(peer);
+        if let Some(mut slot) = self.slots.remove(&peer) {
+            slot.shut(&mut self.table, Closed::Gone);
+        }
+    }
+
+    /// Looks for better paths in place of those over the overlay or over TCP.
+    fn upgrade(&mut self) {
+        let now = Instant::now();
+        let is_upgrade = |slot: &&Slot| slot.dial.as_ref().is_some_and(|dialling| dialling.goal != Goal::Any);
+        let room = MAX_UPGRADES.saturating_sub(self.slots.values().filter(is_upgrade).count());
+        let due = self.slots.iter().filter_map(|(peer, slot)| Some((*peer, slot.wants_better(now)?)));
+        for (peer, path) in due.take(room).collect::<Vec<_>>() {
+            if !self.draining {
+                self.dial(peer, Goal::BetterThan(path));
+            }
+        }
+    }
+
+    fn sweep(&mut self) {
+        self.refresh();
+        for (peer, _) in self.table.sweep(Instant::now()) {
+            self.close(peer, Closed::Idle);
+        }
+    }
+
+    fn refresh_if_full(&mut self) {
+        if self.table.len() >= self.context.config.pool.max {
+            self.refresh();
+        }
+    }
+
+    /// Copies each link's last use into the table.
+    fn refresh(&mut self) {
+        let linked = self.slots.iter().filter(|(_, slot)| slot.link.is_some());
+        let reports = linked.map(|(peer, slot)| (*peer, slot.member.activity.last(), slot.member.is_busy())).collect();
+        self.table.refresh(reports);
+    }
+
+    fn drain(&mut self) {
+        self.draining = true;
+        for slot in self.slots.values_mut() {
+            slot.shut(&mut self.table, Closed::Draining);
+        }
+    }
+
+    fn info(&self) -> PoolInfo {
+        let dialling = self.table.keys().filter(|peer| self.table.state(peer) == Some(State::Dialling)).count();
+        let max = self.context.config.pool.max;
+        PoolInfo { links: self.table.links(), dialling, max, counters: self.table.counters() }
+    }
+
+    fn publish(&mut self) {
+        let (before, now) = (self.published, self.table.counters());
+        if before == now {
+            return;
+        }
+        let metrics = &self.context.metrics;
+        metrics.pool_links.set(self.table.links() as i64);
+        metrics.pool_opened.inc_by(now.opened - before.opened);
+        metrics.pool_dials_failed.inc_by(now.failed - before.failed);
+        for reason in Closed::ALL {
+            self.context.closed[reason as usize].inc_by(now.closed(reason) - before.closed(reason));
+        }
+        self.published = now;
+    }
+}
+
+#[cfg(test)]
+mod tests;

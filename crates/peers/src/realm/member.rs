@@ -1,0 +1,211 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use sinew_membership::Record;
+use sinew_pubsub::{Inbound, Remote};
+use sinew_services::calls::Calls;
+use sinew_wire::PeerId;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use crate::realm::inbound::{InboundGuard, InboundLock};
+use crate::realm::info::{Blocked, LinkInfo};
+
+/// Another node of the realm, for as long as the membership reports it as up.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) peer: PeerId,
+    pub(crate) epoch: u64,
+    pub(crate) since: Instant,
+    /// Its newest signed record.
+    pub(crate) record: ArcSwap<Record>,
+    /// The queue of messages to forward to it.
+    pub(crate) remote: Arc<Remote>,
+    pub(crate) calls: Calls,
+    /// Calls wait for a link to it.
+    calls_waiting: AtomicBool,
+    new_call: Notify,
+    /// It does not answer the membership's probes.
+    pub(crate) suspect: AtomicBool,
+    /// Cancelled when the membership reports it as down.
+    pub(crate) gone: CancellationToken,
+    /// It has left in order, and not failed.
+    pub(crate) left: AtomicBool,
+    pub(crate) activity: Activity,
+    pub(crate) traffic: Traffic,
+    /// The current link, for listings.
+    pub(crate) link: Mutex<Option<LinkInfo>>,
+    /// How many direct links in a row ended before our hello was answered.
+    pub(crate) cut_short: AtomicU32,
+    /// The dials since the last link, all of which failed.
+    pub(crate) failed: Mutex<Option<FailedDials>>,
+    inbound: Arc<InboundLock>,
+}
+
+/// Totals over all links to a member. [`Member::remote`] counts the messages sent.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    pub(crate) received_messages: AtomicU64,
+    pub(crate) sent_bytes: AtomicU64,
+    pub(crate) received_bytes: AtomicU64,
+}
+
+/// When a member's link was last used, for the pool, and its round trip.
+#[derive(Debug)]
+pub(crate) struct Activity {
+    start: Instant,
+    /// Milliseconds after `start`.
+    last: AtomicU64,
+    /// Microseconds; 0 before the first measurement.
+    rtt: AtomicU64,
+}
+
+impl Activity {
+    fn new(start: Instant) -> Self {
+        Self { start, last: AtomicU64::new(0), rtt: AtomicU64::new(0) }
+    }
+
+    /// Records traffic. Keep-alives don't count.
+    pub(crate) fn touch(&self, now: Instant) {
+        let millis = now.saturating_duration_since(self.start).as_millis() as u64;
+        self.last.fetch_max(millis, Ordering::Relaxed);
+    }
+
+    pub(crate) fn last(&self) -> Instant {
+        self.start + Duration::from_millis(self.last.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn measured(&self, rtt: Duration) {
+        self.rtt.store((rtt.as_micros() as u64).max(1), Ordering::Relaxed);
+    }
+
+    pub(crate) fn rtt(&self) -> Option<Duration> {
+        let micros = self.rtt.load(Ordering::Relaxed);
+        (micros > 0).then(|| Duration::from_micros(micros))
+    }
+}
+
+/// Consecutive failed dials.
+#[derive(Debug, Clone)]
+pub(crate) struct FailedDials {
+    since: Instant,
+    last: Instant,
+    reason: String,
+}
+
+/// How long after a failed dial the member is reported as blocked. Longer than the longest backoff.
+const WANTED: Duration = Duration::from_secs(35);
+
+/// How long to wait for a new record from a node whose hello has an earlier epoch than its current record.
+const RENEWAL: Duration = Duration::from_millis(500);
+
+impl Member {
+    pub(crate) fn new(record: Arc<Record>, remote: Arc<Remote>, inbound: Inbound, calls: Calls) -> Arc<Self> {
+        Self::with(record, remote, InboundLock::new(inbound), calls)
+    }
+
+    /// The entry for the same incarnation after it was unreachable. Queues and frame counts carry over.
+    pub(crate) fn back(&self, record: Arc<Record>) -> Arc<Self> {
+        Self::with(record, Arc::clone(&self.remote), Arc::clone(&self.inbound), self.calls.clone())
+    }
+
+    fn with(record: Arc<Record>, remote: Arc<Remote>, inbound: Arc<InboundLock>, calls: Calls) -> Arc<Self> {
+        let now = Instant::now();
+        Arc::new(Self {
+            peer: record.info.peer,
+            epoch: record.info.epoch,
+            since: now,
+            record: ArcSwap::new(record),
+            remote,
+            calls,
+            calls_waiting: AtomicBool::new(false),
+            new_call: Notify::new(),
+            suspect: AtomicBool::new(false),
+            gone: CancellationToken::new(),
+            left: AtomicBool::new(false),
+            activity: Activity::new(now),
+            traffic: Traffic::default(),
+            link: Mutex::default(),
+            cut_short: AtomicU32::new(0),
+            failed: Mutex::default(),
+            inbound,
+        })
+    }
+
+    /// Whether a link whose greeting names the epoch `said` belongs to this incarnation.
+    ///
+    /// Usually the epochs are equal. A node restarted with an earlier clock names an earlier epoch until it learns of
+    /// its old record, and its new record then replaces this entry. A node of the first release keeps naming the
+    /// earlier epoch, so that epoch is accepted if no new record arrives.
+    pub(crate) async fn is_incarnation(&self, said: u64) -> bool {
+        match said.cmp(&self.epoch) {
+            std::cmp::Ordering::Equal => true,
+            std::cmp::Ordering::Greater => false,
+            std::cmp::Ordering::Less => tokio::time::timeout(RENEWAL, self.gone.cancelled()).await.is_err(),
+        }
+    }
+
+    /// Whether messages or calls are queued or in flight. The pool never evicts a busy link.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.remote.is_idle() || self.has_calls()
+    }
+
+    /// Whether calls to or from the node are under way.
+    pub(crate) fn has_calls(&self) -> bool {
+        self.calls.busy_with(&self.peer)
+    }
+
+    pub(crate) fn dial_failed(&self, reason: String, now: Instant) {
+        let mut failed = self.failed.lock();
+        let since = failed.as_ref().map_or(now, |before| before.since);
+        *failed = Some(FailedDials { since, last: now, reason });
+    }
+
+    /// Why there is no link, if one is needed now or was needed recently.
+    pub(crate) fn blocked(&self) -> Option<Blocked> {
+        let FailedDials { since, last, reason } = self.failed.lock().clone()?;
+        let wanted = last.elapsed() < WANTED || self.is_busy();
+        wanted.then_some(Blocked { peer: self.peer, since, reason })
+    }
+
+    /// Calls wait for a link to it.
+    pub(crate) fn set_calls_waiting(&self) {
+        self.calls_waiting.store(true, Ordering::Release);
+        self.new_call.notify_one();
+    }
+
+    /// Clears the flag of waiting calls, and returns whether it was set.
+    pub(crate) fn take_waiting_calls(&self) -> bool {
+        self.calls_waiting.swap(false, Ordering::AcqRel)
+    }
+
+    /// Waits until a link to it is wanted. Cancel safe.
+    pub(crate) async fn has_work(&self) {
+        let new_call = async {
+            while !self.calls_waiting.load(Ordering::Acquire) {
+                self.new_call.notified().await;
+            }
+        };
+        tokio::select! {
+            () = new_call => {}
+            () = self.remote.has_work() => {}
+        }
+    }
+
+    /// Waits until the previous link has ended. `None` if the member is gone. Drop the guard only after the link's
+    /// reader and writer have stopped.
+    pub(crate) async fn lock_inbound(&self) -> Option<InboundGuard> {
+        tokio::select! {
+            () = self.gone.cancelled() => None,
+            guard = self.inbound.acquire() => guard,
+        }
+    }
+
+    /// Ends this incarnation, once its last link has ended and its messages are delivered.
+    pub(crate) async fn retire(&self) {
+        self.inbound.close().await;
+    }
+}

@@ -1,0 +1,97 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use hashbrown::{HashMap, HashSet};
+use parking_lot::{Mutex, RwLock};
+use sinew_wire::PeerId;
+use tokio::sync::Notify;
+
+use crate::realm::member::Member;
+
+/// The members that are up. Only the membership task writes it.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    up: RwLock<HashMap<PeerId, Arc<Member>>>,
+    /// Wakes the callers of [`Self::known`].
+    changed: Notify,
+    pending: Mutex<MemberChanges>,
+    has_changes: Notify,
+}
+
+/// Changes that the pool has not handled yet. At most one per member and kind.
+#[derive(Debug, Default)]
+pub(crate) struct MemberChanges {
+    /// Members that came up, went down or have new addresses.
+    pub(crate) changed: HashSet<PeerId>,
+    /// Members to which the overlay has found a direct path.
+    pub(crate) direct: HashSet<PeerId>,
+}
+
+impl Members {
+    pub(crate) fn get(&self, peer: &PeerId) -> Option<Arc<Member>> {
+        self.up.read().get(peer).cloned()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.up.read().len()
+    }
+
+    pub(crate) fn list(&self) -> Vec<Arc<Member>> {
+        self.up.read().values().cloned().collect()
+    }
+
+    /// Adds a member, replacing one with the same id.
+    pub(crate) fn insert(&self, member: Arc<Member>) {
+        let peer = member.peer;
+        self.up.write().insert(peer, member);
+        self.mark_changed(peer);
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn remove(&self, peer: &PeerId) {
+        self.up.write().remove(peer);
+        self.mark_changed(*peer);
+    }
+
+    /// Notifies the pool that a member has changed.
+    pub(crate) fn mark_changed(&self, peer: PeerId) {
+        self.pending.lock().changed.insert(peer);
+        self.has_changes.notify_one();
+    }
+
+    /// Notifies the pool of a direct path to a member.
+    pub(crate) fn mark_direct(&self, peer: PeerId) {
+        if self.up.read().contains_key(&peer) {
+            self.pending.lock().direct.insert(peer);
+            self.has_changes.notify_one();
+        }
+    }
+
+    /// Waits until there are changes to take. Cancel safe.
+    pub(crate) async fn has_changes(&self) {
+        self.has_changes.notified().await;
+    }
+
+    pub(crate) fn take_changes(&self) -> MemberChanges {
+        std::mem::take(&mut self.pending.lock())
+    }
+
+    /// Waits up to `limit` for the incarnation of `peer` that has this epoch.
+    pub(crate) async fn known(&self, peer: &PeerId, epoch: u64, limit: Duration) -> Option<Arc<Member>> {
+        let waiting = async {
+            loop {
+                // Created before the check, so that a change in between is not missed.
+                let changed = self.changed.notified();
+                match self.get(peer) {
+                    Some(member) if member.epoch >= epoch => {
+                        if member.is_incarnation(epoch).await {
+                            return member;
+                        }
+                    }
+                    _ => changed.await,
+                }
+            }
+        };
+        tokio::time::timeout(limit, waiting).await.ok()
+    }
+}
