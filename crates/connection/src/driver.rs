@@ -105,6 +105,11 @@ impl Connection {
         self.backlog
     }
 
+    /// Makes the next [`Connection::yield_now`] yield, after other work that may have taken a whole time slice.
+    pub const fn end_slice(&mut self) {
+        self.backlog = true;
+    }
+
     /// Yields if the time slice or tokio's budget is used up, so that a busy peer does not starve other tasks.
     pub async fn yield_now(&mut self) {
         if std::mem::take(&mut self.backlog) {

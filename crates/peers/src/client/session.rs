@@ -147,14 +147,17 @@ impl Session {
         loop {
             let deadline = self.publisher.deadline();
             tokio::select! {
-                biased;
-                // These two come first, because the connection of a busy client is always readable.
-                () = self.monitor.changed() => self.check_monitor()?,
-                () = unblocked.notified(), if self.publisher.is_parked() => self.publisher.advance(Instant::now()),
-                readable = connection.readable() => self.read(readable, connection, deadline)?,
-                () = self.provider.due() => self.check_provider()?,
-                () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
+                            biased;
+                            // These two come first, because the connection of a busy client is always readable.
+                            () = self.monitor.changed() => self.check_monitor()?,
+                            () = unblocked.notified(), if self.publisher.is_parked() => {
+            self.publisher.advance(Instant::now());
+            if self.publisher.is_parked() { connection.end_slice(); }
             }
+                            readable = connection.readable() => self.read(readable, connection, deadline)?,
+                            () = self.provider.due() => self.check_provider()?,
+                            () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
+                        }
             self.return_credit();
             if !self.draining
                 && let Some(reason) = overflow(&self.outgoing, &self.calls)
@@ -373,6 +376,7 @@ async fn drain_publisher(mut publisher: Publisher, context: &Context) {
             () = sleep_until(publisher.deadline()) => {}
         }
         publisher.advance(Instant::now());
+        tokio::task::yield_now().await;
     }
 }
 

@@ -212,39 +212,42 @@ impl Session<'_> {
         loop {
             let deadline = self.inbound.deadline();
             tokio::select! {
-                biased;
-                reason = close.wanted() => {
-                    // A member announces over the overlay that it leaves, which may overtake its last replies here.
-                    if self.member.left.load(Ordering::Acquire) {
-                        connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
-                    }
-                    return Err(closed(self.context, reason));
-                }
-                () = unblocked.notified(), if self.inbound.is_parked() => self.inbound.advance(Instant::now()),
-                readable = connection.readable() => match readable {
-                    Ok(()) => self.read(connection, deadline)?,
-                    // Only an overflow closes the outgoing queue while this loop runs.
-                    Err(End::Closed(reason)) => return Err(End::Refused(reason)),
-                    // A write failed. The peer's goodbye, if there is one, has the better reason.
-                    Err(end) if connection.writer_ended() => {
-                        return Err(connection.read_to_end(self, SHORT_CLOSE_TIMEOUT).await.unwrap_or(end));
-                    }
-                    Err(end) => return Err(end),
-                },
-                () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
-                () = calls_held.notified() => if self.calls.is_held() {
-                    self.send_ping(Instant::now());
-                },
-                () = self.liveness.port_closed() => match self.ping {
-                    Some(sent) if self.heard <= sent => return Err(End::Silent(self.heard.elapsed())),
-                    _ => self.liveness.set_probing(false),
-                },
-                _ = checks.tick() => {
-                    self.check(Instant::now())?;
-                    connection.reader().shrink();
-                    self.calls.shrink();
-                }
+                            biased;
+                            reason = close.wanted() => {
+                                // A member announces over the overlay that it leaves, which may overtake its last replies here.
+                                if self.member.left.load(Ordering::Acquire) {
+                                    connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
+                                }
+                                return Err(closed(self.context, reason));
+                            }
+                            () = unblocked.notified(), if self.inbound.is_parked() => {
+            self.inbound.advance(Instant::now());
+            if self.inbound.is_parked() { connection.end_slice(); }
             }
+                            readable = connection.readable() => match readable {
+                                Ok(()) => self.read(connection, deadline)?,
+                                // Only an overflow closes the outgoing queue while this loop runs.
+                                Err(End::Closed(reason)) => return Err(End::Refused(reason)),
+                                // A write failed. The peer's goodbye, if there is one, has the better reason.
+                                Err(end) if connection.writer_ended() => {
+                                    return Err(connection.read_to_end(self, SHORT_CLOSE_TIMEOUT).await.unwrap_or(end));
+                                }
+                                Err(end) => return Err(end),
+                            },
+                            () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
+                            () = calls_held.notified() => if self.calls.is_held() {
+                                self.send_ping(Instant::now());
+                            },
+                            () = self.liveness.port_closed() => match self.ping {
+                                Some(sent) if self.heard <= sent => return Err(End::Silent(self.heard.elapsed())),
+                                _ => self.liveness.set_probing(false),
+                            },
+                            _ = checks.tick() => {
+                                self.check(Instant::now())?;
+                                connection.reader().shrink();
+                                self.calls.shrink();
+                            }
+                        }
             if let Some(reason) = overflow(self.outgoing, self.calls) {
                 return Err(reason.into());
             }

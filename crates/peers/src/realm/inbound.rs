@@ -67,6 +67,7 @@ impl InboundGuard {
                 () = sleep_until(inbound.deadline()) => {}
             }
             inbound.advance(Instant::now());
+            tokio::task::yield_now().await;
         }
     }
 }
