@@ -23,6 +23,7 @@ use crate::realm::context::Context;
 use crate::realm::counters::{counted, held};
 use crate::realm::driver::{ClientAddresses, Command, Driver};
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
+use crate::realm::name;
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
 const COMMANDS: usize = 1_024;
@@ -74,7 +75,8 @@ pub struct Mesh {
 impl Mesh {
     /// Starts the tasks of the mesh, which run until [`Mesh::drain`] or [`Mesh::stop`]. Needs a tokio runtime.
     pub fn start(parts: MeshParts) -> Self {
-        let MeshParts { config, info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
+        let MeshParts { config, mut info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
+        info.data = name::append(info.data, &config.name);
         let (pool, requests) = Pool::new();
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let context = Arc::new(Context::new(config, &info, pool, overlay, dialer, calls, metrics));
@@ -132,8 +134,10 @@ impl Mesh {
                 let record = member.record.load();
                 let stats = member.remote.stats();
                 let overlay = overlay.get(&member.peer);
+                let (name, info) = name::split(&record.info);
                 PeerInfo {
-                    info: record.info.clone(),
+                    name,
+                    info,
                     version: record.version,
                     since: member.since,
                     suspect: member.suspect.load(Ordering::Relaxed),
@@ -160,8 +164,8 @@ impl Mesh {
         let failed = self.context.failed.load();
         // It may have come back since.
         let lost = failed.iter().filter(|(record, _)| self.context.members.get(&record.info.peer).is_none());
-        let mut lost: Vec<LostPeer> =
-            lost.map(|(record, since)| LostPeer { info: record.info.clone(), since: *since }).collect();
+        let lost = lost.map(|(record, since)| (name::split(&record.info), *since));
+        let mut lost: Vec<_> = lost.map(|((name, info), since)| LostPeer { name, info, since }).collect();
         lost.sort_unstable_by_key(|peer| peer.info.peer);
         lost
     }

@@ -24,6 +24,7 @@ use crate::node::accept;
 use crate::realm::context::Context;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
+use crate::realm::name;
 
 /// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;
@@ -210,7 +211,8 @@ impl Driver {
     }
 
     fn set_addresses(&mut self) {
-        self.membership.set_addresses((self.data)(&self.mesh), self.mesh.clone(), Instant::now());
+        let data = name::append((self.data)(&self.mesh), &self.context.config.name);
+        self.membership.set_addresses(data, self.mesh.clone(), Instant::now());
     }
 
     fn take_interest(&mut self, max: usize) {
@@ -300,7 +302,7 @@ impl Driver {
 
     fn up(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
-        info!(peer = %peer.short(), epoch = record.info.epoch, region = %record.info.region, "a node is up");
+        info!(peer = %peer.short(), name = name::of(&record.info), epoch = record.info.epoch, region = %record.info.region, "a node is up");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         let remote = self.pubsub.add_remote(peer);
         let inbound = self.pubsub.inbound(&remote);
@@ -316,7 +318,7 @@ impl Driver {
     fn back(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
         let Some(before) = self.away.remove(&peer) else { return self.up(record) };
-        info!(peer = %peer.short(), epoch = record.info.epoch, "a node is back");
+        info!(peer = %peer.short(), name = name::of(&record.info), epoch = record.info.epoch, "a node is back");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         self.pubsub.remote_back(&before.remote);
         self.insert(before.back(record));
@@ -357,7 +359,7 @@ impl Driver {
     /// `reason` is `None` when this node itself stops.
     fn down(&mut self, peer: PeerId, reason: Option<DownReason>) {
         let Some(member) = self.context.members.get(&peer) else { return };
-        info!(peer = %peer.short(), ?reason, "a node is gone");
+        info!(peer = %peer.short(), name = name::of(&member.record.load().info), ?reason, "a node is gone");
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);
         self.context.members.remove(&peer);

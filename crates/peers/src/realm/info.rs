@@ -78,6 +78,8 @@ pub struct Blocked {
 /// failure.
 #[derive(Debug, Clone)]
 pub struct PeerInfo {
+    /// Its name. Nodes of the first release have none.
+    pub name: Option<String>,
     /// Its identity, addresses and region, from its record.
     pub info: NodeInfo,
     /// Version of its published state that it last signed.
@@ -113,6 +115,8 @@ pub struct PeerInfo {
 /// A member that has failed without a goodbye. The membership keeps trying to reach it for some minutes.
 #[derive(Debug, Clone)]
 pub struct LostPeer {
+    /// Its name. Nodes of the first release have none.
+    pub name: Option<String>,
     /// Its identity, addresses and region, from its last record.
     pub info: NodeInfo,
     /// When it was declared failed.
