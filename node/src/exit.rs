@@ -1,12 +1,14 @@
-//! Exit codes, and how an error gets one.
+//! Exit codes, and the mapping from errors to them.
 
-use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
+use sinew_client::{
+    AnnounceError, CallError, ConnectError, FlushError, ListError, LookupError, PublishError, Refusal, RefusedRun,
+    SettleError, SubscribeError,
+};
 use sinew_node::{ConfigError, Invalid, StartError};
 
-use crate::commands::connect;
 use crate::output::Output;
 
 /// Exit codes that scripts rely on.
@@ -28,7 +30,8 @@ impl From<Code> for ExitCode {
 }
 
 /// An error that knows its exit code.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
 struct Failure {
     code: Code,
     text: String,
@@ -39,16 +42,8 @@ pub(crate) fn failure(code: Code, text: impl Into<String>) -> anyhow::Error {
     Failure { code, text: text.into() }.into()
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Failure {}
-
-/// Says on stderr what went wrong and gives the exit code. A reader that closed our stdout had enough, and that is not
-/// an error: `sinew sub t | head` ends quietly.
+/// Prints the error on stderr and returns its exit code. A closed stdout is not an error: `sinew sub t | head` ends
+/// quietly.
 pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
     let broken_pipe = error
         .chain()
@@ -61,7 +56,7 @@ pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
     code_of(error).into()
 }
 
-/// What happened and why. Many errors have the words of their cause in their own: those are said once.
+/// Formats an error with its causes, skipping any cause that an outer message already quotes.
 pub(crate) fn words(error: &anyhow::Error) -> String {
     let mut words = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -75,7 +70,7 @@ pub(crate) fn words(error: &anyhow::Error) -> String {
     words
 }
 
-/// The exit code of an error, wherever in its causes it is.
+/// The exit code of the first cause that has one.
 pub(crate) fn code_of(error: &anyhow::Error) -> Code {
     for cause in error.chain() {
         if let Some(failure) = cause.downcast_ref::<Failure>() {
@@ -87,15 +82,105 @@ pub(crate) fn code_of(error: &anyhow::Error) -> Code {
         {
             return Code::Usage;
         }
-        if let Some(code) = connect::code_of(cause) {
+        if let Some(code) = sdk_code(cause) {
             return code;
         }
     }
     Code::Failure
 }
 
+/// The exit code of an error of the SDK, if it is one.
+fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
+    let connect = || error.downcast_ref().map(connect_code);
+    let publish = || error.downcast_ref().map(publish_code);
+    let subscribe = || error.downcast_ref().map(subscribe_code);
+    let announce = || error.downcast_ref().map(announce_code);
+    let look_up = || error.downcast_ref().map(lookup_code);
+    let call = || error.downcast_ref().map(call_code);
+    let settle = || error.downcast_ref().map(settle_code);
+    let list = || error.downcast_ref::<ListError>().map(|_| Code::CannotConnect);
+    let flush = || error.downcast_ref().map(flush_code);
+    let known = connect().or_else(publish).or_else(subscribe).or_else(announce).or_else(look_up);
+    known.or_else(call).or_else(settle).or_else(list).or_else(flush)
+}
+
+fn connect_code(error: &ConnectError) -> Code {
+    match (error, error.refusal()) {
+        (ConnectError::Address(_) | ConnectError::Options(_), _) => Code::Usage,
+        (_, Some(Refusal::Realm(_) | Refusal::Denied(_))) => Code::Denied,
+        _ => Code::CannotConnect,
+    }
+}
+
+const fn publish_code(error: &PublishError) -> Code {
+    match error {
+        PublishError::Topic(_) | PublishError::Header(_) | PublishError::IdTooLong { .. } => Code::Usage,
+        PublishError::Reserved => Code::Denied,
+        PublishError::Refused(RefusedRun::NoSubscribers) => Code::NobodyThere,
+        PublishError::NotSent(_) | PublishError::Unanswered(_) => Code::TimedOut,
+        PublishError::Disconnected | PublishError::Closed => Code::CannotConnect,
+        _ => Code::Failure,
+    }
+}
+
+const fn subscribe_code(error: &SubscribeError) -> Code {
+    match error {
+        SubscribeError::Pattern(_) | SubscribeError::Group(_) => Code::Usage,
+        SubscribeError::Refused(Refusal::Denied(_) | Refusal::Reserved) => Code::Denied,
+        SubscribeError::Closed => Code::CannotConnect,
+        _ => Code::Failure,
+    }
+}
+
+const fn announce_code(error: &AnnounceError) -> Code {
+    match error {
+        AnnounceError::Name(_) | AnnounceError::Metadata(_) => Code::Usage,
+        AnnounceError::Reserved | AnnounceError::Refused(Refusal::Denied(_)) => Code::Denied,
+        AnnounceError::Closed => Code::CannotConnect,
+        _ => Code::Failure,
+    }
+}
+
+const fn lookup_code(error: &LookupError) -> Code {
+    match error {
+        LookupError::Name(_) => Code::Usage,
+        LookupError::NotFound | LookupError::NoPeers => Code::NobodyThere,
+        LookupError::TimedOut(_) => Code::TimedOut,
+        LookupError::Closed => Code::CannotConnect,
+        _ => Code::Failure,
+    }
+}
+
+const fn settle_code(error: &SettleError) -> Code {
+    match error {
+        SettleError::TimedOut(_) => Code::TimedOut,
+        _ => Code::CannotConnect,
+    }
+}
+
+const fn flush_code(error: &FlushError) -> Code {
+    match error {
+        FlushError::Timeout(_) => Code::TimedOut,
+        _ => Code::CannotConnect,
+    }
+}
+
+/// The exit code of a call that has failed.
+pub(crate) const fn call_code(error: &CallError) -> Code {
+    match error {
+        CallError::Name(_) | CallError::Header(_) | CallError::KeyTooLong { .. } => Code::Usage,
+        CallError::NoProvider | CallError::NoPeers | CallError::NotSent(_) => Code::NobodyThere,
+        CallError::TimedOut { .. } => Code::TimedOut,
+        CallError::Reserved | CallError::Refused(Refusal::Denied(_) | Refusal::Reserved) => Code::Denied,
+        CallError::Disconnected { .. } | CallError::Closed => Code::CannotConnect,
+        _ => Code::Failure,
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use anyhow::anyhow;
 
     use super::*;
@@ -110,5 +195,30 @@ mod tests {
     fn the_code_is_found_below_the_context() {
         assert_eq!(code_of(&failure(Code::TimedOut, "late").context("publish")), Code::TimedOut);
         assert_eq!(code_of(&anyhow!("anything")), Code::Failure);
+    }
+
+    #[test]
+    fn every_outcome_has_the_exit_sdk_code_the_contract() {
+        let refused = |refusal| ConnectError::Refused { server: "quic://h:1".parse().expect("is an address"), refusal };
+        let code = |error: &(dyn std::error::Error + 'static)| sdk_code(error).expect("is of the SDK");
+        assert_eq!(code(&ConnectError::NoServer), Code::CannotConnect);
+        assert_eq!(code(&refused(Refusal::Draining)), Code::CannotConnect);
+        assert_eq!(code(&refused(Refusal::Realm("x".to_owned()))), Code::Denied);
+        assert_eq!(code(&PublishError::Refused(RefusedRun::NoSubscribers)), Code::NobodyThere);
+        assert_eq!(code(&PublishError::NotSent(Duration::ZERO)), Code::TimedOut);
+        assert_eq!(code(&PublishError::Reserved), Code::Denied);
+        assert_eq!(code(&SubscribeError::Refused(Refusal::Reserved)), Code::Denied);
+        assert_eq!(code(&SubscribeError::Closed), Code::CannotConnect);
+        assert_eq!(code(&FlushError::Timeout(Duration::ZERO)), Code::TimedOut);
+        assert_eq!(code(&LookupError::NotFound), Code::NobodyThere);
+        assert_eq!(code(&LookupError::NoPeers), Code::NobodyThere);
+        assert_eq!(code(&LookupError::TimedOut(Duration::ZERO)), Code::TimedOut);
+        assert_eq!(code(&AnnounceError::Reserved), Code::Denied);
+        assert_eq!(code(&CallError::NoProvider), Code::NobodyThere);
+        assert_eq!(code(&CallError::TimedOut { maybe_executed: true }), Code::TimedOut);
+        assert_eq!(code(&CallError::Unknown("lost".to_owned())), Code::Failure);
+        assert_eq!(code(&CallError::Refused(Refusal::Denied("no".to_owned()))), Code::Denied);
+        assert_eq!(code(&SettleError::TimedOut(Duration::ZERO)), Code::TimedOut);
+        assert!(sdk_code(&std::fmt::Error).is_none());
     }
 }

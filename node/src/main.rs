@@ -2,28 +2,27 @@
 
 mod cli;
 mod commands;
+mod escape;
 mod exit;
+mod human;
 mod logging;
 mod memory;
 mod output;
-mod shown;
+mod runtime;
 mod stdout;
 mod supervisor;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 
 use crate::cli::Cli;
 use crate::output::Output;
 
 fn main() -> ExitCode {
     memory::use_small_pages();
-    let matches = Cli::command().get_matches();
-    let cli = match Cli::from_arg_matches(&matches) {
-        Ok(cli) => cli,
-        Err(error) => error.exit(),
-    };
+    let matches = cli::definition().get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let output = Output::new(&cli.common);
     match commands::run(cli, &matches, output) {
         Ok(code) => code.into(),

@@ -1,21 +1,21 @@
-/// Many small buffers come and go on several threads: that is what it is made for.
+/// mimalloc suits the load: many small buffers allocated and freed on several threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Memory comes from the kernel in small pages. The allocator asks for huge ones (2 MiB) where it may, and the first touch of each
-/// clears all of it: milliseconds in which a link stands still, ten and more of them in the first second of a node
-/// (the receive buffers of its sockets). Messages need latency more than the few percent that huge pages give.
+/// Turns off transparent huge pages. The first touch of one clears 2 MiB and stalls a link for milliseconds, which
+/// happens ten or more times in a node's first second (for socket receive buffers). Latency matters more than the few
+/// percent of throughput that huge pages give.
 pub(crate) fn use_small_pages() {
     refuse_huge_pages(true);
 }
 
-/// Programs that are started inherit the choice, and it is not ours to make for them.
+/// Restores the default, because child processes inherit the setting.
 pub(crate) fn use_any_pages() {
     refuse_huge_pages(false);
 }
 
 fn refuse_huge_pages(refuse: bool) {
-    // A kernel without huge pages, or one that forbids to refuse them, costs latency and nothing else.
+    // A failure costs only latency.
     #[cfg(target_os = "linux")]
     let _unsupported = rustix::thread::disable_transparent_huge_pages(refuse);
     #[cfg(not(target_os = "linux"))]

@@ -1,4 +1,4 @@
-//! Results on stdout, talk on stderr.
+//! Prints results on stdout, and notes and errors on stderr.
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
@@ -6,9 +6,9 @@ use std::io::{self, IsTerminal, Write};
 use serde::Serialize;
 
 use crate::cli::Common;
-use crate::shown;
+use crate::escape;
 
-/// How results and talk are written.
+/// The output mode of a command.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Output {
     json: bool,
@@ -25,7 +25,7 @@ impl Output {
         self.json
     }
 
-    /// Whether a progress bar, or advice, is welcome and can be seen.
+    /// Whether to show progress bars and hints.
     pub(crate) fn shows_progress(self) -> bool {
         !self.quiet && io::stderr().is_terminal()
     }
@@ -38,37 +38,37 @@ impl Output {
         stdout.flush()
     }
 
-    /// The result of a measurement, which is for programs more often than not: words only for who sits at a terminal.
+    /// Prints a benchmark result: text on a terminal, otherwise JSON.
     pub(crate) fn measured(self, value: &impl Serialize, words: impl fmt::Display) -> io::Result<()> {
         Self { json: self.json || !io::stdout().is_terminal(), ..self }.result(value, words)
     }
 
-    /// Something worth knowing that is not a result. Nobody may be there to read it.
+    /// Prints a note on stderr, unless quiet.
     pub(crate) fn say(self, words: impl fmt::Display) {
         if !self.quiet {
-            self.word(words);
+            self.say_always(words);
         }
     }
 
-    /// Advice for somebody who typed the command: nothing in a script.
+    /// Prints a hint on a terminal, and nothing in a script.
     pub(crate) fn hint(self, words: impl fmt::Display) {
         if self.shows_progress() {
             self.say(words);
         }
     }
 
-    /// What scripts wait for, or nobody may miss: said even when quiet. Nobody may be there to read it all the same.
-    pub(crate) fn word(self, words: impl fmt::Display) {
+    /// Prints on stderr even when quiet, for lines that scripts wait for or users must not miss. Ignores write errors.
+    pub(crate) fn say_always(self, words: impl fmt::Display) {
         let _ = write_line(&mut io::stderr().lock(), &words.to_string());
     }
 
-    /// What went wrong; said even when quiet.
+    /// Prints an error, even when quiet.
     pub(crate) fn error(self, words: impl fmt::Display) {
-        self.word(format_args!("sinew: {words}"));
+        self.say_always(format_args!("sinew: {words}"));
     }
 }
 
-/// Much of what is said are words of others: on a terminal these do nothing but stand there.
+/// Escapes control characters on a terminal, because many lines quote text from other programs.
 fn write_line(out: &mut (impl Write + IsTerminal), line: &str) -> io::Result<()> {
-    if out.is_terminal() { writeln!(out, "{}", shown::text(line)) } else { writeln!(out, "{line}") }
+    if out.is_terminal() { writeln!(out, "{}", escape::text(line)) } else { writeln!(out, "{line}") }
 }

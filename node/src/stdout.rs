@@ -1,5 +1,4 @@
-//! Standard output of commands that print for as long as they run. It is written beside their work: a reader who stalls holds up
-//! neither signals, nor timeouts, nor the connection to the node.
+//! Asynchronous stdout for streaming commands. A stalled reader does not block signals, timeouts or the connection.
 
 use std::io::{self, IsTerminal};
 
@@ -7,12 +6,12 @@ use bytes::BytesMut;
 use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 
-use crate::shown;
+use crate::escape;
 
-/// So much is collected at most before it is written.
+/// Buffer size at which output is flushed.
 const FULL: usize = 64 << 10;
 
-/// What is printed, and not written yet.
+/// Buffered standard output.
 #[derive(Debug)]
 pub(crate) struct Stdout {
     out: tokio::io::Stdout,
@@ -25,14 +24,14 @@ impl Stdout {
         Self { out: tokio::io::stdout(), buffer: BytesMut::new(), terminal: io::stdout().is_terminal() }
     }
 
-    /// Whether somebody reads it who can't be sent everything: see [`Stdout::show`].
+    /// Whether payloads must be escaped with [`Stdout::show`].
     pub(crate) const fn is_terminal(&self) -> bool {
         self.terminal
     }
 
-    /// Adds what can be shown of a payload on a terminal, and ends the line.
+    /// Adds an escaped payload and ends the line.
     pub(crate) fn show(&mut self, payload: &[u8]) {
-        let shown = shown::payload(payload);
+        let shown = escape::payload(payload);
         self.put(shown.as_bytes());
         if !shown.ends_with('\n') {
             self.put(b"\n");
@@ -47,7 +46,7 @@ impl Stdout {
     /// Adds a line of JSON.
     pub(crate) fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
         if self.terminal {
-            self.put(shown::text(&serde_json::to_string(value)?).as_bytes());
+            self.put(escape::text(&serde_json::to_string(value)?).as_bytes());
         } else {
             serde_json::to_writer(bytes::BufMut::writer(&mut self.buffer), value)?;
         }
@@ -60,7 +59,7 @@ impl Stdout {
         self.buffer.len() >= FULL
     }
 
-    /// Writes everything. Cancel safe: called again, it goes on where it was.
+    /// Flushes the buffer. Cancel safe: the next call continues.
     pub(crate) async fn write(&mut self) -> io::Result<()> {
         while !self.buffer.is_empty() {
             self.out.write_buf(&mut self.buffer).await?;
@@ -69,13 +68,12 @@ impl Stdout {
     }
 }
 
-/// Returns when nobody can read standard output any more: the other end of its pipe is closed. Never for a file.
-#[cfg(unix)]
-pub(crate) async fn unread() {
+/// Returns when the reading end of the stdout pipe is closed. Never returns for a file.
+pub(crate) async fn stdout_closed() {
     use rustix::event::{PollFd, PollFlags, poll};
     let closed = || {
         let stdout = io::stdout();
-        // Nothing is asked for: errors and hang-ups are always told.
+        // No events are requested: poll always reports errors and hang-ups.
         let mut fds = [PollFd::new(&stdout, PollFlags::empty())];
         loop {
             match poll(&mut fds, None) {
@@ -88,9 +86,4 @@ pub(crate) async fn unread() {
     if !tokio::task::spawn_blocking(closed).await.unwrap_or(false) {
         std::future::pending().await
     }
-}
-
-#[cfg(not(unix))]
-pub(crate) async fn unread() {
-    std::future::pending().await
 }

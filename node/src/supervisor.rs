@@ -1,34 +1,31 @@
-//! What systemd is told of a node: that it is ready, that it is alive, that it ends. Nothing where the program was not started
-//! as a service of `Type=notify`.
-
-use std::time::Duration;
+//! Notifies systemd of readiness, liveness and shutdown. Does nothing outside a service of `Type=notify`.
 
 use sd_notify::NotifyState;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, warn};
 
-/// How many signs of life there are in the time in which systemd wants one.
-const SIGNS: u32 = 3;
+/// Watchdog pings per watchdog timeout.
+const PINGS: u32 = 3;
 
 /// Clients can connect. `status` is what `systemctl status` shows.
 pub(crate) fn ready(status: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+    notify(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// The node drains, and ends then.
+/// Reports that the node is draining.
 pub(crate) fn stopping() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("draining")]);
+    notify(&[NotifyState::Stopping, NotifyState::Status("draining")]);
 }
 
-/// Gives signs of life for as long as all of `alive` say yes. Without them systemd restarts the service after `WatchdogSec=`.
-pub(crate) async fn show_life(alive: Vec<impl Fn() -> bool>) {
-    let Some(limit) = watchdog() else { return };
-    let mut ticks = tokio::time::interval(limit / SIGNS);
+/// Pings the watchdog while all `alive` checks pass. Without pings systemd restarts the service after `WatchdogSec=`.
+pub(crate) async fn ping_watchdog(alive: Vec<impl Fn() -> bool>) {
+    let Some(limit) = sd_notify::watchdog_enabled().filter(|limit| !limit.is_zero()) else { return };
+    let mut ticks = tokio::time::interval(limit / PINGS);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         if alive.iter().all(|alive| alive()) {
-            tell(&[NotifyState::Watchdog]);
+            notify(&[NotifyState::Watchdog]);
         } else {
             warn!(
                 limit_secs = limit.as_secs(),
@@ -38,13 +35,9 @@ pub(crate) async fn show_life(alive: Vec<impl Fn() -> bool>) {
     }
 }
 
-fn watchdog() -> Option<Duration> {
-    sd_notify::watchdog_enabled().filter(|limit| !limit.is_zero())
-}
-
-fn tell(state: &[NotifyState<'_>]) {
-    // Nobody else would know what to do about it either.
+fn notify(state: &[NotifyState<'_>]) {
+    // There is no way to recover, so the failure is only logged.
     if let Err(error) = sd_notify::notify(state) {
-        debug!(%error, "systemd can't be told");
+        debug!(%error, "can't notify systemd");
     }
 }

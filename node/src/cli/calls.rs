@@ -1,26 +1,22 @@
-//! The flags of remote calls.
+//! Flags of `call`, `serve` and `svc`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::FalseyValueParser;
-use clap::{ArgGroup, Args, ValueEnum};
-use sinew_node::{parse_duration, parse_size};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use sinew_node::parse_duration;
 
-use super::{parse_count, parse_pair, parse_rate, parse_topic};
-
-/// Largest argument of a measured call, in bytes: what an SDK takes by default.
-const MAX_SIZE: u64 = 64 << 20;
+use super::values::{parse_count, parse_pair, parse_topic};
 
 const CALL_HELP: &str = "\
-Prints the result, and a newline if it has none at its end; with --raw the very bytes. Exit codes: 1 the procedure failed or refused, 3 timed out, \
-4 nobody provides it, 5 cannot connect, 6 denied.
+Prints the result and ends it with a newline; --raw prints the exact bytes. Exit codes: 1 the procedure failed or refused, \
+3 timed out, 4 no provider, 5 cannot connect, 6 denied.
 
 Examples:
   sinew call math.square 12
   sinew call images.resize --file photo.jpg --header width=200 --raw > small.jpg
   sinew call test.echo --lines < poem.txt               an item for each line, for a procedure that takes a stream
-  sinew call cache.flush --strategy all --json          everybody who provides it
+  sinew call cache.flush --strategy all --json          call every provider
   sinew call math.square 12 --count 1000 --parallel 16";
 
 #[derive(Debug, Args)]
@@ -33,51 +29,49 @@ pub(crate) struct Call {
     #[arg(conflicts_with_all = ["file", "lines"], allow_negative_numbers = true)]
     pub(crate) payload: Option<String>,
     /// Read the argument from a file
-    #[arg(long, env = "SINEW_FILE", hide_env = true, conflicts_with = "lines")]
+    #[arg(long, conflicts_with = "lines")]
     pub(crate) file: Option<PathBuf>,
     /// How long the whole call may take [default: the --timeout if it is given, or 10s]
-    #[arg(long, env = "SINEW_DEADLINE", hide_env = true, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) deadline: Option<Duration>,
     /// How many times to call
-    #[arg(long, env = "SINEW_COUNT", hide_env = true, value_name = "N", default_value_t = 1,
-          value_parser = parse_count)]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count)]
     pub(crate) count: u64,
     /// Calls open at once; results are printed in the order of the calls
-    #[arg(long, env = "SINEW_PARALLEL", hide_env = true, value_name = "P", default_value_t = 1,
-          value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "P", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) parallel: u16,
-    /// Take a stream of answers, and print each as it comes
-    #[arg(long, env = "SINEW_STREAM", hide_env = true, value_parser = FalseyValueParser::new())]
+    /// Receive a stream of results and print each as it arrives
+    #[arg(long)]
     pub(crate) stream: bool,
     /// Send each line of standard input as an item of a stream
-    #[arg(long, env = "SINEW_LINES", hide_env = true, value_parser = FalseyValueParser::new(), conflicts_with = "count")]
+    #[arg(long, conflicts_with = "count")]
     pub(crate) lines: bool,
     /// Header of the call; may be repeated
-    #[arg(long, env = "SINEW_HEADER", hide_env = true, value_name = "K=V", value_parser = parse_pair)]
+    #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) header: Vec<(String, String)>,
-    /// Who answers, if several provide it
-    #[arg(long, env = "SINEW_STRATEGY", hide_env = true, default_value = "balanced", conflicts_with = "key")]
+    /// How to choose among several providers
+    #[arg(long, default_value = "balanced", conflicts_with = "key")]
     pub(crate) strategy: Strategy,
-    /// Calls of the same key go to the same provider, while it is there
-    #[arg(long, env = "SINEW_KEY", hide_env = true)]
+    /// Send calls with the same key to the same provider while it is available
+    #[arg(long)]
     pub(crate) key: Option<String>,
-    /// With --strategy all: so many answers are enough [default: those of all]
-    #[arg(long, env = "SINEW_ANSWERS", hide_env = true, value_name = "N")]
+    /// With --strategy all: stop after N results [default: wait for all]
+    #[arg(long, value_name = "N")]
     pub(crate) answers: Option<u16>,
-    /// Under overload calls of lower priority are given up first
-    #[arg(long, env = "SINEW_PRIORITY", hide_env = true, value_name = "0-255")]
+    /// Under overload, calls of lower priority are rejected first
+    #[arg(long, value_name = "0-255")]
     pub(crate) priority: Option<u8>,
-    /// It may be executed twice: try again although it may have been executed
-    #[arg(long, env = "SINEW_IDEMPOTENT", hide_env = true, value_parser = FalseyValueParser::new())]
+    /// The call is safe to repeat: retry even if it may have been executed
+    #[arg(long)]
     pub(crate) idempotent: bool,
-    /// Ask a second provider when an answer takes longer than usual; only for what may be executed twice
-    #[arg(long, env = "SINEW_HEDGED", hide_env = true, value_parser = FalseyValueParser::new())]
+    /// Also call a second provider when the first is slower than usual; only for idempotent calls
+    #[arg(long)]
     pub(crate) hedged: bool,
-    /// Print the very bytes of the result, without a newline behind it
-    #[arg(long, env = "SINEW_RAW", hide_env = true, value_parser = FalseyValueParser::new())]
+    /// Print the exact bytes of the result, without adding a newline
+    #[arg(long)]
     pub(crate) raw: bool,
     /// Don't take the answer from a cache
-    #[arg(long, env = "SINEW_FRESH", hide_env = true, value_parser = FalseyValueParser::new())]
+    #[arg(long)]
     pub(crate) fresh: bool,
 }
 
@@ -95,10 +89,10 @@ pub(crate) enum Strategy {
 }
 
 const SERVE_HELP: &str = "\
-With --exec a shell runs the command once per call: the argument is its standard input, what it prints is the result. If it \
-ends with another code than 0, the caller gets an application error of that code, with what it said on standard error. It is \
-killed, with all it has started, when the call is cancelled or its deadline passes. Its environment has SINEW_CALL_NAME, \
-SINEW_CALL_CALLER, and TRACEPARENT if the caller gave one.
+With --exec a shell runs the command once per call, with the argument on standard input. Its output is the result. A non-zero \
+exit code reaches the caller as an application error, with the command's standard error. Its process group is killed when the \
+call is cancelled or its deadline passes. Its environment has SINEW_CALL_NAME, SINEW_CALL_CALLER, and TRACEPARENT if the \
+caller gave one.
 
 With --workers the command keeps running. For each call it reads one line, and prints and flushes one line; anything else goes \
 to standard error. A worker that ends, or whose call is cancelled, is replaced. An argument of several lines is refused.
@@ -116,111 +110,63 @@ pub(crate) struct Serve {
     /// Name of the procedure: tokens separated by dots
     #[arg(value_parser = parse_topic)]
     pub(crate) name: String,
-    /// Answer with the argument, item by item where it is a stream; so it is without --exec
-    #[arg(long, env = "SINEW_ECHO", hide_env = true, value_parser = FalseyValueParser::new())]
+    /// Return the argument, item by item for a stream; the default without --exec
+    #[arg(long)]
     pub(crate) echo: bool,
     /// Run this command for each call
-    #[arg(long, env = "SINEW_EXEC", hide_env = true, value_name = "CMD")]
+    #[arg(long, value_name = "CMD")]
     pub(crate) exec: Option<String>,
     /// Keep N processes of the command running: a line in and a line out for each call. Replaces --concurrency
     // SINEW_WORKERS is a setting of the node.
     #[arg(long, env = "SINEW_SERVE_WORKERS", value_name = "N", requires = "exec", conflicts_with = "echo",
           value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub(crate) workers: Option<u32>,
-    /// How long the realm believes in it without a renewal
-    #[arg(long, env = "SINEW_TTL", hide_env = true, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
+    /// Lease: the procedure expires if it is not renewed within this time
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub(crate) ttl: Duration,
     /// Calls that run at once; the others wait at the node
-    #[arg(long, env = "SINEW_CONCURRENCY", hide_env = true, value_name = "N", default_value_t = 64,
-          value_parser = clap::value_parser!(u32).range(1..=1_024))]
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub(crate) concurrency: u32,
-    /// Told to whoever looks the procedure up; may be repeated
-    #[arg(long, env = "SINEW_METADATA", hide_env = true, value_name = "K=V", value_parser = parse_pair)]
+    /// Metadata that lookups return; may be repeated
+    #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) metadata: Vec<(String, String)>,
-    /// To execute a call twice does no harm: nodes may try again although it may have been executed
-    #[arg(long, env = "SINEW_IDEMPOTENT", hide_env = true, value_parser = FalseyValueParser::new())]
+    /// Calls are safe to repeat: nodes may retry one that may have been executed
+    #[arg(long)]
     pub(crate) idempotent: bool,
-    /// The nodes of callers may keep a result for so long
-    #[arg(long, env = "SINEW_CACHE", hide_env = true, value_name = "TIME", value_parser = parse_duration)]
+    /// Let the callers' nodes cache a result for this long
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) cache: Option<Duration>,
 }
 
-const BENCH_CALL_HELP: &str = "\
-Calls with an argument of the size asked for, and takes what comes back. With --rate a latency counts from the moment the \
-call was due, so that a provider that stalls shows in it. Errors are counted by kind; there is no latency of an error. Exit \
-code 1 if there was one.
-
-Example, in two terminals:
-  sinew bench serve bench.echo
-  sinew bench call bench.echo --count 1000000 --parallel 64";
-
-#[derive(Debug, Args)]
-#[command(after_help = BENCH_CALL_HELP)]
-pub(crate) struct BenchCall {
-    /// Name of the procedure
-    #[arg(value_parser = parse_topic)]
-    pub(crate) name: String,
-    /// Calls to make
-    #[arg(long, env = "SINEW_COUNT", hide_env = true, value_name = "N", default_value_t = 100_000,
-          value_parser = parse_count)]
-    pub(crate) count: u64,
-    /// Calls open at once, over all connections
-    #[arg(long, env = "SINEW_PARALLEL", hide_env = true, value_name = "P", default_value_t = 1,
-          value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    pub(crate) parallel: u32,
-    /// Bytes per argument
-    #[arg(long, env = "SINEW_SIZE", hide_env = true, value_name = "SIZE", default_value = "128", value_parser = parse_call_size)]
-    pub(crate) size: usize,
-    /// Calls per second; as fast as they are answered when left out
-    #[arg(long, env = "SINEW_RATE", hide_env = true, value_name = "N", value_parser = parse_rate)]
-    pub(crate) rate: Option<f64>,
-    /// Connections that share the calls; more for each 256 calls open at once, which is what a node allows to one
-    #[arg(long, env = "SINEW_CONNECTIONS", hide_env = true, value_name = "C",
-          value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    pub(crate) connections: Option<u32>,
-    /// How long a call may take [default: 10s]
-    #[arg(long, env = "SINEW_DEADLINE", hide_env = true, value_name = "TIME", value_parser = parse_duration)]
-    pub(crate) deadline: Option<Duration>,
-    /// Calls may be executed twice
-    #[arg(long, env = "SINEW_IDEMPOTENT", hide_env = true, value_parser = FalseyValueParser::new())]
-    pub(crate) idempotent: bool,
-}
-
-const BENCH_SERVE_HELP: &str = "\
-Prints `ready` on stderr once it can be called. SIGINT or SIGTERM ends it, with how many calls it has answered.
+const ANNOUNCE_HELP: &str = "\
+The lease is renewed until the program is interrupted, and then withdrawn.
 
 Example:
-  sinew bench serve bench.echo --work 5ms --concurrency 8       as many as 1,600 calls/s";
+  sinew svc announce math.square --ttl 30s --metadata version=2";
 
-#[derive(Debug, Args)]
-#[command(after_help = BENCH_SERVE_HELP)]
-pub(crate) struct BenchServe {
-    /// Name of the procedure
-    #[arg(value_parser = parse_topic)]
-    pub(crate) name: String,
-    /// Providers, each with a connection of its own
-    #[arg(long, env = "SINEW_PROVIDERS", hide_env = true, value_name = "P", default_value_t = 1,
-          value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    pub(crate) providers: u32,
-    /// Calls that a provider takes at once
-    #[arg(long, env = "SINEW_CONCURRENCY", hide_env = true, value_name = "N", default_value_t = 64,
-          value_parser = clap::value_parser!(u32).range(1..=1_024))]
-    pub(crate) concurrency: u32,
-    /// How long an answer takes
-    #[arg(long, env = "SINEW_WORK", hide_env = true, value_name = "TIME", value_parser = parse_duration)]
-    pub(crate) work: Option<Duration>,
-    /// Bytes per answer; those of the argument when left out
-    #[arg(long, env = "SINEW_SIZE", hide_env = true, value_name = "SIZE", value_parser = parse_call_size)]
-    pub(crate) size: Option<usize>,
-    /// To execute a call twice does no harm
-    #[arg(long, env = "SINEW_IDEMPOTENT", hide_env = true, value_parser = FalseyValueParser::new())]
-    pub(crate) idempotent: bool,
-}
-
-fn parse_call_size(text: &str) -> Result<usize, String> {
-    let size = parse_size(text)?;
-    let fits = usize::try_from(size).ok().filter(|_| size <= MAX_SIZE);
-    fits.ok_or_else(|| format!("{size} is more than {MAX_SIZE} bytes"))
+#[derive(Debug, Subcommand)]
+pub(crate) enum Svc {
+    /// List the services of the realm
+    Ls,
+    /// Show who provides a service; exit code 4 when nobody does
+    Get {
+        /// Name of the service
+        #[arg(value_parser = parse_topic)]
+        name: String,
+    },
+    /// Announce a service for as long as the program runs
+    #[command(after_help = ANNOUNCE_HELP)]
+    Announce {
+        /// Name of the service: tokens separated by dots; several may be given
+        #[arg(required = true, value_parser = parse_topic)]
+        name: Vec<String>,
+        /// Lease: the service expires if it is not renewed within this time
+        #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
+        ttl: Duration,
+        /// Metadata that lookups return; may be repeated
+        #[arg(long, value_name = "K=V", value_parser = parse_pair)]
+        metadata: Vec<(String, String)>,
+    },
 }
 
 #[cfg(test)]

@@ -1,123 +1,67 @@
-//! The flags of the commands that watch over a node.
+//! Flags of the commands that monitor and operate a node.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::FalseyValueParser;
-use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
+use clap::Args;
 use sinew_node::parse_duration;
 
-use super::{AdminFlags, NodeFlags};
+use super::common::AdminFlags;
+use super::node::NodeFlags;
 
 const CHECK_HELP: &str = "\
-One line for Nagios, Icinga and whatever else runs their plugins: the state, what is behind it, and the figures \
-after a bar. Exit codes, of this command only: 0 ok, 1 warning, 2 critical, 3 unknown. A node that does not answer is \
-critical; one that answers what no node would is unknown.
+Prints one line for Nagios, Icinga and compatible systems: the state, the reasons, and performance data after a |. Exit \
+codes, of this command only: 0 ok, 1 warning, 2 critical, 3 unknown. An unreachable node is critical; a response from \
+something other than a node is unknown.
 
 Examples:
   sinew check
   sinew check --admin 10.0.0.5:4600 --min-peers 4 --drops-warning 0";
 
-/// Every threshold is the last value that is fine.
+/// A value equal to a threshold still passes.
 #[derive(Debug, Args)]
 #[command(after_help = CHECK_HELP)]
 pub(crate) struct Check {
     #[command(flatten)]
     pub(crate) admin: AdminFlags,
-    /// Critical with fewer other nodes that are up
-    #[arg(long, env = "SINEW_MIN_PEERS", hide_env = true, value_name = "N", default_value_t = 0)]
+    /// Critical when fewer other nodes are up
+    #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) min_peers: u32,
-    #[command(flatten)]
-    pub(crate) thresholds: Thresholds,
-    /// How long drops are counted
-    #[arg(long, env = "SINEW_WINDOW", hide_env = true, value_name = "TIME", default_value = "1s",
-          value_parser = parse_duration)]
+    /// Warn when a queue is fuller than this
+    #[arg(long, value_name = "PERCENT", default_value = "70", value_parser = parse_threshold)]
+    pub(crate) queue_warning: f64,
+    /// Critical when a queue is fuller than this
+    #[arg(long, value_name = "PERCENT", default_value = "90", value_parser = parse_threshold)]
+    pub(crate) queue_critical: f64,
+    /// Warn when unintended drops per second exceed this
+    #[arg(long, value_name = "RATE", default_value = "1", value_parser = parse_threshold)]
+    pub(crate) drops_warning: f64,
+    /// Critical when unintended drops per second exceed this
+    #[arg(long, value_name = "RATE", default_value = "100", value_parser = parse_threshold)]
+    pub(crate) drops_critical: f64,
+    /// Warn when the pool of links to other nodes is fuller than this
+    #[arg(long, value_name = "PERCENT", default_value = "80", value_parser = parse_threshold)]
+    pub(crate) pool_warning: f64,
+    /// Critical when the pool of links to other nodes is fuller than this
+    #[arg(long, value_name = "PERCENT", default_value = "95", value_parser = parse_threshold)]
+    pub(crate) pool_critical: f64,
+    /// Interval over which rates are measured
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_duration)]
     pub(crate) window: Duration,
 }
 
-/// A figure and the last values of it that are fine: without a reproach, and without an alarm.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Bound {
-    pub(crate) warning: f64,
-    pub(crate) critical: f64,
-}
-
-/// The bounds that two flags each set: `--queue-warning`, `--queue-critical` and so on.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Thresholds {
-    /// Percent of the fullest queue.
-    pub(crate) queue: Bound,
-    /// Drops a second that nobody asked for.
-    pub(crate) drops: Bound,
-    /// Percent of the links to other nodes.
-    pub(crate) pool: Bound,
-}
-
-/// Two flags that set a bound: each has its name, its variable, and its default.
-#[derive(Debug, Clone, Copy)]
-struct Pair {
-    warning: [&'static str; 3],
-    critical: [&'static str; 3],
-    unit: &'static str,
-    /// When they strike.
-    when: &'static str,
-}
-
-/// One for each field of [`Thresholds`], in their order.
-const PAIRS: [Pair; 3] = [
-    Pair {
-        warning: ["queue-warning", "SINEW_QUEUE_WARNING", "70"],
-        critical: ["queue-critical", "SINEW_QUEUE_CRITICAL", "90"],
-        unit: "PERCENT",
-        when: "a queue is fuller than so many percent",
-    },
-    Pair {
-        warning: ["drops-warning", "SINEW_DROPS_WARNING", "1"],
-        critical: ["drops-critical", "SINEW_DROPS_CRITICAL", "100"],
-        unit: "RATE",
-        when: "more deliveries a second are dropped that nobody asked to drop",
-    },
-    Pair {
-        warning: ["pool-warning", "SINEW_POOL_WARNING", "80"],
-        critical: ["pool-critical", "SINEW_POOL_CRITICAL", "95"],
-        unit: "PERCENT",
-        when: "more percent of the links to other nodes are in use",
-    },
-];
-
-impl Args for Thresholds {
-    fn augment_args(command: Command) -> Command {
-        let flag = |[name, variable, default]: [&'static str; 3], unit, help: String| {
-            let arg = Arg::new(name).long(name).env(variable).hide_env(true).help(help);
-            arg.value_name(unit).default_value(default).value_parser(parse_threshold)
-        };
-        command.args(PAIRS.iter().flat_map(|&Pair { warning, critical, unit, when }| {
-            [flag(warning, unit, format!("Warn when {when}")), flag(critical, unit, format!("Critical when {when}"))]
-        }))
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment_args(command)
-    }
-}
-
-impl FromArgMatches for Thresholds {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let value = |[name, ..]: [&str; 3]| *matches.get_one(name).expect("it has a default");
-        let [queue, drops, pool] =
-            PAIRS.map(|pair| Bound { warning: value(pair.warning), critical: value(pair.critical) });
-        Ok(Self { queue, drops, pool })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
+#[derive(Debug, Args)]
+pub(crate) struct Topics {
+    #[command(flatten)]
+    pub(crate) admin: AdminFlags,
+    /// List only topics that have no subscriber in the realm
+    #[arg(long)]
+    pub(crate) unheard: bool,
 }
 
 const DRAIN_HELP: &str = "\
-Does what SIGTERM does, also where no signal gets: the node takes nobody new, delivers what is queued, says goodbye and ends. \
-Exit code 3 when it has not ended in time; it goes on all the same.
+Works like SIGTERM, also from another host: the node refuses new clients, delivers queued messages, closes its connections \
+and exits. Exit code 3 if it has not exited in time; it keeps draining.
 
 Examples:
   sinew drain
@@ -129,15 +73,13 @@ pub(crate) struct Drain {
     #[command(flatten)]
     pub(crate) admin: AdminFlags,
     /// How long to wait until the node has ended
-    #[arg(long, env = "SINEW_WAIT", hide_env = true, value_name = "TIME", default_value = "60s",
-          value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub(crate) wait: Duration,
 }
 
 const DOCTOR_HELP: &str = "\
-Run it on the host of the node, with the configuration of the node: the same file, variables and flags. Each line is \
-passed, failed or unknown, and what failed is followed by its mend. Exit code 1 when something failed. With --server it looks \
-at the node that is named.
+Run it on the node's host with the node's configuration: the same file, variables and flags. Each check is passed, failed or \
+unknown, and a failed one is followed by a fix. Exit code 1 if a check failed. --server selects another node.
 
 Examples:
   sinew doctor
@@ -152,8 +94,8 @@ pub(crate) struct Doctor {
 }
 
 const TOP_HELP: &str = "\
-Nodes, topics, procedures, slow subscribers, queues and events of the whole realm, as the node that is asked sees them, twice \
-a second; press ? for the keys. It connects again by itself. NO_COLOR switches the colours off.
+Shows the realm's nodes, topics, procedures, slow subscribers, queues and events, updated twice a second; press ? for the \
+keys. It reconnects automatically. NO_COLOR turns colours off.
 
 Examples:
   sinew top
@@ -165,8 +107,8 @@ Examples:
 pub(crate) struct Top {
     #[command(flatten)]
     pub(crate) admin: AdminFlags,
-    /// Print one look with rates, which takes about a second, and end; so it is with --json and without a terminal
-    #[arg(long, env = "SINEW_ONCE", hide_env = true, value_parser = FalseyValueParser::new())]
+    /// Print one snapshot, which takes about a second, and exit; implied by --json and without a terminal
+    #[arg(long)]
     pub(crate) once: bool,
 }
 
@@ -179,7 +121,7 @@ Examples:
 #[command(after_help = MAN_HELP)]
 pub(crate) struct Man {
     /// Write the pages of all commands into this directory, which is made if it is missing
-    #[arg(long, env = "SINEW_DIR", hide_env = true, value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
 }
 

@@ -1,3 +1,5 @@
+//! `sinew call`: calls a procedure and prints the results.
+
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
 use std::pin::pin;
@@ -10,35 +12,35 @@ use sinew_client::{CallBuilder, CallError, CallSender, Client, Executed, Gathere
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::connect::{GOODBYE, Wish, a_few_times, call_code, connect};
+use super::connect::{CLOSE_TIMEOUT, connect, few_retries};
 use super::payload::{self, Payload, Values};
 use crate::cli::{Call, Common, Strategy};
-use crate::exit::Code;
+use crate::exit::{Code, call_code};
 use crate::output::Output;
-use crate::stdout::{Stdout, unread};
+use crate::stdout::{Stdout, stdout_closed};
 
 /// Lines of standard input that may wait for the provider to take them.
 const LINES: usize = 64;
 
 pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::Result<Code> {
     let body = payload::read(call.payload.as_deref(), call.file.as_deref()).await?;
-    let client = connect(&common, Wish { name: "sinew call", reconnect: a_few_times(), beside: None }).await?;
-    let deadline = call.deadline.or_else(|| common.patience());
+    let client = connect(&common, "sinew call", few_retries()).await?;
+    let deadline = call.deadline.or_else(|| common.explicit_timeout());
     let job = Job {
         builder: builder(&client, &call, deadline),
         printer: Printer { name: &call.name, output, out: Stdout::new(), raw: call.raw, code: Code::Ok },
     };
-    // A single call is made for what it does, too: that its result is not read does not end it.
+    // A unary call may have side effects, so it continues when stdout is closed.
     let streams = call.stream || call.lines;
-    let unread = async { if streams { unread().await } else { std::future::pending().await } };
+    let stdout_closed = async { if streams { stdout_closed().await } else { std::future::pending().await } };
     let code = tokio::select! {
         code = job.run(Bytes::from(body), &call) => code?,
-        () = unread => Code::Ok,
-        interrupted = super::interrupted() => {
+        () = stdout_closed => Code::Ok,
+        interrupted = super::signals::interrupted() => {
             interrupted?;
-            output.say("interrupted: what is open is cancelled");
-            // Said to the node before the goodbye, which is waited for if it answers.
-            let _ = timeout(GOODBYE, client.close()).await;
+            output.say("interrupted: open calls are cancelled");
+            // Closing sends the cancellations first.
+            let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
             return Ok(Code::Failure);
         }
     };
@@ -141,7 +143,7 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// Sends what comes and prints what comes, at the same time.
+    /// Streams standard input to the provider while printing its results.
     async fn lines(&mut self) -> io::Result<()> {
         let (sender, answers) = match self.builder.clone().open().await {
             Ok(open) => open,
@@ -154,7 +156,7 @@ impl Job<'_> {
             tokio::select! {
                 result = &mut receiving => return result,
                 result = &mut sending, if !sent => {
-                    // Otherwise the call is cancelled: what was cut off is never taken for a whole.
+                    // A read error cancels the call, so the provider never takes truncated input for complete.
                     result?;
                     sent = true;
                 }
@@ -167,7 +169,7 @@ async fn send_lines(mut sender: CallSender) -> io::Result<()> {
     let mut lines = standard_input()?;
     while let Some(line) = lines.recv().await {
         if sender.send(line?).await.is_err() {
-            // The answers say why.
+            // The result stream reports the error.
             return Ok(());
         }
     }
@@ -175,8 +177,7 @@ async fn send_lines(mut sender: CallSender) -> io::Result<()> {
     Ok(())
 }
 
-/// The lines of standard input. Read by a thread of their own, which nobody waits for: whoever sits at a terminal may
-/// never type another one.
+/// Reads standard input by lines on a detached thread, because a read from a terminal may block forever.
 fn standard_input() -> io::Result<mpsc::Receiver<io::Result<Vec<u8>>>> {
     let (lines, receiver) = mpsc::channel(LINES);
     std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
@@ -193,9 +194,9 @@ struct Printer<'a> {
     name: &'a str,
     output: Output,
     out: Stdout,
-    /// Results are printed as they are, and nothing else.
+    /// Print only the exact bytes of results.
     raw: bool,
-    /// That of the first failure.
+    /// The exit code of the first failure.
     code: Code,
 }
 
@@ -210,7 +211,7 @@ struct Answer<'a> {
     headers: BTreeMap<&'a str, Values<'a>>,
 }
 
-/// Who has answered, where several were asked.
+/// The provider of a result, with `--strategy all`.
 #[derive(Debug, Clone, Default, Serialize)]
 struct Source {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -276,7 +277,7 @@ impl Printer<'_> {
         }
     }
 
-    /// Says what went wrong, and keeps the exit code of the first time.
+    /// Reports a failed call. The first failure sets the exit code.
     async fn failure(&mut self, error: &CallError, from: Source) -> io::Result<()> {
         let who = from.provider.as_ref().map(|provider| format!(" by {provider}")).unwrap_or_default();
         self.output.error(format_args!("{}{who}: {error}", self.name));
@@ -306,7 +307,7 @@ impl Printer<'_> {
     }
 }
 
-/// The name by which programs know a failure.
+/// The machine-readable name of an error.
 pub(super) const fn kind(error: &CallError) -> &'static str {
     match error {
         CallError::NoProvider => "no_provider",

@@ -1,4 +1,4 @@
-//! The configuration of a node: read, shown, checked.
+//! Loads a node's configuration; `sinew config show` and `check`.
 
 use std::path::{Path, PathBuf};
 
@@ -27,16 +27,9 @@ pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) ->
     Ok(Code::Ok)
 }
 
-/// Defaults, file, environment, flags.
+/// Loads defaults, file, environment and flags. Later sources win.
 pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, ConfigError> {
-    let defaults = Config { data_dir: default_data_dir(), ..Config::default() };
-    let mut loader = Loader::new(defaults);
-    if let Some(path) = &flags.config {
-        loader = loader.file(path)?;
-    }
-    let variables =
-        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    loader = loader.environment(variables)?;
+    let mut loader = loader(flags.config.as_deref())?;
     for (key, flag, values) in given(flags, matches) {
         loader = loader.flag(key, flag, &values)?;
     }
@@ -57,7 +50,19 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
     }
 }
 
-/// The settings that stand on the command line itself, not in a variable: those are the loader's.
+/// A loader that has read the defaults, the file and the environment.
+fn loader(file: Option<&Path>) -> Result<Loader, ConfigError> {
+    let defaults = Config { data_dir: default_data_dir(), ..Config::default() };
+    let mut loader = Loader::new(defaults);
+    if let Some(path) = file {
+        loader = loader.file(path)?;
+    }
+    let variables =
+        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    loader.environment(variables)
+}
+
+/// The settings given as flags. The loader reads variables itself.
 fn given(flags: &NodeFlags, matches: &ArgMatches) -> Vec<(&'static str, &'static str, Vec<String>)> {
     let matches = innermost(matches);
     let common = |name: &str| {
@@ -81,21 +86,16 @@ fn given(flags: &NodeFlags, matches: &ArgMatches) -> Vec<(&'static str, &'static
 }
 
 fn innermost(matches: &ArgMatches) -> &ArgMatches {
-    let mut matches = matches;
-    while let Some((_, inner)) = matches.subcommand() {
-        matches = inner;
-    }
-    matches
+    matches.subcommand().map_or(matches, |(_, inner)| innermost(inner))
 }
 
-/// Where a node keeps its things unless told.
 fn default_data_dir() -> Option<PathBuf> {
     let from = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     data_dir(from("HOME"), from("XDG_STATE_HOME").filter(|path| path.is_absolute()), Path::is_dir)
 }
 
-/// `$XDG_STATE_HOME/sinew`, or `~/.local/share/sinew`. To leave the variable out and to set it to its default, `~/.local/state`,
-/// means the same: then it is the one of both that exists.
+/// `$XDG_STATE_HOME/sinew`, or `~/.local/share/sinew`. An unset variable and one set to its default, `~/.local/state`,
+/// must find the same data, so in those two cases the directory that already exists wins.
 fn data_dir(home: Option<PathBuf>, state: Option<PathBuf>, exists: impl Fn(&Path) -> bool) -> Option<PathBuf> {
     let of_home = |dir: &str| home.as_ref().map(|home| home.join(dir));
     let (share, default) = (of_home(".local/share/sinew"), of_home(".local/state/sinew"));
@@ -109,17 +109,14 @@ fn data_dir(home: Option<PathBuf>, state: Option<PathBuf>, exists: impl Fn(&Path
     found.or(first)
 }
 
-/// The file of the node's identity, by the configuration a node would find here without flags.
+/// The identity file that `sinew up` would use without flags.
 pub(crate) fn node_identity() -> anyhow::Result<PathBuf> {
-    let defaults = Config { data_dir: default_data_dir(), ..Config::default() };
-    let variables =
-        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let loaded = Loader::new(defaults).environment(variables)?.finish()?;
+    let loaded = loader(None)?.finish()?;
     loaded.config.identity_file().context("there is no data directory here: name the file with --identity FILE")
 }
 
 impl cli::ConfigFlags {
-    /// The flags of a node, with the file that stands alone.
+    /// The node flags, with the FILE argument as `--config`.
     fn node(self, matches: &ArgMatches) -> anyhow::Result<NodeFlags> {
         let Self { file, mut node } = self;
         if let Some(file) = file {

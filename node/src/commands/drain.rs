@@ -1,4 +1,4 @@
-//! Has a node do what a signal does, and waits until it has ended.
+//! `sinew drain`: stops a node as SIGTERM does, and waits until it has exited.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::cli::{Common, Drain};
 use crate::exit::{Code, code_of, failure};
 use crate::output::Output;
 
-/// How often it is looked whether the node is still there.
-const LOOK: Duration = Duration::from_millis(100);
+/// Interval between checks that the node is still running.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow::Result<Code> {
     let admin = Admin::find(drain.admin, &common).await?;
@@ -35,11 +35,11 @@ pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow:
     Ok(Code::Ok)
 }
 
-/// Returns when the node is gone, or is one that was started since.
+/// Returns when the node has stopped or restarted.
 async fn ended(admin: &Admin, limit: Duration, bar: Option<&ProgressBar>) {
     let asked = Instant::now();
     loop {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         match admin::view(admin, "/api/v1/node", limit).await {
             Ok(node) if is_younger(&node, asked.elapsed()) => return,
             Ok(node) => {
@@ -49,7 +49,7 @@ async fn ended(admin: &Admin, limit: Duration, bar: Option<&ProgressBar>) {
                 }
             }
             Err(error) if code_of(&error) == Code::CannotConnect => return,
-            // It ends just now.
+            // Requests may fail while the node shuts down.
             Err(_) => {}
         }
     }

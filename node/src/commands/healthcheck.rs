@@ -1,16 +1,15 @@
-//! Asks the admin server of a node whether it is ready. Needs no shell and no HTTP client beside the binary, which is
-//! what a container's health check wants.
+//! `sinew healthcheck`: asks a node whether it is ready. Made for containers, which may have no shell or HTTP client.
 
 use serde_json::{Value, json};
 
 use super::admin::{self, Admin};
-use crate::cli::{Common, Healthcheck};
+use crate::cli::{AdminFlags, Common};
 use crate::exit::Code;
 use crate::output::Output;
 
-pub(crate) async fn run(check: Healthcheck, common: Common, output: Output) -> anyhow::Result<Code> {
+pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> anyhow::Result<Code> {
     let asked = async {
-        let admin = Admin::find(check.admin, &common).await?;
+        let admin = Admin::find(flags, &common).await?;
         admin::get(&admin, "/readyz", common.timeout()).await
     };
     let (status, report) = match asked.await {

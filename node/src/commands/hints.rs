@@ -1,10 +1,10 @@
-//! What somebody meant who typed something else. Advice on a terminal, never an error: the names are valid.
+//! Hints for likely typing mistakes. They are never errors, because the names are valid.
 
 use std::path::Path;
 
 use sinew_node::{ADMIN_PORT, DEFAULT_PORT, MESH_PORT};
 
-/// Patterns in the manner of other systems, or names of files that the shell has put in the place of a `*`.
+/// A hint for patterns in another system's syntax, or for a `*` that the shell expanded to file names.
 pub(super) fn of_patterns(patterns: &[String]) -> Option<String> {
     if patterns.len() > 1 && patterns.iter().all(|pattern| Path::new(pattern).exists()) {
         return Some("these are the names of files here: quote the pattern, or the shell replaces the *".to_owned());
@@ -12,7 +12,7 @@ pub(super) fn of_patterns(patterns: &[String]) -> Option<String> {
     patterns.iter().find_map(|pattern| of_levels(pattern))
 }
 
-/// A name with the levels and wildcards of MQTT or AMQP, and how it is written here.
+/// Suggests the Sinew spelling of a name with MQTT or AMQP separators and wildcards.
 pub(super) fn of_levels(name: &str) -> Option<String> {
     let foreign = |level: &str| matches!(level, "#" | "+");
     if !name.contains('/') && !name.split('.').any(foreign) {
@@ -24,10 +24,10 @@ pub(super) fn of_levels(name: &str) -> Option<String> {
         other => other,
     });
     let meant = levels.collect::<Vec<_>>().join(".");
-    Some(format!("{name}: levels are parted by dots, and the wildcards are * and >: did you mean '{meant}'?"))
+    Some(format!("{name}: levels are separated by dots, and the wildcards are * and >: did you mean '{meant}'?"))
 }
 
-/// What a port of a node is for, counted from the first of several nodes on one host.
+/// The purpose of a port. Each has a default range of 100, for `up --nodes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Port {
     Clients,
@@ -42,7 +42,7 @@ impl Port {
         (Self::Admin, ADMIN_PORT, "the admin server"),
     ];
 
-    /// Which port serves this, where somebody has tried one that by default serves something else.
+    /// Names the right port if `tried` is a default port for another purpose.
     pub(super) fn instead_of(self, tried: u16) -> Option<String> {
         let (_, wanted, duty) = Self::ALL.into_iter().find(|(port, ..)| *port == self)?;
         let (found, first, other) =

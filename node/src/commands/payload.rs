@@ -1,4 +1,4 @@
-//! Payloads: where they come from, and how they are shown.
+//! Reads payloads, and converts payloads and headers to JSON.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,8 +11,7 @@ use serde::Serialize;
 use sinew_client::Headers;
 use tokio::io::AsyncReadExt;
 
-/// More than any node takes as one message, and any provider as one argument: what is larger is refused before it fills
-/// the memory.
+/// No node or provider accepts more, so larger input is refused before it fills memory.
 const MAX_PAYLOAD: u64 = 64 << 20;
 
 /// The payload that the arguments name: a text, `-` for standard input, or a file.
@@ -38,7 +37,7 @@ async fn read_all(from: impl AsyncReadExt + Unpin) -> anyhow::Result<Vec<u8>> {
     Ok(payload)
 }
 
-/// A payload as JSON: a text, or base64 where it is none.
+/// A payload in JSON: text, or base64 if it is not UTF-8.
 #[derive(Debug, Serialize)]
 pub(super) enum Payload<'a> {
     #[serde(rename = "payload")]

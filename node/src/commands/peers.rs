@@ -1,15 +1,15 @@
-//! The nodes of the realm, as the asked node knows them.
+//! `sinew peers`: the members that a node knows.
 
 use serde_json::Value;
 
 use super::admin::{self, Admin};
 use super::table::Listing;
-use crate::cli::{Common, Peers};
+use crate::cli::{AdminFlags, Common};
 use crate::exit::Code;
 use crate::output::Output;
 
-pub(crate) async fn run(peers: Peers, common: Common, output: Output) -> anyhow::Result<Code> {
-    let admin = Admin::find(peers.admin, &common).await?;
+pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> anyhow::Result<Code> {
+    let admin = Admin::find(flags, &common).await?;
     let view = admin::view(&admin, "/api/v1/peers", common.timeout()).await?;
     let rows = view.as_array().map(Vec::as_slice).unwrap_or_default();
     let listing = Listing {

@@ -1,3 +1,5 @@
+//! `sinew pub`: publishes messages.
+
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::pin::pin;
@@ -10,8 +12,7 @@ use sinew_client::{Client, Draft, PublishError, Publisher, Report};
 use sinew_node::{Limits, format_duration};
 use tokio::time::{Instant, timeout};
 
-use super::connect::{GOODBYE, Wish, a_few_times, connect, or_goodbye, within};
-use super::subscribe::tell;
+use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, few_retries, report_events, within};
 use super::{hints, payload};
 use crate::cli::{Common, Level, Publish};
 use crate::exit::{Code, code_of, failure};
@@ -20,7 +21,7 @@ use crate::output::Output;
 /// Publishes whose results may be awaited at once.
 const IN_FLIGHT: usize = 256;
 
-/// From so many messages on, progress is shown.
+/// Fewest messages for which a progress bar is shown.
 const LONG: u64 = 10_000;
 
 pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) -> anyhow::Result<Code> {
@@ -35,26 +36,30 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     }
     let payload = payload::read(publish.payload.as_deref(), publish.file.as_deref()).await?;
     if publish.retain && !publish.clear && payload.is_empty() {
-        let words = "--retain with an empty payload would delete the topic's last value: if that is meant, say --clear";
+        let words = "--retain with an empty payload would delete the topic's last value: use --clear to do that";
         return Err(failure(Code::Usage, words));
     }
-    let client = connect(&common, Wish { name: "sinew pub", reconnect: a_few_times(), beside: None }).await?;
-    tokio::spawn(tell(client.events(), output));
+    let client = connect(&common, "sinew pub", few_retries()).await?;
+    tokio::spawn(report_events(client.events(), output));
     let progress = (publish.count >= LONG && output.shows_progress()).then(|| ProgressBar::new(publish.count));
     let job = Job { payload, publish, timeout: common.timeout(), progress, done: Cell::new(0), begun: Cell::new(0) };
     let wants_report = output.is_json() || job.publish.level == Level::Acked || job.publish.require_subscribers;
     let work = async {
-        let code = if wants_report { job.report(&client, output).await? } else { job.plainly(&client, output).await? };
+        let code = if wants_report {
+            job.report(&client, output).await?
+        } else {
+            job.without_reports(&client, output).await?
+        };
         client.close().await?;
         Ok(code)
     };
-    let work = or_goodbye(std::slice::from_ref(&client), work);
+    let work = close_on_error(std::slice::from_ref(&client), work);
     let code = tokio::select! {
         code = work => code,
-        interrupted = super::interrupted() => {
+        interrupted = super::signals::interrupted() => {
             interrupted?;
-            // What was taken goes out, if the node answers.
-            let _ = timeout(GOODBYE, client.close()).await;
+            // Flush the accepted messages if the node still responds.
+            let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
             Err(failure(Code::Failure, "interrupted"))
         }
     };
@@ -69,7 +74,7 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     })
 }
 
-/// What can't be meant, found before anything is sent.
+/// Rejects contradictory flags before anything is sent.
 fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
     if publish.retain && !publish.clear && publish.payload.is_none() && publish.file.is_none() {
         let words = "--retain without a payload: name it, write - to read it from standard input, or delete the topic's \
@@ -79,7 +84,7 @@ fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
     check_deadline(publish.level, common)
 }
 
-/// A node cuts a longer one without a word.
+/// Rejects an acknowledgement deadline that the node would silently shorten.
 pub(super) fn check_deadline(level: Level, common: &Common) -> anyhow::Result<()> {
     let longest = Limits::default().max_ack_deadline;
     if level == Level::Fire || common.timeout() <= longest {
@@ -89,19 +94,28 @@ pub(super) fn check_deadline(level: Level, common: &Common) -> anyhow::Result<()
     Err(failure(Code::Usage, format!("--timeout {asked}: a node waits for acknowledgements for {longest} at most")))
 }
 
+pub(super) fn sum(mut total: Report, report: Report) -> Report {
+    total.matched += report.matched;
+    total.delivered += report.delivered;
+    total.dropped += report.dropped;
+    total.unknown += report.unknown;
+    total.duplicates += report.duplicates;
+    total
+}
+
 struct Job {
     publish: Publish,
     payload: Vec<u8>,
     timeout: Duration,
     progress: Option<ProgressBar>,
-    /// Messages that the node has taken, as far as that is known.
+    /// Messages known to be accepted.
     done: Cell<u64>,
-    /// Messages whose report was asked for: those without an answer may have been delivered too.
+    /// Messages sent with a request for a report. Unanswered ones may still have been delivered.
     begun: Cell<u64>,
 }
 
 impl Job {
-    /// Publishes, and prints what became of the messages: also of those before one that failed.
+    /// Publishes and prints the delivery counts, including those before a failure.
     async fn report(&self, client: &Client, output: Output) -> anyhow::Result<Code> {
         let mut total = Report::default();
         let published = self.with_reports(client, &mut total).await;
@@ -114,8 +128,8 @@ impl Job {
         Ok(if self.publish.level == Level::Acked && !total.is_complete() { Code::TimedOut } else { Code::Ok })
     }
 
-    /// Publishes and learns of each message what became of it. One without an answer counts as one unknown delivery: how many
-    /// were due is not known either.
+    /// Publishes with a report per message. An unanswered message counts as one unknown delivery, because its number of
+    /// subscribers is unknown too.
     async fn with_reports(&self, client: &Client, total: &mut Report) -> anyhow::Result<()> {
         let publisher = client.publisher(&self.publish.topic)?;
         let start = Instant::now();
@@ -137,7 +151,7 @@ impl Job {
         while let Some(report) = reports.next().await {
             let report = match report {
                 Ok(report) => report,
-                // There may be another server for those that follow.
+                // Later messages may succeed after a reconnect.
                 Err(error) if matches!(error.downcast_ref(), Some(PublishError::Disconnected)) => {
                     lost.get_or_insert(error);
                     continue;
@@ -149,21 +163,17 @@ impl Job {
                     return Err(lost.unwrap_or(error));
                 }
             };
-            total.matched += report.matched;
-            total.delivered += report.delivered;
-            total.dropped += report.dropped;
-            total.unknown += report.unknown;
-            total.duplicates += report.duplicates;
+            *total = sum(*total, report);
             self.step();
         }
         total.unknown += begun.get() - self.done.get();
         lost.map_or(Ok(()), Err)
     }
 
-    /// Publishes as fast as the node takes it.
-    async fn plainly(&self, client: &Client, output: Output) -> anyhow::Result<Code> {
+    /// Publishes without waiting for reports.
+    async fn without_reports(&self, client: &Client, output: Output) -> anyhow::Result<Code> {
         let publisher = client.publisher(&self.publish.topic)?;
-        // Who comes later gets a retained message too.
+        // No hint for a retained message: later subscribers will get it.
         if self.publish.count == 1 && !self.publish.retain && output.shows_progress() {
             if within(self.timeout, "publish", self.draft(&publisher, 0).report()).await?.matched == 0 {
                 output.hint(hints::of_unheard(&self.publish.topic));
@@ -214,7 +224,7 @@ impl Job {
     }
 }
 
-/// What became of the messages. Counts are of deliveries: messages times subscribers.
+/// The result of `pub`. It counts deliveries: messages times subscribers.
 #[derive(Debug, Serialize)]
 struct Outcome<'a> {
     topic: &'a str,
@@ -222,7 +232,7 @@ struct Outcome<'a> {
     /// Confirmed (level acked), or queued for the subscriber (level fire).
     delivered: u64,
     dropped: u64,
-    /// It may have happened or not; a message that the node did not answer counts as one.
+    /// Deliveries with an unknown outcome. An unanswered message counts as one.
     #[serde(skip_serializing_if = "is_zero")]
     unknown: u64,
     #[serde(skip_serializing_if = "is_zero")]

@@ -7,7 +7,7 @@ use futures::future::{select_all, try_join_all};
 use serde_json::{Value, json};
 use sinew_client::{Client, LookupError, Reconnect, Service, ServiceInstance, ServiceSummaryRow};
 
-use super::connect::{Wish, answers, connect, lease_refused, or_goodbye, within};
+use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, within};
 use super::signals::Signals;
 use super::table::Listing;
 use crate::cli::{Common, Svc};
@@ -16,7 +16,7 @@ use crate::output::Output;
 
 pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow::Result<Code> {
     let reconnect = if matches!(command, Svc::Announce { .. }) { Reconnect::default() } else { Reconnect::never() };
-    let client = connect(&common, Wish { name: "sinew svc", reconnect, beside: None }).await?;
+    let client = connect(&common, "sinew svc", reconnect).await?;
     let work = async {
         let code = match command {
             Svc::Ls => list(&client, &common, output).await?,
@@ -32,7 +32,7 @@ pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow:
         client.close().await?;
         Ok(code)
     };
-    or_goodbye(std::slice::from_ref(&client), work).await
+    close_on_error(std::slice::from_ref(&client), work).await
 }
 
 async fn list(client: &Client, common: &Common, output: Output) -> anyhow::Result<Code> {
@@ -77,7 +77,7 @@ fn row(instance: &ServiceInstance) -> Value {
     })
 }
 
-/// Announces, says so, and waits until it is interrupted or a service can't be announced any longer.
+/// Announces the services, then waits for a signal or the loss of a lease.
 async fn announce(
     client: &Client,
     services: impl Iterator<Item = Service>,
@@ -96,7 +96,7 @@ async fn announce(
         output.result(&json!({ "event": "announced", "name": announcement.name(), "ttl_ms": ttl_ms }), words)?;
     }
     tokio::select! {
-        () = signals.next() => answers(client).await?,
+        () = signals.next() => ensure_responsive(client).await?,
         (ended, ..) = select_all(announcements.iter().map(|one| Box::pin(one.ended()))) => return Err(ended.into()),
     }
     within(common.timeout(), "withdraw", try_join_all(announcements.into_iter().map(|one| one.withdraw()))).await?;

@@ -1,4 +1,4 @@
-//! Rows: JSON lines for programs, and for people columns as wide as their widest cell.
+//! Prints a list as JSON lines or as an aligned table.
 
 use std::fmt::Write;
 use std::io;
@@ -11,12 +11,12 @@ use crate::output::Output;
 /// How a list is shown.
 pub(crate) struct Listing<'a, const N: usize> {
     pub(crate) head: [&'a str; N],
-    /// What is said instead of an empty table.
+    /// The message for an empty list.
     pub(crate) nothing: &'a str,
 }
 
 impl<const N: usize> Listing<'_, N> {
-    /// Prints the rows: `json` of each with `--json`, without a table of their `cells`.
+    /// Prints `json` of each row with `--json`, otherwise a table of their `cells`.
     pub(crate) fn print<R, J: Serialize>(
         &self,
         output: Output,
@@ -37,7 +37,7 @@ impl<const N: usize> Listing<'_, N> {
     }
 }
 
-/// Lines of a table with a head. The last column is not padded.
+/// Formats a table with a header. The last column is not padded.
 fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let mut widths = head.map(|cell| cell.chars().count());
     for row in rows {

@@ -1,4 +1,4 @@
-//! Topics published through a node lately, and how many listen.
+//! `sinew topics`: topics recently published through a node, with subscriber counts.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-use std::fmt;
+//! `sinew up`: runs one node or a local mesh.
+
 use std::io::{self, IsTerminal};
 use std::pin::pin;
 use std::time::Duration;
@@ -13,22 +14,23 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::config;
 use super::signals::Signals;
-use super::{config, raise_file_limit};
 use crate::cli::{Common, Up};
 use crate::exit::Code;
 use crate::logging;
 use crate::output::Output;
+use crate::runtime::raise_file_limit;
 use crate::supervisor;
 
-/// How long the nodes of a mesh in one process may take to meet before they are called ready all the same.
-const MEETING: Duration = Duration::from_secs(5);
+/// How long `--nodes` waits for its nodes to find each other before reporting them ready anyway.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long work on the disk that is under way may take at the end.
-const LAST_WORK: Duration = Duration::from_secs(1);
+/// How long the process waits for pending disk writes at exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether they have.
-const LOOK: Duration = Duration::from_millis(10);
+/// Interval between checks that the nodes have found each other.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(up: &Up, common: &Common, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
     let config = config::load(&up.node, matches)?.config;
@@ -41,12 +43,12 @@ pub(crate) fn run(up: &Up, common: &Common, matches: &ArgMatches, output: Output
         tokio::spawn(log.suppressed.clone().keep_reporting());
         run_all(&config, up.nodes, &mut signals, output).await
     });
-    // A disk or a name server that hangs keeps no node from ending.
-    runtime.shutdown_timeout(LAST_WORK);
+    // A hung disk or DNS lookup must not prevent the exit.
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
     ended
 }
 
-/// Runs the nodes until somebody has had enough of them.
+/// Runs the nodes until a signal arrives or all are drained.
 async fn run_all(config: &Config, count: u16, signals: &mut Signals, output: Output) -> anyhow::Result<Code> {
     let mut nodes = Vec::new();
     let started = tokio::select! {
@@ -59,7 +61,7 @@ async fn run_all(config: &Config, count: u16, signals: &mut Signals, output: Out
     if started {
         let addresses = nodes.iter().flat_map(Node::client_addresses).map(ToString::to_string).collect::<Vec<_>>();
         supervisor::ready(&format!("serves clients on {}", addresses.join(" ")));
-        tokio::spawn(supervisor::show_life(nodes.iter().map(Node::liveness).collect()));
+        tokio::spawn(supervisor::ping_watchdog(nodes.iter().map(Node::liveness).collect()));
     }
     let leave = watch::Sender::new(!started);
     let end = |node| run_until(node, leave.subscribe(), count == 1);
@@ -69,7 +71,7 @@ async fn run_all(config: &Config, count: u16, signals: &mut Signals, output: Out
             warn!(realm = config.realm, "open: admits anyone who names the realm");
         }
         tokio::select! {
-            // Each was drained by itself.
+            // Every node was drained through its admin server.
             _ = &mut running => return Ok(Code::Ok),
             () = signals.next() => leave.send_replace(true),
         };
@@ -84,7 +86,7 @@ async fn run_all(config: &Config, count: u16, signals: &mut Signals, output: Out
     }
 }
 
-/// Lets the node run until all are to leave, or somebody has it drained.
+/// Runs a node until the process stops or the node is asked to drain.
 async fn run_until(node: Node, mut leave: watch::Receiver<bool>, is_only: bool) {
     tokio::select! {
         _ = leave.wait_for(|leave| *leave) => {}
@@ -98,10 +100,9 @@ async fn run_until(node: Node, mut leave: watch::Receiver<bool>, is_only: bool) 
     node.shutdown().await;
 }
 
-/// Starts the node, or several that know each other. A line for each says that clients can connect; those of a mesh come when
-/// its nodes have met.
+/// Starts the nodes, waits until they know each other, and prints a ready line for each.
 async fn start(config: &Config, count: u16, nodes: &mut Vec<Node>, output: Output) -> anyhow::Result<()> {
-    // All of them first: one that can't be is found before any has started.
+    // Validate every configuration before starting any node.
     let configs: Vec<Config> =
         if count == 1 { vec![config.clone()] } else { (0..count).map(|n| config.nth(n)).collect::<Result<_, _>>()? };
     for mut config in configs {
@@ -110,17 +111,13 @@ async fn start(config: &Config, count: u16, nodes: &mut Vec<Node>, output: Outpu
         }
         nodes.push(Node::start(config).await?);
     }
-    if timeout(MEETING, met(nodes)).await.is_err() {
-        warn!("not all nodes have met yet");
+    if timeout(JOIN_TIMEOUT, met(nodes)).await.is_err() {
+        warn!("not all nodes have found each other yet");
     }
     for node in nodes.iter() {
         let ready = Ready::of(node, config.open);
-        // Nobody may be there to read it, and the node runs all the same.
-        let _ = if io::stdout().is_terminal() {
-            output.result(&ready, ready.in_short())
-        } else {
-            output.result(&ready, &ready)
-        };
+        // The node keeps running if stdout is closed.
+        let _ = output.result(&ready, ready.line(io::stdout().is_terminal()));
     }
     Ok(())
 }
@@ -129,11 +126,11 @@ async fn start(config: &Config, count: u16, nodes: &mut Vec<Node>, output: Outpu
 async fn met(nodes: &[Node]) {
     let waits = |node: &Node| !node.mesh_addresses().is_empty() && node.peers().len() + 1 < nodes.len();
     while nodes.iter().any(waits) {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What is printed once clients can connect.
+/// The line printed once clients can connect.
 #[derive(Debug, Serialize)]
 struct Ready {
     event: &'static str,
@@ -141,7 +138,6 @@ struct Ready {
     client: Vec<String>,
     mesh: Vec<String>,
     admin: Option<String>,
-    /// Only there when it is true.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     open: bool,
 }
@@ -158,10 +154,13 @@ impl Ready {
         }
     }
 
-    /// What somebody at a terminal does next: where clients connect, and where to look.
-    fn in_short(&self) -> String {
-        let client = self.client.first().map_or("", String::as_str);
+    /// The short form is for terminals: one client address and no mesh addresses.
+    fn line(&self, short: bool) -> String {
+        let client = if short { self.client.first().cloned().unwrap_or_default() } else { self.client.join(" ") };
         let mut words = format!("ready: node {} serves clients on {client}", self.node);
+        if !short && !self.mesh.is_empty() {
+            words.push_str(&format!(", nodes on {}", self.mesh.join(" ")));
+        }
         if let Some(admin) = &self.admin {
             words.push_str(&format!(", admin on {admin}"));
         }
@@ -169,21 +168,5 @@ impl Ready {
             words.push_str(", open to anyone who names the realm");
         }
         words
-    }
-}
-
-impl fmt::Display for Ready {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ready: node {} serves clients on {}", self.node, self.client.join(" "))?;
-        if !self.mesh.is_empty() {
-            write!(f, ", nodes on {}", self.mesh.join(" "))?;
-        }
-        if let Some(admin) = &self.admin {
-            write!(f, ", admin on {admin}")?;
-        }
-        if self.open {
-            f.write_str(", open to anyone who names the realm")?;
-        }
-        Ok(())
     }
 }

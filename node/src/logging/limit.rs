@@ -1,10 +1,10 @@
-//! No cause floods the log: a line that is said again and again is held back, counted, and the count is said.
+//! Rate limit for log lines. Lines over the limit are suppressed and counted.
 //!
-//! A cause is a place in the program that says something (`warn!` in some line), whatever its fields are. Within a window it
-//! may say [`BURST`] lines; the first line after the window has `suppressed`, how many were held back. Where no such line
-//! comes, [`Suppressed::report`] says it. Debug and trace are never held back: who asks for them wants all.
+//! A cause is one call site of a logging macro, whatever its fields are. It may log [`BURST`] lines per window. Its
+//! first line after the window carries the count in the field `suppressed`; if no such line comes,
+//! [`Suppressed::report`] logs the count. Debug and trace lines are never suppressed.
 //!
-//! Memory is bounded by the number of places in the program that say something.
+//! Memory is bounded by the number of call sites.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -18,23 +18,23 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Lines that a cause may say within a window.
+/// Lines that a cause may log per window.
 const BURST: u32 = 20;
 
-/// How long a window is. It begins with a line.
+/// Length of a window, which starts with its first line.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// What the report itself says is never held back: it is at most a line for each cause and window.
+/// Target of the reports. They are exempt, being at most one line per cause and window.
 const REPORT: &str = "sinew::log";
 
-/// How often each cause has spoken.
+/// Line counts per cause.
 #[derive(Debug)]
 struct Limiter<C> {
-    causes: HashMap<C, Said>,
+    causes: HashMap<C, LineCount>,
 }
 
 #[derive(Debug)]
-struct Said {
+struct LineCount {
     since: Instant,
     lines: u32,
     suppressed: u64,
@@ -45,72 +45,72 @@ impl<C: Copy + Eq + Hash> Limiter<C> {
         Self { causes: HashMap::new() }
     }
 
-    /// Whether a cause may say a line now, and then how many were held back since its last one.
+    /// `None` if the line must be suppressed, otherwise the number suppressed since the cause's last line.
     fn admit(&mut self, cause: C, now: Instant) -> Option<u64> {
-        let said = self.causes.entry(cause).or_insert(Said { since: now, lines: 0, suppressed: 0 });
-        if now.saturating_duration_since(said.since) >= WINDOW {
-            (said.since, said.lines) = (now, 0);
+        let count = self.causes.entry(cause).or_insert(LineCount { since: now, lines: 0, suppressed: 0 });
+        if now.saturating_duration_since(count.since) >= WINDOW {
+            (count.since, count.lines) = (now, 0);
         }
-        if said.lines >= BURST {
-            said.suppressed += 1;
+        if count.lines >= BURST {
+            count.suppressed += 1;
             return None;
         }
-        said.lines += 1;
-        Some(std::mem::take(&mut said.suppressed))
+        count.lines += 1;
+        Some(std::mem::take(&mut count.suppressed))
     }
 
-    /// The causes that were held back in a window that is over, and how often; each is told once.
+    /// Takes the unreported counts of all expired windows.
     fn overdue(&mut self, now: Instant) -> Vec<(C, u64)> {
-        let over = |said: &Said| said.suppressed > 0 && now.saturating_duration_since(said.since) >= WINDOW;
-        let causes = self.causes.iter_mut().map(|(cause, said)| (*cause, said)).filter(|(_, said)| over(said));
-        causes.map(|(cause, said)| (cause, std::mem::take(&mut said.suppressed))).collect()
+        let over = |count: &LineCount| count.suppressed > 0 && now.saturating_duration_since(count.since) >= WINDOW;
+        let causes = self.causes.iter_mut().map(|(cause, count)| (*cause, count)).filter(|(_, count)| over(count));
+        causes.map(|(cause, count)| (cause, std::mem::take(&mut count.suppressed))).collect()
     }
 }
 
-/// A place that says something.
+/// A call site of a logging macro.
 #[derive(Debug, Clone, Copy)]
-struct Place(&'static Metadata<'static>);
+struct CallSite(&'static Metadata<'static>);
 
-impl PartialEq for Place {
+impl PartialEq for CallSite {
     fn eq(&self, other: &Self) -> bool {
         self.0.callsite() == other.0.callsite()
     }
 }
 
-impl Eq for Place {}
+impl Eq for CallSite {}
 
-impl Hash for Place {
+impl Hash for CallSite {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.0.callsite().hash(state);
     }
 }
 
-/// What was held back, for who reports it.
+/// A shared handle to the counts of suppressed lines.
 #[derive(Debug, Clone)]
-pub(crate) struct Suppressed(Arc<Mutex<Limiter<Place>>>);
+pub(crate) struct Suppressed(Arc<Mutex<Limiter<CallSite>>>);
 
 impl Suppressed {
     pub(super) fn new() -> Self {
         Self(Arc::new(Mutex::new(Limiter::new())))
     }
 
-    fn limiter(&self) -> MutexGuard<'_, Limiter<Place>> {
+    fn limiter(&self) -> MutexGuard<'_, Limiter<CallSite>> {
         self.0.lock()
     }
 
-    /// Says what was held back in windows that are over, and not yet told of. To be called now and then.
+    /// Logs the unreported counts of expired windows. Call it periodically.
     pub(crate) fn report(&self) {
         self.report_until(Instant::now());
     }
 
-    /// Says the rest: nothing comes behind it.
+    /// Logs all remaining counts, at exit.
     pub(crate) fn finish(&self) {
         self.report_until(Instant::now() + WINDOW);
     }
 
     fn report_until(&self, now: Instant) {
         let overdue = self.limiter().overdue(now);
-        for (Place(metadata), suppressed) in overdue {
+        for (CallSite(metadata), suppressed) in overdue {
             let place = format!("{}:{}", metadata.file().unwrap_or("?"), metadata.line().unwrap_or(0));
             warn!(target: REPORT, cause = metadata.target(), place, suppressed, "lines of one cause were held back");
         }
@@ -132,7 +132,7 @@ pub(super) enum Style {
     Json,
 }
 
-/// A format of lines, and which of them are written at all.
+/// Applies the rate limit to a line format.
 #[derive(Debug)]
 pub(super) struct Limited<F> {
     pub(super) format: F,
@@ -151,9 +151,8 @@ where
         if *metadata.level() > Level::INFO || metadata.target() == REPORT {
             return self.format.format_event(ctx, writer, event);
         }
-        let admitted = self.suppressed.limiter().admit(Place(metadata), Instant::now());
+        let admitted = self.suppressed.limiter().admit(CallSite(metadata), Instant::now());
         match admitted {
-            // A line of nothing: nothing is written.
             None => Ok(()),
             Some(0) => self.format.format_event(ctx, writer, event),
             Some(suppressed) => {
@@ -234,7 +233,7 @@ mod tests {
         limiter
             .causes
             .values_mut()
-            .for_each(|said| said.since = said.since.checked_sub(WINDOW).expect("the host runs"));
+            .for_each(|count| count.since = count.since.checked_sub(WINDOW).expect("the host runs"));
     }
 
     #[test]
@@ -288,7 +287,7 @@ mod tests {
             let mut limiter = Limiter::new();
             let mut now = Instant::now();
             let mut sums: HashMap<u8, (u64, u64, u64)> = HashMap::new();
-            let mut said: HashMap<u8, Vec<Instant>> = HashMap::new();
+            let mut count: HashMap<u8, Vec<Instant>> = HashMap::new();
             for (cause, pause, report) in steps {
                 now += Duration::from_millis(pause / 10);
                 let (asked, lines, told) = sums.entry(cause).or_default();
@@ -296,7 +295,7 @@ mod tests {
                 if let Some(suppressed) = limiter.admit(cause, now) {
                     *lines += 1;
                     *told += suppressed;
-                    said.entry(cause).or_default().push(now);
+                    count.entry(cause).or_default().push(now);
                 }
                 if report {
                     for (cause, suppressed) in limiter.overdue(now) {
@@ -311,7 +310,7 @@ mod tests {
             for (cause, (asked, lines, told)) in sums {
                 prop_assert_eq!(asked, lines + told, "cause {}", cause);
             }
-            for times in said.into_values() {
+            for times in count.into_values() {
                 // Two windows may follow each other at once; three do not.
                 for (place, time) in times.iter().enumerate() {
                     let within = times[place..].iter().take_while(|later| **later < *time + WINDOW).count();

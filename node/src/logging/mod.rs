@@ -1,4 +1,4 @@
-//! Where the log goes: stderr, coloured only for people, and never flooded.
+//! Logging to stderr: rate-limited, and coloured on a terminal.
 
 mod limit;
 mod queue;
@@ -20,7 +20,7 @@ use crate::cli::Common;
 pub(crate) use self::limit::Suppressed;
 
 /// How long a node that ends waits for its last lines to be written.
-const LAST_LINES: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The log of a running node. Dropping it writes what is left.
 pub(crate) struct NodeLog {
@@ -31,7 +31,7 @@ pub(crate) struct NodeLog {
 impl Drop for NodeLog {
     fn drop(&mut self) {
         self.suppressed.finish();
-        self.queue.drain(LAST_LINES);
+        self.queue.drain(FLUSH_TIMEOUT);
     }
 }
 
@@ -46,10 +46,11 @@ pub(crate) fn client(common: &Common) -> anyhow::Result<()> {
     start(&Log { level: level.to_owned(), format: LogFormat::Text }, BoxMakeWriter::new(io::stderr)).map(drop)
 }
 
-/// Warns of what every first node of a realm is: alone.
+/// Silences Kademlia's warning about having no peers, which is normal for a realm's first node.
 const FALSE_ALARM: &str = "libp2p_kad::behaviour=error";
 
-/// Log of a node: as configured, unless the command line says more or less. What is held back has to be reported.
+/// Starts a node's log at the configured level, unless -q or -v overrides it. The caller must run
+/// [`Suppressed::keep_reporting`].
 pub(crate) fn node(common: &Common, log: &Log) -> anyhow::Result<NodeLog> {
     let level = match (common.quiet, common.verbose) {
         (true, _) => "warn",
@@ -57,7 +58,7 @@ pub(crate) fn node(common: &Common, log: &Log) -> anyhow::Result<NodeLog> {
         (false, 1) => "debug",
         (false, _) => "trace",
     };
-    // Who names the module wants to hear it.
+    // Keep the warning if the user asked for libp2p's log.
     let wanted = common.verbose > 0 || level.contains("libp2p");
     let level = if wanted { level.to_owned() } else { format!("{FALSE_ALARM},{level}") };
     let queue = LogQueue::start().context("can't start the thread that writes the log")?;

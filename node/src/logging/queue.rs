@@ -18,7 +18,7 @@ pub(super) struct LogQueue {
 #[derive(Debug, Default)]
 struct State {
     lines: Vec<Vec<u8>>,
-    /// Of these lines, and of those that the thread has taken and not written yet.
+    /// Size of `lines`, plus the lines that the thread is still writing.
     bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! One request of HTTP/1.1, on a connection of its own.
+//! Sends one HTTP/1.1 request on a new connection.
 
 use anyhow::Context;
 use hyper::body::Incoming;
@@ -9,19 +9,19 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-use super::Admin;
+use super::server::Admin;
 use crate::commands::hints::Port;
 use crate::exit::{Code, failure};
 
 /// No body.
 type Nothing = http_body_util::Empty<bytes::Bytes>;
 
-/// What the server says. Dropping it ends the connection.
+/// A response. Dropping it closes the connection.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) body: Incoming,
-    /// While it is there, the connection stays.
+    /// Keeps the connection open.
     _sender: http1::SendRequest<Nothing>,
     _connection: Connection,
 }
@@ -36,7 +36,7 @@ impl Drop for Connection {
     }
 }
 
-/// Asks for one path, with the token if there is one, and waits for the head of the answer.
+/// Sends a request, with the token if there is one, and waits for the response headers.
 pub(super) async fn ask(admin: &Admin, method: Method, path: &str) -> anyhow::Result<Answer> {
     let address = admin.address.strip_prefix("http://").unwrap_or(&admin.address).trim_end_matches('/');
     let request = request(address, method, path, admin)?;
@@ -46,7 +46,7 @@ pub(super) async fn ask(admin: &Admin, method: Method, path: &str) -> anyhow::Re
     let stream = connected.map_err(|error| failure(Code::CannotConnect, format!("{error}{hint}")))?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let connection = Connection(tokio::spawn(async move {
-        // What goes wrong here ends the body, which says so.
+        // Connection errors surface when the body is read.
         let _ = connection.await;
     }));
     let answer = sender.send_request(request).await.with_context(|| format!("the answer is not HTTP{hint}"))?;
@@ -61,7 +61,8 @@ fn request(address: &str, method: Method, path: &str, admin: &Admin) -> anyhow::
     let mut request = Request::builder().method(method).uri(uri).header(HOST, host).body(Nothing::new())?;
     if let Some(token) = &admin.token {
         let bearer = HeaderValue::from_str(&format!("Bearer {}", token.as_str()));
-        let mut bearer = bearer.map_err(|_| usage("--admin-token has characters that no token has"))?;
+        let mut bearer =
+            bearer.map_err(|_| usage("--admin-token contains characters that are not allowed in an HTTP header"))?;
         bearer.set_sensitive(true);
         request.headers_mut().insert(AUTHORIZATION, bearer);
     }

@@ -1,4 +1,4 @@
-//! The live frames of a node, as they come.
+//! The stream of live frames from a node's admin server.
 
 use std::time::Duration;
 
@@ -8,17 +8,16 @@ use hyper::Method;
 use tokio::time::timeout;
 
 use super::http::{self, Answer};
+use super::server::{Admin, refused};
 use super::sse::Parser;
-use super::{Admin, refused};
 use crate::exit::{Code, failure};
 
-/// Where the frames are.
 const PATH: &str = "/api/v1/live";
 
-/// Largest body of an answer that is none of frames.
+/// Largest body of an error response.
 const MAX_REFUSAL: usize = 64 << 10;
 
-/// A connection that frames come on.
+/// An open stream of frames.
 #[derive(Debug)]
 pub(crate) struct Live {
     answer: Answer,
@@ -26,7 +25,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Begins to watch. The node has to answer within the limit.
+    /// Opens the stream. The node must respond within `limit`.
     pub(crate) async fn connect(admin: &Admin, limit: Duration) -> anyhow::Result<Self> {
         let connected = timeout(limit, Self::ask(admin)).await;
         let late = || failure(Code::TimedOut, format!("no answer within {limit:?}"));

@@ -1,7 +1,8 @@
-//! Asks the admin server of a node: for a page, or for the live frames.
+//! Client for a node's admin server.
 
 mod http;
 mod live;
+mod server;
 mod sse;
 
 use std::time::Duration;
@@ -10,61 +11,21 @@ use anyhow::{Context, bail};
 use http_body_util::BodyExt;
 use hyper::Method;
 use serde_json::Value;
-use sinew_client::Reconnect;
-use sinew_node::Address;
 
 pub(crate) use self::live::Live;
-use super::connect::{Wish, connect};
-use crate::cli::{AdminFlags, Common, Token};
+pub(crate) use self::server::Admin;
+use self::server::refused;
 use crate::exit::{Code, failure};
 
-/// More than any page of an admin server.
+/// Largest response body; no real page comes close.
 const MAX_PAGE: usize = 256 << 20;
-
-/// The admin server of one node.
-#[derive(Debug)]
-pub(crate) struct Admin {
-    /// `host:port`.
-    pub(crate) address: String,
-    pub(crate) token: Option<Token>,
-}
-
-impl Admin {
-    /// The one that the flags name. A node that is named by `--server` tells where its own is.
-    pub(crate) async fn find(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
-        let address = match flags.admin {
-            Some(address) => address,
-            None if common.named_servers().is_empty() => "127.0.0.1:4600".to_owned(),
-            None => Self::behind(common).await?,
-        };
-        Ok(Self { address, token: flags.admin_token })
-    }
-
-    async fn behind(common: &Common) -> anyhow::Result<String> {
-        let client = connect(common, Wish { name: "sinew", reconnect: Reconnect::never(), beside: None }).await?;
-        let connection = client.connection();
-        let _ = client.close().await;
-        let connection = connection.context("the connection is lost")?;
-        let none = || failure(Code::CannotConnect, format!("{}: the node has no admin server", connection.server));
-        let admin = connection.admin.ok_or_else(none)?;
-        Ok(match &connection.server {
-            // It listens on all of its addresses: on the one that it was reached by, too.
-            Address::Quic { host, .. } | Address::Tls { host, .. } if admin.ip().is_unspecified() => {
-                let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-                format!("{host}:{}", admin.port())
-            }
-            _ if admin.ip().is_unspecified() => format!("127.0.0.1:{}", admin.port()),
-            _ => admin.to_string(),
-        })
-    }
-}
 
 /// Status and JSON of one path.
 pub(crate) async fn get(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<(u16, Value)> {
     json(admin, text(admin, Method::GET, path, limit).await?)
 }
 
-/// Asks for something to be done. Status and JSON of the answer.
+/// Sends a POST request and returns the status and JSON body.
 pub(crate) async fn post(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<(u16, Value)> {
     json(admin, text(admin, Method::POST, path, limit).await?)
 }
@@ -74,7 +35,7 @@ fn json(admin: &Admin, (status, body): (u16, String)) -> anyhow::Result<(u16, Va
     Ok((status, json.with_context(|| admin.address.clone())?))
 }
 
-/// The JSON of one path, which has to be there.
+/// The JSON at `path`. Any status but 200 is an error.
 pub(crate) async fn view(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<Value> {
     match get(admin, path, limit).await? {
         (200, view) => Ok(view),
@@ -82,7 +43,7 @@ pub(crate) async fn view(admin: &Admin, path: &str, limit: Duration) -> anyhow::
     }
 }
 
-/// A page that is text, which has to be there.
+/// The text at `path`. Any status but 200 is an error.
 pub(crate) async fn page(admin: &Admin, path: &str, limit: Duration) -> anyhow::Result<String> {
     match text(admin, Method::GET, path, limit).await? {
         (200, page) => Ok(page),
@@ -90,7 +51,7 @@ pub(crate) async fn page(admin: &Admin, path: &str, limit: Duration) -> anyhow::
     }
 }
 
-/// Status and body of one path. An answer that asks for a token is an error.
+/// The status and body at `path`. Status 401 and 403 are errors.
 async fn text(admin: &Admin, method: Method, path: &str, limit: Duration) -> anyhow::Result<(u16, String)> {
     let answer = async {
         let answer = http::ask(admin, method, path).await?;
@@ -109,36 +70,16 @@ async fn text(admin: &Admin, method: Method, path: &str, limit: Duration) -> any
     }
 }
 
-/// The error of an answer that says who may not ask, with what to do about it.
-fn refused(admin: &Admin, status: u16, body: &str) -> Option<anyhow::Error> {
-    let words = match (status, &admin.token) {
-        (401, None) => "asks for its admin token: give it with --admin-token or SINEW_ADMIN_TOKEN; it is the setting \
-                        admin_token of the node, or in the file admin-token of its data directory"
-            .to_owned(),
-        (401, Some(_)) => "does not take this admin token: --admin-token or SINEW_ADMIN_TOKEN has to be the setting \
-                           admin_token of the node, or what is in the file admin-token of its data directory"
-            .to_owned(),
-        (403, _) => {
-            let answer: Value = serde_json::from_str(body).unwrap_or_default();
-            let reason = answer["error"].as_str().unwrap_or("status 403");
-            format!(
-                "refuses: {reason}; name the node in --admin as it names itself, or give its token with --admin-token"
-            )
-        }
-        _ => return None,
-    };
-    Some(failure(Code::Denied, words))
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::cli::Token;
     use crate::exit::code_of;
 
-    /// A server that gives this answer to one request, and what it was asked.
+    /// Starts a server that answers one request. The task returns that request.
     async fn answering(answer: &'static str, token: Option<&str>) -> (Admin, tokio::task::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let admin = format!("http://{}/", listener.local_addr().expect("it is bound"));

@@ -1,25 +1,23 @@
-//! Server-sent events, taken apart as they come in: <https://html.spec.whatwg.org/multipage/server-sent-events.html>, but
-//! for what a stream of frames does not need (ids, retry times).
+//! An incremental parser for [server-sent events](https://html.spec.whatwg.org/multipage/server-sent-events.html). It
+//! ignores ids and retry times, which the live stream does not need.
 
 use std::collections::VecDeque;
 
 /// Largest event; a frame of 64 nodes with everything at its bound is far smaller.
 const MAX_EVENT: usize = 16 << 20;
 
-/// What was sent is larger than an event may be.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an event is larger than {MAX_EVENT} bytes")]
 pub(super) struct TooLarge;
 
-/// One event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Event {
-    /// `message` unless it says otherwise.
+    /// `message` by default.
     pub(super) name: String,
     pub(super) data: String,
 }
 
-/// Puts lines together to events. Holds at most one event and one line.
+/// Assembles events from lines. Buffers at most one incomplete event and one line.
 #[derive(Debug, Default)]
 pub(super) struct Parser {
     line: Vec<u8>,
@@ -31,7 +29,7 @@ pub(super) struct Parser {
 }
 
 impl Parser {
-    /// Takes what came in; [`Self::next`] has what it made whole.
+    /// Parses more input. [`Self::next`] returns the completed events.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), TooLarge> {
         for &byte in bytes {
             match byte {
@@ -70,7 +68,7 @@ impl Parser {
                 self.data.push_str(value);
                 self.data.push('\n');
             }
-            // A comment, or of no use here.
+            // A comment or an unused field.
             _ => {}
         }
     }

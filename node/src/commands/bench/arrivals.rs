@@ -1,15 +1,15 @@
-//! What arrived from one publisher: each number once, and in order?
+//! Detects duplicated and reordered messages of one publisher.
 
 use std::collections::BTreeMap;
 
-/// Most gaps remembered at once. A gap beyond it can't be told from a duplicate when it fills late, and stays lost.
+/// Most gaps tracked at once. A late message from an untracked gap counts as a duplicate and stays counted as lost.
 const MAX_GAPS: usize = 65_536;
 
-/// Follows the sequence numbers of one publisher at one subscriber. In order it costs one comparison a message.
+/// Tracks one publisher's sequence numbers at one subscriber. An in-order message costs one comparison.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
     next: u64,
-    /// Numbers that were passed over, as `first -> end`.
+    /// Skipped numbers, as `first -> end`.
     gaps: BTreeMap<u64, u64>,
     /// Numbers that came again.
     pub(crate) duplicated: u64,

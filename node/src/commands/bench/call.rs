@@ -22,11 +22,7 @@ use crate::output::Output;
 /// Calls that a node lets one connection have open.
 const PER_CONNECTION: u32 = 256;
 
-pub(crate) fn run(bench: &BenchCall, common: &Common, output: Output) -> anyhow::Result<Code> {
-    super::block_on(measure(bench, common, output))
-}
-
-async fn measure(bench: &BenchCall, common: &Common, output: Output) -> anyhow::Result<Code> {
+pub(crate) async fn run(bench: &BenchCall, common: &Common, output: Output) -> anyhow::Result<Code> {
     let connections = bench.connections.unwrap_or_else(|| bench.parallel.div_ceil(PER_CONNECTION));
     let clients = super::connections(common, connections, "sinew bench call").await?;
     let builder = |client: &sinew_client::Client| {
@@ -38,13 +34,13 @@ async fn measure(bench: &BenchCall, common: &Common, output: Output) -> anyhow::
     let load = Load {
         builders: clients.iter().map(builder).collect(),
         body: vec![b'.'; bench.size].into(),
-        tally: RefCell::new(Tally { latencies: Latencies::new()?, errors: BTreeMap::new() }),
+        tally: RefCell::new(Tally { latencies: Latencies::default(), errors: BTreeMap::new() }),
         bar: bar.as_ref(),
     };
     let start = now_ns();
     match bench.rate {
         Some(rate) => load.paced(bench, Schedule::new(start, rate)).await?,
-        None => load.flat_out(bench).await,
+        None => load.full_speed(bench).await,
     }
     let secs = (now_ns() - start) as f64 / 1e9;
     if let Some(bar) = &bar {
@@ -56,9 +52,9 @@ async fn measure(bench: &BenchCall, common: &Common, output: Output) -> anyhow::
     Ok(if result.errors == 0 { Code::Ok } else { Code::Failure })
 }
 
-/// What is to be called, and what came of it. All in one thread.
+/// The calls to make and their results. Used by one thread.
 struct Load<'a> {
-    /// One for each connection, which take turns.
+    /// One per connection, used round-robin.
     builders: Vec<CallBuilder>,
     body: Bytes,
     tally: RefCell<Tally>,
@@ -66,13 +62,13 @@ struct Load<'a> {
 }
 
 impl Load<'_> {
-    /// As many open as may be, all the time.
-    async fn flat_out(&self, bench: &BenchCall) {
+    /// Keeps `--parallel` calls in flight.
+    async fn full_speed(&self, bench: &BenchCall) {
         let calls = stream::iter(0..bench.count).map(|number| self.call(number, None));
         calls.buffer_unordered(bench.parallel as usize).collect::<()>().await;
     }
 
-    /// Each call when it is due, unless too many are open: then as soon as may be, and late.
+    /// Starts each call when it is due, or later if `--parallel` calls are already in flight.
     async fn paced(&self, bench: &BenchCall, schedule: Schedule) -> anyhow::Result<()> {
         let due = clock(schedule, bench.count)?;
         let numbers = stream::iter(0..bench.count).then(async |number| {
@@ -98,8 +94,8 @@ impl Load<'_> {
     }
 }
 
-/// Gives a permit whenever a call is due. A thread of its own: the timer of the runtime counts milliseconds, and a
-/// sleep of the thread that takes the answers would be a part of what it measures.
+/// Adds a permit whenever a call is due. It needs its own thread: tokio's timer has only millisecond resolution, and
+/// sleeping on the thread that receives results would add to the measured latency.
 fn clock(schedule: Schedule, count: u64) -> anyhow::Result<Arc<Semaphore>> {
     let due = Arc::new(Semaphore::new(0));
     let permits = Arc::clone(&due);
@@ -136,15 +132,15 @@ impl Tally {
     }
 }
 
-/// What a measurement of calling says.
+/// The result of `bench call`.
 #[derive(Debug, Serialize)]
 struct Called {
-    /// Those that were answered.
+    /// Successful calls.
     calls: u64,
     errors: u64,
     secs: f64,
     calls_per_s: f64,
-    /// Of arguments.
+    /// Counts arguments only.
     mb_per_s: f64,
     #[serde(flatten)]
     percentiles: Percentiles,

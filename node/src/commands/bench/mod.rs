@@ -1,4 +1,4 @@
-//! Measuring a node from the outside, with the SDK that everybody uses.
+//! `sinew bench`: measures a node through the public SDK.
 
 mod arrivals;
 pub(super) mod call;
@@ -13,39 +13,30 @@ use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use sinew_client::{Client, Reconnect};
 
-use super::connect::{Wish, connect};
+use super::connect::{connect, connect_beside};
 use crate::cli::Common;
-use crate::exit::Code;
+use crate::runtime::raise_file_limit;
 
-/// Connections that share a UDP socket, where they are QUIC, and connect at once. With one each, the sockets' buffers would be
-/// most of what is measured; with one for all, so would be the loss where a thousand answers meet.
+/// Connections that are opened together and, over QUIC, share a UDP socket. With a socket each, socket buffers would
+/// dominate the measurement; with one for all, packet loss in bursts of replies would.
 const PER_SOCKET: usize = 64;
 
-/// Opens so many connections. A lost one ends the measurement: what it would say is not what was asked.
+/// Opens `n` connections. They never reconnect, because that would distort the result.
 async fn connections(common: &Common, n: u32, name: &'static str) -> anyhow::Result<Vec<Client>> {
+    raise_file_limit();
     let n = n as usize;
     let mut clients = Vec::with_capacity(n);
     while clients.len() < n {
-        let first = connect(common, wish(name, None)).await?;
+        let first = connect(common, name, Reconnect::never()).await?;
         let others = (n - clients.len()).min(PER_SOCKET) - 1;
-        let others = stream::iter(0..others).map(|_| connect(common, wish(name, Some(&first)))).buffered(PER_SOCKET);
+        let others = stream::iter(0..others).map(|_| connect_beside(common, name, &first)).buffered(PER_SOCKET);
         clients.extend(others.try_collect::<Vec<_>>().await?);
         clients.push(first);
     }
     Ok(clients)
 }
 
-/// What the connections still had to say is not part of the measurement.
+/// Closes the connections. Errors no longer affect the result.
 async fn close(clients: &[Client]) {
     let _ended = join_all(clients.iter().map(Client::close)).await;
-}
-
-const fn wish<'a>(name: &'static str, beside: Option<&'a Client>) -> Wish<'a> {
-    Wish { name, reconnect: Reconnect::never(), beside }
-}
-
-/// Runs a measurement. One thread: hand-over between threads costs more than the work they would share.
-fn block_on(work: impl Future<Output = anyhow::Result<Code>>) -> anyhow::Result<Code> {
-    super::raise_file_limit();
-    super::block_on(work)
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::payload::now_ns;
 
-/// The timer of the runtime counts milliseconds. What is nearer than this is waited for by sleeping the thread.
+/// Tokio's timer has millisecond resolution, so waits shorter than this put the thread to sleep.
 const TIMER: Duration = Duration::from_millis(2);
 
-/// Longest sleep of the thread between two looks at what came in.
-const NAP: Duration = Duration::from_micros(200);
+/// Longest thread sleep before other tasks run again.
+const MAX_SLEEP: Duration = Duration::from_micros(200);
 
 /// An open loop: messages are due at fixed times, however long the earlier ones took.
 #[derive(Debug, Clone, Copy)]
@@ -18,7 +18,7 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// From `start_ns` on, so many messages a second.
+    /// `rate` messages per second, starting at `start_ns`.
     pub(crate) fn new(start_ns: u64, rate: f64) -> Self {
         Self { start_ns, period_ns: 1e9 / rate }
     }
@@ -28,9 +28,9 @@ impl Schedule {
         self.start_ns + (number as f64 * self.period_ns) as u64
     }
 
-    /// Waits until message `number` is due. Gives the tasks of this thread their turn, at least once.
+    /// Waits until message `number` is due. Yields to other tasks at least once.
     ///
-    /// Looking at the clock without a pause would be more exact, and cost a core that the node is measured on.
+    /// Spinning would be more exact, but would take a core from the node under test.
     pub(crate) async fn wait(&self, number: u64) {
         let due = self.due_ns(number);
         loop {
@@ -38,7 +38,7 @@ impl Schedule {
             match Duration::from_nanos(due.saturating_sub(now_ns())) {
                 Duration::ZERO => return,
                 left if left > TIMER => tokio::time::sleep(left - TIMER / 2).await,
-                left => std::thread::sleep(left.min(NAP)),
+                left => std::thread::sleep(left.min(MAX_SLEEP)),
             }
         }
     }

@@ -11,7 +11,7 @@ use super::pace::Schedule;
 use super::payload::{self, now_ns};
 use super::report::{grouped, rates, round};
 use crate::cli::{BenchPublish, Common, Level};
-use crate::commands::publish::check_deadline;
+use crate::commands::publish::{check_deadline, sum};
 use crate::exit::Code;
 use crate::output::Output;
 
@@ -27,21 +27,18 @@ const BATCHES_IN_FLIGHT: usize = 16;
 /// Single acknowledged messages under way at once.
 const MESSAGES_IN_FLIGHT: usize = 1_024;
 
-pub(crate) fn run(bench: &BenchPublish, common: &Common, output: Output) -> anyhow::Result<Code> {
+pub(crate) async fn run(bench: &BenchPublish, common: &Common, output: Output) -> anyhow::Result<Code> {
     check_deadline(bench.level, common)?;
-    super::block_on(measure(bench, common, output))
-}
-
-async fn measure(bench: &BenchPublish, common: &Common, output: Output) -> anyhow::Result<Code> {
     let clients = super::connections(common, bench.publishers, "sinew bench pub").await?;
     let publishers = clients.iter().map(|client| client.publisher(&bench.topic)).collect::<Result<Vec<_>, _>>()?;
     let bar = output.shows_progress().then(|| ProgressBar::new(bench.count));
     let load = Load { bench, timeout: common.timeout(), bar: bar.as_ref() };
 
     let start = Instant::now();
-    let report = match bench.rate {
-        Some(rate) => load.paced(&publishers, Schedule::new(now_ns(), rate)).await?,
-        None => load.flat_out(&publishers).await?,
+    let report = match (bench.rate.map(|rate| Schedule::new(now_ns(), rate)), bench.level) {
+        (Some(schedule), Level::Fire) => load.paced_fire(&publishers, schedule).await.map(|()| Report::default())?,
+        (Some(schedule), Level::Acked) => load.paced_acked(&publishers, schedule).await?,
+        (None, _) => load.full_speed(&publishers).await?,
     };
     if bench.level == Level::Fire {
         try_join_all(clients.iter().map(Client::flush)).await?;
@@ -52,14 +49,15 @@ async fn measure(bench: &BenchPublish, common: &Common, output: Output) -> anyho
         bar.finish_and_clear();
     }
     let (msgs_per_s, mb_per_s) = rates(bench.count, bench.count * bench.size as u64, secs);
-    let acked = (bench.level == Level::Acked).then(|| Acked::of(&report));
+    let Report { matched, delivered, dropped, unknown, .. } = report;
+    let acked = (bench.level == Level::Acked).then_some(Acked { matched, delivered, dropped, unknown });
     let result = Sent { sent: bench.count, secs: round(secs, 1e6), msgs_per_s, mb_per_s, acked };
     output.measured(&result, result.words())?;
     try_join_all(clients.iter().map(Client::close)).await?;
     Ok(if report.is_complete() { Code::Ok } else { Code::TimedOut })
 }
 
-/// What is to be sent.
+/// The messages to send.
 struct Load<'a> {
     bench: &'a BenchPublish,
     timeout: Duration,
@@ -67,8 +65,8 @@ struct Load<'a> {
 }
 
 impl Load<'_> {
-    /// All publishers as fast as the node takes it. At level acked, gives what became of it.
-    async fn flat_out(&self, publishers: &[Publisher]) -> anyhow::Result<Report> {
+    /// Publishes at full speed. At level acked, returns the sum of the reports.
+    async fn full_speed(&self, publishers: &[Publisher]) -> anyhow::Result<Report> {
         let n = publishers.len() as u64;
         let share = |index: u64| self.bench.count / n + u64::from(index < self.bench.count % n);
         let shares = publishers.iter().zip((0..n).map(share));
@@ -84,14 +82,14 @@ impl Load<'_> {
         }
     }
 
-    /// Payloads of the size asked for, as many as are handed over at once.
+    /// One batch of payloads.
     fn payloads(&self) -> Vec<Vec<u8>> {
         let batch = (BATCH_BYTES / self.bench.size).clamp(1, BATCH);
         vec![vec![b'.'; self.bench.size]; batch]
     }
 
     async fn fire(&self, publisher: &Publisher, count: u64) -> Result<(), PublishError> {
-        // Used again and again: the SDK copies them.
+        // The buffers are reused: the SDK copies them.
         let mut payloads = self.payloads();
         let mut number = 0;
         while number < count {
@@ -116,17 +114,7 @@ impl Load<'_> {
         batches.buffered(BATCHES_IN_FLIGHT).try_fold(Report::default(), |a, b| async move { Ok(sum(a, b)) }).await
     }
 
-    /// The publishers in turn, each message when it is due.
-    async fn paced(&self, publishers: &[Publisher], schedule: Schedule) -> anyhow::Result<Report> {
-        match self.bench.level {
-            Level::Fire => {
-                self.paced_fire(publishers, schedule).await?;
-                Ok(Report::default())
-            }
-            Level::Acked => Ok(self.paced_acked(publishers, schedule).await?),
-        }
-    }
-
+    /// Sends each message when it is due, using the publishers round-robin.
     async fn paced_fire(&self, publishers: &[Publisher], schedule: Schedule) -> Result<(), PublishError> {
         let mut payload = vec![b'.'; self.bench.size];
         let mut number = 0;
@@ -161,7 +149,7 @@ impl Load<'_> {
             .await
     }
 
-    /// Whose turn message `number` is. Writes its head: its own number, and when it was due.
+    /// Picks the publisher of message `number`, and writes its sequence number and due time into the payload.
     fn turn<'p>(
         &self,
         publishers: &'p [Publisher],
@@ -181,8 +169,8 @@ impl Load<'_> {
     }
 }
 
-/// Publishes that are under way together are taken in the order in which they are polled first, unless one of them yields
-/// then: tokio wakes those that have used up the task's budget in the reverse order. Without a budget none does.
+/// Keeps concurrent publishes in the order of their first poll. Tokio wakes futures that ran out of cooperative budget
+/// in reverse order, so the budget is turned off.
 fn in_order<F: Future>(publish: F) -> Unconstrained<F> {
     unconstrained(publish)
 }
@@ -199,15 +187,7 @@ fn stamp(payloads: &mut [Vec<u8>], number: u64, count: u64) -> &[Vec<u8>] {
     &payloads[..n]
 }
 
-fn sum(mut total: Report, report: Report) -> Report {
-    total.matched += report.matched;
-    total.delivered += report.delivered;
-    total.dropped += report.dropped;
-    total.unknown += report.unknown;
-    total
-}
-
-/// What a measurement of publishing says.
+/// The result of `bench pub`.
 #[derive(Debug, Serialize)]
 struct Sent {
     sent: u64,
@@ -225,12 +205,6 @@ struct Acked {
     delivered: u64,
     dropped: u64,
     unknown: u64,
-}
-
-impl Acked {
-    const fn of(report: &Report) -> Self {
-        Self { matched: report.matched, delivered: report.delivered, dropped: report.dropped, unknown: report.unknown }
-    }
 }
 
 impl Sent {

@@ -1,23 +1,24 @@
-//! What a measurement says.
+//! Latency histograms and number formatting for benchmark results.
 
 use std::fmt;
 
-use anyhow::Context;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Longest latency told apart from longer ones: 10 min.
+/// Longer latencies are recorded as this one: 10 min.
 const MAX_LATENCY_NS: u64 = 600_000_000_000;
 
 /// Latencies in nanoseconds, to three digits.
 #[derive(Debug)]
 pub(crate) struct Latencies(Histogram<u64>);
 
-impl Latencies {
-    pub(crate) fn new() -> anyhow::Result<Self> {
-        Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3).map(Self).context("can't make a histogram")
+impl Default for Latencies {
+    fn default() -> Self {
+        Self(Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3).expect("the constant bounds are valid"))
     }
+}
 
+impl Latencies {
     #[inline]
     pub(crate) fn note(&mut self, ns: u64) {
         self.0.saturating_record(ns);
@@ -53,18 +54,18 @@ impl fmt::Display for Percentiles {
     }
 }
 
-/// Two digits behind the point are more than any of these measurements is worth.
+/// Rounds to a multiple of `1 / steps`, to avoid false precision.
 pub(crate) fn round(value: f64, steps: f64) -> f64 {
     (value * steps).round() / steps
 }
 
-/// Messages and bytes per second, where there was any time at all.
+/// Messages and megabytes per second; zero if no time passed.
 pub(crate) fn rates(messages: u64, bytes: u64, secs: f64) -> (f64, f64) {
     let per_second = |n: f64| if secs > 0.0 { n / secs } else { 0.0 };
     (round(per_second(messages as f64), 1.0), round(per_second(bytes as f64 / 1e6), 100.0))
 }
 
-/// A number with its thousands kept apart.
+/// Formats a number with thousands separators.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() * 4 / 3);
@@ -90,7 +91,7 @@ mod tests {
 
     #[test]
     fn percentiles_are_in_microseconds() {
-        let mut latencies = Latencies::new().expect("bounds are fine");
+        let mut latencies = Latencies::default();
         (1..=1000).for_each(|us| latencies.note(us * 1000));
         let summary = latencies.summary();
         assert!((495.0..=505.0).contains(&summary.p50_us), "{summary}");

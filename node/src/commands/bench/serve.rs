@@ -9,20 +9,15 @@ use sinew_client::{AnnounceError, Client, Request, Serving};
 
 use super::report::{grouped, rates, round};
 use crate::cli::{BenchServe, Common};
-use crate::commands::connect::{answers, or_goodbye, within};
+use crate::commands::connect::{close_on_error, ensure_responsive, settle, within};
 use crate::commands::signals::Signals;
-use crate::commands::subscribe::unsettled;
 use crate::exit::{Code, failure};
 use crate::output::Output;
 
-pub(crate) fn run(bench: &BenchServe, common: &Common, output: Output) -> anyhow::Result<Code> {
-    super::block_on(serve(bench, common, output))
-}
-
-async fn serve(bench: &BenchServe, common: &Common, output: Output) -> anyhow::Result<Code> {
+pub(crate) async fn run(bench: &BenchServe, common: &Common, output: Output) -> anyhow::Result<Code> {
     let mut signals = Signals::listen()?;
     let clients = signals.unless(super::connections(common, bench.providers, "sinew bench serve")).await?;
-    or_goodbye(&clients, answer(bench, common, &clients, signals, output)).await
+    close_on_error(&clients, answer(bench, common, &clients, signals, output)).await
 }
 
 async fn answer(
@@ -39,19 +34,12 @@ async fn answer(
     };
     let beginning = try_join_all(clients.iter().map(|client| begin(client, bench, &work)));
     let serving = signals.unless(within(common.timeout(), "serve", beginning)).await?;
-    // With several servers every connection asks its own node.
-    for client in clients.iter().take(if common.servers().len() == 1 { 1 } else { clients.len() }) {
-        let missing = client.settle(common.timeout()).await?.missing;
-        if missing > 0 {
-            return Err(unsettled(missing, common.timeout()));
-        }
-    }
-    output.word("ready");
+    settle(clients, common, output).await?;
     let start = Instant::now();
     let lost = futures::future::select_all(serving.iter().map(|one| Box::pin(one.ended())));
     tokio::select! {
         () = signals.next() => {
-            try_join_all(clients.iter().map(answers)).await?;
+            try_join_all(clients.iter().map(ensure_responsive)).await?;
         }
         (ended, ..) = lost => return Err(failure(Code::CannotConnect, ended.to_string())),
     }
@@ -67,11 +55,11 @@ async fn answer(
     Ok(Code::Ok)
 }
 
-/// What is done for a call.
+/// How a provider handles a call.
 #[derive(Debug, Clone)]
 struct Work {
     time: Option<Duration>,
-    /// The argument if there is none.
+    /// `None` echoes the argument.
     answer: Option<Bytes>,
     served: Arc<AtomicU64>,
 }

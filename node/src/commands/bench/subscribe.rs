@@ -1,6 +1,5 @@
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fmt;
-use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,30 +12,25 @@ use super::arrivals::Arrivals;
 use super::payload::{self, now_ns};
 use super::report::{Latencies, Percentiles, grouped, rates, round};
 use crate::cli::{BenchSubscribe, Common};
-use crate::commands::connect::{or_goodbye, within};
+use crate::commands::connect::{close_on_error, settle, within};
 use crate::commands::signals::Signals;
-use crate::commands::subscribe::unsettled;
 use crate::exit::{Code, failure};
 use crate::output::Output;
 
-/// How often progress and silence are looked at.
+/// How often progress is checked.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Looks without a new message, after the first one, that end the measurement: 2 s.
+/// The benchmark ends after this many ticks (2 s) without a message, once the first has arrived.
 const SILENT_TICKS: u32 = 40;
 
-/// Subscriptions begun at once.
+/// Subscribe requests in flight at once.
 const SUBSCRIBING: usize = 64;
 
-pub(crate) fn run(bench: &BenchSubscribe, common: &Common, output: Output) -> anyhow::Result<Code> {
-    super::block_on(measure(bench, common, output))
-}
-
-async fn measure(bench: &BenchSubscribe, common: &Common, output: Output) -> anyhow::Result<Code> {
+pub(crate) async fn run(bench: &BenchSubscribe, common: &Common, output: Output) -> anyhow::Result<Code> {
     let connections = bench.connections.unwrap_or(bench.subscribers).min(bench.subscribers);
     let mut signals = Signals::listen()?;
     let clients = signals.unless(super::connections(common, connections, "sinew bench sub")).await?;
-    or_goodbye(&clients, receive_all(bench, common, &clients, signals, output)).await
+    close_on_error(&clients, receive_all(bench, common, &clients, signals, output)).await
 }
 
 async fn receive_all(
@@ -53,20 +47,12 @@ async fn receive_all(
     };
     let subscriptions: Vec<Subscription> =
         stream::iter(0..bench.subscribers).map(begin).buffered(SUBSCRIBING).try_collect().await?;
-    // With several servers every connection asks its own node. One node knows the subscriptions of all its connections.
-    let asked = if common.servers().len() == 1 { 1 } else { clients.len() };
-    let settled =
-        stream::iter(clients.iter().take(asked)).map(|client| client.settle(common.timeout())).buffered(SUBSCRIBING);
-    let missing = settled.try_fold(0, async |sum, settled| Ok(sum.max(settled.missing))).await?;
-    if missing > 0 {
-        return Err(unsettled(missing, common.timeout()));
-    }
-    output.word("ready");
+    settle(clients, common, output).await?;
 
-    let tally = Tally::new()?;
+    let tally = RefCell::new(Tally::default());
     let expected = bench.count * u64::from(bench.subscribers);
     let bar = output.shows_progress().then(|| ProgressBar::new(expected));
-    let receivers = join_all(subscriptions.into_iter().map(|one| receive(one, bench.count, Rc::clone(&tally))));
+    let receivers = join_all(subscriptions.into_iter().map(|one| receive(one, bench.count, &tally)));
     let ended = tokio::select! {
         ended = receivers => ended.into_iter().collect(),
         () = silence(&tally, bar.as_ref()) => Ok(()),
@@ -75,22 +61,22 @@ async fn receive_all(
     if let Some(bar) = &bar {
         bar.finish_and_clear();
     }
-    // What was seen is worth its line, also where more was to come.
-    let result = tally.result(expected);
+    // Print the partial result before reporting an error.
+    let result = tally.borrow().result(expected);
     output.measured(&result, &result)?;
     ended?;
     super::close(clients).await;
     Ok(Code::Ok)
 }
 
-/// Takes messages until all that are expected were here. An error if the subscription ends before.
-async fn receive(mut subscription: Subscription, count: u64, tally: Rc<Tally>) -> anyhow::Result<()> {
+/// Receives `count` distinct messages. Fails if the subscription ends first.
+async fn receive(mut subscription: Subscription, count: u64, tally: &RefCell<Tally>) -> anyhow::Result<()> {
     let mut publishers = Publishers::default();
     let mut distinct = 0;
     while distinct < count {
         match subscription.next_run().await {
-            Some(RunEvent::Run(run)) => distinct += tally.run(&run, &mut publishers),
-            Some(RunEvent::Lagged(missed)) => tally.missed.set(tally.missed.get() + missed),
+            Some(RunEvent::Run(run)) => distinct += tally.borrow_mut().run(&run, &mut publishers),
+            Some(RunEvent::Lagged(missed)) => tally.borrow_mut().missed += missed,
             Some(_) => {}
             None => return Err(subscription.end_reason().unwrap_or(SubscribeError::Closed).into()),
         }
@@ -98,15 +84,15 @@ async fn receive(mut subscription: Subscription, count: u64, tally: Rc<Tally>) -
     Ok(())
 }
 
-/// Ends when messages came and then none for a while. Counts looks, not time: a process that was stopped for a while has
-/// not been waiting in vain.
-async fn silence(tally: &Tally, bar: Option<&ProgressBar>) {
+/// Returns when messages have stopped arriving. It counts ticks, not time, so that a pause of this process is not
+/// mistaken for silence.
+async fn silence(tally: &RefCell<Tally>, bar: Option<&ProgressBar>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut seen, mut quiet) = (0, 0);
     while quiet < SILENT_TICKS {
         ticks.tick().await;
-        let received = tally.received.get();
+        let received = tally.borrow().received;
         if let Some(bar) = bar {
             bar.set_position(received);
         }
@@ -115,7 +101,7 @@ async fn silence(tally: &Tally, bar: Option<&ProgressBar>) {
     }
 }
 
-/// What one subscriber has seen of each publisher. There are few, and runs of one come in a row.
+/// One subscriber's arrivals per publisher. Publishers are few, so a linear search per run is enough.
 #[derive(Default)]
 struct Publishers(Vec<((PeerId, u64), Arrivals)>);
 
@@ -131,43 +117,30 @@ impl Publishers {
     }
 }
 
-/// What all subscribers have seen together. They share one thread.
+/// Totals over all subscribers, which share one thread.
+#[derive(Default)]
 struct Tally {
-    received: Cell<u64>,
-    bytes: Cell<u64>,
-    duplicated: Cell<u64>,
-    reordered: Cell<u64>,
-    missed: Cell<u64>,
-    first_ns: Cell<u64>,
-    last_ns: Cell<u64>,
-    latencies: RefCell<Latencies>,
+    received: u64,
+    bytes: u64,
+    duplicated: u64,
+    reordered: u64,
+    missed: u64,
+    first_ns: u64,
+    last_ns: u64,
+    latencies: Latencies,
 }
 
 impl Tally {
-    fn new() -> anyhow::Result<Rc<Self>> {
-        Ok(Rc::new(Self {
-            received: Cell::new(0),
-            bytes: Cell::new(0),
-            duplicated: Cell::new(0),
-            reordered: Cell::new(0),
-            missed: Cell::new(0),
-            first_ns: Cell::new(0),
-            last_ns: Cell::new(0),
-            latencies: RefCell::new(Latencies::new()?),
-        }))
-    }
-
     /// Counts a run; returns how many of its messages were new.
-    fn run(&self, run: &Run, publishers: &mut Publishers) -> u64 {
+    fn run(&mut self, run: &Run, publishers: &mut Publishers) -> u64 {
         let now = now_ns();
         let arrivals = publishers.of(run);
         let before = (arrivals.duplicated, arrivals.reordered);
-        let mut latencies = self.latencies.borrow_mut();
         let (mut messages, mut bytes) = (0, 0);
         for message in run {
             // Somebody else's message on the topic is not part of the measurement.
             let Some((sent, number)) = payload::read(message.payload()) else { continue };
-            latencies.note(now.saturating_sub(sent));
+            self.latencies.note(now.saturating_sub(sent));
             arrivals.note(number);
             messages += 1;
             bytes += message.payload().len() as u64;
@@ -176,38 +149,38 @@ impl Tally {
             return 0;
         }
         let duplicated = arrivals.duplicated - before.0;
-        self.received.set(self.received.get() + messages);
-        self.bytes.set(self.bytes.get() + bytes);
-        self.duplicated.set(self.duplicated.get() + duplicated);
-        self.reordered.set(self.reordered.get() + arrivals.reordered - before.1);
-        if self.first_ns.get() == 0 {
-            self.first_ns.set(now);
+        self.received += messages;
+        self.bytes += bytes;
+        self.duplicated += duplicated;
+        self.reordered += arrivals.reordered - before.1;
+        if self.first_ns == 0 {
+            self.first_ns = now;
         }
-        self.last_ns.set(now);
+        self.last_ns = now;
         messages - duplicated
     }
 
     fn result(&self, expected: u64) -> Received {
-        let received = self.received.get();
-        let duplicated = self.duplicated.get();
-        let secs = (self.last_ns.get() - self.first_ns.get()) as f64 / 1e9;
-        let (msgs_per_s, mb_per_s) = rates(received, self.bytes.get(), secs);
+        let received = self.received;
+        let duplicated = self.duplicated;
+        let secs = (self.last_ns - self.first_ns) as f64 / 1e9;
+        let (msgs_per_s, mb_per_s) = rates(received, self.bytes, secs);
         Received {
             received,
             expected,
             lost: expected.saturating_sub(received - duplicated),
             duplicated,
-            reordered: self.reordered.get(),
+            reordered: self.reordered,
             secs: round(secs, 1e6),
             msgs_per_s,
             mb_per_s,
-            percentiles: self.latencies.borrow().summary(),
-            missed: self.missed.get(),
+            percentiles: self.latencies.summary(),
+            missed: self.missed,
         }
     }
 }
 
-/// What a measurement of receiving says.
+/// The result of `bench sub`.
 #[derive(Debug, Serialize)]
 struct Received {
     received: u64,
@@ -222,7 +195,7 @@ struct Received {
     mb_per_s: f64,
     #[serde(flatten)]
     percentiles: Percentiles,
-    /// Of the lost ones, those the node has told about.
+    /// Lost messages that the node reported as missed.
     missed: u64,
 }
 

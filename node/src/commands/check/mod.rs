@@ -1,4 +1,4 @@
-//! Asks the admin server of a node how it fares, and answers as the plugins of Nagios do.
+//! `sinew check`: reports a node's health in the format of a Nagios plugin.
 
 mod report;
 mod samples;
@@ -14,8 +14,8 @@ use crate::cli::{Check, Common};
 use crate::exit::{Code, code_of};
 use crate::output::Output;
 
-/// Drops that somebody asked for or that came with an end: no reason to wake anybody up. Those for a node that does not answer
-/// go on for as long as it may come back, though its clients may long be elsewhere: that it is missing is another finding.
+/// Drops that were requested or are part of a shutdown raise no alarm. `node_away` drops continue while a lost node may
+/// still return, even if its clients have moved, so they are not counted here either.
 const EXPECTED_DROPS: [&str; 5] = ["conflated", "expired", "subscriber_gone", "draining", "node_away"];
 
 pub(crate) async fn run(check: Check, common: Common, output: Output) -> anyhow::Result<Code> {
@@ -25,7 +25,7 @@ pub(crate) async fn run(check: Check, common: Common, output: Output) -> anyhow:
     Ok(report.state.code())
 }
 
-/// A node that can't be asked is as good as none; an answer that is not a node's says nothing about it.
+/// An unreachable node is critical. A response from something other than a node is unknown.
 fn unanswered(error: &anyhow::Error) -> Finding {
     let state = match code_of(error) {
         Code::CannotConnect | Code::TimedOut => State::Critical,
@@ -58,13 +58,13 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Vec<Finding>> {
 fn ready(status: u16, readiness: &Value) -> Finding {
     match (status, readiness["ok"].as_bool()) {
         (200, Some(true)) if readiness["alone"] == true => {
-            Finding::new("ready", State::Warning, "ready, but alone: it meets none of the nodes that it was told of")
+            Finding::new("ready", State::Warning, "ready, but alone: none of its bootstrap nodes is reachable")
         }
         (200, Some(true)) => Finding::new("ready", State::Ok, "ready"),
         (503, Some(false)) => {
             Finding::new("ready", State::Critical, format!("not ready: {}", healthcheck::failing(readiness)))
         }
-        _ => Finding::new("ready", State::Unknown, format!("/readyz answers {status} and says neither yes nor no")),
+        _ => Finding::new("ready", State::Unknown, format!("/readyz answers {status} without a readiness state")),
     }
 }
 
@@ -76,21 +76,15 @@ fn peers(check: &Check, samples: &Samples<'_>) -> Finding {
         Some(wanted) if figure.state() != State::Ok => format!("{value} other nodes are up, {wanted} are wanted"),
         _ => format!("{value} other nodes are up"),
     };
-    Finding { figures: vec![figure], ..Finding::new("peers", State::Ok, detail) }.judged()
+    Finding::measured("peers", detail, vec![figure])
 }
 
 fn queues(check: &Check, samples: &Samples<'_>) -> Finding {
     let capacities: Vec<_> = samples.rows("sinew_queue_capacity", "queue").collect();
     let percent = |(queue, depth): (&str, f64)| {
         let (_, capacity) = capacities.iter().find(|(name, capacity)| *name == queue && *capacity > 0.0)?;
-        Some(Figure {
-            name: format!("queue_{queue}"),
-            value: depth * 100.0 / capacity,
-            unit: "%",
-            warning: Some(check.thresholds.queue.warning),
-            critical: Some(check.thresholds.queue.critical),
-            at_least: false,
-        })
+        let percent = depth * 100.0 / capacity;
+        Some(Figure::at_most(format!("queue_{queue}"), percent, "%", check.queue_warning, Some(check.queue_critical)))
     };
     let figures: Vec<_> = samples.rows("sinew_queue_depth", "queue").filter_map(percent).collect();
     let Some(fullest) = figures.iter().max_by(|a, b| a.value.total_cmp(&b.value)) else {
@@ -98,7 +92,7 @@ fn queues(check: &Check, samples: &Samples<'_>) -> Finding {
     };
     let detail =
         format!("the fullest queue, {}, is {:.0} % full", fullest.name.trim_start_matches("queue_"), fullest.value);
-    Finding { figures, ..Finding::new("queues", State::Ok, detail) }.judged()
+    Finding::measured("queues", detail, figures)
 }
 
 fn drops(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Finding {
@@ -111,54 +105,38 @@ fn drops(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: 
     if after.is_empty() {
         return missing("drops", name);
     }
-    // A node that has started anew in between counts from 0.
+    // The counter restarts at 0 if the node restarted in between.
     let risen = |(reason, now): &(String, f64)| {
         let was = before.iter().find(|(other, _)| other == reason).map_or(0.0, |(_, count)| *count);
         let rise = if *now < was { *now } else { now - was };
         (rise > 0.0).then(|| (reason.clone(), rise))
     };
     let risen: Vec<_> = after.iter().filter_map(risen).collect();
-    // The sum of nothing is -0.
+    // `sum()` of an empty iterator would give -0.
     let value = risen.iter().fold(0.0, |sum, (_, rise)| sum + rise) / seconds;
-    let (warning, critical) = (Some(check.thresholds.drops.warning), Some(check.thresholds.drops.critical));
-    let figure = Figure { name: "drops_per_s".to_owned(), value, unit: "", warning, critical, at_least: false };
+    let figure = Figure::at_most("drops_per_s", value, "", check.drops_warning, Some(check.drops_critical));
     let reasons = risen.iter().map(|(reason, rise)| format!("{rise} {reason}")).collect::<Vec<_>>().join(", ");
     let detail = if risen.is_empty() { "no drops".to_owned() } else { format!("{value:.1} drops/s ({reasons})") };
-    Finding { figures: vec![figure], ..Finding::new("drops", State::Ok, detail) }.judged()
+    Finding::measured("drops", detail, vec![figure])
 }
 
-/// A node that stays alone has no links to others.
+/// Use of the link pool; `None` for a node without a mesh.
 fn links(check: &Check, pool: &Value) -> Option<Finding> {
     let (links, max) = (pool["links"].as_f64()?, pool["max"].as_f64().filter(|max| *max > 0.0)?);
-    let figure = Figure {
-        name: "pool".to_owned(),
-        value: links * 100.0 / max,
-        unit: "%",
-        warning: Some(check.thresholds.pool.warning),
-        critical: Some(check.thresholds.pool.critical),
-        at_least: false,
-    };
+    let figure = Figure::at_most("pool", links * 100.0 / max, "%", check.pool_warning, Some(check.pool_critical));
     let detail = format!("{links} of {max} links to other nodes");
-    Some(Finding { figures: vec![figure], ..Finding::new("pool", State::Ok, detail) }.judged())
+    Some(Finding::measured("pool", detail, vec![figure]))
 }
 
 /// Nodes that can't be reached though there is work for them.
 fn blocked(samples: &Samples<'_>) -> Option<Finding> {
     let count = samples.value("sinew_peers_blocked").filter(|count| *count > 0.0)?;
-    let detail = format!("no link comes up to {count} nodes for which there is work: see `sinew doctor`");
+    let detail = format!("cannot link to {count} nodes with pending traffic: see `sinew doctor`");
     Some(Finding::new("blocked", State::Warning, detail))
 }
 
 fn missing(check: &'static str, metric: &str) -> Finding {
     Finding::new(check, State::Unknown, format!("/metrics has no {metric}"))
-}
-
-impl Finding {
-    /// With the state of its worst figure.
-    fn judged(mut self) -> Self {
-        self.state = self.figures.iter().map(Figure::state).max().unwrap_or(State::Unknown);
-        self
-    }
 }
 
 #[cfg(test)]

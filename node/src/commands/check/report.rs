@@ -1,4 +1,4 @@
-//! What a check has found, as a line for monitoring systems and as JSON.
+//! The result of a check, as a Nagios status line and as JSON.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::exit::Code;
 
-/// How bad it is, as plugins of Nagios say it.
+/// The states of a Nagios plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum State {
@@ -26,7 +26,7 @@ impl State {
         }
     }
 
-    /// The exit code of which the number is the plugins' one; the names are those of other commands.
+    /// The plugin's exit code. Only the number matters: the variant names belong to other commands.
     pub(super) const fn code(self) -> Code {
         match self {
             Self::Ok => Code::Ok,
@@ -37,7 +37,7 @@ impl State {
     }
 }
 
-/// What one check has found.
+/// The result of one check.
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
     pub(super) check: &'static str,
@@ -52,9 +52,14 @@ impl Finding {
     pub(super) fn new(check: &'static str, state: State, detail: impl Into<String>) -> Self {
         Self { check, state, detail: detail.into(), figures: Vec::new() }
     }
+
+    /// A finding with the state of its worst figure.
+    pub(super) fn measured(check: &'static str, detail: String, figures: Vec<Figure>) -> Self {
+        Self { check, state: figures.iter().map(Figure::state).max().unwrap_or(State::Unknown), detail, figures }
+    }
 }
 
-/// A number, with the last values that are fine and without reproach.
+/// A measured value and its thresholds. A value equal to a threshold passes.
 #[derive(Debug, Serialize)]
 pub(super) struct Figure {
     pub(super) name: String,
@@ -62,12 +67,21 @@ pub(super) struct Figure {
     pub(super) unit: &'static str,
     pub(super) warning: Option<f64>,
     pub(super) critical: Option<f64>,
-    /// Whether less than `critical` is bad, not more.
+    /// The thresholds are minimums, not maximums.
     pub(super) at_least: bool,
 }
 
 impl Figure {
-    /// The state of a figure that should be small.
+    pub(super) fn at_most(
+        name: impl ToString,
+        value: f64,
+        unit: &'static str,
+        warning: f64,
+        critical: Option<f64>,
+    ) -> Self {
+        Self { name: name.to_string(), value, unit, warning: Some(warning), critical, at_least: false }
+    }
+
     pub(super) fn state(&self) -> State {
         let beyond = |threshold: Option<f64>| {
             threshold.is_some_and(|last| if self.at_least { self.value < last } else { self.value > last })
@@ -90,7 +104,7 @@ impl fmt::Display for Figure {
     }
 }
 
-/// Everything that was found.
+/// The results of all checks.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     pub(super) state: State,
@@ -105,11 +119,11 @@ impl Report {
     }
 }
 
-/// The line: what is wrong, or everything if nothing is; then the figures.
+/// The status line: the problems (or all findings if there are none), then the figures.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = self.findings.iter().filter(|finding| self.state == State::Ok || finding.state != State::Ok);
-        // A bar would begin the figures, and a line break end the line.
+        // In the plugin format, `|` starts the figures and a newline ends the status.
         let words = shown.map(|finding| finding.detail.replace(['|', '\n'], " ")).collect::<Vec<_>>();
         write!(f, "SINEW {}: {}", self.state.as_str(), words.join("; "))?;
         let figures = self.findings.iter().flat_map(|finding| &finding.figures).map(ToString::to_string);
@@ -147,6 +161,6 @@ mod tests {
         let report = Report::new(vec![good, bad]);
         assert_eq!(report.to_string(), "SINEW WARNING: b d ly | f=1.23%;70;90 f=3%;70:;90:");
         assert_eq!(Report::new(vec![Finding::new("a", State::Ok, "good")]).to_string(), "SINEW OK: good");
-        assert_eq!(Report::new(Vec::new()).state, State::Unknown, "nothing found is not good news");
+        assert_eq!(Report::new(Vec::new()).state, State::Unknown, "nothing found is not good updates");
     }
 }

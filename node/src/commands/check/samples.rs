@@ -1,19 +1,19 @@
-//! The page `/metrics`, as far as a check reads it.
+//! A minimal parser for `/metrics`.
 
-/// A page read once.
+/// The samples of one scrape.
 #[derive(Debug, Default)]
 pub(super) struct Samples<'a>(Vec<Sample<'a>>);
 
 #[derive(Debug)]
 struct Sample<'a> {
     name: &'a str,
-    /// What stands between the braces.
+    /// The text between the braces.
     labels: &'a str,
     value: f64,
 }
 
 impl<'a> Samples<'a> {
-    /// The samples of a page; lines that are none are left out.
+    /// Parses a page, skipping lines that are not samples.
     pub(super) fn parse(page: &'a str) -> Self {
         Self(page.lines().filter_map(sample).collect())
     }
@@ -34,7 +34,7 @@ fn sample(line: &str) -> Option<Sample<'_>> {
     if line.starts_with('#') {
         return None;
     }
-    // Values of labels may have blanks.
+    // Label values may contain spaces.
     let (name, labels, value) = match line.split_once('{') {
         Some((name, rest)) => rest.rsplit_once('}').map(|(labels, value)| (name, labels, value))?,
         None => line.split_once(' ').map(|(name, value)| (name, "", value))?,

@@ -1,4 +1,4 @@
-//! What the host gives to a node: buffers and files.
+//! Checks the host's limits on socket buffers and open files.
 
 use std::io;
 use std::path::Path;
@@ -7,10 +7,10 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::report::Line;
 
-/// Files a node has open beside its links.
+/// Open files that a node needs in addition to its links.
 const OTHER_FILES: u64 = 256;
 
-/// Most and least of what was asked for: what the kernel grants a socket.
+/// Checks that the kernel grants UDP buffers of the requested size.
 pub(super) fn udp_buffers(asked: usize) -> Line {
     match granted(asked) {
         Ok(granted) => judge_buffers(asked, granted),
@@ -30,7 +30,7 @@ fn judge_buffers(asked: usize, granted: usize) -> Line {
     )
 }
 
-/// The smaller one of both directions, in bytes of payload.
+/// The smaller of the send and receive buffers, in payload bytes.
 fn granted(asked: usize) -> io::Result<usize> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_recv_buffer_size(asked)?;
@@ -45,7 +45,7 @@ pub(super) fn files_needed(max_clients: usize, pool_max: usize) -> u64 {
     (max_clients as u64).saturating_add(pool_max as u64).saturating_add(OTHER_FILES)
 }
 
-/// The hard limit of open files: that of the process behind the node's socket if it can be read, or else our own.
+/// Checks the hard limit on open files of the node's process, or of this process if that can't be read.
 pub(super) fn open_files(node: Option<u32>, needed: u64) -> Line {
     let of_node = node.and_then(|pid| Some((hard_limit(Path::new("/proc"), pid)?, "the node")));
     let own = || (rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum, "this shell");
@@ -68,7 +68,7 @@ fn judge_files(limit: Option<u64>, whose: &str, needed: u64) -> Line {
     }
 }
 
-/// The hard limit of a process; `None` outside if it can't be read, inside if there is none.
+/// A process's hard limit: `None` if unreadable, `Some(None)` if unlimited.
 fn hard_limit(proc: &Path, pid: u32) -> Option<Option<u64>> {
     let limits = std::fs::read_to_string(proc.join(pid.to_string()).join("limits")).ok()?;
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;

@@ -1,13 +1,12 @@
-//! Looks at a node from the host it runs on: can it be reached, does it get what it needs, and what would mend it.
+//! `sinew doctor`: checks from a node's host that it is reachable and has the resources it needs, and suggests fixes.
 //!
-//! The clocks of other nodes are not looked at: no node tells its time, and a guess would be worse than nothing.
+//! Clock skew is not checked, because nodes don't report their time.
 
 mod host;
 mod probe;
 mod realm;
 mod report;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -17,7 +16,7 @@ use sinew_link::LinkConfig;
 use sinew_node::{ADMIN_TOKEN_NAME, Address, Config};
 use tokio::net::UnixStream;
 
-use self::probe::{of_multiaddress, probe};
+use self::probe::{from_here, of_multiaddress, probe};
 use self::report::{Line, Verdict};
 use super::admin::{self, Admin};
 use super::{config, healthcheck};
@@ -25,7 +24,7 @@ use crate::cli::{AdminFlags, Common, Doctor, Token};
 use crate::exit::{Code, code_of};
 use crate::output::Output;
 
-/// Other nodes of which the listeners are tried.
+/// Most members whose listeners are probed.
 const MAX_PEERS: usize = 32;
 
 pub(crate) async fn run(
@@ -50,7 +49,7 @@ pub(crate) async fn run(
 
 async fn examine(doctor: &Doctor, config: &Config, common: &Common) -> Vec<Line> {
     let limit = common.timeout();
-    // A node that is named tells where its admin server is, unless that is named too.
+    // With --server and no --admin, ask that node for its admin address.
     let named = doctor.node.admin.is_none() && !common.named_servers().is_empty();
     let mut lines = Vec::new();
     let admin = if named {
@@ -94,22 +93,13 @@ async fn examine(doctor: &Doctor, config: &Config, common: &Common) -> Vec<Line>
     lines
 }
 
-/// What a node says of itself.
+/// The responses of the node's admin server.
 struct Node {
     status: Value,
     peers: Vec<Value>,
 }
 
-/// Where a server that listens there is reached from its own host.
-fn from_here(address: SocketAddr) -> SocketAddr {
-    match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
-        IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()),
-        _ => address,
-    }
-}
-
-/// Asks the node; what it answers to the question whether it is ready is a line of its own.
+/// Queries the admin server and adds a line about the node's readiness.
 async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<Node> {
     let here = &admin.address;
     let asked = async {
@@ -141,13 +131,13 @@ async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<No
 
 fn unanswered(error: &anyhow::Error) -> Line {
     let (what, mend) = match code_of(error) {
-        Code::Denied => ("it may not be asked", "run this with the configuration and as the user of the node"),
+        Code::Denied => ("access denied", "run this with the configuration and as the user of the node"),
         _ => ("no node answers", "start it with `sinew up`, or name its admin server with --admin"),
     };
     Line::failed("node", format!("{what}: {error:#}"), mend)
 }
 
-/// The token that is configured, or the one that the node has made and kept.
+/// The configured token, or the one that the node generated in its data directory.
 fn token(config: &Config) -> Option<Token> {
     if let Some(token) = &config.admin_token {
         return Some(Token::from(token.reveal().to_owned()));
@@ -163,7 +153,7 @@ async fn listener(check: &'static str, address: &Address, limit: Duration) -> Li
             format!("{address}: the system chooses the port, and the node can't be asked for it"),
         );
     }
-    // The mesh's TCP is no TLS, but it begins the same way.
+    // The mesh does not use TLS over TCP. `Address::Tls` only selects the TCP probe.
     let shown = match address {
         Address::Tls { host, port } if check != "listener" => format!("tcp {host} port {port}"),
         Address::Quic { host, port } if check != "listener" => format!("quic {host} port {port}"),
@@ -179,14 +169,14 @@ async fn listener(check: &'static str, address: &Address, limit: Duration) -> Li
     }
 }
 
-/// Whether the client listeners of another node can be reached from here: messages go there, not to its mesh port.
+/// Probes a member's client listeners, which carry the messages between nodes.
 async fn peer(row: &Value, limit: Duration) -> Line {
     let name = row["node"].as_str().unwrap_or("?");
     if let Some(reason) = row["blocked"].as_str() {
         return Line::failed(
             "peer",
-            format!("no link to {name} comes up, though there is work for it: {reason}"),
-            "look into its log too; a restart of the node that was started last brings a refused one back",
+            format!("cannot link to {name}, which has pending traffic: {reason}"),
+            "check that node's log; if the link is refused, restart the node that was started last",
         );
     }
     let addresses: Vec<Address> = texts(&row["client"]).filter_map(|text| text.parse().ok()).collect();
@@ -198,8 +188,8 @@ async fn peer(row: &Value, limit: Duration) -> Line {
     let tried = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     Line::failed(
         "peer",
-        format!("{name} (path: {path}) answers on none of the addresses it tells: {tried}"),
-        "open its client port (4400, UDP or TCP) to this host, or have it tell others with mesh.advertise; \
+        format!("{name} (path: {path}) answers on none of its advertised addresses: {tried}"),
+        "open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it; \
          until then messages go through the mesh port or a relay",
     )
 }

@@ -1,4 +1,4 @@
-//! Whether somebody listens at an address. No session is begun, and nothing is left behind.
+//! Tests whether anything listens at an address, without opening a session.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -9,23 +9,23 @@ use sinew_node::Address;
 use tokio::net::{TcpStream, UdpSocket, UnixStream, lookup_host};
 use tokio::time::{Instant, timeout};
 
-/// How often a datagram is sent again that may have been lost.
-const AGAIN: Duration = Duration::from_millis(300);
+/// Interval between retransmissions of the probe.
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Addresses of one name that are tried.
+/// Most addresses tried per host name.
 const MAX_ADDRESSES: usize = 8;
 
-/// A version that is reserved for asking which ones there are (RFC 9000, section 15).
+/// A version reserved for forcing version negotiation (RFC 9000, section 15).
 const NO_VERSION: [u8; 4] = [0x1a, 0x2a, 0x3a, 0x4a];
 
-/// A QUIC endpoint answers only datagrams as long as a first packet has to be.
+/// A QUIC endpoint ignores initial datagrams shorter than this.
 const FIRST_PACKET: usize = 1200;
 
-/// The connection ids of the question; the answer has them the other way round.
+/// The probe's connection ids. The response swaps them.
 const TO: [u8; 8] = *b"sinewdoc";
 const FROM: [u8; 8] = *b"whoisup?";
 
-/// How long the answer took.
+/// Probes an address and returns the response time.
 pub(super) async fn probe(address: &Address, limit: Duration) -> anyhow::Result<Duration> {
     let begun = Instant::now();
     let answer = async {
@@ -44,32 +44,29 @@ pub(super) async fn probe(address: &Address, limit: Duration) -> anyhow::Result<
     }
 }
 
-/// What a listener is told to listen on, as an address to connect to.
+/// Resolves a listen address to addresses to connect to.
 async fn resolve(host: &str, port: u16) -> anyhow::Result<Vec<SocketAddr>> {
     let found = lookup_host((host, port)).await.with_context(|| format!("{host} is not found"))?;
-    let here = |address: SocketAddr| match address.ip() {
+    Ok(found.take(MAX_ADDRESSES).map(from_here).collect())
+}
+
+/// Replaces a wildcard listen address with the loopback address.
+pub(super) fn from_here(address: SocketAddr) -> SocketAddr {
+    match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()),
         IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()),
         _ => address,
-    };
-    Ok(found.take(MAX_ADDRESSES).map(here).collect())
-}
-
-/// The first of these addresses that answers.
-async fn first_quic(addresses: &[SocketAddr]) -> anyhow::Result<()> {
-    let mut problem = anyhow::anyhow!("the name has no address");
-    let tries = addresses.iter().map(|address| Box::pin(ask_quic(*address)));
-    let mut tries = tries.collect::<futures::stream::FuturesUnordered<_>>();
-    while let Some(answer) = futures::StreamExt::next(&mut tries).await {
-        match answer {
-            Ok(()) => return Ok(()),
-            Err(error) => problem = error.into(),
-        }
     }
-    Err(problem)
 }
 
-/// Asks until a QUIC endpoint says which versions it speaks, or the network that nobody is there.
+/// Succeeds as soon as one of the addresses responds.
+async fn first_quic(addresses: &[SocketAddr]) -> anyhow::Result<()> {
+    anyhow::ensure!(!addresses.is_empty(), "the name has no address");
+    futures::future::select_ok(addresses.iter().map(|address| Box::pin(ask_quic(*address)))).await?;
+    Ok(())
+}
+
+/// Sends probes until a version negotiation packet or a network error arrives.
 async fn ask_quic(address: SocketAddr) -> io::Result<()> {
     let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
@@ -77,7 +74,7 @@ async fn ask_quic(address: SocketAddr) -> io::Result<()> {
     let mut answer = [0; 1500];
     loop {
         socket.send(&question()).await?;
-        if let Ok(received) = timeout(AGAIN, socket.recv(&mut answer)).await
+        if let Ok(received) = timeout(RETRY_INTERVAL, socket.recv(&mut answer)).await
             && is_answer(answer.get(..received?).unwrap_or_default())
         {
             return Ok(());
@@ -85,7 +82,7 @@ async fn ask_quic(address: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// A first packet of a version that nobody speaks.
+/// An initial packet with an unsupported version.
 fn question() -> Vec<u8> {
     let mut packet = vec![0xc0];
     packet.extend_from_slice(&NO_VERSION);
@@ -107,7 +104,7 @@ fn is_answer(packet: &[u8]) -> bool {
     packet.first().is_some_and(|first| first & 0x80 != 0) && packet.get(1..).is_some_and(|rest| rest.starts_with(&ours))
 }
 
-/// Where a multiaddress leads to, as far as it can be asked: UDP with QUIC, or TCP. `None` for relayed and other ones.
+/// The QUIC or TCP endpoint of a multiaddress. `None` for relayed and other addresses, which can't be probed.
 pub(super) fn of_multiaddress(text: &str) -> Option<Address> {
     if text.contains("/p2p-circuit") {
         return None;
@@ -163,7 +160,7 @@ mod tests {
         let silent = UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
         let port = silent.local_addr().expect("it is bound").port();
         let quic = Address::Quic { host: "127.0.0.1".to_owned(), port };
-        assert!(probe(&quic, AGAIN * 2).await.is_err());
+        assert!(probe(&quic, RETRY_INTERVAL * 2).await.is_err());
         drop(silent);
         let closed = probe(&quic, Duration::from_secs(5)).await.expect_err("nobody is there").to_string();
         assert!(closed.contains("refused"), "{closed}");

@@ -1,11 +1,11 @@
-//! How a node and the others find and reach each other, by what it says of itself.
+//! Checks discovery and NAT status, as the node reports them.
 
 use serde_json::Value;
 use sinew_node::{Config, Mesh};
 
 use super::report::Line;
 
-/// Whether others can dial the node. Nothing for a node that stays alone.
+/// Whether other nodes can dial this one; `None` without a mesh.
 pub(super) fn nat(mesh: &Value) -> Option<Line> {
     let kind = mesh["nat"].as_str()?;
     let relays = mesh["relays"].as_array().map_or(0, Vec::len);
@@ -22,7 +22,7 @@ pub(super) fn nat(mesh: &Value) -> Option<Line> {
     })
 }
 
-/// What leads the node to others, and whether it does.
+/// Which discovery methods are configured, and whether they found nodes.
 pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
     let listeners = config.mesh.listeners();
     if listeners.is_empty() {
@@ -42,7 +42,7 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
     let Some(mesh) = mesh else {
         return vec![Line::unknown(
             "discovery",
-            format!("configured: {methods}; the node can't be asked what came of it"),
+            format!("configured: {methods}; the result is unknown without the admin server"),
         )];
     };
     let peers = mesh["peers"].as_u64().unwrap_or(0);
@@ -59,7 +59,7 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
     std::iter::once(found).chain(bootstrap.iter().map(|row| bootstrap_line(row, peers))).collect()
 }
 
-/// One that fails does no harm while others lead to nodes, and may be only another address of one of these.
+/// A failing bootstrap address is harmless while nodes are connected: it may be a second address of one of them.
 fn bootstrap_line(row: &Value, peers: u64) -> Line {
     let address = row["address"].as_str().unwrap_or("?");
     let failures = row["failures"].as_u64().unwrap_or(0);

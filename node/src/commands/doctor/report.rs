@@ -1,4 +1,4 @@
-//! One line for each thing that was looked at.
+//! The output of `doctor`: one line per check.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub(super) enum Verdict {
     Unknown,
 }
 
-/// What was looked at, and what was found.
+/// The result of one check.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Line {
     pub(super) check: &'static str,

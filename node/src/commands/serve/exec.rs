@@ -10,8 +10,8 @@ use tokio::process::{ChildStdin, Command};
 
 use super::process::{Group, MAX_RESULT, code, shell};
 
-/// So much of the end of what it says on standard error is told to the caller.
-const MAX_COMPLAINT: usize = 4 << 10;
+/// How many trailing bytes of the command's stderr the caller receives.
+const MAX_STDERR: usize = 4 << 10;
 
 #[derive(Debug)]
 pub(super) struct Exec {
@@ -20,12 +20,11 @@ pub(super) struct Exec {
 }
 
 impl Exec {
-    /// Runs it: the argument is its standard input, what it prints is the result. Dropped early, it is killed with all
-    /// that it has started.
+    /// Runs the command with the argument on stdin and returns its stdout. Dropping the future kills its process group.
     pub(super) async fn run(&self, request: Request) -> Result<Bytes, AppError> {
         let mut child = self.command(&request).spawn()?;
-        // Declared behind the child, so that it is dropped before it: whose process is waited for can't be another
-        // one's.
+        // Declared after the child so that it is dropped first: the process id can't be reused until the child is
+        // reaped.
         let group = Group::of(&child);
         let (Some(stdin), Some(stdout), Some(stderr)) = (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
@@ -35,14 +34,14 @@ impl Exec {
             feed(stdin, &request.body).await;
             Ok(())
         };
-        let ((), result, complaint) = tokio::try_join!(feed, result(stdout), complaint(stderr))?;
+        let ((), result, stderr_tail) = tokio::try_join!(feed, result(stdout), stderr_tail(stderr))?;
         let status = child.wait().await?;
         group.ended();
         if status.success() {
             return Ok(result.into());
         }
-        let complaint = complaint.trim_ascii_end();
-        let text = if complaint.is_empty() { status.to_string().into_bytes() } else { complaint.to_vec() };
+        let stderr_tail = stderr_tail.trim_ascii_end();
+        let text = if stderr_tail.is_empty() { status.to_string().into_bytes() } else { stderr_tail.to_vec() };
         Err(AppError::new(code(status), text))
     }
 
@@ -65,7 +64,7 @@ impl Exec {
     }
 }
 
-/// A command need not read what it gets.
+/// Writes the argument. The command is free not to read it.
 async fn feed(mut stdin: ChildStdin, body: &[u8]) {
     if let Err(error) = stdin.write_all(body).await
         && error.kind() != io::ErrorKind::BrokenPipe
@@ -83,16 +82,16 @@ async fn result(stdout: impl AsyncRead + Unpin) -> Result<Vec<u8>, AppError> {
     Ok(result)
 }
 
-/// The end of what comes.
-async fn complaint(mut stderr: impl AsyncRead + Unpin) -> Result<Vec<u8>, AppError> {
+/// Reads stderr to its end and returns the last bytes.
+async fn stderr_tail(mut stderr: impl AsyncRead + Unpin) -> Result<Vec<u8>, AppError> {
     let mut end = Vec::new();
-    let mut part = [0; MAX_COMPLAINT];
+    let mut part = [0; MAX_STDERR];
     loop {
         let read = stderr.read(&mut part).await?;
         if read == 0 {
             return Ok(end);
         }
         end.extend_from_slice(&part[..read]);
-        end.drain(..end.len().saturating_sub(MAX_COMPLAINT));
+        end.drain(..end.len().saturating_sub(MAX_STDERR));
     }
 }

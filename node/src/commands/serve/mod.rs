@@ -13,26 +13,24 @@ use serde_json::json;
 use sinew_client::{AnnounceError, AppError, CachePolicy, Client, Reconnect, Request, ServeBuilder, Serving};
 
 use self::workers::Workers;
-use super::connect::{Wish, answers, connect, lease_refused, or_goodbye, within};
+use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, report_events, within};
 use super::signals::Signals;
-use super::subscribe::tell;
 use crate::cli::{Common, Serve};
 use crate::exit::Code;
 use crate::memory;
 use crate::output::Output;
 
-/// Largest result that nodes of callers keep.
+/// Largest result that callers' nodes cache.
 const CACHED_BYTES: u32 = 1 << 20;
 
-/// Bytes of the stream that is answered as a whole, at most.
+/// Largest input stream that is echoed as a single result, in bytes.
 const MAX_ECHO: usize = 64 << 20;
 
 pub(crate) async fn run(serve: Serve, common: Common, output: Output) -> anyhow::Result<Code> {
     let mut signals = Signals::listen()?;
-    let wish = Wish { name: "sinew serve", reconnect: Reconnect::default(), beside: None };
-    let client = signals.unless(connect(&common, wish)).await?;
-    tokio::spawn(tell(client.events(), output));
-    or_goodbye(std::slice::from_ref(&client), provide(&client, &serve, &common, signals, output)).await
+    let client = signals.unless(connect(&common, "sinew serve", Reconnect::default())).await?;
+    tokio::spawn(report_events(client.events(), output));
+    close_on_error(std::slice::from_ref(&client), provide(&client, &serve, &common, signals, output)).await
 }
 
 async fn provide(
@@ -57,7 +55,7 @@ async fn provide(
         () = signals.next() => {}
         ended = serving.ended() => return Err(ended.into()),
     }
-    answers(client).await?;
+    ensure_responsive(client).await?;
     match serving.open_calls() {
         0 => {}
         open => output.say(format_args!("waiting for {open} open calls; interrupt again to leave at once")),
@@ -99,7 +97,7 @@ async fn begin(mut builder: ServeBuilder, serve: &Serve, workers: Option<Workers
         .await
 }
 
-/// Whoever sends a stream gets it back: as a stream, or as one result.
+/// Echoes the input, as a stream if the caller asked for one.
 async fn echo(mut request: Request) -> Result<Bytes, AppError> {
     let wants_items = request.wants_items();
     let mut whole = BytesMut::from(std::mem::take(&mut request.body));

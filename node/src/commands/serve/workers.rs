@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::process::{Group, MAX_RESULT, code, shell};
 
-/// The workers of one procedure, whose concurrency is their number.
+/// The workers of one procedure. Each handles one call at a time.
 pub(super) struct Workers {
     command: String,
     name: String,
@@ -23,7 +23,7 @@ pub(super) struct Workers {
     idle: Mutex<VecDeque<Worker>>,
 }
 
-/// Killed, with all that it has started, when dropped.
+/// Dropping a worker kills its process group.
 struct Worker {
     // Dropped before the child: until that is waited for, its process id can't be reused.
     group: Group,
@@ -117,8 +117,8 @@ impl Worker {
     }
 }
 
-/// The place of a worker during a call. However the call ends, the worker or a new one is idle afterwards: a command that is slow
-/// to start must not use up the deadline of the next call.
+/// Returns the worker, or a replacement, to the idle queue however the call ends. Starting the replacement now keeps a
+/// slow start from using up the next call's deadline.
 struct Slot<'a> {
     workers: &'a Workers,
     awaits_answer: bool,

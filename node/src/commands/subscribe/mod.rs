@@ -1,48 +1,47 @@
-//! Subscribes, and prints what comes until somebody has enough.
+//! `sinew sub`: subscribes and prints messages.
 
 mod print;
 
 use std::pin::pin;
-use std::time::Duration;
 
 use futures::future::{OptionFuture, join};
 use futures::{Stream, stream};
-use sinew_client::{Client, ConnectionEvent, Events, Reconnect, RunEvent, SubscribeError, Subscription};
+use sinew_client::{Client, Reconnect, RunEvent, SubscribeError, Subscription};
 use tokio::time::{sleep, timeout};
 
 use self::print::Printer;
-use super::connect::{GOODBYE, Wish, answers, connect, or_goodbye, within};
+use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, ensure_responsive, report_events, settle, within};
 use super::hints;
 use super::signals::Signals;
 use crate::cli::{Common, Subscribe};
 use crate::exit::{Code, failure};
 use crate::output::Output;
-use crate::stdout::unread;
+use crate::stdout::stdout_closed;
 
 pub(crate) async fn run(subscribe: Subscribe, common: Common, output: Output) -> anyhow::Result<Code> {
     if let Some(hint) = hints::of_patterns(&subscribe.patterns) {
         output.hint(hint);
     }
-    if common.patience().is_some() && subscribe.count.is_none() && subscribe.duration.is_none() {
-        output.hint("--timeout is for the answer of the node, and this goes on: --for ends it after a time");
+    if common.explicit_timeout().is_some() && subscribe.count.is_none() && subscribe.duration.is_none() {
+        output.hint("--timeout only limits the wait for the node; use --for to stop after a time");
     }
-    let client = connect(&common, Wish { name: "sinew sub", reconnect: Reconnect::default(), beside: None }).await?;
-    tokio::spawn(tell(client.events(), output));
-    // Whoever sees the subscription may already end us.
+    let client = connect(&common, "sinew sub", Reconnect::default()).await?;
+    tokio::spawn(report_events(client.events(), output));
+    // Handle signals before subscribing: a script may send one as soon as it sees the subscription.
     let signals = Signals::listen()?;
-    or_goodbye(std::slice::from_ref(&client), listen(&client, &subscribe, &common, signals, output)).await
+    close_on_error(std::slice::from_ref(&client), listen(&client, &subscribe, &common, signals, output)).await
 }
 
-/// Why no more is printed, though it was not enough.
+/// Why the command stops before `--count` messages are printed.
 #[derive(Debug, Clone, Copy)]
 enum End {
     Interrupted,
-    /// They have not come in the time that was given to them.
+    /// `--timeout` expired.
     TimedOut,
-    /// The time to listen is over.
+    /// `--for` expired.
     Over,
-    /// Nobody reads what is printed.
-    Unread,
+    /// Standard output was closed.
+    StdoutClosed,
 }
 
 async fn listen(
@@ -58,14 +57,14 @@ async fn listen(
         () = signals.next() => return leave(client, End::Interrupted, printer).await,
     };
     let mut events = stream::select_all(subscriptions.into_iter().map(|one| Box::pin(runs(one))));
-    // Who counts messages may have said how long to wait for them.
-    let patience = common.patience().filter(|_| subscribe.count.is_some());
+    // --timeout limits the wait for messages only together with --count.
+    let explicit_timeout = common.explicit_timeout().filter(|_| subscribe.count.is_some());
     let mut stopped = pin!(async {
         tokio::select! {
             () = signals.next() => End::Interrupted,
-            Some(()) = OptionFuture::from(patience.map(sleep)) => End::TimedOut,
+            Some(()) = OptionFuture::from(explicit_timeout.map(sleep)) => End::TimedOut,
             Some(()) = OptionFuture::from(subscribe.duration.map(sleep)) => End::Over,
-            () = unread() => End::Unread,
+            () = stdout_closed() => End::StdoutClosed,
         }
     });
     let end = tokio::select! {
@@ -78,7 +77,7 @@ async fn listen(
     if let Some(end) = end {
         return leave(client, end, printer).await;
     }
-    // All that was asked for: the node does not wait for whoever reads it.
+    // All messages have arrived. Close now, so that a slow reader of stdout does not hold up the node.
     let end = tokio::select! {
         (closed, written) = join(client.close(), printer.finish()) => {
             written?;
@@ -90,28 +89,27 @@ async fn listen(
     leave(client, end, printer).await
 }
 
-/// Ends before everything was here, or was written. What was taken is printed, if somebody reads it, and confirmed to its
-/// publishers.
+/// Stops early. Messages already received are printed, if stdout is still read, and acknowledged.
 async fn leave(client: &Client, end: End, mut printer: Printer) -> anyhow::Result<Code> {
     let (code, why) = match end {
         End::Interrupted => (Code::Failure, "interrupted"),
         End::TimedOut => (Code::TimedOut, "timed out"),
         End::Over => (Code::TimedOut, "the time is over"),
-        End::Unread => {
-            let _ = timeout(GOODBYE, client.close()).await;
+        End::StdoutClosed => {
+            let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
             return Ok(Code::Ok);
         }
     };
-    // After the last one that was asked for the connection was closed at once.
+    // The connection is already closed if all messages arrived.
     let closed = printer.is_done();
     let goodbye = async {
         if !closed {
-            answers(client).await?;
+            ensure_responsive(client).await?;
             client.close().await?;
         }
         anyhow::Ok(())
     };
-    let (written, said) = join(timeout(GOODBYE, printer.finish()), goodbye).await;
+    let (written, said) = join(timeout(CLOSE_TIMEOUT, printer.finish()), goodbye).await;
     said?;
     match (written, printer.missing()) {
         (Err(_), _) => Err(failure(code, format!("{why}, and nobody has read the last messages: they are lost"))),
@@ -134,26 +132,9 @@ async fn begin_all(
     }
     output.say(format_args!("listening to {}", subscribe.patterns.join(" ")));
     if subscribe.settle {
-        settle(client, common.timeout(), output).await?;
+        settle(std::slice::from_ref(client), common, output).await?;
     }
     Ok(subscriptions)
-}
-
-/// Waits until all nodes of the realm know. Scripts wait for the word, so it is said even when quiet, and only then.
-async fn settle(client: &Client, limit: Duration, output: Output) -> anyhow::Result<()> {
-    let missing = client.settle(limit).await?.missing;
-    if missing > 0 {
-        return Err(unsettled(missing, limit));
-    }
-    output.word("ready");
-    Ok(())
-}
-
-/// Some nodes may not know of a subscription.
-pub(super) fn unsettled(missing: u32, limit: Duration) -> anyhow::Error {
-    let what =
-        format!("{missing} nodes of the realm did not confirm within {limit:?} that they know of the subscription");
-    failure(Code::TimedOut, what)
 }
 
 async fn begin(client: &Client, pattern: &str, subscribe: &Subscribe) -> Result<Subscription, SubscribeError> {
@@ -170,7 +151,7 @@ async fn begin(client: &Client, pattern: &str, subscribe: &Subscribe) -> Result<
     builder.subscribe().await
 }
 
-/// The runs of a subscription, and at last why it has ended.
+/// Yields a subscription's runs, then the reason it ended.
 fn runs(subscription: Subscription) -> impl Stream<Item = Result<RunEvent, SubscribeError>> {
     stream::unfold(Some(subscription), |subscription| async {
         let mut subscription = subscription?;
@@ -179,19 +160,4 @@ fn runs(subscription: Subscription) -> impl Stream<Item = Result<RunEvent, Subsc
             None => Some((Err(subscription.end_reason().unwrap_or(SubscribeError::Closed)), None)),
         }
     })
-}
-
-/// Says on stderr what happens to the connection.
-pub(super) async fn tell(mut events: Events, output: Output) {
-    while let Some(event) = events.next().await {
-        match event {
-            ConnectionEvent::Disconnected { reason, .. } => output.say(format_args!("disconnected: {reason}")),
-            ConnectionEvent::Connected { server, .. } => output.say(format_args!("connected to {server}")),
-            ConnectionEvent::SubscriptionLost { pattern, reason } => {
-                output.say(format_args!("subscription to {pattern} lost: {reason}"));
-            }
-            ConnectionEvent::Lost { error } => output.say(format_args!("gave up: {error}")),
-            _ => {}
-        }
-    }
 }

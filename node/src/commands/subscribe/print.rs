@@ -10,12 +10,12 @@ use sinew_client::{MessageRef, Run, RunEvent, SubscribeError};
 
 use crate::cli::{Format, Subscribe};
 use crate::commands::payload::{Payload, Values, headers};
+use crate::escape;
 use crate::exit::{Code, failure};
 use crate::output::Output;
-use crate::shown;
 use crate::stdout::Stdout;
 
-/// How a message looks.
+/// The output format of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Style {
     Json,
@@ -46,7 +46,7 @@ pub(super) struct Printer {
     style: Style,
     /// Messages still to come, when they are counted.
     left: Option<u64>,
-    /// So many were asked for.
+    /// The value of `--count`.
     count: u64,
 }
 
@@ -56,17 +56,17 @@ impl Printer {
         Self { out: Stdout::new(), output, style: Style::of(subscribe, output), left, count }
     }
 
-    /// Whether all messages that were asked for were here.
+    /// Whether `--count` messages have arrived.
     pub(super) fn is_done(&self) -> bool {
         self.left == Some(0)
     }
 
-    /// How many have come of how many, if some are missing.
+    /// The received and expected counts, if messages are missing.
     pub(super) fn missing(&self) -> Option<(u64, u64)> {
         self.left.filter(|left| *left > 0).map(|left| (self.count - left, self.count))
     }
 
-    /// Prints what comes until it was enough. Cancel safe: what was taken is written by [`Printer::finish`].
+    /// Prints messages until `--count` is reached. Cancel safe: [`Printer::finish`] writes any buffered output.
     pub(super) async fn print(
         &mut self,
         mut events: impl Stream<Item = Result<RunEvent, SubscribeError>> + Unpin,
@@ -74,7 +74,7 @@ impl Printer {
         while !self.is_done() {
             let event = match events.next().now_or_never() {
                 Some(event) => event,
-                // Nothing more for now: whoever reads gets what there is.
+                // Flush before waiting for more.
                 None => {
                     self.out.write().await?;
                     events.next().await
@@ -107,12 +107,12 @@ impl Printer {
                 self.out.json(&json!({ "event": "lagged", "missed": missed }))
             }
             RunEvent::Lagged(missed) => {
-                self.output.word(format_args!("lagged: missed {missed} messages"));
+                self.output.say_always(format_args!("lagged: missed {missed} messages"));
                 Ok(())
             }
             RunEvent::Resumed if self.style == Style::Json => self.out.json(&json!({ "event": "resumed" })),
             RunEvent::Resumed => {
-                self.output.say("resumed: what was published since the connection was lost is missing");
+                self.output.say("resumed: messages published while disconnected are missing");
                 Ok(())
             }
             _ => Ok(()),
@@ -139,7 +139,7 @@ impl Printer {
     fn plain(&mut self, topic: &str, payload: &[u8]) {
         let shows = self.out.is_terminal() && self.style != Style::Raw;
         if self.style == Style::Topic {
-            let topic = if shows { shown::text(topic) } else { topic.into() };
+            let topic = if shows { escape::text(topic) } else { topic.into() };
             self.out.put(topic.as_bytes());
             self.out.put(b" ");
         }

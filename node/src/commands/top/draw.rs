@@ -1,7 +1,8 @@
-//! The model on a screen.
+//! Draws the model.
 
 use ratatui::Frame;
-use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::layout::Constraint::{Length, Max, Min};
+use ratatui::layout::{Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span as Piece};
 use ratatui::widgets::{Block, Clear, Paragraph, Sparkline};
@@ -11,22 +12,22 @@ use sinew_live::frame::NodeState;
 use super::model::{Link, Model};
 use super::table::{GAP, Table, Tone};
 use super::views::{Span, View};
-use super::words::{clean, count, micros, percent, short};
+use crate::human::{clean, count, micros, percent, short};
 
-/// Rows of the throughput, with its title.
+/// Height of the throughput chart, with its title.
 const CHART: u16 = 5;
 
-/// Rows of a screen on which there is room for it.
+/// Smallest screen height at which the chart is shown.
 const ROOM_FOR_CHART: u16 = 18;
 
 const HELP: [&str; 13] = [
     "q         quit",
     "1 - 7     views; tab and arrows: the next one",
-    "p, space  pause: what is shown stays, and nothing is lost",
+    "p, space  pause the display; updates are still collected",
     "s         sort by the next column",
-    "r         the other way round",
+    "r         reverse the order",
     "w         sum over 1, 10 or 60 s",
-    "/         show only what has this text; esc: all",
+    "/         filter the rows; esc clears the filter",
     "up, down  scroll; home: to the top",
     "",
     "Rates of nodes are between their last two reports, twice",
@@ -35,7 +36,7 @@ const HELP: [&str; 13] = [
     "Events are a sample; counts are exact.",
 ];
 
-/// With colours, or without where somebody asked for none.
+/// Text styles, with or without colour.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Theme {
     pub(super) color: bool,
@@ -61,22 +62,14 @@ impl Theme {
     }
 }
 
-/// Draws everything. The model learns how far it can be scrolled.
+/// Draws the screen and clamps the model's scroll position.
 pub(super) fn draw(screen: &mut Frame<'_>, model: &mut Model, theme: Theme) {
     let chart = if model.view == View::Overview && screen.area().height >= ROOM_FOR_CHART { CHART } else { 0 };
     let seen = &model.seen().frame;
     let warned = warnings(seen);
-    let rows = [1, 1, 1, u16::try_from(warned.len()).unwrap_or(0), chart];
-    let [top, tabs, figured, warning, chart, body, bottom] = Layout::vertical([
-        Constraint::Length(rows[0]),
-        Constraint::Length(rows[1]),
-        Constraint::Length(rows[2]),
-        Constraint::Max(rows[3]),
-        Constraint::Length(rows[4]),
-        Constraint::Min(0),
-        Constraint::Length(1),
-    ])
-    .areas(screen.area());
+    let [top, tabs, figured, warning, chart, body, bottom] =
+        Layout::vertical([Length(1), Length(1), Length(1), Max(warned.len() as u16), Length(chart), Min(0), Length(1)])
+            .areas(screen.area());
     screen.render_widget(title(model, theme), top);
     screen.render_widget(views(model, theme), tabs);
     screen.render_widget(Line::from(figures(seen, model.span)), figured);
@@ -92,7 +85,7 @@ pub(super) fn draw(screen: &mut Frame<'_>, model: &mut Model, theme: Theme) {
     }
 }
 
-/// What matters most stands first: the line may be cut.
+/// The title line. The most important parts come first, because it may be cut off.
 fn title(model: &Model, theme: Theme) -> Line<'static> {
     let seen = &model.seen().frame;
     let realm = if seen.realm.is_empty() { "-".to_owned() } else { clean(&seen.realm) };
@@ -105,7 +98,7 @@ fn title(model: &Model, theme: Theme) -> Line<'static> {
         line.push_span(Piece::styled(format!("  PAUSED, {} behind", model.behind), theme.tone(Tone::Warning)));
     }
     if let Link::Lost(reason) = &model.link {
-        // Which address it is follows anyway.
+        // The address is printed further on.
         let reason = reason.strip_prefix(&format!("{}: ", model.admin)).unwrap_or(reason);
         line.push_span(format!("  {}", clean(reason)));
     }
@@ -115,7 +108,7 @@ fn title(model: &Model, theme: Theme) -> Line<'static> {
 
 fn views(model: &Model, theme: Theme) -> Line<'static> {
     let views = View::ALL.iter().enumerate().map(|(place, view)| {
-        let words = format!("{}{} ", place + 1, view.title());
+        let words = format!("{}{view:?} ", place + 1);
         let style = if *view == model.view { theme.head().add_modifier(Modifier::REVERSED) } else { Style::new() };
         Piece::styled(words, style)
     });
@@ -143,7 +136,7 @@ pub(super) fn figures(seen: &Seen, span: Span) -> String {
     )
 }
 
-/// What should not be, in a few lines at most: nodes that are lost or not ready, and what the figures lack.
+/// Warnings about lost nodes, nodes that are not ready, and events missing from the figures.
 pub(super) fn warnings(seen: &Seen) -> Vec<String> {
     let names = |wanted: &dyn Fn(&sinew_live::frame::Node) -> Option<String>| {
         let names: Vec<_> = seen.nodes.iter().filter_map(wanted).collect();
@@ -167,7 +160,7 @@ fn throughput(screen: &mut Frame<'_>, model: &Model, theme: Theme, area: Rect) {
     let values: Vec<u64> = shown.map(|rate| rate.max(0.0) as u64).collect();
     let most = values.iter().copied().max().unwrap_or(0);
     let title = format!("Messages per second, at most {}", count(most as f64));
-    let [head, chart] = Layout::vertical([Constraint::Length(1), Constraint::Min(0)]).areas(area);
+    let [head, chart] = Layout::vertical([Length(1), Min(0)]).areas(area);
     screen.render_widget(Line::styled(title, theme.head()), head);
     // The newest at the right edge.
     let width = u16::try_from(values.len()).unwrap_or(chart.width).min(chart.width);
@@ -195,7 +188,7 @@ fn tables(screen: &mut Frame<'_>, model: &Model, theme: Theme, area: Rect) -> us
     furthest
 }
 
-/// Who gets how many rows: all what they need, or those that need much what the others leave.
+/// Divides the rows among tables. Small tables get all they need, and large ones share the rest.
 fn share(needed: &[usize], available: usize) -> Vec<usize> {
     let mut left = available;
     let mut order: Vec<usize> = (0..needed.len()).collect();
@@ -207,7 +200,7 @@ fn share(needed: &[usize], available: usize) -> Vec<usize> {
         *slot = need.min(fair);
         left -= *slot;
     }
-    // What does not divide goes to the last one, which needs the most.
+    // The largest table gets the remainder.
     if let Some(slot) = order.last().and_then(|&at| given.get_mut(at)) {
         *slot += left;
     }
@@ -248,7 +241,7 @@ fn lines(
         cells.flatten().collect()
     }));
     if table.rows.is_empty() {
-        let words = if model.filter.is_empty() { table.nothing } else { "nothing has the text of the filter" };
+        let words = if model.filter.is_empty() { table.nothing } else { "no row matches the filter" };
         lines.push(Line::styled(words, theme.tone(Tone::Dim)));
     }
     lines
@@ -358,12 +351,12 @@ mod tests {
         assert!(text(&buffer(&mut lost, COLOR, (80, 24))).contains("  RECONNECTING  connection refused  127"));
         assert!(screen("p").contains("live  PAUSED, 0 behind  127"));
         assert!(screen("/kitch").contains("/kitch_   enter: keep"));
-        assert!(screen("3/zzz").contains("nothing has the text of the filter"));
+        assert!(screen("3/zzz").contains("no row matches the filter"));
         assert!(screen("w").contains("w 60 s"));
         let help = screen("?");
         assert!(help.contains("s         sort by the next column") && help.contains(" sinew top "), "{help}");
         let nothing = text(&buffer(&mut Model::new("x"), COLOR, (80, 24)));
-        assert!(nothing.contains("no node has told how it is yet"), "{nothing}");
+        assert!(nothing.contains("no node has reported yet"), "{nothing}");
     }
 
     #[test]

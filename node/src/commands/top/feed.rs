@@ -1,4 +1,4 @@
-//! Frames of a node, from one connection after the other.
+//! Receives live frames from a node, and reconnects when necessary.
 
 use std::time::Duration;
 
@@ -10,23 +10,23 @@ use tokio::time::{sleep, timeout};
 
 use crate::commands::admin::{Admin, Live};
 
-/// A node sends two frames a second; one that is silent for so long is lost.
+/// A node sends two frames a second. After this long without one the connection counts as lost.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// Between two attempts to connect: at first, and at most.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// Initial and longest reconnect backoff.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
-/// What is heard.
+/// An update for the screen.
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum Update {
     Frame(Box<Frame>),
     /// The connection is lost, or could not be made; it will be tried again.
     Lost(String),
 }
 
-/// A frame of the version that is known here.
+/// Parses a frame, rejecting unknown versions.
 pub(super) fn read(json: &str) -> anyhow::Result<Frame> {
-    let version: Version = serde_json::from_str(json).context("this is no frame of a sinew node")?;
+    let version: Version = serde_json::from_str(json).context("the response is not a live frame of a sinew node")?;
     if version.v != FRAME_VERSION {
         bail!("frames of version {}, and this program knows only {FRAME_VERSION}", version.v);
     }
@@ -38,33 +38,33 @@ struct Version {
     v: u32,
 }
 
-/// Passes frames on, and connects again when they end, until nobody listens. When the screen is slow the channel is full, and
-/// it is the node that skips frames.
-pub(super) async fn follow(admin: Admin, limit: Duration, first: Live, news: Sender<News>) {
+/// Forwards frames and reconnects until the receiver is dropped. If the screen is slow, the channel fills and the node
+/// skips frames.
+pub(super) async fn follow(admin: Admin, limit: Duration, first: Live, updates: Sender<Update>) {
     let mut live = Ok(first);
-    let mut pause = PAUSE.0;
+    let mut pause = BACKOFF.0;
     loop {
         let error = match live {
             Ok(live) => {
-                pause = PAUSE.0;
-                frames(live, &news).await
+                pause = BACKOFF.0;
+                frames(live, &updates).await
             }
             Err(error) => error,
         };
-        if news.send(News::Lost(format!("{error:#}"))).await.is_err() {
+        if updates.send(Update::Lost(format!("{error:#}"))).await.is_err() {
             return;
         }
         tokio::select! {
             () = sleep(pause) => {}
-            () = news.closed() => return,
+            () = updates.closed() => return,
         }
-        pause = (pause * 2).min(PAUSE.1);
+        pause = (pause * 2).min(BACKOFF.1);
         live = Live::connect(&admin, limit).await;
     }
 }
 
-/// Why the frames of this connection ended.
-async fn frames(mut live: Live, news: &Sender<News>) -> anyhow::Error {
+/// Forwards the frames of one connection and returns the reason it ended.
+async fn frames(mut live: Live, updates: &Sender<Update>) -> anyhow::Error {
     loop {
         let frame = match timeout(SILENCE, live.next()).await {
             Ok(Ok(Some(json))) => read(&json),
@@ -74,8 +74,8 @@ async fn frames(mut live: Live, news: &Sender<News>) -> anyhow::Error {
         };
         match frame {
             Ok(frame) => {
-                if news.send(News::Frame(Box::new(frame))).await.is_err() {
-                    return anyhow::anyhow!("nobody looks");
+                if updates.send(Update::Frame(Box::new(frame))).await.is_err() {
+                    return anyhow::anyhow!("the screen is closed");
                 }
             }
             Err(error) => return error,

@@ -1,4 +1,4 @@
-//! What the screen shows, and what keys do to it. Knows nothing of terminals and of connections.
+//! The state of the screen and its key bindings. No I/O.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -8,7 +8,7 @@ use sinew_live::frame::{Frame, Sample};
 use super::table::Table;
 use super::views::{Span, View};
 
-/// Frames of which the throughput is kept: two minutes.
+/// Length of the throughput history in frames: two minutes.
 const HISTORY: usize = 240;
 
 /// Events that are kept: a frame has a sample of at most 50.
@@ -17,16 +17,16 @@ const EVENTS: usize = 500;
 /// Longest filter.
 const FILTER: usize = 64;
 
-/// How the connection to the node is.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The state of the connection to the node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) enum Link {
-    /// Frames come.
+    #[default]
     Live,
-    /// The node is asked again and again; why it is not heard.
+    /// Reconnecting, with the last error.
     Lost(String),
 }
 
-/// What the frames have told.
+/// The latest frame and the history from earlier ones.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Seen {
     pub(super) frame: Frame,
@@ -42,11 +42,11 @@ impl Seen {
             self.throughput.pop_front();
         }
         self.throughput.push_back(frame.windows.one.message_rate);
-        // A frame may have events again that one before it had.
+        // A frame may repeat events of an earlier frame.
         let known: HashSet<_> = self.events.iter().map(|event| event.id.as_str()).collect();
         let new = frame.sample.iter().filter(|event| !known.contains(event.id.as_str())).cloned();
         let mut new: Vec<_> = new.collect();
-        // By node in the frame; among those of one frame the clocks of nodes decide.
+        // A frame groups events by node. Order them by the nodes' timestamps.
         new.sort_by_key(|event| event.time_ms);
         new.into_iter().for_each(|event| self.events.push_front(event));
         self.events.truncate(EVENTS);
@@ -54,10 +54,10 @@ impl Seen {
     }
 }
 
-/// By what a view is sorted.
+/// The sort order of a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Sort {
-    /// A column of its first table; the order of the frame without one.
+    /// A column of the view's first table; `None` keeps the frame's order.
     pub(super) column: Option<usize>,
     pub(super) reverse: bool,
 }
@@ -70,15 +70,15 @@ pub(super) enum Go {
 }
 
 /// The state of the screen.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Model {
     /// The admin server that is asked.
     pub(super) admin: String,
     pub(super) link: Link,
     now: Seen,
-    /// What is shown while it is paused.
+    /// The snapshot shown while paused.
     held: Option<Seen>,
-    /// Frames since then.
+    /// Frames received while paused.
     pub(super) behind: u64,
     pub(super) view: View,
     sorts: [Sort; View::ALL.len()],
@@ -93,30 +93,17 @@ pub(super) struct Model {
 
 impl Model {
     pub(super) fn new(admin: impl Into<String>) -> Self {
-        Self {
-            admin: admin.into(),
-            link: Link::Live,
-            now: Seen::default(),
-            held: None,
-            behind: 0,
-            view: View::Overview,
-            sorts: Default::default(),
-            span: Span::Ten,
-            filter: String::new(),
-            editing: false,
-            help: false,
-            scroll: 0,
-        }
+        Self { admin: admin.into(), ..Self::default() }
     }
 
-    /// Takes a frame; while it is paused, for later.
+    /// Stores a frame. While paused, it is not shown yet.
     pub(super) fn take(&mut self, frame: Frame) {
         self.link = Link::Live;
         self.behind += u64::from(self.held.is_some());
         self.now.take(frame);
     }
 
-    /// What is to be shown.
+    /// The data to display.
     pub(super) fn seen(&self) -> &Seen {
         self.held.as_ref().unwrap_or(&self.now)
     }
@@ -126,7 +113,7 @@ impl Model {
     }
 
     pub(super) fn sort(&self) -> Sort {
-        self.sorts.get(self.place()).copied().unwrap_or_default()
+        self.sorts[self.view as usize]
     }
 
     /// The column that the view is sorted by.
@@ -146,7 +133,7 @@ impl Model {
         tables
     }
 
-    /// What a key does.
+    /// Handles a key.
     pub(super) fn key(&mut self, key: KeyEvent) -> Go {
         if key.kind == KeyEventKind::Release {
             return Go::On;
@@ -183,7 +170,7 @@ impl Model {
         match code {
             KeyCode::Char('p' | ' ') => self.pause(),
             KeyCode::Char('s') => self.sort_by_next(),
-            KeyCode::Char('r') => self.change_sort(|sort| sort.reverse = !sort.reverse),
+            KeyCode::Char('r') => self.sorts[self.view as usize].reverse ^= true,
             KeyCode::Char('w') => self.span = self.span.next(),
             KeyCode::Char('/') => self.editing = true,
             KeyCode::Char('?' | 'h') => self.help = true,
@@ -208,28 +195,15 @@ impl Model {
         self.behind = 0;
     }
 
-    /// The next column, and after the last one the order of the frame.
+    /// Sorts by the next column. After the last one, returns to the frame's order.
     fn sort_by_next(&mut self) {
         let columns = self.view.columns().len();
-        self.change_sort(|sort| {
-            let next = sort.column.map_or(0, |at| at + 1);
-            *sort = Sort { column: (next < columns).then_some(next), reverse: false };
-        });
-    }
-
-    fn change_sort(&mut self, change: impl FnOnce(&mut Sort)) {
-        let place = self.place();
-        if let Some(sort) = self.sorts.get_mut(place) {
-            change(sort);
-        }
-    }
-
-    fn place(&self) -> usize {
-        View::ALL.iter().position(|view| *view == self.view).unwrap_or(0)
+        let next = self.sort().column.map_or(0, |at| at + 1);
+        self.sorts[self.view as usize] = Sort { column: (next < columns).then_some(next), reverse: false };
     }
 
     fn turn(&mut self, by: usize) {
-        self.turn_to((self.place() + by) % View::ALL.len());
+        self.turn_to((self.view as usize + by) % View::ALL.len());
     }
 
     fn turn_to(&mut self, place: usize) {

@@ -1,4 +1,4 @@
-//! One look, for scripts and for pipes.
+//! A single snapshot, for scripts and pipes.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::commands::admin::{Admin, Live};
 use crate::exit::{Code, failure};
 use crate::output::Output;
 
-/// Prints the first frame that holds rates: as a table, or as it came.
+/// Prints the first frame that has rates, as tables or JSON.
 pub(super) async fn run(admin: &Admin, limit: Duration, output: Output) -> anyhow::Result<Code> {
     let mut live = Live::connect(admin, limit).await?;
-    // The node may have had no viewer: rates begin with us. They take a second, and the limit is for the answer.
+    // A node computes rates only while it has viewers, so the first ones take a second longer than its response.
     let wait = limit + Duration::from_secs(2);
     let (json, frame) = match timeout(wait, with_rates(&mut live)).await {
         Ok(found) => found.with_context(|| admin.address.clone())?,
@@ -25,7 +25,7 @@ pub(super) async fn run(admin: &Admin, limit: Duration, output: Output) -> anyho
         }
     };
     if output.is_json() {
-        // On one line, whatever the node made of it, and with what this program does not know.
+        // Going through `Value` gives one line and keeps unknown fields.
         output.result(&serde_json::from_str::<serde_json::Value>(&json)?, "")?;
     } else {
         output.result(&(), lines(&frame).join("\n"))?;
@@ -33,7 +33,7 @@ pub(super) async fn run(admin: &Admin, limit: Duration, output: Output) -> anyho
     Ok(Code::Ok)
 }
 
-/// The first frame after the first one that covers a whole second.
+/// Skips the initial frame and returns the next that covers a whole second.
 async fn with_rates(live: &mut Live) -> anyhow::Result<(String, Frame)> {
     let mut frames = 0;
     while let Some(json) = live.next().await? {
@@ -46,11 +46,11 @@ async fn with_rates(live: &mut Live) -> anyhow::Result<(String, Frame)> {
     Err(failure(Code::CannotConnect, "the node ended the connection"))
 }
 
-/// What is worth a line, and the tables that have rows.
+/// The summary, the warnings and all non-empty tables.
 fn lines(frame: &Frame) -> Vec<String> {
     let span = if frame.windows.ten.secs > frame.windows.one.secs { Span::Ten } else { Span::One };
     let mut lines = vec![
-        format!("realm {}, seen by {}", super::words::clean(&frame.realm), super::words::short(&frame.node)),
+        format!("realm {}, seen by {}", crate::human::clean(&frame.realm), crate::human::short(&frame.node)),
         figures(frame, span),
     ];
     lines.extend(warnings(frame));

@@ -1,8 +1,8 @@
-//! Tables as data: what is in them, in which order, and which columns fit.
+//! Tables: filtering, sorting and fitting columns to a width.
 
 use std::cmp::Ordering;
 
-/// How something looks.
+/// The emphasis of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Tone {
     #[default]
@@ -13,13 +13,12 @@ pub(super) enum Tone {
     Dim,
 }
 
-/// A column.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Column {
     pub(super) title: &'static str,
-    /// Its cells are numbers: to the right, and the largest first when they are sorted.
+    /// Numbers are right-aligned and sorted in descending order.
     pub(super) number: bool,
-    /// Columns of a higher rank go first where not all fit; rank 0 stays.
+    /// On a narrow screen the highest rank is hidden first. Rank 0 is always shown.
     pub(super) rank: u8,
 }
 
@@ -33,11 +32,10 @@ pub(super) const fn number(title: &'static str, rank: u8) -> Column {
     Column { title, number: true, rank }
 }
 
-/// What stands in a row under a column.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Cell {
     pub(super) text: String,
-    /// What a number is sorted by.
+    /// The sort key of a number.
     value: f64,
     pub(super) tone: Tone,
 }
@@ -61,7 +59,7 @@ impl Cell {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Row {
     pub(super) cells: Vec<Cell>,
-    /// What a filter finds beside the text of the cells: ids that are shown in short.
+    /// Hidden text that the filter also searches: the full ids.
     pub(super) more: String,
 }
 
@@ -72,13 +70,12 @@ impl Row {
     }
 }
 
-/// A table.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Table {
     pub(super) title: String,
     pub(super) columns: &'static [Column],
     pub(super) rows: Vec<Row>,
-    /// What is said instead of no rows.
+    /// The message for an empty table.
     pub(super) nothing: &'static str,
 }
 
@@ -86,14 +83,13 @@ pub(super) struct Table {
 pub(super) const GAP: usize = 2;
 
 impl Table {
-    /// Only the rows that have this text somewhere, in capitals or not.
+    /// Keeps the rows that contain this text, ignoring case.
     pub(super) fn keep(&mut self, filter: &str) {
         let lower = filter.to_lowercase();
         self.rows.retain(|row| row.has(&lower));
     }
 
-    /// By the column of this title, if the table has it: numbers from the largest, text from A. Rows that are equal stay in
-    /// their order.
+    /// Sorts by the named column, if it exists: numbers descending, text ascending. The sort is stable.
     pub(super) fn sort(&mut self, title: Option<&str>, reverse: bool) {
         if let Some(at) = self.columns.iter().position(|column| Some(column.title) == title) {
             let number = self.columns[at].number;
@@ -104,7 +100,7 @@ impl Table {
         }
     }
 
-    /// How wide each column would like to be.
+    /// The width of each column's longest cell.
     fn widths(&self) -> Vec<usize> {
         let mut widths: Vec<_> = self.columns.iter().map(|column| column.title.chars().count()).collect();
         for row in &self.rows {
@@ -115,25 +111,18 @@ impl Table {
         widths
     }
 
-    /// The columns that fit into so many characters, with their widths. The last one gives way before others go.
+    /// The index and width of each column that fits into `available` characters.
     pub(super) fn fit(&self, available: usize) -> Vec<(usize, usize)> {
         let widths = self.widths();
         let mut shown: Vec<(usize, usize)> = widths.into_iter().enumerate().collect();
         let total = |shown: &[(usize, usize)]| shown.iter().map(|(_, width)| width + GAP).sum::<usize>();
         while total(&shown) > available + GAP {
             let rank = |at: usize| self.columns.get(at).map_or(0, |column| column.rank);
-            let Some((place, _)) = shown
-                .iter()
-                .enumerate()
-                .rev()
-                .max_by_key(|(_, (at, _))| rank(*at))
-                .filter(|(_, (at, _))| rank(*at) > 0)
-            else {
-                break;
-            };
+            let hideable = shown.iter().enumerate().rev().filter(|(_, (at, _))| rank(*at) > 0);
+            let Some((place, _)) = hideable.max_by_key(|(_, (at, _))| rank(*at)) else { break };
             shown.remove(place);
         }
-        // What is left is worth being cut: the widest column of text gives way.
+        // If the remaining columns are still too wide, truncate the widest.
         let over = total(&shown).saturating_sub(available + GAP);
         if let Some((_, width)) = shown.iter_mut().max_by_key(|(_, width)| *width) {
             *width = width.saturating_sub(over).max(1);
@@ -153,7 +142,7 @@ impl Table {
         std::iter::once(head).chain(cells).map(line).collect()
     }
 
-    /// A text at its side of the column, cut where it is too long.
+    /// Aligns or truncates a text to the column's width.
     pub(super) fn padded(&self, column: usize, text: &str, width: usize) -> String {
         let length = text.chars().count();
         if length > width {

@@ -1,15 +1,19 @@
-//! From a frame to tables: what each view shows of it.
+//! Builds the tables of each view from a frame.
 
 use std::collections::BTreeMap;
 
 use sinew_live::frame::{Frame, Kind, Node, NodeState, Row as Sums, Sample, Window, Windows};
 
-use super::table::{Cell, Column, Row, Table, Tone, number, text};
-use super::words::{age, bytes, clean, clock, count, fill, micros, short};
+use super::columns::{
+    CLIENTS, DROPS, EVENTS, LINKS, NODES, OVERVIEW, PROCEDURES, PROVIDERS, QUEUES, SLOW, TOPICS, USAGE,
+};
+use super::table::{Cell, Column, Row, Table, Tone};
+use crate::human::{age, bytes, clean, clock, count, fill, micros, short};
 
-/// What is looked at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A tab of the screen. The variant name is its title.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum View {
+    #[default]
     Overview,
     Nodes,
     Topics,
@@ -20,23 +24,11 @@ pub(super) enum View {
 }
 
 impl View {
-    /// All of them; the first has the key 1.
+    /// In the order of the keys 1 to 7.
     pub(super) const ALL: [Self; 7] =
         [Self::Overview, Self::Nodes, Self::Topics, Self::Procedures, Self::Clients, Self::Queues, Self::Events];
 
-    pub(super) const fn title(self) -> &'static str {
-        match self {
-            Self::Overview => "Overview",
-            Self::Nodes => "Nodes",
-            Self::Topics => "Topics",
-            Self::Procedures => "Procedures",
-            Self::Clients => "Clients",
-            Self::Queues => "Queues",
-            Self::Events => "Events",
-        }
-    }
-
-    /// The columns of its first table: those it can be sorted by.
+    /// The sortable columns: those of the view's first table.
     pub(super) const fn columns(self) -> &'static [Column] {
         match self {
             Self::Overview => &OVERVIEW,
@@ -64,12 +56,13 @@ impl View {
     }
 }
 
-/// Over how many seconds is summed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The length of the aggregation window, in seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Span {
-    One,
-    Ten,
-    Sixty,
+    One = 1,
+    #[default]
+    Ten = 10,
+    Sixty = 60,
 }
 
 impl Span {
@@ -90,135 +83,11 @@ impl Span {
     }
 
     pub(super) const fn seconds(self) -> u32 {
-        match self {
-            Self::One => 1,
-            Self::Ten => 10,
-            Self::Sixty => 60,
-        }
+        self as u32
     }
 }
 
-const OVERVIEW: [Column; 11] = [
-    text("NODE", 0),
-    text("REGION", 4),
-    text("STATE", 0),
-    number("CLIENTS", 5),
-    number("PUB/s", 1),
-    number("DELIV/s", 1),
-    number("CALLS/s", 2),
-    number("DROP/s", 3),
-    number("P50", 4),
-    number("P95", 6),
-    number("P99", 3),
-];
-
-const NODES: [Column; 15] = [
-    text("NODE", 0),
-    text("REGION", 3),
-    text("STATE", 0),
-    number("UP", 4),
-    number("CLIENTS", 2),
-    number("SUBS", 2),
-    number("MEMORY", 3),
-    number("PUB/s", 1),
-    number("DELIV/s", 1),
-    number("FORW/s", 2),
-    number("DROP/s", 3),
-    number("IN/s", 5),
-    number("OUT/s", 5),
-    number("DELIV P99", 6),
-    text("FAILING", 7),
-];
-
-const USAGE: [Column; 10] = [
-    text("NODE", 0),
-    number("CPU", 0),
-    number("CPU LIMIT", 3),
-    number("CPU WAIT", 1),
-    number("BUSY %", 1),
-    number("LONGEST WAIT", 0),
-    number("MEMORY", 0),
-    number("MEMORY LIMIT", 3),
-    number("MEMORY %", 2),
-    number("LOG LOST", 4),
-];
-
-const LINKS: [Column; 6] =
-    [text("FROM", 0), text("TO", 0), text("PATH", 0), number("RTT", 1), number("SENT/s", 0), number("RECEIVED/s", 1)];
-
-const TOPICS: [Column; 9] = [
-    text("TOPIC", 0),
-    number("RUNS/s", 1),
-    number("MESSAGES", 1),
-    number("FAILED", 2),
-    number("P50", 3),
-    number("P99", 2),
-    number("LISTENERS", 1),
-    number("PUBLISHED", 4),
-    number("UNHEARD", 2),
-];
-
-const PROCEDURES: [Column; 9] = [
-    text("PROCEDURE", 0),
-    number("CALLS/s", 1),
-    number("CALLS", 1),
-    number("FAILED", 1),
-    number("P50", 2),
-    number("P95", 3),
-    number("P99", 2),
-    number("INSTANCES", 2),
-    number("NODES", 4),
-];
-
-const PROVIDERS: [Column; 7] = [
-    text("PROVIDER", 0),
-    number("CALLS/s", 1),
-    number("CALLS", 1),
-    number("FAILED", 1),
-    number("P50", 2),
-    number("P95", 3),
-    number("P99", 2),
-];
-
-const SLOW: [Column; 8] = [
-    text("NODE", 0),
-    text("CLIENT", 1),
-    text("PEER", 3),
-    text("NAME", 2),
-    text("PATTERN", 0),
-    number("QUEUED", 1),
-    number("FULL %", 0),
-    number("MISSED", 0),
-];
-
-const CLIENTS: [Column; 6] = [
-    text("NODE", 0),
-    text("REGION", 2),
-    number("CLIENTS", 0),
-    number("SUBSCRIPTIONS", 0),
-    number("SLOW", 0),
-    number("DELIV P99", 1),
-];
-
-const QUEUES: [Column; 5] =
-    [text("NODE", 0), text("QUEUE", 0), number("DEPTH", 1), number("CAPACITY", 1), number("FULL %", 0)];
-
-const DROPS: [Column; 3] = [text("NODE", 0), text("REASON", 0), number("DROPPED", 0)];
-
-const EVENTS: [Column; 10] = [
-    text("TIME UTC", 0),
-    text("NODE", 1),
-    text("REGION", 5),
-    text("KIND", 2),
-    text("NAME", 0),
-    number("MSGS", 3),
-    number("TO", 6),
-    text("PROVIDER", 4),
-    text("OUTCOME", 0),
-    number("LATENCY", 1),
-];
-
-/// A ready task that waits so long for a worker makes messages late.
+/// A task that waits this long for a worker thread delays messages noticeably.
 const LONG_WAIT_US: u64 = 250_000;
 
 fn whole(number: u64) -> Cell {
@@ -229,7 +98,11 @@ fn rate(number: f64) -> Cell {
     Cell::number(number, count(number))
 }
 
-/// What a node does now; nobody knows that of one that is lost.
+fn size(number: f64) -> Cell {
+    Cell::number(number, bytes(number))
+}
+
+/// A current value, or `-` if the node is lost.
 fn now(node: &Node, cell: Cell) -> Cell {
     if node.state == NodeState::Lost { Cell::number(-1.0, "-").tone(Tone::Dim) } else { cell }
 }
@@ -244,11 +117,11 @@ fn dropping(rate: f64) -> Cell {
 }
 
 fn latency(us: Option<u64>) -> Cell {
-    // What has none sorts below what has 0.
+    // A missing value sorts below 0.
     Cell::number(us.map_or(-1.0, |us| us as f64), micros(us))
 }
 
-/// A count of what should not be.
+/// A count of failures: red unless 0.
 fn bad(number: u64) -> Cell {
     whole(number).tone(if number > 0 { Tone::Bad } else { Tone::Plain })
 }
@@ -263,7 +136,7 @@ fn state(node: &Node) -> Cell {
     Cell::new(words).tone(tone)
 }
 
-/// How full a queue is; red from where readiness fails.
+/// A fill level: red at the level where readiness fails.
 fn fullness(percent: f64) -> Cell {
     let tone = match percent {
         p if p >= 90.0 => Tone::Bad,
@@ -299,7 +172,7 @@ fn overview(frame: &Frame, window: &Window) -> Table {
             more: node.node.clone(),
         }
     };
-    table("Nodes", &OVERVIEW, frame.nodes.iter().map(row).collect(), "no node has told how it is yet")
+    table("Nodes", &OVERVIEW, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
 fn nodes(frame: &Frame) -> Table {
@@ -311,22 +184,22 @@ fn nodes(frame: &Frame) -> Table {
             Cell::number(node.uptime_s as f64, age(node.uptime_s)),
             now(node, whole(node.clients.into())),
             now(node, whole(node.subscriptions.into())),
-            Cell::number(node.memory as f64, bytes(node.memory as f64)),
+            size(node.memory as f64),
             now(node, rate(node.rates.published)),
             now(node, rate(node.rates.delivered)),
             now(node, rate(node.rates.forwarded)),
             now(node, dropping(node.rates.dropped)),
-            now(node, Cell::number(node.rates.bytes_in, bytes(node.rates.bytes_in))),
-            now(node, Cell::number(node.rates.bytes_out, bytes(node.rates.bytes_out))),
+            now(node, size(node.rates.bytes_in)),
+            now(node, size(node.rates.bytes_out)),
             now(node, latency(node.deliver_us.map(|deliver| deliver.p99))),
             Cell::new(clean(&node.failing.join(", "))).tone(Tone::Warning),
         ],
         more: node.node.clone(),
     };
-    table("Nodes", &NODES, frame.nodes.iter().map(row).collect(), "no node has told how it is yet")
+    table("Nodes", &NODES, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
-/// What may make a node slow. One of an earlier release does not tell.
+/// CPU and memory use. Older nodes don't report it.
 fn usage(frame: &Frame) -> Table {
     let processors = |n: Option<f64>| n.map_or_else(unknown, |n| Cell::number(n, format!("{n:.2}")));
     let row = |node: &Node| {
@@ -341,18 +214,15 @@ fn usage(frame: &Frame) -> Table {
                 now(node, processors(usage.cpu_wait)),
                 now(node, usage.busy.map_or_else(unknown, |busy| fullness(busy * 100.0))),
                 now(node, latency(usage.longest_wait_us).tone(if waits { Tone::Warning } else { Tone::Plain })),
-                now(node, Cell::number(node.memory as f64, bytes(node.memory as f64))),
-                now(
-                    node,
-                    usage.memory_limit.map_or_else(unknown, |limit| Cell::number(limit as f64, bytes(limit as f64))),
-                ),
+                now(node, size(node.memory as f64)),
+                now(node, usage.memory_limit.map_or_else(unknown, |limit| size(limit as f64))),
                 now(node, usage.memory_limit.map_or_else(unknown, |limit| fullness(fill(node.memory, limit)))),
                 now(node, usage.log_lost.map_or_else(unknown, whole)),
             ],
             more: node.node.clone(),
         }
     };
-    table("Processors and memory", &USAGE, frame.nodes.iter().map(row).collect(), "no node has told how it is yet")
+    table("Processors and memory", &USAGE, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
 fn links(frame: &Frame) -> Table {
@@ -425,7 +295,7 @@ fn procedures(frame: &Frame, window: &Window) -> Table {
         row.cells.push(whole(nodes));
         row
     });
-    table("Procedures and services", &PROCEDURES, rows.collect(), "nobody provides anything")
+    table("Procedures and services", &PROCEDURES, rows.collect(), "no service is announced")
 }
 
 fn providers(window: &Window) -> Table {
@@ -464,7 +334,7 @@ fn clients(frame: &Frame) -> Table {
         ],
         more: node.node.clone(),
     };
-    table("Clients", &CLIENTS, frame.nodes.iter().map(row).collect(), "no node has told how it is yet")
+    table("Clients", &CLIENTS, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
 fn queues(frame: &Frame) -> Table {
@@ -483,7 +353,7 @@ fn queues(frame: &Frame) -> Table {
         ],
         more: node.to_owned(),
     };
-    table("Queues", &QUEUES, queues.iter().map(row).collect(), "no node has told of its queues yet")
+    table("Queues", &QUEUES, queues.iter().map(row).collect(), "no node has reported its queues yet")
 }
 
 fn drops(frame: &Frame) -> Table {

@@ -1,12 +1,12 @@
-//! What others wrote, for a terminal: it may not move the cursor, set a title or hide anything.
+//! Escapes untrusted text so that it can't move a terminal's cursor, set its title or hide output.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// So many bytes are shown of a payload that is no text.
-const FEW: usize = 128;
+/// How many bytes of a binary payload are shown.
+const PREVIEW_BYTES: usize = 128;
 
-/// A text with its control characters written as JSON writes them, so that JSON stays JSON. Newlines and tabs stay.
+/// Escapes control characters other than newline and tab. It uses JSON's notation, so JSON stays valid.
 pub(crate) fn text(text: &str) -> Cow<'_, str> {
     let controls = |c: char| c.is_control() && c != '\n' && c != '\t';
     if !text.contains(controls) {
@@ -23,7 +23,7 @@ pub(crate) fn text(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// A payload; of one that is no text the beginning, and how many bytes it has.
+/// Escapes a payload. A binary one is shown by its first bytes and its size.
 pub(crate) fn payload(payload: &[u8]) -> Cow<'_, str> {
     if let Ok(whole) = std::str::from_utf8(payload)
         && !whole.contains('\0')
@@ -31,13 +31,13 @@ pub(crate) fn payload(payload: &[u8]) -> Cow<'_, str> {
         return text(whole);
     }
     let mut shown = String::new();
-    for chunk in payload[..payload.len().min(FEW)].utf8_chunks() {
+    for chunk in payload[..payload.len().min(PREVIEW_BYTES)].utf8_chunks() {
         shown.push_str(&text(chunk.valid()));
         for byte in chunk.invalid() {
             write!(shown, "\\x{byte:02x}").expect("a String takes every write");
         }
     }
-    let more = if payload.len() > FEW { "..." } else { "" };
+    let more = if payload.len() > PREVIEW_BYTES { "..." } else { "" };
     Cow::Owned(format!("{shown}{more} ({} bytes, not all of them text: --raw prints them as they are)", payload.len()))
 }
 

@@ -1,21 +1,21 @@
-//! Figures as people read them, in few columns.
+//! Compact formatting of numbers, times and ids.
 
 /// Characters of a node's id that are shown: its end, since all ids begin alike.
 const SHORT_ID: usize = 8;
 
-/// The end of an id, which is what tells it from others.
-pub(super) fn short(id: &str) -> String {
+/// The distinctive end of an id.
+pub(crate) fn short(id: &str) -> String {
     let start = id.char_indices().rev().nth(SHORT_ID - 1).map_or(0, |(at, _)| at);
     clean(&id[start..])
 }
 
-/// Without characters that would move the cursor: names come from others.
-pub(super) fn clean(text: &str) -> String {
+/// Replaces control characters, because names come from other programs.
+pub(crate) fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
 /// A count or a rate: `0`, `0.5`, `950`, `12.3k`, `4.56M`.
-pub(super) fn count(number: f64) -> String {
+pub(crate) fn count(number: f64) -> String {
     match number {
         _ if !number.is_finite() => "-".to_owned(),
         n if n <= 0.0 => "0".to_owned(),
@@ -26,7 +26,7 @@ pub(super) fn count(number: f64) -> String {
 }
 
 /// Bytes: `0 B`, `512 B`, `1.50 MiB`.
-pub(super) fn bytes(number: f64) -> String {
+pub(crate) fn bytes(number: f64) -> String {
     match number {
         _ if !number.is_finite() => "-".to_owned(),
         n if n < 999.5 => format!("{:.0} B", n.max(0.0)),
@@ -46,7 +46,7 @@ fn scaled(mut number: f64, factor: f64, units: &[&str]) -> String {
 }
 
 /// A time: `90us`, `1.25ms`, `3.00s`; `-` where there is none.
-pub(super) fn micros(us: Option<u64>) -> String {
+pub(crate) fn micros(us: Option<u64>) -> String {
     match us {
         None => "-".to_owned(),
         Some(us) if us < 1000 => format!("{us}us"),
@@ -56,7 +56,7 @@ pub(super) fn micros(us: Option<u64>) -> String {
 }
 
 /// How long something has lasted: `45s`, `12m30s`, `5h20m`, `3d4h`.
-pub(super) fn age(seconds: u64) -> String {
+pub(crate) fn age(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match seconds {
         0..60 => format!("{seconds}s"),
@@ -66,14 +66,14 @@ pub(super) fn age(seconds: u64) -> String {
     }
 }
 
-/// The time of day, in UTC: nodes may stand anywhere.
-pub(super) fn clock(unix_ms: u64) -> String {
+/// The time of day in UTC, because nodes may be in different time zones.
+pub(crate) fn clock(unix_ms: u64) -> String {
     let (ms, seconds) = (unix_ms % 1000, unix_ms / 1000 % 86_400);
     format!("{:02}:{:02}:{:02}.{ms:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// A share as percent, `-` where there is none. Never 100 while something is missing.
-pub(super) fn percent(share: Option<f64>) -> String {
+/// A fraction as a percentage, or `-`. It never rounds up to 100.
+pub(crate) fn percent(share: Option<f64>) -> String {
     match share {
         None => "-".to_owned(),
         Some(share) if share >= 1.0 => "100 %".to_owned(),
@@ -82,7 +82,7 @@ pub(super) fn percent(share: Option<f64>) -> String {
 }
 
 /// How full something is, in percent.
-pub(super) fn fill(depth: u64, capacity: u64) -> f64 {
+pub(crate) fn fill(depth: u64, capacity: u64) -> f64 {
     if capacity == 0 { 0.0 } else { depth as f64 * 100.0 / capacity as f64 }
 }
 

@@ -1,0 +1,98 @@
+//! Flags that many commands share.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Args};
+use sinew_node::{Address, parse_duration};
+
+use super::values::parse_server;
+
+/// Flags of every command.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Common options")]
+pub(crate) struct Common {
+    /// Node to connect to: quic://host:port, tls://host:port or unix:///path; several, comma separated, are tried in turn
+    /// [default: quic://127.0.0.1:4400]
+    #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = parse_server)]
+    server: Vec<Address>,
+    /// Realm to join or to serve [default: default]
+    #[arg(long, global = true)]
+    pub(crate) realm: Option<String>,
+    /// Identity key file; without it a client gets a new identity on each run
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) identity: Option<PathBuf>,
+    /// How long to wait for the node [default: 5s]. If given, it also limits `call` and `sub --count`; use --for to end
+    /// `sub` after a fixed time
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
+    /// Print results as JSON, one object per line
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+    /// Print only results and errors
+    #[arg(short, long, global = true)]
+    pub(crate) quiet: bool,
+    /// Log more; twice for everything
+    #[arg(short, long, global = true, action = ArgAction::Count)]
+    pub(crate) verbose: u8,
+}
+
+impl Common {
+    /// The servers that the user named; empty if the default applies.
+    pub(crate) fn named_servers(&self) -> &[Address] {
+        &self.server
+    }
+
+    /// How long to wait for the node to answer.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(5))
+    }
+
+    /// The timeout if the user gave one. Only then does it limit the wait for messages and results.
+    pub(crate) const fn explicit_timeout(&self) -> Option<Duration> {
+        self.timeout
+    }
+
+    /// The nodes to connect to.
+    pub(crate) fn servers(&self) -> Vec<Address> {
+        match self.server.is_empty() {
+            true => vec![Address::Quic { host: "127.0.0.1".to_owned(), port: 4400 }],
+            false => self.server.clone(),
+        }
+    }
+}
+
+/// Flags of the commands that use a node's admin server.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AdminFlags {
+    /// Admin server of the node [default: that of the --server, or 127.0.0.1:4600]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) admin: Option<String>,
+    /// Admin token of the node; not needed on the node's own host
+    #[arg(long, value_name = "TOKEN")]
+    pub(crate) admin_token: Option<Token>,
+}
+
+/// An admin token. `Debug` hides it.
+#[derive(Clone)]
+pub(crate) struct Token(String);
+
+impl Token {
+    /// The secret itself: never print it.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<String> for Token {
+    fn from(token: String) -> Self {
+        Self(token)
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("***")
+    }
+}

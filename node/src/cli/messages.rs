@@ -1,0 +1,141 @@
+//! Flags of `pub` and `sub`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use sinew_node::parse_duration;
+
+use super::values::{parse_count, parse_pair, parse_pattern, parse_rate, parse_topic};
+
+const PUB_HELP: &str = "\
+Examples:
+  sinew pub sensors.kitchen.temp 21.5
+  date | sinew pub clock -                           payload from standard input
+  sinew pub images.cam1 --file frame.jpg --header type=image/jpeg
+  sinew pub orders.new '{\"id\":7}' --level acked --id order-7 --json
+  sinew pub config.limit 80 --retain                 subscribers that come later get it too, with --last
+  sinew pub config.limit --clear                     delete the retained value
+  sinew pub test.load x --count 100000 --rate 20000";
+
+#[derive(Debug, Args)]
+#[command(after_help = PUB_HELP)]
+pub(crate) struct Publish {
+    /// Topic: tokens separated by dots
+    #[arg(value_parser = parse_topic)]
+    pub(crate) topic: String,
+    /// Payload as text, or - to read standard input; empty when left out, which --retain does not allow
+    #[arg(conflicts_with = "file", allow_negative_numbers = true)]
+    pub(crate) payload: Option<String>,
+    /// Read the payload from a file
+    #[arg(long)]
+    pub(crate) file: Option<PathBuf>,
+    /// How many times to publish it
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count)]
+    pub(crate) count: u64,
+    /// Messages per second [default: as fast as the node accepts them]
+    #[arg(long, value_name = "N", value_parser = parse_rate)]
+    pub(crate) rate: Option<f64>,
+    /// Header of every message; may be repeated
+    #[arg(long, value_name = "K=V", value_parser = parse_pair)]
+    pub(crate) header: Vec<(String, String)>,
+    /// What success means: fire = the node has it, acked = every subscriber confirmed
+    #[arg(long, default_value = "fire")]
+    pub(crate) level: Level,
+    /// Drop a message that is not delivered within this time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) ttl: Option<Duration>,
+    /// Id for de-duplication: a second message with the same id is discarded. With several messages, -1, -2 ... are
+    /// appended
+    #[arg(long)]
+    pub(crate) id: Option<String>,
+    /// Keep it as the topic's last value, for subscribers that ask for it
+    #[arg(long)]
+    pub(crate) retain: bool,
+    /// Delete the topic's last value: publish an empty message in its place
+    #[arg(long, conflicts_with_all = ["payload", "file"])]
+    pub(crate) clear: bool,
+    /// Fail with exit code 4 when nobody listens
+    #[arg(long)]
+    pub(crate) require_subscribers: bool,
+}
+
+const SUB_HELP: &str = "\
+A pattern is a topic in which * stands for one token, and > at the end for one or more.
+
+Examples:
+  sinew sub 'sensors.*.temp'
+  sinew sub 'sensors.>' 'alarms.>' --json
+  sinew sub orders.new --queue workers               each message goes to one of the workers
+  sinew sub 'config.>' --last --for 1s               the retained values
+  sinew sub 'sensors.>' --format topic | grep kitchen
+  sinew sub images.cam1 --count 1 --raw > frame.jpg";
+
+#[derive(Debug, Args)]
+#[command(after_help = SUB_HELP)]
+pub(crate) struct Subscribe {
+    /// Topics or patterns; quote them, because * and > are special to the shell
+    #[arg(required = true, value_name = "PATTERN", value_parser = parse_pattern)]
+    pub(crate) patterns: Vec<String>,
+    /// Queue group: each message goes to one member
+    #[arg(long, value_name = "GROUP")]
+    pub(crate) queue: Option<String>,
+    /// Stop after N messages; exit code 3 if they do not arrive within --timeout or --for
+    #[arg(long, value_name = "N", value_parser = parse_count)]
+    pub(crate) count: Option<u64>,
+    /// What the node does when this program reads too slowly
+    #[arg(long, default_value = "drop-oldest")]
+    pub(crate) policy: Policy,
+    /// Most messages that the node queues for each pattern [default: the node's limit]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) buffer: Option<u32>,
+    /// Begin with the retained values that match
+    #[arg(long)]
+    pub(crate) last: bool,
+    /// Wait until all nodes know the subscription, then print `ready` on stderr
+    #[arg(long)]
+    pub(crate) settle: bool,
+    /// Stop after this time
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) duration: Option<Duration>,
+    /// Print a line with the payload of each message, or with topic and payload [default: topic on a terminal, else payload]
+    #[arg(long)]
+    pub(crate) format: Option<Format>,
+    /// Print the exact bytes of the payloads, without separators
+    #[arg(long)]
+    pub(crate) raw: bool,
+}
+
+/// What success of a publish means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Level {
+    Fire,
+    Acked,
+}
+
+/// How `sub` prints a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Format {
+    Payload,
+    Topic,
+}
+
+/// What a full queue does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Policy {
+    DropOldest,
+    DropNewest,
+    Latest,
+    Block,
+}
+
+impl From<Policy> for sinew_client::Policy {
+    fn from(policy: Policy) -> Self {
+        match policy {
+            Policy::DropOldest => Self::DropOldest,
+            Policy::DropNewest => Self::DropNewest,
+            Policy::Latest => Self::Latest,
+            Policy::Block => Self::Block,
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The command line: commands, flags and their help texts.
+
+mod bench;
+mod calls;
+mod common;
+mod messages;
+mod node;
+mod operate;
+mod values;
+
+use clap::builder::FalseyValueParser;
+use clap::{Arg, ArgAction, CommandFactory, Parser, Subcommand};
+use clap_complete::Shell;
+
+pub(crate) use self::bench::{Bench, BenchCall, BenchPublish, BenchServe, BenchSubscribe};
+pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
+pub(crate) use self::common::{AdminFlags, Common, Token};
+pub(crate) use self::messages::{Format, Level, Publish, Subscribe};
+pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
+pub(crate) use self::operate::{Check, Doctor, Drain, Man, Top, Topics};
+
+const AFTER_HELP: &str = "\
+Every flag has an environment variable: SINEW_ and its name (--data-dir is SINEW_DATA_DIR). A flag beats the \
+variable, the variable beats the configuration file.
+
+Exit codes: 0 ok, 1 failure, 2 usage, 3 timed out, 4 nobody there, 5 cannot connect, 6 denied.
+
+Examples:
+  sinew up                                     run a node on this host
+  sinew sub 'sensors.>'                        print sensor readings
+  sinew pub sensors.kitchen.temp 21.5          publish one
+  sinew serve math.square --exec 'read n; echo $((n * n))'
+  sinew call math.square 12                    call it from any node";
+
+/// Peer-to-peer mesh messaging: the node and its command line.
+#[derive(Debug, Parser)]
+#[command(name = "sinew", version, after_help = AFTER_HELP, max_term_width = 120)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) common: Common,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a node
+    Up(Up),
+    /// Publish messages
+    Pub(Publish),
+    /// Subscribe and print messages
+    Sub(Subscribe),
+    /// Call a procedure and print its result
+    Call(Call),
+    /// Serve a procedure until interrupted
+    Serve(Serve),
+    /// Measure throughput and latency
+    #[command(subcommand)]
+    Bench(Bench),
+    /// List the other nodes of the realm and the paths to them
+    Peers(AdminFlags),
+    /// List recently published topics and their subscriber counts
+    Topics(Topics),
+    /// Watch the realm live in the terminal
+    Top(Top),
+    /// Find and announce services
+    #[command(subcommand)]
+    Svc(Svc),
+    /// Ask a node whether it is ready: exit code 0 or 1
+    Healthcheck(AdminFlags),
+    /// Check a node as a Nagios plugin: exit code 0, 1, 2 or 3
+    Check(Check),
+    /// Stop a node after it has delivered its queued messages
+    Drain(Drain),
+    /// Diagnose the node on this host and suggest fixes
+    Doctor(Doctor),
+    /// Create and show identities
+    #[command(subcommand)]
+    Key(Key),
+    /// Show and check the configuration of a node
+    #[command(subcommand)]
+    Config(Config),
+    /// Print the completion script of a shell
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+    /// Print the manual page, or write those of all commands
+    Man(Man),
+    /// Print the version
+    Version,
+}
+
+/// The complete definition of the command line.
+pub(crate) fn definition() -> clap::Command {
+    with_variables(Cli::command())
+}
+
+/// Gives each flag the variable `SINEW_<FLAG>`, unless it declares another or the configuration loader reads it.
+fn with_variables(command: clap::Command) -> clap::Command {
+    let configures_node = command.get_arguments().any(|arg| arg.get_id() == "data_dir");
+    let add = |mut arg: Arg| {
+        if matches!(arg.get_action(), ArgAction::SetTrue) {
+            arg = arg.value_parser(FalseyValueParser::new());
+        }
+        let needs_one =
+            |long: &&str| arg.get_env().is_none() && (!configures_node || matches!(*long, "config" | "nodes"));
+        let Some(long) = arg.get_long().filter(needs_one) else { return arg };
+        let variable = format!("SINEW_{}", long.replace('-', "_").to_uppercase());
+        // clap wants a static string. A process builds the definition at most twice.
+        arg.env(&*variable.leak()).hide_env(true)
+    };
+    command.mut_args(add).mut_subcommands(with_variables)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use clap::error::ErrorKind;
+
+    use super::*;
+
+    fn parse(line: &str) -> Result<Cli, clap::Error> {
+        Cli::try_parse_from(line.split_whitespace())
+    }
+
+    #[test]
+    fn the_definition_is_sound() {
+        definition().debug_assert();
+    }
+
+    #[test]
+    fn every_flag_has_its_variable() {
+        // The settings of a node are read from the environment by the configuration loader.
+        let by_loader = ["data-dir", "listen", "mesh", "bootstrap", "admin", "admin-token", "open", "set"];
+        fn check(command: &clap::Command, by_loader: &[&str]) {
+            for arg in command.get_arguments() {
+                let Some(long) = arg.get_long().filter(|long| !["help", "version"].contains(long)) else { continue };
+                // SINEW_WORKERS is a setting of the node, and must not change how a command is run.
+                let name = if long == "workers" { "serve-workers" } else { long };
+                let expected = format!("SINEW_{}", name.replace('-', "_").to_uppercase());
+                match arg.get_env() {
+                    Some(variable) => assert_eq!(variable, expected.as_str()),
+                    None => assert!(by_loader.contains(&long), "--{long} of {} has none", command.get_name()),
+                }
+            }
+            command.get_subcommands().for_each(|inner| check(inner, by_loader));
+        }
+        check(&definition(), &by_loader);
+    }
+
+    #[test]
+    fn common_flags_stand_before_or_after_the_command() {
+        for line in ["sinew --json --timeout 250ms sub a", "sinew sub a --timeout 250ms --json"] {
+            let cli = parse(line).expect(line);
+            assert!(cli.common.json);
+            assert_eq!(cli.common.timeout(), Duration::from_millis(250));
+        }
+        let cli = parse("sinew pub a b --server unix:///run/s.sock,tls://127.0.0.1:4400").expect("two servers");
+        assert_eq!(cli.common.servers().len(), 2);
+        let spaced = ["sinew", "pub", "a", "b", "--server", "unix:///run/s.sock, tls://127.0.0.1:4400"];
+        assert_eq!(Cli::try_parse_from(spaced).expect("two servers").common.servers(), cli.common.servers());
+    }
+
+    #[test]
+    fn a_publish_takes_what_the_contract_says() {
+        let line = "sinew pub t p --count 3 --rate 20k --header a=b --header c=d=e --level acked --ttl 2s --id x \
+                    --retain --require-subscribers";
+        let Command::Pub(publish) = parse(line).expect(line).command else { panic!("another command") };
+        assert_eq!((publish.count, publish.rate), (3, Some(20_000.0)));
+        assert_eq!(publish.header[1], ("c".to_owned(), "d=e".to_owned()));
+        assert_eq!((publish.level, publish.ttl), (Level::Acked, Some(Duration::from_secs(2))));
+        assert!(publish.retain && publish.require_subscribers);
+        let Command::Pub(publish) = parse("sinew pub t -").expect("standard input").command else { panic!() };
+        assert_eq!(publish.payload.as_deref(), Some("-"));
+        let Command::Pub(publish) = parse("sinew pub t -21.5").expect("a negative number").command else { panic!() };
+        assert_eq!(publish.payload.as_deref(), Some("-21.5"));
+    }
+
+    #[test]
+    fn wrong_usage_is_refused() {
+        for (line, kind) in [
+            ("sinew", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
+            ("sinew fly", ErrorKind::InvalidSubcommand),
+            ("sinew up --nodes 0", ErrorKind::ValueValidation),
+            ("sinew svc get", ErrorKind::MissingRequiredArgument),
+            ("sinew sub", ErrorKind::MissingRequiredArgument),
+            ("sinew sub a --policy sometimes", ErrorKind::InvalidValue),
+            ("sinew sub a --count 0", ErrorKind::ValueValidation),
+            ("sinew pub a..b c", ErrorKind::ValueValidation),
+            ("sinew sub a.>.b", ErrorKind::ValueValidation),
+            ("sinew pub a b --file c", ErrorKind::ArgumentConflict),
+            ("sinew pub a b --header c", ErrorKind::ValueValidation),
+            ("sinew pub a b --timeout 5", ErrorKind::ValueValidation),
+            ("sinew pub a b --server http://localhost", ErrorKind::ValueValidation),
+            ("sinew bench pub a --size 15", ErrorKind::ValueValidation),
+            ("sinew bench pub a --rate fast", ErrorKind::ValueValidation),
+        ] {
+            assert_eq!(parse(line).expect_err(line).kind(), kind, "{line}");
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Sets up the process for a command.
+
+use anyhow::Context;
+use rustix::process::{Resource, getrlimit, setrlimit};
+
+use crate::exit::Code;
+
+/// Runs a client command on one thread: handing work between threads would cost more than it saves.
+pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<Code>>) -> anyhow::Result<Code> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("can't start the runtime")?;
+    let ended = runtime.block_on(work);
+    // Don't wait for threads that are blocked on DNS, a file or stdout.
+    runtime.shutdown_background();
+    ended
+}
+
+/// Raises the limit on open files to the hard limit.
+pub(crate) fn raise_file_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!(%error, "can't raise the limit on open files");
+    }
+}
