@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use sinew_connection::{Next, WriteBatch};
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Registry};
 use sinew_pubsub::{
-    Next, Origin, Outbox, PubSub, PubSubConfig, Publisher, Run, Submission, Subscription, SubscriptionSpec, WriteBatch,
+    ClientState, Origin, PubSub, PubSubConfig, Publisher, Run, Submission, Subscription, SubscriptionSpec,
 };
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::entry::Entry;
@@ -18,7 +19,7 @@ use sinew_wire::{Features, PeerId, Policy};
 pub(crate) struct Pair {
     budget: Arc<Budget>,
     publisher: Publisher,
-    outbox: Arc<Outbox>,
+    state: Arc<ClientState>,
     subscription: Arc<Subscription>,
     block: Bytes,
     messages: u32,
@@ -29,9 +30,9 @@ impl Pair {
         let metrics = Metrics::new(&mut Registry::default());
         let budget = Arc::new(Budget::new(256 << 20));
         let hub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics);
-        let outbox = Outbox::new(Features::default());
+        let state = ClientState::new(Features::default());
         let origin = Arc::new(Origin { peer: PeerId::from_public_key([1; 32]), instance: 1 });
-        let publisher = hub.publisher(origin, Outbox::new(Features::default()));
+        let publisher = hub.publisher(origin, ClientState::new(Features::default()));
         let spec = SubscriptionSpec {
             number: 1,
             pattern: Pattern::parse(pattern).expect("a valid pattern"),
@@ -41,12 +42,12 @@ impl Pair {
             last: false,
             window: 8 << 20,
         };
-        let subscription = hub.subscribe(spec, &outbox, Instant::now(), || {}).expect("is admitted");
+        let subscription = hub.subscribe(spec, &state, Instant::now(), || {}).expect("is admitted");
         let mut block = BytesMut::new();
         for _ in 0..messages {
             Entry { id: &[], headers: &[], payload: &[7; 128] }.encode(&mut block);
         }
-        Self { budget, publisher, outbox, subscription, block: block.freeze(), messages }
+        Self { budget, publisher, state, subscription, block: block.freeze(), messages }
     }
 
     /// One run from the reader's hands into the writer's.
@@ -70,7 +71,7 @@ impl Pair {
         let submission =
             Submission { run, wants: None, deadline: Duration::ZERO, retain: false, require_subscribers: false };
         self.publisher.submit(submission, now);
-        while self.outbox.collect(now, batch, 256 << 10) == Next::Write {
+        while self.state.outgoing().collect(now, batch, 256 << 10) == Next::Write {
             black_box(&batch.chunks);
         }
         self.subscription.grant(self.block.len() as u64).expect("credit for what was sent");

@@ -1,4 +1,4 @@
-//! What a run costs inside the node, without a link: plan, queue, outbox. And what it would cost more if a shard were
+//! What a run costs inside the node, without a link: route, queue, outgoing queue. And what it would cost more if a shard were
 //! a task with a mailbox instead of a lock (decision 2).
 
 mod pair;
@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use sinew_pubsub::WriteBatch;
+use sinew_connection::WriteBatch;
 use sinew_topic::Topic;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};

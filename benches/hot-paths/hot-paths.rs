@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use gungraun::prelude::*;
-use sinew_pubsub::WriteBatch;
+use sinew_connection::WriteBatch;
 use sinew_topic::{Pattern, PatternTrie, Topic};
 use sinew_wire::entry::{self, Entries, Entry, EntryLimits};
 use sinew_wire::publish::{self, PublishHeader};

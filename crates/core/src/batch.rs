@@ -1,12 +1,11 @@
-/// Something queued as a unit that holds one or more messages.
+/// One or more messages that are queued as a unit.
 ///
-/// Every message charges at least one byte, and what the parts of a split charge adds up to what the whole did.
-/// A queue relies on both for its counts.
+/// A queue relies on two rules: every message has at least one byte, and splitting preserves the total size.
 pub trait Batch: Sized {
     /// How many messages it holds, at least 1.
     fn messages(&self) -> usize;
 
-    /// What a queue charges for it, in bytes.
+    /// Its size in bytes, as counted against a queue's limit.
     fn bytes(&self) -> usize;
 
     /// Takes the first `n` messages off and returns them. Called with `0 < n < messages()`.
@@ -25,7 +24,7 @@ pub(crate) fn split<B: Batch>(mut batch: B, n: usize) -> (B, Option<B>) {
     (front, Some(batch))
 }
 
-/// The fewest leading messages worth at least `bytes`; all when the batch is worth less.
+/// The smallest number of leading messages that add up to `bytes`, or all messages if the batch is smaller.
 pub(crate) fn messages_covering<B: Batch>(batch: &B, bytes: usize) -> usize {
     match bytes.checked_sub(1) {
         None => 0,

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// One bound for the memory of many queues, shared by `Arc` between threads. It counts and allocates nothing itself.
+/// A memory limit shared by many queues and threads. It only counts bytes and does not allocate them.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
@@ -10,7 +10,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// A budget of so many bytes.
+    /// A budget of `limit` bytes.
     pub const fn new(limit: usize) -> Self {
         Self { limit, used: AtomicUsize::new(0), refused: AtomicU64::new(0) }
     }
@@ -42,8 +42,7 @@ impl Budget {
     }
 
     fn take(&self, bytes: usize) -> bool {
-        // Compare and exchange, so that not even for a moment more is taken than there is: a refusal never makes
-        // another one.
+        // Compare and exchange never overshoots the limit, so one failed reservation can't make another fail.
         let within = |used: usize| used.checked_add(bytes).filter(|after| *after <= self.limit);
         let taken = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_ok();
         if !taken {
@@ -57,7 +56,7 @@ impl Budget {
     }
 }
 
-/// Bytes of a [`Budget`]; given back on drop.
+/// Bytes reserved from a [`Budget`], released on drop.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<Budget>,
@@ -70,7 +69,7 @@ impl Reservation {
         self.bytes
     }
 
-    /// Changes the reservation to so many bytes. Growing fails, and changes nothing, when the budget has no room.
+    /// Resizes the reservation. Returns `false`, without any change, if the budget has no room.
     pub fn resize(&mut self, bytes: usize) -> bool {
         if bytes > self.bytes {
             if !self.budget.take(bytes - self.bytes) {

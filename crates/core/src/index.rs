@@ -3,13 +3,13 @@ use std::hash::{BuildHasher, Hash};
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-/// Which slot of a queue holds which key.
+/// Maps keys to the slots of a queue.
 ///
-/// Slots are numbered from the first one ever queued, so that numbers stay true while the queue moves on. A key stands
-/// once, in slot order; the table holds numbers only.
+/// Slots are numbered from the first one ever queued, so their numbers stay valid as the queue advances. Each key is
+/// stored once, in `keys`; the hash table holds only slot numbers.
 #[derive(Debug)]
 pub(crate) struct Index<K> {
-    /// Keys of the slots, front to back; `None` for a slot without.
+    /// The key of each slot that has one, front to back.
     keys: VecDeque<Option<K>>,
     /// Number of the front slot.
     first: u64,
@@ -29,21 +29,21 @@ impl<K: Eq + Hash> Index<K> {
         Some(number.wrapping_sub(self.first) as usize)
     }
 
-    /// Follows a slot added at the back.
+    /// Records a slot added at the back.
     pub(crate) fn push_back(&mut self, key: Option<K>) {
         let number = self.first.wrapping_add(self.keys.len() as u64);
         self.keys.push_back(key);
         self.enter(number);
     }
 
-    /// Follows a slot added at the front.
+    /// Records a slot added at the front.
     pub(crate) fn push_front(&mut self, key: Option<K>) {
         self.first = self.first.wrapping_sub(1);
         self.keys.push_front(key);
         self.enter(self.first);
     }
 
-    /// Follows the front slot being removed.
+    /// Records the removal of the front slot.
     pub(crate) fn pop_front(&mut self) {
         let number = self.first;
         let Some(key) = self.keys.pop_front() else { return };
@@ -55,7 +55,7 @@ impl<K: Eq + Hash> Index<K> {
         }
     }
 
-    /// Gives back memory beyond so many slots. For an empty index.
+    /// Shrinks the capacity to `slots`. The index must be empty.
     pub(crate) fn shrink_to(&mut self, slots: usize) {
         self.keys.shrink_to(slots);
         // The table is empty, so nothing is hashed.
@@ -67,7 +67,7 @@ impl<K: Eq + Hash> Index<K> {
         self.keys.capacity() * size_of::<Option<K>>() + self.numbers.allocation_size()
     }
 
-    /// Enters the key of this slot into the table, where it is not yet.
+    /// Adds a slot's key to the table. The key must not be in it yet.
     fn enter(&mut self, number: u64) {
         let Self { keys, first, numbers, hasher } = self;
         let hash = |number: &u64| key_at(keys, *first, *number).map_or(0, |key| hasher.hash_one(key));

@@ -3,25 +3,24 @@ use std::mem;
 
 use hashbrown::HashMap;
 
-/// Tickets of removed items that may lie in the queue before it is cleaned.
+/// How many more removed tickets than live ones `front` may hold before it is compacted.
 const STALE: usize = 64;
 
-/// A queue for work that somebody waits for: so much in order, and beyond that an overflow, of which the lowest
-/// priority is given up first, then the oldest.
+/// A FIFO queue (the *front*) with a priority-ordered overflow. A full overflow evicts its oldest item of the lowest
+/// priority.
 ///
-/// An item that comes while there is room in front is served in order, whatever its priority: none starves. When room
-/// appears in front, the highest priority of the overflow moves up, then the oldest. Each item has a ticket, by which
-/// it can be taken out when nobody waits for it any more; so expiry is the caller's.
+/// Items in the front are served in order whatever their priority, so none starves. When the front has room, the oldest
+/// item of the highest priority moves up. Each item has a ticket, with which the caller can remove it on expiry.
 ///
-/// What is given up is handed to the caller, never lost silently. An operation takes at most logarithmic time.
+/// Evicted items are returned to the caller. An operation takes at most logarithmic time.
 #[derive(Debug)]
 pub struct Overflow<T> {
     entries: HashMap<u64, Entry<T>>,
-    /// Tickets in order, those of removed items among them.
+    /// Tickets in order, including those of removed items.
     front: VecDeque<u64>,
-    /// How many of them are not removed.
+    /// The number of live tickets in `front`.
     in_front: usize,
-    /// Those beyond, by priority and age: the first one is given up first.
+    /// The overflow as (priority, ticket), in eviction order.
     beyond: BTreeSet<(u8, u64)>,
     front_limit: usize,
     beyond_limit: usize,
@@ -49,8 +48,7 @@ impl<T> Overflow<T> {
         }
     }
 
-    /// Queues an item, and gives its ticket, which is never used again; and what had to be given up for it, which may
-    /// be the item itself.
+    /// Queues an item. Returns its unique ticket and the evicted item, if any, which may be the new one.
     pub fn push(&mut self, priority: u8, item: T) -> (u64, Option<T>) {
         self.tickets = self.tickets.wrapping_add(1);
         let ticket = self.tickets;
@@ -61,16 +59,16 @@ impl<T> Overflow<T> {
             return (ticket, None);
         }
         self.beyond.insert((priority, ticket));
-        let given_up = if self.beyond.len() > self.beyond_limit { self.beyond.pop_first() } else { None };
-        (ticket, given_up.and_then(|(_, ticket)| self.entries.remove(&ticket)).map(|entry| entry.item))
+        let evicted = if self.beyond.len() > self.beyond_limit { self.beyond.pop_first() } else { None };
+        (ticket, evicted.and_then(|(_, ticket)| self.entries.remove(&ticket)).map(|entry| entry.item))
     }
 
-    /// Takes the next one.
+    /// Takes the next item.
     pub fn pop(&mut self) -> Option<T> {
         loop {
             let ticket = self.front.pop_front()?;
             if let Some(entry) = self.entries.remove(&ticket) {
-                self.left_front();
+                self.refill_front();
                 return Some(entry.item);
             }
         }
@@ -80,21 +78,21 @@ impl<T> Overflow<T> {
     pub fn remove(&mut self, ticket: u64) -> Option<T> {
         let entry = self.entries.remove(&ticket)?;
         if entry.in_front {
-            self.left_front();
+            self.refill_front();
         } else {
             self.beyond.remove(&(entry.priority, ticket));
         }
         Some(entry.item)
     }
 
-    /// Takes those out for which `is_out`, and gives them. It is asked about each in the order of [`Overflow::drain`], with how
-    /// many stay before it. Takes time in proportion to the queue.
-    pub fn extract(&mut self, mut is_out: impl FnMut(usize, &T) -> bool) -> Vec<T> {
+    /// Removes and returns the items that `should_remove` selects, in linear time. It is called in the order of
+    /// [`Overflow::drain`], with the number of items kept so far.
+    pub fn extract(&mut self, mut should_remove: impl FnMut(usize, &T) -> bool) -> Vec<T> {
         let mut ahead = 0;
         let mut out = Vec::new();
         for ticket in self.front.iter().copied().chain(self.beyond_in_order()) {
             match self.entries.get(&ticket) {
-                Some(entry) if is_out(ahead, &entry.item) => out.push(ticket),
+                Some(entry) if should_remove(ahead, &entry.item) => out.push(ticket),
                 Some(_) => ahead += 1,
                 None => {}
             }
@@ -102,7 +100,7 @@ impl<T> Overflow<T> {
         out.into_iter().filter_map(|ticket| self.remove(ticket)).collect()
     }
 
-    /// Empties the queue: first what is in front, in order, then the overflow, highest priority first.
+    /// Empties the queue: the front in order, then the overflow by descending priority.
     pub fn drain(&mut self) -> impl Iterator<Item = T> + use<T> {
         let mut all =
             mem::replace(self, Self { tickets: self.tickets, ..Self::new(self.front_limit, self.beyond_limit) });
@@ -124,7 +122,7 @@ impl<T> Overflow<T> {
         self.beyond.len()
     }
 
-    /// Most items, the overflow included.
+    /// Maximum number of items, including the overflow.
     pub const fn capacity(&self) -> usize {
         self.front_limit.saturating_add(self.beyond_limit)
     }
@@ -138,8 +136,8 @@ impl<T> Overflow<T> {
         self.in_front += 1;
     }
 
-    /// Fills the place of one that was in front.
-    fn left_front(&mut self) {
+    /// Moves an item up from the overflow after one has left the front.
+    fn refill_front(&mut self) {
         self.in_front -= 1;
         if let Some(ticket) = self.next_beyond()
             && let Some(entry) = self.entries.get_mut(&ticket)

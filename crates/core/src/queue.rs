@@ -5,19 +5,40 @@ use std::mem;
 
 use crate::batch::{Batch, messages_covering, split};
 use crate::index::Index;
-use crate::policy::{DropReason, Limits, Policy};
+use crate::policy::{DropReason, Policy};
 
-/// Slots an empty queue keeps. A queue that fills and empties below it doesn't allocate; one that was full for once
-/// doesn't hold on to the memory.
+/// The capacity that an empty queue keeps. Small queues then never reallocate, and a burst does not pin its memory.
 const KEPT_SLOTS: usize = 128;
 
-/// A bounded queue of batches. What it can't hold is handed to the caller, never lost silently.
+/// The limits of a queue. Both apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// Maximum number of messages. With 0, every message is dropped or returned.
+    pub messages: usize,
+    /// Maximum total of [`Batch::bytes`]. A single larger message is never queued.
+    pub bytes: usize,
+}
+
+impl Limits {
+    /// Whether all of a batch fits.
+    fn fits_all<B: Batch>(&self, batch: &B) -> bool {
+        batch.messages() <= self.messages && batch.bytes() <= self.bytes
+    }
+
+    /// How many leading messages of a batch fit.
+    fn fitting<B: Batch>(&self, batch: &B) -> usize {
+        let within = if batch.bytes() <= self.bytes { batch.messages() } else { batch.messages_within(self.bytes) };
+        within.min(self.messages)
+    }
+}
+
+/// A bounded FIFO queue of batches. Every message that it can't hold is handed to the caller.
 ///
-/// Messages stay in order. What is queued and what is given up is the same as if the messages of a batch had come one at
-/// a time, but that a refusal covers the rest of the batch; batches are split where a limit runs through them. A push
-/// or pop takes constant time, plus that for what is given up.
+/// Batches are split at the limits, so the result is the same as if their messages had been pushed one by one. The
+/// exception is that refusing one message refuses the rest of its batch. Push and pop take constant time, plus the time
+/// for evictions.
 ///
-/// `K` is the key of [`Queue::push_latest`]; a queue of another policy has no use for it.
+/// `K` is the key of [`Queue::push_latest`], and unused under other policies.
 pub struct Queue<B, K = ()> {
     batches: VecDeque<B>,
     messages: usize,
@@ -37,12 +58,12 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         Self { batches: VecDeque::new(), messages: 0, bytes: 0, limits, policy, is_full: false, index }
     }
 
-    /// Queues a batch under the policy. What is given up, whole batches or parts, goes to `dropped`, oldest first.
+    /// Queues a batch under the policy. Dropped messages go to `dropped`, oldest first.
     ///
-    /// Fails under [`Policy::Block`] only, with the part for which there is no room now. A message that charges more
-    /// than the whole queue may hold never comes back: it would wait for ever, so it is dropped.
+    /// Only [`Policy::Block`] fails, with the part that does not fit now. A message larger than the byte limit is
+    /// dropped instead, because it would wait for ever.
     pub fn push(&mut self, batch: B, mut dropped: impl FnMut(B, DropReason)) -> Result<(), B> {
-        if self.room().hold_all(&batch) {
+        if self.room().fits_all(&batch) {
             self.append(batch, None);
             return Ok(());
         }
@@ -58,12 +79,11 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         Ok(())
     }
 
-    /// Queues the leading messages for which there is room, whatever the policy, and fails with the rest.
+    /// Queues the leading messages that fit, whatever the policy, and fails with the rest.
     ///
-    /// A message that charges more than the whole queue may hold comes back every time: a caller that waits for room
-    /// needs a deadline.
+    /// A message larger than the byte limit fails every time, so a caller that waits for room needs a deadline.
     pub fn push_or_return(&mut self, batch: B) -> Result<(), B> {
-        let n = self.room().hold(&batch);
+        let n = self.room().fitting(&batch);
         if n == 0 {
             self.is_full = true;
             return Err(batch);
@@ -74,20 +94,19 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         rest.map_or(Ok(()), Err)
     }
 
-    /// Queues the last message of a batch under a key that holds for the whole batch.
+    /// Queues only the last message of a batch whose messages all have `key`.
     ///
-    /// A queued message of the same key is replaced where it stands, so that a hot key neither starves nor moves. A new
-    /// key, or a message heavier than the one it replaces, makes room by giving up the oldest others. One that charges
-    /// more than the whole queue may hold is dropped, and what was queued under its key stays.
+    /// A queued message with that key is replaced in place, so a busy key keeps its position. A new key or a larger
+    /// message evicts the oldest other messages if needed. A message larger than the byte limit is dropped and replaces
+    /// nothing.
     ///
-    /// Meant for [`Policy::Latest`]; a queue of another policy has no keys, and evicts as under
-    /// [`Policy::DropOldest`].
+    /// Meant for [`Policy::Latest`]. Other policies ignore the key and evict as [`Policy::DropOldest`] does.
     pub fn push_latest(&mut self, key: K, mut batch: B, mut dropped: impl FnMut(B, DropReason)) {
         let earlier = batch.messages().saturating_sub(1);
         if earlier > 0 {
             dropped(batch.split_front(earlier), DropReason::Conflated);
         }
-        if self.limits.hold(&batch) == 0 {
+        if self.limits.fitting(&batch) == 0 {
             return dropped(batch, DropReason::QueueFull);
         }
         let slot = |index: &Index<K>| index.slot(&key);
@@ -108,8 +127,8 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.append(batch, Some(key));
     }
 
-    /// Takes the front batch, or as much of it as is worth at most `bytes`, but at least one message, so that one
-    /// heavier than the whole credit can pass. `None` when the queue is empty.
+    /// Takes up to `bytes` of the front batch. It takes at least one message, so that one larger than the whole credit
+    /// window can pass. Returns `None` if the queue is empty.
     pub fn pop(&mut self, bytes: usize) -> Option<B> {
         let front = self.batches.front()?;
         let n = if front.bytes() <= bytes { front.messages() } else { front.messages_within(bytes).max(1) };
@@ -117,19 +136,18 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.take_front(n)
     }
 
-    /// Empties the queue, oldest first, and gives its memory back. What the caller leaves in the iterator is dropped
-    /// with it.
+    /// Moves all batches and their memory into an iterator, oldest first.
     pub fn drain(&mut self) -> vec_deque::IntoIter<B> {
         let drained = mem::replace(self, Self::new(self.limits, self.policy));
         drained.batches.into_iter()
     }
 
-    /// What is queued, oldest first.
+    /// The queued batches, oldest first.
     pub fn iter(&self) -> vec_deque::Iter<'_, B> {
         self.batches.iter()
     }
 
-    /// Changes the byte limit. What is queued beyond it stays until the next push makes room.
+    /// Changes the byte limit. Any excess stays queued until the next push evicts it.
     pub const fn set_byte_limit(&mut self, bytes: usize) {
         self.limits.bytes = bytes;
     }
@@ -139,12 +157,12 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.messages
     }
 
-    /// Bytes queued, as [`Batch::bytes`] charges them.
+    /// The total of [`Batch::bytes`] queued.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Batches queued, parts of split ones counted each.
+    /// Batches queued. Each part of a split batch counts as one.
     pub fn batches(&self) -> usize {
         self.batches.len()
     }
@@ -154,13 +172,13 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.batches.is_empty()
     }
 
-    /// Whether there is room for a part of this batch at least.
+    /// Whether at least one message of the batch fits.
     pub fn fits(&self, batch: &B) -> bool {
-        self.room().hold(batch) > 0
+        self.room().fitting(batch) > 0
     }
 
-    /// Whether another message is likely to fit: neither limit is reached, and the last push found room for all it had.
-    /// Large messages fill a queue long before its last byte is taken.
+    /// Whether another message is likely to fit: neither limit is reached, and the last push fitted completely. The
+    /// second test matters for large messages, which stop fitting well below the byte limit.
     pub const fn has_room(&self) -> bool {
         (self.messages == 0 || !self.is_full) && self.messages < self.limits.messages && self.bytes < self.limits.bytes
     }
@@ -175,8 +193,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.policy
     }
 
-    /// Bytes allocated for the queue's own tables, beside what the batches charge. Grows with the batches queued; an
-    /// empty queue gives most of it back.
+    /// Bytes allocated for the queue's own tables, excluding the messages. An empty queue frees most of them.
     pub fn memory(&self) -> usize {
         self.batches.capacity() * size_of::<B>() + self.index.as_ref().map_or(0, Index::memory)
     }
@@ -192,7 +209,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
     fn push_evicting(&mut self, batch: B, dropped: &mut impl FnMut(B, DropReason)) {
         let mut next = Some(batch);
         while let Some(batch) = next {
-            let n = self.limits.hold(&batch);
+            let n = self.limits.fitting(&batch);
             let (piece, rest) = split(batch, n.max(1));
             if n == 0 {
                 dropped(piece, DropReason::QueueFull);
@@ -208,17 +225,17 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         let mut next = Some(batch);
         while let Some(batch) = next {
             let Err(rest) = self.push_or_return(batch) else { break };
-            if self.limits.hold(&rest) > 0 {
+            if self.limits.fitting(&rest) > 0 {
                 return Err(rest);
             }
-            let (hopeless, rest) = split(rest, 1);
-            dropped(hopeless, DropReason::QueueFull);
+            let (oversized, rest) = split(rest, 1);
+            dropped(oversized, DropReason::QueueFull);
             next = rest;
         }
         Ok(())
     }
 
-    /// Puts a message in the place of the front one, at the cost of those behind it.
+    /// Replaces the front message, evicting those behind it if needed.
     fn replace_front(&mut self, key: K, batch: B, dropped: &mut impl FnMut(B, DropReason)) {
         if let Some(old) = self.take_front(1) {
             dropped(old, DropReason::Conflated);
@@ -244,7 +261,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.bytes = self.bytes.saturating_add(batch.bytes());
     }
 
-    /// Gives up the oldest messages until a batch fits that is not larger than the whole queue.
+    /// Evicts the oldest messages until the batch fits. The batch must be within the queue's limits.
     fn make_room(&mut self, batch: &B, dropped: &mut impl FnMut(B, DropReason)) {
         while !self.is_empty() {
             let messages = self.messages.saturating_add(batch.messages()).saturating_sub(self.limits.messages);
@@ -256,7 +273,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         }
     }
 
-    /// Gives up so many messages and bytes of the front batch, or all of it when it has less.
+    /// Evicts at least `messages` and `bytes` from the front batch, or the whole batch if it is smaller.
     fn evict(&mut self, messages: usize, bytes: usize, dropped: &mut impl FnMut(B, DropReason)) {
         self.is_full = true;
         let n = self.batches.front().map_or(0, |front| messages_covering(front, bytes).max(messages));
@@ -265,7 +282,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         }
     }
 
-    /// Takes `n` messages, at least 1, off the front batch, or all of it when it has less.
+    /// Takes up to `n` messages off the front batch. `n` is at least 1.
     fn take_front(&mut self, n: usize) -> Option<B> {
         let front = self.batches.front_mut()?;
         let taken = if n < front.messages() {

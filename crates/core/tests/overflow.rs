@@ -123,7 +123,7 @@ proptest! {
     }
 }
 
-/// Whoever joins and leaves again and again leaves nothing behind.
+/// Repeated pushes and removals leave nothing behind.
 #[test]
 fn removed_ones_cost_nothing_in_the_long_run() {
     let mut queue = Overflow::new(1_000, 10_000);
@@ -134,7 +134,7 @@ fn removed_ones_cost_nothing_in_the_long_run() {
     assert!(queue.is_empty() && queue.pop().is_none());
 }
 
-/// Full of work that nobody gives up, it keeps what matters most and says of each other one that it went.
+/// A full queue keeps the highest priorities and returns every evicted item.
 #[test]
 fn the_least_is_given_up_first() {
     let mut queue = Overflow::new(2, 3);

@@ -1,11 +1,14 @@
+//! Limits of pub/sub.
+
 use std::time::Duration;
 
-use crate::block::RunLimits;
+use sinew_wire::FrameLimits;
+use sinew_wire::entry::EntryLimits;
 
-/// Bounds of the pub/sub service. The defaults are those of the contract.
+/// Limits of pub/sub on one node.
 #[derive(Debug, Clone)]
 pub struct PubSubConfig {
-    /// Stripes of the state; topics are spread over them by their first token.
+    /// Number of shards. The first token of a topic selects its shard.
     pub shards: usize,
     /// Delivery workers, which serve topics with many subscribers.
     pub workers: usize,
@@ -17,9 +20,9 @@ pub struct PubSubConfig {
     pub max_queue_bytes: usize,
     /// Largest delivery window a client may open per subscription, in entry bytes.
     pub max_window: u64,
-    /// Topics whose plan is remembered, over all shards; fewer if they have more than 256 targets each.
+    /// Cached routes, over all shards. Fewer are kept if they average more than 256 subscribers.
     pub plan_cache: usize,
-    /// Retained values, over all shards. Beyond it the one that was updated longest ago goes.
+    /// Retained values, over all shards. Beyond this the least recently updated one is evicted.
     pub retained_values: usize,
     /// Entry bytes of all retained values together.
     pub retained_bytes: usize,
@@ -27,9 +30,9 @@ pub struct PubSubConfig {
     pub dedup_ids: usize,
     /// How long an id is remembered.
     pub dedup_window: Duration,
-    /// How long a full queue of policy `block` may hold its publishers back at a stretch.
+    /// How long a full queue with policy `block` may block a publisher.
     pub block_timeout: Duration,
-    /// Acknowledged or reported runs of one publisher that may be open.
+    /// Runs per publisher that may be waiting for their result.
     pub max_open_acks: usize,
 }
 
@@ -54,26 +57,24 @@ impl Default for PubSubConfig {
     }
 }
 
-/// Bounds of what passes between this node and the others.
+/// Limits of forwarding between nodes.
 #[derive(Debug, Clone)]
 pub struct ForwardConfig {
-    /// Messages queued per node, for runs that may be dropped, and again as many for those that hold their publishers
-    /// back.
+    /// Messages queued per node. The limit applies separately to droppable runs and to runs that wait for room.
     pub max_queue_messages: usize,
     /// Entry bytes queued per node, counted likewise.
     pub max_queue_bytes: usize,
-    /// Entry bytes that another node may have on their way to this one, and most of the window that it grants in turn
-    /// that is made use of.
+    /// Entry bytes in flight per node and direction. A larger window granted by another node is capped to this.
     pub window: u64,
-    /// Publishers of one other node that are remembered; those that are idle go first.
+    /// Publishers tracked per node. Idle ones are evicted first.
     pub max_origins: usize,
-    /// Entry bytes of one publisher that may wait here for a subscriber, before its node is asked to hold it back.
+    /// Entry bytes of a remote publisher that may be blocked here before its node is asked to put it on hold.
     pub hold_bytes: usize,
     /// Patterns that one other node may be interested in.
     pub max_patterns: usize,
-    /// Runs of one other node whose result may be open.
+    /// Runs per node that may be waiting for their result.
     pub max_open_results: usize,
-    /// What messages and frames from another node may be at most. The same as for those of clients, all over the realm.
+    /// Size limits for runs from other nodes. They must equal the limits for clients, on every node of the realm.
     pub limits: RunLimits,
 }
 
@@ -89,5 +90,21 @@ impl Default for ForwardConfig {
             max_open_results: 65_536,
             limits: RunLimits::default(),
         }
+    }
+}
+
+/// Size limits for a received run.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RunLimits {
+    /// Limits of one message.
+    pub entry: EntryLimits,
+    /// Limits of one frame, after decompression.
+    pub frame: FrameLimits,
+}
+
+impl RunLimits {
+    /// The given message limits, with frames large enough for one such message.
+    pub const fn for_message(entry: EntryLimits) -> Self {
+        Self { entry, frame: FrameLimits::for_payload(entry.payload) }
     }
 }

@@ -1,3 +1,5 @@
+//! De-duplication by message id.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,19 +8,18 @@ use hashbrown::HashMap;
 
 use crate::run::Slice;
 
-/// Remembers message ids per topic for a while, at most so many: the one seen longest ago is forgotten first.
+/// The recent message ids of each topic. At capacity the oldest id is evicted.
 ///
-/// Ids count per topic and realm, not per publisher, so that a publisher that comes back under another key (a command
-/// run again, say) is recognised.
+/// Ids are scoped by topic, not by publisher, so a duplicate is detected even if its publisher has a new key (a command
+/// that is run again, for example).
 ///
-/// Another node forwards only ids that are new to it. So an id that has come by the same node before is the same
-/// message, which that node sends in several parts, for different recipients; one that has come another way is a
-/// duplicate.
+/// A node forwards only ids that are new to it. If an id arrives twice from the same node, that node is sending one
+/// message to different recipients. It is a duplicate only if it first came from elsewhere.
 ///
-/// One for the whole node, whose bounds are a promise to each topic, however few of them there are.
+/// All shards share one table, so that even a single topic can use the full capacity.
 #[derive(Debug)]
 pub(crate) struct Dedup {
-    /// The ids, and by which way they came.
+    /// Each id, with the number of the node that it came from.
     seen: HashMap<Arc<[u8]>, u64>,
     order: VecDeque<(Instant, Arc<[u8]>)>,
     capacity: usize,
@@ -26,15 +27,15 @@ pub(crate) struct Dedup {
 }
 
 impl Dedup {
-    /// The way of what is published on this node; the others are numbers of nodes, which begin at 1.
+    /// The number of this node. Other nodes are numbered from 1.
     pub(crate) const HERE: u64 = 0;
 
     pub(crate) fn new(capacity: usize, window: Duration) -> Self {
         Self { seen: HashMap::new(), order: VecDeque::new(), capacity: capacity.max(1), window }
     }
 
-    /// The parts of a run that consist of messages with ids not seen before, and how many were seen. `via` is the number
-    /// of the node that forwarded it, [`Dedup::HERE`] if none did.
+    /// Returns the parts of a run that are not duplicates, and the number of duplicates. `via` is the number of the
+    /// forwarding node, or [`Dedup::HERE`].
     pub(crate) fn without_duplicates(&mut self, whole: &Slice, via: u64, now: Instant) -> (Vec<Slice>, u32) {
         let mut fresh: Vec<Slice> = Vec::new();
         let mut duplicates = 0;
@@ -54,7 +55,7 @@ impl Dedup {
     /// Whether this id is new for the topic; remembers it if so.
     fn is_new(&mut self, topic: &str, id: &[u8], via: u64, now: Instant) -> bool {
         self.forget_expired(now);
-        // A topic has no zero byte, so that no other pair gives the same key.
+        // Topics contain no zero byte, so the key is unambiguous.
         let key = [topic.as_bytes(), &[0], id].concat();
         if let Some(before) = self.seen.get(key.as_slice()) {
             return via != Self::HERE && via == *before;

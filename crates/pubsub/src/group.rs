@@ -1,3 +1,5 @@
+//! Chooses the member of a queue group that gets a message.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -5,100 +7,96 @@ use sinew_core::Batch;
 use sinew_observe::DropReason;
 use tokio::sync::Notify;
 
-use crate::backlog::Load;
-use crate::recipients::{Forwarded, Recipients};
-use crate::remote::Remote;
+use crate::node::Remote;
+use crate::node_queue::Forwarded;
+use crate::reach::Recipients;
 use crate::run::Slice;
+use crate::subscriber::Load;
 use crate::subscription::Subscription;
 
 /// The members of one queue group that match a topic, all over the realm. Each message goes to one of them.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) name: Arc<str>,
-    /// Those on this node.
+    /// Members on this node.
     pub(crate) members: Vec<Arc<Subscription>>,
-    /// Other nodes that have some.
-    pub(crate) remotes: Vec<GroupRemote>,
-    /// Where the search for the least loaded begins, so that equals take turns.
+    /// Other nodes with members.
+    pub(crate) remotes: Vec<GroupNode>,
+    /// Rotates the start of the search, so that members with equal load take turns.
     turn: AtomicUsize,
 }
 
 /// Another node with members of a group.
 #[derive(Debug)]
-pub(crate) struct GroupRemote {
+pub(crate) struct GroupNode {
     pub(crate) remote: Arc<Remote>,
-    /// Its index among the plan's remotes.
+    /// Its index among the route's remotes.
     pub(crate) at: usize,
-    /// One member of this group, and nobody else.
+    /// This group as the only recipient.
     pub(crate) to: Arc<Recipients>,
-    /// Whether any of its members answers.
-    pub(crate) answers: bool,
+    /// Whether any of its members is responsive.
+    pub(crate) is_responsive: bool,
 }
 
-impl GroupRemote {
+impl GroupNode {
     fn load(&self) -> u64 {
-        if self.answers { self.remote.load() } else { Load::SILENT }
+        if self.is_responsive { self.remote.load.get() } else { Load::SILENT }
     }
 
-    /// Queues as much of a share as there is room for. Returns the rest.
+    /// Queues as much of a share as fits, and returns the rest.
     pub(crate) fn fill(&self, share: Slice) -> Option<Slice> {
-        self.remote.fill(Forwarded::new(share, Arc::clone(&self.to))).map(|rest| rest.slice)
+        self.remote.fill(self.item(share)).map(|rest| rest.slice)
+    }
+
+    fn item(&self, share: Slice) -> Forwarded {
+        Forwarded::new(share, Arc::clone(&self.to))
     }
 }
 
-/// Who gets a share.
+/// The subscriber chosen for a share.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Chosen<'a> {
+pub(crate) enum GroupMember<'a> {
     Local(&'a Arc<Subscription>),
-    Remote(&'a GroupRemote),
+    Remote(&'a GroupNode),
 }
 
-impl Chosen<'_> {
+impl GroupMember<'_> {
     fn load(&self) -> u64 {
         match self {
-            Self::Local(member) => member.load(),
+            Self::Local(member) => member.load.get(),
             Self::Remote(remote) => remote.load(),
         }
-    }
-
-    pub(crate) fn has_room(&self) -> bool {
-        self.load() < Load::FULL
     }
 
     /// Queues a share under the policy, without waiting.
     pub(crate) fn push(&self, share: Slice) {
         match self {
             Self::Local(member) => member.push([share]),
-            Self::Remote(remote) => remote.remote.push(Forwarded::new(share, Arc::clone(&remote.to))),
+            Self::Remote(remote) => remote.remote.push(remote.item(share)),
         }
     }
 
-    /// Queues a share, or returns what its publisher has to hold until `waiter` is notified.
+    /// Queues a share. The publisher must keep a returned part and retry when `waiter` is notified.
     pub(crate) fn offer(&self, share: Slice, waiter: &Arc<Notify>) -> Option<Slice> {
         match self {
             Self::Local(member) => member.offer(share, waiter),
-            Self::Remote(remote) => {
-                let item = Forwarded::new(share, Arc::clone(&remote.to));
-                remote.remote.offer(item, waiter).map(|rest| rest.slice)
-            }
+            Self::Remote(remote) => remote.remote.offer(remote.item(share), waiter).map(|rest| rest.slice),
         }
     }
 
-    /// The publisher's patience with a share is over.
+    /// Handles a share that has been blocked until its timeout.
     pub(crate) fn give_up(&self, share: Slice) {
         match self {
             Self::Local(member) => member.give_up(share),
-            Self::Remote(remote) => remote.remote.give_up(Forwarded::new(share, Arc::clone(&remote.to))),
+            Self::Remote(remote) => remote.remote.give_up(remote.item(share)),
         }
     }
 
-    /// A share that was due is dropped.
+    /// Counts a share as missed.
     pub(crate) fn miss(&self, share: &Slice, reason: DropReason) {
         match self {
             Self::Local(member) => member.miss(share, reason),
-            Self::Remote(remote) => {
-                remote.remote.miss(&Forwarded::new(share.clone(), Arc::clone(&remote.to)), reason);
-            }
+            Self::Remote(remote) => remote.remote.miss(&remote.item(share.clone()), reason),
         }
     }
 
@@ -112,106 +110,96 @@ impl Chosen<'_> {
 }
 
 impl Group {
-    pub(crate) const fn new(name: Arc<str>, members: Vec<Arc<Subscription>>, remotes: Vec<GroupRemote>) -> Self {
+    pub(crate) const fn new(name: Arc<str>, members: Vec<Arc<Subscription>>, remotes: Vec<GroupNode>) -> Self {
         Self { name, members, remotes, turn: AtomicUsize::new(0) }
     }
 
-    /// Whom a share goes to: a local member while one has room, the one with the least bytes queued or under way; else the node
-    /// for which the least is queued and under way, while one has room; else a local member again, which has its policy. Those that
-    /// do not answer come last.
-    pub(crate) fn choose(&self, share: &Slice) -> Option<Chosen<'_>> {
-        self.choose_but(share, &[])
+    /// Chooses a member, in this order of preference: the least loaded local member with room, the least loaded node
+    /// with room, a full local member, a full node. Silent members come last.
+    pub(crate) fn choose(&self, share: &Slice) -> Option<GroupMember<'_>> {
+        self.choose_except(share, &[])
     }
 
-    /// The same, but for some that have turned out to have no room.
-    fn choose_but(&self, share: &Slice, full: &[Chosen<'_>]) -> Option<Chosen<'_>> {
-        let load = |one: Chosen<'_>| match full.iter().any(|full| full.is(&one)) {
+    /// As [`Self::choose`], but treats the members in `full` as having no room.
+    fn choose_except(&self, share: &Slice, full: &[GroupMember<'_>]) -> Option<GroupMember<'_>> {
+        let load = |one: GroupMember<'_>| match full.iter().any(|full| full.is(&one)) {
             true => one.load().max(Load::FULL),
             false => one.load(),
         };
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let local = least(&self.members, turn, |member| load(Chosen::Local(member)));
+        let local = least_loaded(&self.members, turn, |member| load(GroupMember::Local(member)));
         if let Some((member, load)) = local
             && (load < Load::FULL || self.remotes.is_empty())
         {
-            return Some(Chosen::Local(member));
+            return Some(GroupMember::Local(member));
         }
-        // It has been passed on once.
+        // A share is passed on to a third node at most once.
         let remotes = if share.is_passed_on() { &[] } else { &self.remotes[..] };
-        let remote = least(remotes, turn, |remote| load(Chosen::Remote(remote)));
+        let remote = least_loaded(remotes, turn, |remote| load(GroupMember::Remote(remote)));
         match (local, remote) {
             (Some((member, local)), Some((_, remote))) if remote >= Load::FULL && local <= remote => {
-                Some(Chosen::Local(member))
+                Some(GroupMember::Local(member))
             }
-            (_, Some((remote, _))) => Some(Chosen::Remote(remote)),
-            (local, None) => local.map(|(member, _)| Chosen::Local(member)),
+            (_, Some((remote, _))) => Some(GroupMember::Remote(remote)),
+            (local, None) => local.map(|(member, _)| GroupMember::Local(member)),
         }
     }
 
-    /// Queues a share with the members that have room for it, one after the other; `forward` does it for other nodes. Returns what finds
-    /// no room.
+    /// Spreads a share over the members that have room, and returns the rest. `forward` queues for another node.
     pub(crate) fn fill(
         &self,
         mut share: Slice,
-        mut forward: impl FnMut(&GroupRemote, Slice) -> Option<Slice>,
+        mut forward: impl FnMut(&GroupNode, Slice) -> Option<Slice>,
     ) -> Option<Slice> {
         let mut full = Vec::new();
         loop {
-            let Some(chosen) = self.choose_but(&share, &full) else { return Some(share) };
-            if !chosen.has_room() || full.iter().any(|full| chosen.is(full)) {
+            let Some(chosen) = self.choose_except(&share, &full) else { return Some(share) };
+            if chosen.load() >= Load::FULL || full.iter().any(|full| chosen.is(full)) {
                 return Some(share);
             }
             share = match chosen {
-                Chosen::Local(member) => member.fill(share),
-                Chosen::Remote(remote) => forward(remote, share),
+                GroupMember::Local(member) => member.fill(share),
+                GroupMember::Remote(remote) => forward(remote, share),
             }?;
             full.push(chosen);
         }
     }
 
-    /// Has `waiter` notified when somebody has room for a share, which may be now.
+    /// Notifies `waiter` as soon as any member has room for the share.
     pub(crate) fn await_room(&self, share: &Slice, waiter: &Arc<Notify>) {
         self.members.iter().for_each(|member| member.await_room(share, waiter));
-        for remote in self.remotes.iter().filter(|remote| remote.answers) {
-            remote.remote.await_room(&Forwarded::new(share.clone(), Arc::clone(&remote.to)), waiter);
+        for remote in self.remotes.iter().filter(|remote| remote.is_responsive) {
+            remote.remote.await_room(&remote.item(share.clone()), waiter);
         }
     }
 
-    /// The member here that has the least to do.
+    /// The least loaded local member.
     pub(crate) fn here(&self) -> Option<&Arc<Subscription>> {
-        self.members.iter().min_by_key(|member| member.load())
+        self.members.iter().min_by_key(|member| member.load.get())
     }
 
-    /// Whether any member answers.
-    pub(crate) fn answers(&self) -> bool {
-        self.members.iter().any(|member| member.load() < Load::SILENT)
-            || self.remotes.iter().any(|remote| remote.answers)
+    /// Whether any member is responsive.
+    pub(crate) fn is_responsive(&self) -> bool {
+        self.members.iter().any(|member| member.load.get() < Load::SILENT)
+            || self.remotes.iter().any(|remote| remote.is_responsive)
     }
 
-    /// Cuts a slice into the parts that are handed out one by one: small enough that everybody who may get some of a
-    /// large run does, large enough that choosing does not cost more than delivering.
-    pub(crate) fn shares(&self, mut slice: Slice) -> impl Iterator<Item = Slice> {
-        /// Messages of a share for a local member, and for another node, where a share is a frame.
-        const MOST: [usize; 2] = [64, 256];
-        let most = MOST[usize::from(self.members.is_empty())];
-        let takers = if self.members.is_empty() { self.remotes.len() } else { self.members.len() };
+    /// Cuts a slice into shares. They are small enough that every member gets part of a large run, and large enough
+    /// that choosing a member costs less than delivering.
+    pub(crate) fn shares(&self, slice: Slice) -> impl Iterator<Item = Slice> {
+        // A share for another node is a frame of its own, so it is larger.
+        let (takers, most) = if self.members.is_empty() { (self.remotes.len(), 256) } else { (self.members.len(), 64) };
         let share = slice.messages().div_ceil(takers.max(1)).clamp(1, most);
-        let mut done = false;
-        std::iter::from_fn(move || {
-            if done {
-                None
-            } else if slice.messages() > share {
-                Some(slice.split_front(share))
-            } else {
-                done = true;
-                Some(slice.clone())
-            }
+        let mut rest = Some(slice);
+        std::iter::from_fn(move || match &mut rest {
+            Some(slice) if slice.messages() > share => Some(slice.split_front(share)),
+            rest => rest.take(),
         })
     }
 }
 
-/// The one with the least load, and the load; of equals, the first at or after `turn`.
-fn least<T>(all: &[T], turn: usize, load: impl Fn(&T) -> u64) -> Option<(&T, u64)> {
+/// The item with the lowest load, and that load. A tie goes to the first item at or after `turn`.
+fn least_loaded<T>(all: &[T], turn: usize, load: impl Fn(&T) -> u64) -> Option<(&T, u64)> {
     let start = turn % all.len().max(1);
     let (before, after) = all.split_at_checked(start)?;
     after.iter().chain(before).map(|one| (one, load(one))).min_by_key(|(_, load)| *load)

@@ -1,3 +1,5 @@
+//! Sums up the local subscriptions by pattern, for the other nodes.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,30 +9,12 @@ use sinew_topic::Pattern;
 use sinew_wire::Policy;
 use tokio::sync::Notify;
 
+use crate::reach::NodeInterest;
 use crate::subscription::Subscription;
 
-/// What other nodes must know of all subscriptions of one node to one pattern.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NodeInterest {
-    /// Subscriptions outside of queue groups.
-    pub direct: u32,
-    /// How many of those push back on publishers (policy `block`).
-    pub blocking: u32,
-    /// Queue groups by name, each with its members on the node that answer: with 0, others are to be chosen first. Sorted by
-    /// name.
-    pub groups: Vec<(Arc<str>, u32)>,
-}
-
-impl NodeInterest {
-    /// Whether nobody is interested.
-    pub fn is_empty(&self) -> bool {
-        self.direct == 0 && self.groups.is_empty()
-    }
-}
-
-/// The local subscriptions, added up by pattern, and what of that the other nodes have not been told yet.
+/// The node's *interest*: its subscriptions summed up by pattern. Tracks which changes are not announced yet.
 ///
-/// There is one taker. A pattern that came and went between two takes is never told.
+/// It has a single consumer. A pattern that is added and removed between two takes is never announced.
 #[derive(Debug, Default)]
 pub struct InterestFeed {
     state: Mutex<State>,
@@ -40,36 +24,35 @@ pub struct InterestFeed {
 
 #[derive(Debug, Default)]
 struct State {
-    patterns: HashMap<Pattern, Entry>,
+    patterns: HashMap<Pattern, PatternEntry>,
     /// Patterns that changed since they were taken. All of them are in `patterns`.
     dirty: HashSet<Pattern>,
 }
 
-/// One pattern: there while somebody is interested, or while the taker believes so.
+/// Kept while the pattern has subscriptions, and until its removal is announced.
 #[derive(Debug, Default)]
-struct Entry {
+struct PatternEntry {
     direct: u32,
     blocking: u32,
-    groups: HashMap<Arc<str>, Members>,
-    told: Option<NodeInterest>,
+    groups: HashMap<Arc<str>, GroupSize>,
+    announced: Option<NodeInterest>,
 }
 
-/// Of one queue group.
 #[derive(Debug, Default)]
-struct Members {
+struct GroupSize {
     all: u32,
-    /// Those whose clients do not answer.
+    /// Members whose clients are not responding.
     silent: u32,
 }
 
-impl Entry {
-    /// Nobody is interested, and nobody has been told otherwise.
-    fn is_unheard_of(&self) -> bool {
-        self.direct == 0 && self.groups.is_empty() && self.told.is_none()
+impl PatternEntry {
+    /// Whether it has no subscriptions and no announcement to withdraw.
+    fn is_unused(&self) -> bool {
+        self.direct == 0 && self.groups.is_empty() && self.announced.is_none()
     }
 
-    fn now(&self) -> Option<NodeInterest> {
-        let answering = |members: &Members| members.all - members.silent;
+    fn current(&self) -> Option<NodeInterest> {
+        let answering = |members: &GroupSize| members.all - members.silent;
         let mut groups: Vec<_> =
             self.groups.iter().map(|(name, members)| (Arc::clone(name), answering(members))).collect();
         groups.sort_unstable();
@@ -90,33 +73,33 @@ impl InterestFeed {
         }
     }
 
-    /// What has changed since it was taken last, up to `max` patterns: their interest as of now, `None` where nobody is
-    /// interested any more. May be less, or nothing, while there is more: a change may have been taken back.
+    /// Takes up to `max` changed patterns with their current interest, or `None` for a pattern without subscriptions.
+    /// Reverted changes are skipped, so a short or empty result does not mean that the feed is empty.
     pub fn take(&self, max: usize) -> Vec<(Pattern, Option<NodeInterest>)> {
         let mut state = self.state.lock();
         let State { patterns, dirty } = &mut *state;
         let taken: Vec<Pattern> = dirty.iter().take(max).cloned().collect();
-        let mut told = Vec::with_capacity(taken.len());
+        let mut announced = Vec::with_capacity(taken.len());
         for pattern in taken {
             dirty.remove(&pattern);
             let Some(entry) = patterns.get_mut(&pattern) else { continue };
-            let now = entry.now();
-            if now == entry.told {
+            let now = entry.current();
+            if now == entry.announced {
                 continue;
             }
-            entry.told.clone_from(&now);
+            entry.announced.clone_from(&now);
             if now.is_none() {
                 patterns.remove(&pattern);
             }
-            told.push((pattern, now));
+            announced.push((pattern, now));
         }
         if dirty.is_empty() && dirty.capacity() > 1024 {
             dirty.shrink_to_fit();
         }
-        told
+        announced
     }
 
-    /// What was taken last makes up this version of the node's interest. It rises with every change that others are told.
+    /// Records the version number under which the last changes were announced.
     pub fn published(&self, version: u64) {
         self.version.fetch_max(version, Ordering::Relaxed);
     }
@@ -125,10 +108,10 @@ impl InterestFeed {
         self.version.load(Ordering::Relaxed)
     }
 
-    /// Everything that holds now, for a taker that begins anew.
+    /// The complete current interest, for a consumer that starts over.
     pub fn snapshot(&self) -> Vec<(Pattern, NodeInterest)> {
         let state = self.state.lock();
-        let now = |(pattern, entry): (&Pattern, &Entry)| Some((pattern.clone(), entry.now()?));
+        let now = |(pattern, entry): (&Pattern, &PatternEntry)| Some((pattern.clone(), entry.current()?));
         state.patterns.iter().filter_map(now).collect()
     }
 
@@ -147,7 +130,7 @@ impl InterestFeed {
             Some(group) => {
                 if let Some(members) = entry.groups.get_mut(group) {
                     members.all -= 1;
-                    members.silent -= u32::from(subscription.passed_over().swap(false, Ordering::Relaxed));
+                    members.silent -= u32::from(subscription.counted_silent.swap(false, Ordering::Relaxed));
                     if members.all == 0 {
                         entry.groups.remove(group);
                     }
@@ -160,25 +143,25 @@ impl InterestFeed {
         });
     }
 
-    /// The client of a member of a queue group does not answer, or does again.
+    /// Marks a member of a queue group as silent, or clears the mark.
     pub(crate) fn set_silent(&self, member: &Subscription, silent: bool) {
         self.change(member, |entry, _| {
             if let Some(members) = member.group().and_then(|group| entry.groups.get_mut(group))
-                && member.passed_over().swap(silent, Ordering::Relaxed) != silent
+                && member.counted_silent.swap(silent, Ordering::Relaxed) != silent
             {
                 if silent { members.silent += 1 } else { members.silent -= 1 }
             }
         });
     }
 
-    /// Cheap, however many groups a pattern has: what is told is worked out when it is taken.
-    fn change(&self, subscription: &Subscription, change: impl FnOnce(&mut Entry, bool)) {
+    /// Takes constant time, because the list of groups is built only in [`Self::take`].
+    fn change(&self, subscription: &Subscription, change: impl FnOnce(&mut PatternEntry, bool)) {
         let pattern = subscription.pattern();
         let mut state = self.state.lock();
         let State { patterns, dirty } = &mut *state;
         let entry = patterns.entry(pattern.clone()).or_default();
-        change(entry, subscription.policy() == Policy::Block);
-        if entry.is_unheard_of() {
+        change(entry, subscription.spec.policy == Policy::Block);
+        if entry.is_unused() {
             patterns.remove(pattern);
             dirty.remove(pattern);
         } else if dirty.insert(pattern.clone()) {

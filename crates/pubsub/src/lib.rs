@@ -1,67 +1,67 @@
-//! Subscriptions, topic plans, delivery queues and retained values of one node.
+//! Publish and subscribe on one node: routes, subscriber queues, forwarding to other nodes, and retained values.
 //!
-//! The unit of work is the [`Run`]: consecutive messages of one publisher on one topic. A session's [`Publisher`]
-//! finds the topic's [plan] (who is to get it), and pushes a [`Slice`] (a reference) into the queue of each
-//! [`Subscription`]. Whoever got something to send stands in line in its session's [`Outbox`], which the session's
-//! writer empties.
+//! The unit of work is the [`Run`]: consecutive messages of one publisher on one topic. A [`Publisher`] looks up the
+//! topic's *route*, the list of its subscribers, and pushes a [`Slice`] (a reference to the run) into the queue of
+//! each. A *subscriber* is a [`Subscription`] or another node ([`Remote`]). When it has something to send, it schedules
+//! itself in the [outgoing queue](sinew_connection::Outgoing) of its connection.
 //!
 //! ```text
-//! Publisher ── plan (cached, by generation) ──┬─ few targets ───────────► Subscription queue ─► Outbox ─► writer
-//!                                             └─ many: delivery workers ─┘
+//! client ───────────┬─► Publisher ─► route ─┬─► Subscription ─► outgoing queue ─► client
+//! node ─► Inbound ──┘                       └─► Remote ───────► outgoing queue ─► node
 //! ```
 //!
-//! State is striped over shards by the first token of the topic. A shard is a lock around pure data that is held for
-//! microseconds and never across an await; decision 2 says why it is not a task with a mailbox.
+//! A *direct* subscription is one outside of queue groups. A *share* is the part of a run that goes to one member of a
+//! queue group. A *delivery* is one message for one direct subscription or one group.
+//!
+//! State is sharded by the first token of the topic. A shard is plain data behind locks that are never held across an
+//! await; `docs/decisions/0002-shards-are-locks.md` gives the reasons.
 
 #![warn(missing_docs)]
 
-mod accounts;
-mod ack;
-mod audience;
-mod backlog;
-mod block;
+mod client;
 mod config;
+mod confirm;
+mod copies;
 mod dedup;
 mod delivery;
-mod forward_frame;
-mod forward_queue;
+mod failover;
+mod from_node;
 mod group;
 mod hub;
-mod in_flight;
-mod inbound;
 mod interest;
-mod lag;
-mod lanes;
-mod members;
-mod missed;
-mod outbox;
-pub mod plan;
-mod plan_cache;
+mod node;
+mod node_queue;
 mod publisher;
-mod recipients;
-mod remote;
+mod reach;
+mod realm;
 mod report;
 mod retained;
+mod route;
+mod route_cache;
 mod run;
 mod shard;
-mod spread;
+mod subscribe;
+mod subscriber;
 mod subscription;
 mod suspended;
 mod tap;
+mod time_slice;
 mod trace;
-mod turn;
-mod untaken;
+mod workers;
 
-pub use ack::{Ack, Wants};
-pub use block::{Block, RunLimits};
-pub use config::{ForwardConfig, PubSubConfig};
+pub use client::ClientState;
+pub use config::{ForwardConfig, PubSubConfig, RunLimits};
+pub use confirm::{Ack, Wants};
+pub use from_node::Inbound;
 pub use hub::{PubSub, TopicInfo};
-pub use inbound::Inbound;
-pub use interest::{InterestFeed, NodeInterest};
-pub use outbox::Outbox;
+pub use interest::InterestFeed;
+pub use node::Remote;
+pub use node::stats::RemoteStats;
 pub use publisher::{Publisher, Submission};
-pub use remote::{Remote, RemoteStats};
-pub use run::{Origin, Run, Slice};
-pub use sinew_connection::{Next, WriteBatch};
-pub use subscription::{Lagging, SubscribeError, Subscription, SubscriptionSpec};
+pub use reach::NodeInterest;
+pub use run::{Block, Origin, Run, Slice};
+pub use subscribe::SubscribeError;
+pub use subscription::Subscription;
+pub use subscription::local::Lagging;
+pub use subscription::spec::SubscriptionSpec;
 pub use tap::{Announcer, Heard, Tap};

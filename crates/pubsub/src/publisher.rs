@@ -1,3 +1,5 @@
+//! Processes the runs of one publisher in order.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -9,94 +11,92 @@ use sinew_topic::{NameError, Topic};
 use sinew_wire::{Control, Limit, Refusal, RefusedRun, live};
 use tokio::sync::Notify;
 
-use crate::ack::{Ack, Outcome, Reply, Slot, Wants};
-use crate::audience::Audience;
-use crate::block::{Block, RunLimits};
+use crate::client::ClientState;
+use crate::config::RunLimits;
+use crate::confirm::{Ack, Outcome, Permit, Reply, ResultSink, Wants};
 use crate::dedup::Dedup;
 use crate::delivery::{Delivery, miss_all};
-use crate::hub::PubSub;
-use crate::outbox::Outbox;
-use crate::plan::Plan;
-use crate::remote::Remote;
-use crate::report::{Published, Report};
-use crate::run::{Origin, Run, Slice};
-use crate::shard::Found;
-use crate::trace::Traced;
-use crate::turn::Turn;
+use crate::hub::{Hub, PubSub};
+use crate::node::Remote;
+use crate::report::{PendingEvent, PublishEvent};
+use crate::route::{Audience, Route};
+use crate::run::{Block, Origin, Run, Slice};
+use crate::shard::LockedRoute;
+use crate::time_slice::TimeSlice;
+use crate::trace::TracedRun;
 
-/// What has waited is worked off in portions, and the clock looked at in between.
-const PORTION: usize = 64;
+/// How many waiting items are processed between two readings of the clock.
+const CLOCK_CHECK_EVERY: usize = 64;
 
-/// A run as a session hands it over.
+/// A run with its publish options.
 #[derive(Debug)]
 pub struct Submission {
-    /// The messages. Its `ack` is set here, not by the caller.
+    /// The messages. The [`Publisher`] sets their `ack`.
     pub run: Run,
-    /// What the publisher wants to hear.
+    /// The kind of result wanted, if any.
     pub wants: Option<Wants>,
     /// How long to wait for confirmations.
     pub deadline: Duration,
     /// Keep the last message as the topic's retained value.
     pub retain: bool,
-    /// Refuse the run when nobody listens.
+    /// Refuse the run if it has no subscriber.
     pub require_subscribers: bool,
 }
 
 /// Where runs come from, and where their results go.
 #[derive(Debug)]
-enum Home {
-    /// A session on this node.
-    Session(Arc<Outbox>),
+pub(crate) enum Sender {
+    /// A client of this node.
+    Client(Arc<ClientState>),
     /// Another node, which forwards them.
     Node(Arc<Remote>),
 }
 
-/// The publishing half of one session: finds plans, delivers in order, holds back what has to wait. Also that of one
-/// publisher whose runs another node forwards.
+/// Routes and delivers the runs of one publisher: a client of this node, or one whose runs another node forwards.
 ///
-/// Runs are processed in the order of [`Publisher::submit`]. One that can't be delivered completely now (a full queue
-/// of policy `block`, an acknowledged run for a full queue, a busy delivery worker) is *parked*: everything behind it
-/// waits, bounded by the session's publish window, until [`Publisher::woken`] and [`Publisher::advance`].
+/// Runs are processed in the order of [`Publisher::submit`]. A run is *blocked* if it meets a full queue with policy
+/// `block`, a busy delivery worker, or at level acked any full queue. Later runs wait behind it, bounded by the
+/// client's publish window. The owner then waits for [`Publisher::woken`] and calls [`Publisher::advance`].
 #[derive(Debug)]
 pub struct Publisher {
-    hub: PubSub,
+    pub(crate) hub: Arc<Hub>,
     origin: Arc<Origin>,
-    home: Home,
-    /// The plan used last: most publishers stay on a topic for a while.
-    last_plan: Option<Arc<Plan>>,
-    /// A topic had to be matched since it was last asked.
+    sender: Sender,
+    /// The route used last: most publishers stay on a topic for a while.
+    last_route: Option<Arc<Route>>,
+    /// See [`Publisher::has_searched`].
     searched: bool,
     delivery: Delivery,
-    /// When what is parked is given up.
-    patience: Option<Instant>,
+    /// When the blocked run times out.
+    block_deadline: Option<Instant>,
     waiting: VecDeque<Waiting>,
-    /// Queue memory of all that waits.
+    /// Queue memory of the runs in `waiting`.
     waiting_memory: usize,
-    /// Accounts of runs, by deadline. Some of them are settled.
+    /// Results by deadline, including some that are already settled.
     acks: BTreeMap<(Instant, u64), Arc<Ack>>,
     acks_made: u64,
-    /// How many are not.
+    /// The number of unsettled results.
     acks_open: Arc<AtomicUsize>,
-    /// Entry bytes processed since the session asked last: what it returns as credit.
+    /// Entry bytes processed and not yet returned as credit.
     processed: u64,
-    /// Entry bytes of the run that is parked.
-    parked_bytes: u64,
+    /// Entry bytes of the run that is blocked.
+    blocked_bytes: u64,
 }
 
 #[derive(Debug)]
 enum Waiting {
-    Work(Work),
-    /// Entry bytes of runs that are done with, to be returned in their turn.
+    Run(PendingRun),
+    /// Entry bytes of dropped runs. Their credit must return in order.
     Credit(u64),
     Barrier(u64),
 }
 
-/// A run, and whom it is for.
+/// A submitted run that has not been routed yet.
 #[derive(Debug)]
-struct Work {
+struct PendingRun {
     run: Run,
     wants: Option<Wants>,
-    /// When its publisher stops waiting for the result. It counts from the arrival, however long the run stands in line.
+    /// The deadline of its result, measured from its arrival.
     deadline: Instant,
     retain: bool,
     require_subscribers: bool,
@@ -105,101 +105,91 @@ struct Work {
     token: u64,
 }
 
-impl Work {
-    /// Entry bytes, which are the credit that it has cost.
+impl PendingRun {
+    /// Entry bytes, the unit of credit.
     const fn bytes(&self) -> u64 {
         self.run.entries.len() as u64
     }
 
-    /// What it takes of the node's queue memory.
+    /// Bytes reserved from the node's queue memory.
     fn memory(&self) -> usize {
         self.run.memory.as_ref().map_or(0, Reservation::bytes)
     }
 }
 
+impl PubSub {
+    /// Creates the publisher of a client. Results and pongs go to the client's outgoing queue.
+    pub fn publisher(&self, origin: Arc<Origin>, client: Arc<ClientState>) -> Publisher {
+        Publisher::new(Arc::clone(&self.0), origin, Sender::Client(client), Arc::default())
+    }
+}
+
 impl Publisher {
-    pub(crate) fn new(hub: PubSub, origin: Arc<Origin>, outbox: Arc<Outbox>) -> Self {
-        Self::at(hub, origin, Home::Session(outbox), Arc::default())
-    }
-
-    /// For a publisher of another node; `woken` is for all of that node.
-    pub(crate) fn of_node(hub: PubSub, origin: Arc<Origin>, remote: Arc<Remote>, woken: Arc<Notify>) -> Self {
-        Self::at(hub, origin, Home::Node(remote), woken)
-    }
-
-    fn at(hub: PubSub, origin: Arc<Origin>, home: Home, woken: Arc<Notify>) -> Self {
+    pub(crate) fn new(hub: Arc<Hub>, origin: Arc<Origin>, sender: Sender, woken: Arc<Notify>) -> Self {
         Self {
-            delivery: Delivery::new(hub.clone(), woken),
+            delivery: Delivery::new(Arc::clone(&hub), woken),
             hub,
             origin,
-            home,
-            last_plan: None,
+            sender,
+            last_route: None,
             searched: false,
-            patience: None,
+            block_deadline: None,
             waiting: VecDeque::new(),
             waiting_memory: 0,
             acks: BTreeMap::new(),
             acks_made: 0,
             acks_open: Arc::default(),
             processed: 0,
-            parked_bytes: 0,
+            blocked_bytes: 0,
         }
     }
 
-    pub(crate) const fn hub(&self) -> &PubSub {
-        &self.hub
-    }
-
-    /// Who publishes.
+    /// The publisher's identity.
     pub const fn origin(&self) -> &Arc<Origin> {
         &self.origin
     }
 
-    /// The topic of this name. Costs a comparison when it is the one used last.
+    /// Parses a topic. If it is the one used last, this costs only a comparison.
     pub fn topic(&self, name: &str) -> Result<Topic, NameError> {
-        match &self.last_plan {
-            Some(plan) if plan.topic.as_str() == name => Ok(plan.topic.clone()),
+        match &self.last_route {
+            Some(route) if route.topic.as_str() == name => Ok(route.topic.clone()),
             _ => Topic::parse(name),
         }
     }
 
-    /// Makes a run of this publisher from what a frame holds. [`Publisher::submit`] delivers it.
+    /// Validates the body of a frame and makes a run of it, for [`Publisher::submit`].
     ///
     /// # Errors
     ///
-    /// The sender's fault: a message or frame above its limit, or not what the header says.
+    /// A message or the frame exceeds its limit, or the body contradicts the header. Both are the sender's fault.
     pub fn read(&self, topic: Topic, block: Block<'_>, limits: &RunLimits, now: Instant) -> Result<Run, Refusal> {
-        block.into_run(topic, &self.origin, limits, &self.hub.shared().budget, now)
+        block.into_run(topic, &self.origin, limits, &self.hub.shared.budget, now)
     }
 
-    /// Takes a run, and delivers it unless something is in front of it.
+    /// Delivers a run, or queues it behind a blocked one.
     pub fn submit(&mut self, submission: Submission, now: Instant) {
-        self.take(submission, Audience::Realm, 0, now);
+        self.submit_to(submission, Audience::Realm, 0, now);
     }
 
-    /// Takes a run that another node forwarded, for these local subscriptions.
-    pub(crate) fn submit_forwarded(&mut self, submission: Submission, audience: Audience, token: u64, now: Instant) {
-        self.take(submission, audience, token, now);
-    }
-
-    fn take(&mut self, submission: Submission, audience: Audience, token: u64, now: Instant) {
+    /// As [`Publisher::submit`], for a part of the route. `token` identifies the result to the forwarding node.
+    pub(crate) fn submit_to(&mut self, submission: Submission, audience: Audience, token: u64, now: Instant) {
         let Submission { run, wants, deadline, retain, require_subscribers } = submission;
         let deadline = now.checked_add(deadline).unwrap_or(now);
-        let mut work = Work { run, wants, deadline, retain, require_subscribers, audience, token };
-        if !self.is_parked() {
+        let mut work = PendingRun { run, wants, deadline, retain, require_subscribers, audience, token };
+        if !self.is_blocked() {
             return self.process(work, now);
         }
-        if self.waiting_memory > self.hub.shared().budget.free() {
-            // A line is a queue, and none may take more than what is left for the others.
+        if self.waiting_memory > self.hub.shared.budget.free() {
+            // Like every queue, `waiting` may not use more memory than remains free.
             work.run.memory = None;
         }
         if work.run.memory.is_some() {
             self.waiting_memory += work.memory();
-            self.waiting.push_back(Waiting::Work(work));
+            self.waiting.push_back(Waiting::Run(work));
         } else {
-            // Nobody will get it: only its credit has to wait.
+            // The run is dropped now. Only its credit has to wait.
             let bytes = work.bytes();
-            self.carry_out(work, now);
+            self.dispatch(work, now);
             match self.waiting.back_mut() {
                 Some(Waiting::Credit(before)) => *before += bytes,
                 _ => self.waiting.push_back(Waiting::Credit(bytes)),
@@ -209,7 +199,7 @@ impl Publisher {
 
     /// Answers a ping after everything submitted before it was processed.
     pub fn barrier(&mut self, nonce: u64) {
-        if self.is_parked() {
+        if self.is_blocked() {
             self.waiting.push_back(Waiting::Barrier(nonce));
         } else {
             self.pong(nonce);
@@ -217,42 +207,42 @@ impl Publisher {
     }
 
     fn pong(&self, nonce: u64) {
-        if let Home::Session(outbox) = &self.home {
-            outbox.control(&Control::Pong { nonce });
+        if let Sender::Client(client) = &self.sender {
+            client.outgoing.control(&Control::Pong { nonce });
         }
     }
 
-    /// Runs and barriers that wait behind a parked run.
+    /// Runs and barriers that wait behind a blocked run.
     pub fn backlog(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether something waits, and [`Publisher::woken`] is worth waiting for.
-    pub fn is_parked(&self) -> bool {
-        self.delivery.is_parked() || !self.waiting.is_empty()
+    /// Whether a run is blocked or waiting. If so, wait for [`Publisher::woken`].
+    pub fn is_blocked(&self) -> bool {
+        self.delivery.is_blocked() || !self.waiting.is_empty()
     }
 
-    /// Whether a topic had to be matched against all patterns since the last call. That may take milliseconds, where all else takes
-    /// microseconds.
+    /// Whether a route had to be built since the last call. That can take milliseconds instead of the usual
+    /// microseconds, so the caller should check whether to yield.
     pub const fn has_searched(&mut self) -> bool {
         std::mem::replace(&mut self.searched, false)
     }
 
-    /// Notified when what is parked may go on.
+    /// Notified when it is time to call [`Publisher::advance`].
     pub fn woken(&self) -> Arc<Notify> {
-        Arc::clone(self.delivery.woken())
+        Arc::clone(&self.delivery.woken)
     }
 
-    /// When to call [`Publisher::advance`] even if nobody woke it.
+    /// When to call [`Publisher::advance`] at the latest.
     pub fn deadline(&self) -> Option<Instant> {
         let ack = self.acks.first_key_value().map(|((at, _), _)| *at);
-        [self.patience.filter(|_| self.delivery.is_parked()), ack].into_iter().flatten().min()
+        [self.block_deadline.filter(|_| self.delivery.is_blocked()), ack].into_iter().flatten().min()
     }
 
-    /// Whether nothing is left of what it was given: nothing parked, with the delivery workers, or to be confirmed.
+    /// Whether no run is blocked, queued at a worker or waiting for confirmations.
     pub(crate) fn is_idle(&mut self) -> bool {
         self.acks.retain(|_, ack| !ack.is_settled());
-        !self.is_parked() && self.acks.is_empty() && !self.delivery.lanes_pending()
+        !self.is_blocked() && self.acks.is_empty() && !self.delivery.workers_pending()
     }
 
     /// Entry bytes processed since the last call.
@@ -260,23 +250,24 @@ impl Publisher {
         std::mem::take(&mut self.processed)
     }
 
-    /// Goes on with what was parked, gives up what has waited too long, settles acknowledgements past their deadline. What is left
-    /// after a millisecond is for the next call, for which it [wakes](Publisher::woken) itself.
+    /// Retries the blocked run, applies timeouts, and processes the waiting runs.
+    ///
+    /// After a millisecond it returns and [wakes](Publisher::woken) itself. The caller must yield before the next call.
     pub fn advance(&mut self, now: Instant) {
-        // In this order: what is given up now is known not to be delivered, which says more than a passed deadline.
+        // Retry first, so that a run that times out is reported as dropped rather than unknown.
         self.retry(now);
         self.expire_acks(now);
-        let turn = Turn::begin();
+        let turn = TimeSlice::begin();
         let mut done = 0_usize;
-        while !self.delivery.is_parked()
+        while !self.delivery.is_blocked()
             && let Some(next) = self.waiting.pop_front()
         {
             match next {
-                Waiting::Work(work) => {
+                Waiting::Run(work) => {
                     self.waiting_memory -= work.memory();
                     self.process(work, now);
-                    // Who stood in line for as long as it may wait holds up nobody else.
-                    if self.patience.is_some_and(|at| at <= now) {
+                    // A run that used up its time while waiting must not block those behind it.
+                    if self.block_deadline.is_some_and(|at| at <= now) {
                         self.retry(now);
                     }
                 }
@@ -284,118 +275,108 @@ impl Publisher {
                 Waiting::Barrier(nonce) => self.pong(nonce),
             }
             done += 1;
-            if (self.has_searched() || done.is_multiple_of(PORTION)) && !self.waiting.is_empty() && turn.is_over() {
-                return self.delivery.woken().notify_one();
+            if (self.has_searched() || done.is_multiple_of(CLOCK_CHECK_EVERY))
+                && !self.waiting.is_empty()
+                && turn.is_over()
+            {
+                return self.delivery.woken.notify_one();
             }
         }
     }
 
-    /// Carries out a run whose turn has come. Its credit returns once nothing of it waits any more.
-    fn process(&mut self, work: Work, now: Instant) {
+    /// Dispatches the next run. Its credit returns once no part of it is blocked.
+    fn process(&mut self, work: PendingRun, now: Instant) {
         let (bytes, wants, deadline) = (work.bytes(), work.wants, work.deadline);
-        self.carry_out(work, now);
-        if self.delivery.is_parked() {
-            self.parked_bytes = bytes;
-            self.patience = match wants {
+        self.dispatch(work, now);
+        if self.delivery.is_blocked() {
+            self.blocked_bytes = bytes;
+            self.block_deadline = match wants {
                 Some(Wants::Confirmed) => Some(deadline),
-                _ => now.checked_add(self.hub.config().block_timeout),
+                _ => now.checked_add(self.hub.shared.config.block_timeout),
             };
         } else {
             self.processed += bytes;
         }
     }
 
-    fn carry_out(&mut self, work: Work, now: Instant) {
-        let Work { mut run, wants, deadline, retain, require_subscribers, audience, token } = work;
+    fn dispatch(&mut self, work: PendingRun, now: Instant) {
+        let PendingRun { mut run, wants, deadline, retain, require_subscribers, audience, token } = work;
         let (messages, received) = (run.messages, run.received);
         let has_memory = run.memory.is_some();
         let ack = wants.and_then(|wants| self.open_ack(wants, &run, token, deadline));
         let refused = wants.is_some() && ack.is_none();
-        if refused && matches!(self.home, Home::Session(_)) {
-            // The publisher was told.
+        if refused && matches!(self.sender, Sender::Client(_)) {
+            // `open_ack` has sent the refusal.
             return;
         }
         run.ack.clone_from(&ack);
-        let spans = &self.hub.shared().metrics.spans;
-        let traced = if matches!(self.home, Home::Session(_)) { Traced::of(&run, spans) } else { None };
-        let (plan, slices, duplicates) = self.admit(run, &audience, retain, require_subscribers, now);
-        let due = u64::from(messages - duplicates) * audience.matched(&plan);
-        self.hub.shared().metrics.duplicates.inc_by(u64::from(duplicates));
-        match &self.home {
-            Home::Session(_) => self.count_published(&plan, messages),
-            // Too many results are open: it is delivered, and nothing will be known of it.
-            Home::Node(remote) if refused => {
-                remote.answer(token, Outcome { matched: due, delivered: 0, dropped: 0, unknown: due });
+        let is_traced =
+            run.any_headers && matches!(self.sender, Sender::Client(_)) && self.hub.shared.metrics.spans.wanted();
+        let traced = is_traced.then(|| TracedRun::new(&run));
+        let (route, slices, duplicates) = self.admit(run, &audience, retain, require_subscribers, now);
+        let due = u64::from(messages - duplicates) * audience.matched(&route);
+        self.hub.shared.metrics.duplicates.inc_by(u64::from(duplicates));
+        match &self.sender {
+            // The node's own messages, on reserved topics, are not counted.
+            Sender::Client(_) if !route.topic.is_reserved() => {
+                route.count_published(u64::from(messages));
+                self.hub.shared.metrics.published.inc_by(u64::from(messages));
             }
-            Home::Node(_) => {}
+            // Too many results are pending: deliver the run, but report its outcome as unknown.
+            Sender::Node(remote) if refused => {
+                Arc::clone(remote).send_result(token, Outcome { matched: due, delivered: 0, dropped: 0, unknown: due });
+            }
+            _ => {}
         }
         if let Some(ack) = &ack {
-            if require_subscribers && plan.matched() == 0 {
+            if require_subscribers && route.matched() == 0 {
                 ack.refuse(RefusedRun::NoSubscribers);
             } else {
                 ack.begin(due, duplicates);
             }
         }
         let reached = if has_memory {
-            self.delivery.deliver_all(&plan, slices, &audience)
+            self.delivery.deliver_all(&route, slices, &audience)
         } else {
-            slices.iter().for_each(|slice| miss_all(&self.hub, &plan, slice, &audience, DropReason::QueueMemory));
+            slices.iter().for_each(|slice| miss_all(&self.hub, &route, slice, &audience, DropReason::QueueMemory));
             0
         };
-        self.report(&plan, messages, reached, received, has_memory, ack.as_ref());
+        self.report(&route, messages, reached, received, has_memory, ack.as_ref());
         if let Some(traced) = traced {
-            self.trace(traced, &plan, reached, has_memory);
+            traced.published(&self.hub.shared.metrics.spans, route.matched(), reached, has_memory);
         }
-        self.last_plan = Some(plan);
+        self.last_route = Some(route);
         // Most reports are complete by now.
         if let Some(ack) = ack.filter(|ack| !ack.is_settled()) {
             self.watch(ack);
         }
     }
 
-    /// What the node says of itself is nobody's message.
-    fn count_published(&self, plan: &Plan, messages: u32) {
-        if !plan.topic.is_reserved() {
-            plan.count_published(u64::from(messages));
-            self.hub.shared().metrics.published.inc_by(u64::from(messages));
-        }
-    }
-
-    /// Tells the live view of a run that was published here: now, or when its result is known to whoever waits for it.
+    /// Emits the live event for a client's run. At level acked the event waits for the result.
     fn report(
         &self,
-        plan: &Plan,
+        route: &Route,
         messages: u32,
         nodes: usize,
         received: Instant,
         has_memory: bool,
         ack: Option<&Arc<Ack>>,
     ) {
-        let events = &self.hub.shared().metrics.events;
-        if !events.wanted() || !matches!(self.home, Home::Session(_)) || plan.topic.is_reserved() {
+        let events = &self.hub.shared.metrics.events;
+        if !events.wanted() || !matches!(self.sender, Sender::Client(_)) || route.topic.is_reserved() {
             return;
         }
-        let published = Published { topic: plan.topic.clone(), messages, nodes };
-        match ack.filter(|ack| ack.wants() == Wants::Confirmed) {
-            Some(ack) => ack.report_to(Report { events: events.clone(), published, received }),
-            None if plan.matched() == 0 => published.emit(events, live::Outcome::Unheard, None),
+        let published = PublishEvent { topic: route.topic.clone(), messages, nodes };
+        match ack.filter(|ack| ack.wants == Wants::Confirmed) {
+            Some(ack) => ack.report_to(PendingEvent { events: events.clone(), published, received }),
+            None if route.matched() == 0 => published.emit(events, live::Outcome::Unheard, None),
             None if has_memory => published.emit(events, live::Outcome::Ok, None),
             None => published.emit(events, live::Outcome::Dropped, None),
         }
     }
 
-    /// Tells traces of a run that was published here. What becomes of it in queues, its deliveries tell.
-    fn trace(&self, traced: Traced, plan: &Plan, nodes: usize, has_memory: bool) {
-        let outcome = match plan.matched() {
-            0 => ("unheard", false),
-            _ if has_memory => ("ok", false),
-            _ => ("dropped", true),
-        };
-        traced.published(&self.hub.shared().metrics.spans, outcome, (plan.matched(), nodes as u64));
-    }
-
-    /// The plan of the run's topic, the parts of the run that are to be delivered, and how many messages of it are duplicates.
-    /// If it requires subscribers and there are none, nothing of it is delivered, retained, or remembered by its id.
+    /// Looks up the route, removes duplicates and stores a retained value. Returns the route, the parts to deliver and
+    /// the number of duplicates. If subscribers are `required` and there are none, no value or id is stored.
     fn admit(
         &mut self,
         run: Run,
@@ -403,95 +384,92 @@ impl Publisher {
         retain: bool,
         required: bool,
         now: Instant,
-    ) -> (Arc<Plan>, Vec<Slice>, u32) {
-        // The ids of a share that is passed on were checked before, and may be known here from a copy for other subscribers.
+    ) -> (Arc<Route>, Vec<Slice>, u32) {
+        // A passed-on share was checked earlier, and its ids may be known here from a copy for other subscribers.
         let any_id = run.any_id && !audience.is_passed_on();
-        let (slice, via) = match &self.home {
-            Home::Session(_) => (Slice::whole(Arc::new(run)), Dedup::HERE),
-            Home::Node(remote) => (Slice::foreign(Arc::new(run), audience.is_passed_on()), remote.number()),
+        let (slice, via) = match &self.sender {
+            Sender::Client(_) => (Slice::whole(Arc::new(run)), Dedup::HERE),
+            Sender::Node(remote) => (Slice::foreign(Arc::new(run), audience.is_passed_on()), remote.number),
         };
         if !any_id && !retain {
-            return (self.find_plan(&slice.run().topic), vec![slice], 0);
+            return (self.find_route(&slice.run().topic), vec![slice], 0);
         }
         let topic = slice.run().topic.clone();
-        // Under the same lock as the retained value: a new subscription sees it in one of the two ways, not in both.
-        let Found { plan, mut state, cached } = self.hub.find(&topic);
+        // One lock covers route and retained value, so a new subscription gets the message exactly once.
+        let LockedRoute { route, mut state, cached } = self.hub.find(&topic);
         self.searched |= !cached;
-        if required && plan.matched() == 0 {
-            return (plan, Vec::new(), 0);
+        if required && route.matched() == 0 {
+            return (route, Vec::new(), 0);
         }
         let (slices, duplicates) = match any_id {
-            true => self.hub.dedup().lock().without_duplicates(&slice, via, now),
+            true => self.hub.dedup.lock().without_duplicates(&slice, via, now),
             false => (vec![slice], 0),
         };
         if retain && let Some(last) = slices.last() {
-            match retained_copy(last, self.hub.shared()) {
-                Some(value) => state.retained.keep(value),
-                None => state.retained.clear(&topic),
-            }
+            state.retained.keep(last, &self.hub.shared.budget);
             drop(state);
             self.hub.bound_retained(now);
         }
-        (plan, slices, duplicates)
+        (route, slices, duplicates)
     }
 
-    fn find_plan(&mut self, topic: &Topic) -> Arc<Plan> {
-        match &self.last_plan {
-            Some(plan) if plan.topic == *topic && self.hub.is_current(plan) => {
-                self.hub.count_plan_hit();
-                Arc::clone(plan)
+    fn find_route(&mut self, topic: &Topic) -> Arc<Route> {
+        match &self.last_route {
+            Some(route) if route.topic == *topic && route.is_current() => {
+                self.hub.route_cache.hits.inc();
+                Arc::clone(route)
             }
             _ => {
-                let (plan, cached) = self.hub.look_up(topic);
+                let (route, cached) = self.hub.look_up(topic);
                 self.searched |= !cached;
-                plan
+                route
             }
         }
     }
 
     fn retry(&mut self, now: Instant) {
-        if !self.delivery.is_parked() {
+        if !self.delivery.is_blocked() {
             return;
         }
-        self.delivery.retry(self.patience.is_some_and(|at| at <= now));
-        if !self.delivery.is_parked() {
-            self.patience = None;
-            self.processed += std::mem::take(&mut self.parked_bytes);
+        self.delivery.retry(self.block_deadline.is_some_and(|at| at <= now));
+        if !self.delivery.is_blocked() {
+            self.block_deadline = None;
+            self.processed += std::mem::take(&mut self.blocked_bytes);
         }
     }
 
-    /// Opens the account of a run that wants a result; refuses the run when too many are open. A session is told so.
+    /// Starts tracking a run's result. Returns `None` at a limit, after sending the refusal if the sender is a client.
     fn open_ack(&self, wants: Wants, run: &Run, token: u64, deadline: Instant) -> Option<Arc<Ack>> {
-        let reply = match &self.home {
-            Home::Session(outbox) => Reply::Session(Arc::clone(outbox)),
-            Home::Node(remote) => Reply::Node(remote.open_result(token)?),
+        let reply = match &self.sender {
+            Sender::Client(client) => Reply::Client(Arc::clone(&client.outgoing)),
+            Sender::Node(remote) => remote.open_result(token)?,
         };
-        let slot = Slot::take(&self.acks_open, self.hub.config().max_open_acks);
-        let is_full = slot.is_none();
-        let ack = Ack::new(wants, reply, slot, deadline, run.first_seq, run.messages);
-        let is_session = matches!(self.home, Home::Session(_));
-        let (limit, refusal) = if is_session && wants == Wants::Confirmed && run.memory.is_none() {
+        let permit = Permit::take(&self.acks_open, self.hub.shared.config.max_open_acks);
+        let is_full = permit.is_none();
+        let ack = Ack::new(wants, reply, permit, deadline, run.first_seq, run.messages);
+        let is_client = matches!(self.sender, Sender::Client(_));
+        let (limit, refusal) = if is_client && wants == Wants::Confirmed && run.memory.is_none() {
             (Limit::QueueMemory, RefusedRun::QueueMemory)
         } else if is_full {
             (Limit::OpenAcks, RefusedRun::OpenAcks)
         } else {
             return Some(ack);
         };
-        self.hub.shared().metrics.limit_refused(limit).inc();
-        if is_session {
+        self.hub.shared.metrics.limit_refused(limit).inc();
+        if is_client {
             ack.refuse(refusal);
         }
         None
     }
 
-    /// Remembers to settle an account at its deadline.
+    /// Schedules a result to expire at its deadline.
     fn watch(&mut self, ack: Arc<Ack>) {
-        if self.acks.len() / 2 >= self.hub.config().max_open_acks {
-            // Half of them at least are settled: no more may be open.
+        if self.acks.len() / 2 >= self.hub.shared.config.max_open_acks {
+            // At most `max_open_acks` are unsettled, so this removes at least half.
             self.acks.retain(|_, ack| !ack.is_settled());
         }
         self.acks_made += 1;
-        self.acks.insert((ack.deadline(), self.acks_made), ack);
+        self.acks.insert((ack.deadline, self.acks_made), ack);
     }
 
     fn expire_acks(&mut self, now: Instant) {
@@ -504,26 +482,15 @@ impl Publisher {
 }
 
 impl Drop for Publisher {
-    /// A session drains its publisher before it ends; what is held back even so is dropped and counted.
+    /// Counts the remaining runs as dropped. A connection normally drains its publisher first.
     fn drop(&mut self) {
         let reason = DropReason::Draining;
-        self.delivery.miss_parked(reason);
+        self.delivery.miss_blocked(reason);
         for waiting in std::mem::take(&mut self.waiting) {
-            if let Waiting::Work(Work { run, audience, .. }) = waiting {
-                let plan = self.find_plan(&run.topic);
-                miss_all(&self.hub, &plan, &Slice::whole(Arc::new(run)), &audience, reason);
+            if let Waiting::Run(PendingRun { run, audience, .. }) = waiting {
+                let route = self.find_route(&run.topic);
+                miss_all(&self.hub, &route, &Slice::whole(Arc::new(run)), &audience, reason);
             }
         }
     }
-}
-
-/// The last message of a slice in memory of its own, so that it does not pin the run; `None` when it clears the topic.
-fn retained_copy(slice: &Slice, shared: &crate::hub::Shared) -> Option<Slice> {
-    let last = slice.last();
-    let (_, entry) = sinew_wire::entry::Entries::new(last.block()).next()?;
-    if entry.payload.is_empty() {
-        return None;
-    }
-    let copy = Run { retained: true, ack: None, ..last.to_run(&shared.budget) };
-    Some(Slice::whole(Arc::new(copy)))
 }

@@ -1,4 +1,4 @@
-//! What the live view is told of a run that a client of this node has published.
+//! Publish events for the live view.
 
 use std::time::Instant;
 
@@ -7,16 +7,16 @@ use sinew_topic::Topic;
 use sinew_wire::live::{Kind, Outcome};
 use sinew_wire::{PublishResult, RefusedRun};
 
-/// The run.
+/// A run that a client of this node has published.
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct PublishEvent {
     pub(crate) topic: Topic,
     pub(crate) messages: u32,
     /// Other nodes that got a copy.
     pub(crate) nodes: usize,
 }
 
-impl Published {
+impl PublishEvent {
     pub(crate) fn emit(self, events: &Events, outcome: Outcome, since: Option<Instant>) {
         let Self { topic, messages, nodes } = self;
         events.emit(|| RoutingEvent {
@@ -31,16 +31,15 @@ impl Published {
     }
 }
 
-/// The run, and whom to tell of its result.
+/// An event that waits for the run's result.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub(crate) struct PendingEvent {
     pub(crate) events: Events,
-    pub(crate) published: Published,
+    pub(crate) published: PublishEvent,
     pub(crate) received: Instant,
 }
 
-impl Report {
-    /// The result is known.
+impl PendingEvent {
     pub(crate) fn emit(self, result: &PublishResult) {
         let outcome = match result.refusal {
             Some(RefusedRun::NoSubscribers) => Outcome::Unheard,

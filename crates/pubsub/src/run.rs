@@ -1,14 +1,18 @@
+//! Runs, their validation, and the slices of them that queues hold.
+
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sinew_connection::WriteBatch;
 use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::Topic;
-use sinew_wire::{PeerId, entry};
+use sinew_wire::{Features, PeerId, Refusal, entry, pack};
 
-use crate::ack::{Ack, Wants};
+use crate::config::RunLimits;
+use crate::confirm::{Ack, Wants};
 
-/// Who published: one client object of one peer.
+/// Identifies a publisher: one client object of one peer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Origin {
     /// The authenticated peer.
@@ -17,16 +21,16 @@ pub struct Origin {
     pub instance: u64,
 }
 
-/// Messages of one topic, validated, held once for all their subscribers.
+/// Validated consecutive messages of one publisher on one topic. All subscribers share one copy.
 #[derive(Debug)]
 pub struct Run {
     /// Topic of every message.
     pub topic: Topic,
-    /// Who published.
+    /// The publisher.
     pub origin: Arc<Origin>,
-    /// The block of entries; passed [`entry::validate`].
+    /// The encoded messages, checked by [`entry::validate`].
     pub entries: Bytes,
-    /// The same block as it was packed by the publisher.
+    /// The compressed entries, if the publisher sent them that way.
     pub packed: Option<Bytes>,
     /// Number of entries.
     pub messages: u32,
@@ -38,22 +42,78 @@ pub struct Run {
     pub any_id: bool,
     /// When the node read it.
     pub received: Instant,
-    /// When it stops being worth delivering.
+    /// When its time to live ends.
     pub expires: Option<Instant>,
     /// Whether it is a retained value, delivered because a subscription asked for the last one.
     pub retained: bool,
-    /// Who wants to know what became of it.
+    /// Collects the result, if the publisher asked for one.
     pub ack: Option<Arc<Ack>>,
-    /// Its share of the node's queue memory; `None` when the budget had no room, and then it is never queued.
+    /// Its reservation of queue memory. `None` if the budget was exhausted; such a run is never queued.
     pub memory: Option<Reservation>,
 }
 
 impl Run {
-    /// What one run costs beside its entries: the struct, its shared counters, its place in the allocator.
+    /// Bytes charged per run on top of its entries, for the struct, reference counts and allocator overhead.
     pub const OVERHEAD: usize = 256;
 }
 
-/// A consecutive part of a [`Run`], as it stands in a queue: a reference, no bytes.
+/// The unchecked body of a frame, with the header fields that describe it.
+#[derive(Debug, Clone, Copy)]
+pub struct Block<'a> {
+    /// The entries, packed or not.
+    pub bytes: &'a [u8],
+    /// Whether they are packed by lz4.
+    pub packed: bool,
+    /// Bytes of the entries, unpacked.
+    pub entries_len: u32,
+    /// How many messages they hold.
+    pub messages: u32,
+    /// Sequence number of the first one.
+    pub first_seq: u64,
+    /// Time to live from now on, in milliseconds; 0 for none.
+    pub ttl_ms: u32,
+}
+
+impl Block<'_> {
+    /// Validates the block and copies it once, into an allocation of exactly its size.
+    pub(crate) fn into_run(
+        self,
+        topic: Topic,
+        origin: &Arc<Origin>,
+        limits: &RunLimits,
+        budget: &Arc<Budget>,
+        now: Instant,
+    ) -> Result<Run, Refusal> {
+        let (entries, packed) = if self.packed {
+            let entries = pack::unpack(self.bytes, self.entries_len, &limits.frame)?;
+            (Bytes::from(entries), Some(Bytes::copy_from_slice(self.bytes)))
+        } else {
+            (Bytes::copy_from_slice(self.bytes), None)
+        };
+        let summary = entry::validate(&entries, &limits.entry)?;
+        if summary.messages != self.messages as usize {
+            return Err(Refusal::Protocol("the message count of a run differs from its header".to_owned()));
+        }
+        let charge = entries.len() + packed.as_ref().map_or(0, Bytes::len) + Run::OVERHEAD;
+        Ok(Run {
+            topic,
+            origin: Arc::clone(origin),
+            entries,
+            packed,
+            messages: self.messages,
+            first_seq: self.first_seq,
+            any_headers: summary.any_headers,
+            any_id: summary.any_id,
+            received: now,
+            expires: (self.ttl_ms > 0).then(|| now + Duration::from_millis(self.ttl_ms.into())),
+            retained: false,
+            ack: None,
+            memory: budget.try_reserve(charge),
+        })
+    }
+}
+
+/// A reference to consecutive messages of a [`Run`]. Queues hold slices.
 #[derive(Debug, Clone)]
 pub struct Slice {
     run: Arc<Run>,
@@ -65,18 +125,18 @@ pub struct Slice {
 }
 
 impl Slice {
-    /// Bit of `first`, far above the most messages of a run: it came from another node, and is not forwarded again.
+    /// Flag in `first`, above any message index: the slice came from another node.
     const FOREIGN: u32 = 1 << 31;
 
-    /// Likewise: it has been in a queue, and whoever wanted to know that was told.
+    /// Flag: the slice has been queued before, and counted in its publisher's report.
     const QUEUED: u32 = 1 << 30;
 
-    /// Likewise: the node that forwarded it got it from the publisher's node, and had no member with room.
+    /// Flag: the slice has been forwarded twice, because the first node had no member with room.
     const PASSED_ON: u32 = 1 << 29;
 
     const MARKS: u32 = Self::FOREIGN | Self::QUEUED | Self::PASSED_ON;
 
-    /// A part is small when its run takes so many times its memory.
+    /// [`Slice::unpinned`] copies a slice if its run is at least this many times larger.
     const SMALL_PART: usize = 8;
 
     /// The whole run.
@@ -87,7 +147,7 @@ impl Slice {
         Self { run, start: 0, end, first: 0, messages }
     }
 
-    /// The whole run, which another node forwarded to this one: the publisher's, or one that passes it on.
+    /// The whole of a run that another node has forwarded.
     pub(crate) fn foreign(run: Arc<Run>, passed_on: bool) -> Self {
         let first = if passed_on { Self::FOREIGN | Self::PASSED_ON } else { Self::FOREIGN };
         Self { first, ..Self::whole(run) }
@@ -101,19 +161,19 @@ impl Slice {
         self.first & Self::PASSED_ON != 0
     }
 
-    /// As it comes out of one queue for another.
+    /// Marks a slice that has left a queue, so that a report does not count it twice.
     pub(crate) fn requeued(self) -> Self {
         Self { first: self.first | Self::QUEUED, ..self }
     }
 
-    /// The ack of the run if it is still to be told what becomes of this slice.
+    /// The run's ack, if it still needs the outcome of this slice.
     pub(crate) fn awaited(&self) -> Option<&Arc<Ack>> {
-        self.run.ack.as_ref().filter(|ack| ack.wants() == Wants::Confirmed || self.first & Self::QUEUED == 0)
+        self.run.ack.as_ref().filter(|ack| ack.wants == Wants::Confirmed || self.first & Self::QUEUED == 0)
     }
 
-    /// The ack of the run if it wants to know what is queued, and was not told of this slice.
+    /// As [`Self::awaited`], but only for an ack with [`Wants::Queued`].
     pub(crate) fn reported(&self) -> Option<&Arc<Ack>> {
-        self.awaited().filter(|ack| ack.wants() == Wants::Queued)
+        self.awaited().filter(|ack| ack.wants == Wants::Queued)
     }
 
     /// The run it is a part of.
@@ -131,18 +191,30 @@ impl Slice {
         &self.run.entries[self.start as usize..self.end as usize]
     }
 
-    /// Its entries, sharing the run's memory.
-    pub fn shared_block(&self) -> Bytes {
-        self.run.entries.slice(self.start as usize..self.end as usize)
+    /// Whether it was published at level acked.
+    pub(crate) fn is_acked(&self) -> bool {
+        self.run.ack.as_ref().is_some_and(|ack| ack.wants == Wants::Confirmed)
     }
 
-    /// The packed form, when this is the whole run and there is one.
-    pub fn packed(&self) -> Option<&Bytes> {
-        self.run.packed.as_ref().filter(|_| self.messages == self.run.messages)
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
+        self.run.expires.is_some_and(|at| at <= now)
+    }
+
+    /// The publisher's compressed block, if this is the whole run and a peer with `features` can read it.
+    pub(crate) fn packed(&self, features: Features) -> Option<&Bytes> {
+        self.run.packed.as_ref().filter(|_| self.messages == self.run.messages && features.contains(Features::LZ4))
+    }
+
+    /// Appends the body of a frame: `packed` if given, otherwise the entries.
+    #[inline]
+    pub(crate) fn write_body(&self, packed: Option<&Bytes>, batch: &mut WriteBatch) {
+        let body = packed.map_or_else(|| self.block(), AsRef::as_ref);
+        let share = || packed.unwrap_or(&self.run.entries).slice_ref(body);
+        batch.body(body.len(), |out| out.extend_from_slice(body), share);
     }
 
     /// Splits into single messages, each with its entry.
-    pub fn singles(&self) -> impl Iterator<Item = (Self, entry::Entry<'_>)> {
+    pub(crate) fn singles(&self) -> impl Iterator<Item = (Self, entry::Entry<'_>)> {
         entry::Entries::new(self.block()).enumerate().map(|(i, (offset, entry))| {
             let start = self.start + offset as u32;
             let end = start + entry.encoded_len() as u32;
@@ -150,7 +222,7 @@ impl Slice {
         })
     }
 
-    /// Joins with the slice that follows directly; hands it back when it does not follow.
+    /// Appends `next` if it follows directly in the same run. Otherwise fails with it.
     pub fn join(&mut self, next: Self) -> Result<(), Self> {
         if Arc::ptr_eq(&self.run, &next.run) && self.end == next.start {
             self.end = next.end;
@@ -161,7 +233,7 @@ impl Slice {
         }
     }
 
-    /// The same messages as a run in memory of its own.
+    /// Copies the messages into a new run.
     pub(crate) fn to_run(&self, budget: &Arc<Budget>) -> Run {
         let run = &self.run;
         Run {
@@ -171,17 +243,13 @@ impl Slice {
             packed: None,
             messages: self.messages,
             first_seq: self.first_seq(),
-            any_headers: run.any_headers,
-            any_id: run.any_id,
-            received: run.received,
-            expires: run.expires,
-            retained: run.retained,
             ack: run.ack.clone(),
             memory: budget.try_reserve(self.bytes() + Run::OVERHEAD),
+            ..**run
         }
     }
 
-    /// For who may keep it for long: a part that is small against its run is copied, so that it does not pin all of it.
+    /// Copies a small part of a large run, so that keeping it for long does not keep the whole run in memory.
     pub(crate) fn unpinned(self, budget: &Arc<Budget>) -> Self {
         if self.bytes() + Run::OVERHEAD > self.run.entries.len() / Self::SMALL_PART {
             return self;
@@ -214,13 +282,7 @@ impl Batch for Slice {
 
     fn split_front(&mut self, n: usize) -> Self {
         let len = entry::prefix_len(self.block(), n) as u32;
-        let front = Self {
-            run: Arc::clone(&self.run),
-            start: self.start,
-            end: self.start + len,
-            first: self.first,
-            messages: n as u32,
-        };
+        let front = Self { end: self.start + len, messages: n as u32, ..self.clone() };
         self.start += len;
         self.first += n as u32;
         self.messages -= n as u32;
@@ -239,7 +301,7 @@ pub(crate) mod testing {
 
     use super::*;
 
-    /// Messages of one byte each, 9 with what is around it.
+    /// Messages with one byte of payload, 9 bytes each when encoded.
     pub(crate) fn slice(first_seq: u64, messages: u32) -> Slice {
         let mut block = BytesMut::new();
         for _ in 0..messages {

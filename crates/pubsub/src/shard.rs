@@ -1,3 +1,5 @@
+//! One partition of the patterns, routes and retained values.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -6,93 +8,83 @@ use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use sinew_topic::{Pattern, PatternTrie, Topic};
 
-use crate::interest::NodeInterest;
-use crate::plan::{Interested, Matched, Plan};
-use crate::plan_cache::{AllPlans, PlanCache};
-use crate::remote::Remote;
-use crate::retained::{AllRetained, Retained};
+use crate::node::Remote;
+use crate::reach::NodeInterest;
+use crate::retained::{Retained, RetainedTotals};
+use crate::route::{Interested, Matched, Route};
+use crate::route_cache::{RouteCache, RouteTotals};
 use crate::subscription::Subscription;
 
-/// One stripe of the service's state: the topics whose first token hashes here, and every pattern that could match
-/// one of them.
+/// The topics whose first token hashes to this shard, and every pattern that could match one of them.
 #[derive(Debug)]
 pub(crate) struct Shard {
-    /// Rises with every change of subscriptions, under both locks; a plan of another generation is stale.
-    generation: AtomicU64,
-    /// Locked before `state`. A match over many patterns takes long: it holds up those that change them, and nobody else.
+    /// Incremented under both locks whenever a subscription changes, which makes all routes stale.
+    generation: Arc<AtomicU64>,
+    /// Locked before `state`. It has its own lock so that a slow match delays only changes of subscriptions.
     patterns: RwLock<Patterns>,
     /// Held for microseconds, never across an await.
-    state: Mutex<ShardState>,
+    pub(crate) state: Mutex<ShardState>,
 }
 
-/// Patterns, and whose they are.
+/// The patterns and their subscribers.
 #[derive(Debug)]
 struct Patterns {
     trie: PatternTrie<u64>,
     subscriptions: HashMap<u64, Arc<Subscription>>,
-    /// What other nodes are interested in, under keys from the same counter.
+    /// The patterns of other nodes. Their keys never collide with those of `subscriptions`.
     interests: HashMap<u64, Interested>,
 }
 
 #[derive(Debug)]
 pub(crate) struct ShardState {
-    plans: PlanCache,
+    pub(crate) routes: RouteCache,
     pub(crate) retained: Retained,
 }
 
-/// The plan of a topic, which holds for as long as the state is locked.
-pub(crate) struct Found<'a> {
-    pub(crate) plan: Arc<Plan>,
-    /// It was remembered.
+/// A route that stays current while `state` is locked.
+pub(crate) struct LockedRoute<'a> {
+    pub(crate) route: Arc<Route>,
+    /// Whether it came from the cache.
     pub(crate) cached: bool,
     pub(crate) state: MutexGuard<'a, ShardState>,
 }
 
 impl Shard {
-    pub(crate) fn new(plans: &Arc<AllPlans>, retained: &Arc<AllRetained>) -> Self {
+    pub(crate) fn new(routes: &Arc<RouteTotals>, retained: &Arc<RetainedTotals>) -> Self {
         let patterns = Patterns { trie: PatternTrie::new(), subscriptions: HashMap::new(), interests: HashMap::new() };
         let state =
-            ShardState { plans: PlanCache::new(Arc::clone(plans)), retained: Retained::new(Arc::clone(retained)) };
-        Self { generation: AtomicU64::new(0), patterns: RwLock::new(patterns), state: Mutex::new(state) }
+            ShardState { routes: RouteCache::new(Arc::clone(routes)), retained: Retained::new(Arc::clone(retained)) };
+        Self { generation: Arc::default(), patterns: RwLock::new(patterns), state: Mutex::new(state) }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, ShardState> {
-        self.state.lock()
-    }
-
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
-    }
-
-    /// The plan of a topic: remembered if it is of this generation, else matched anew. `index` is the number of this shard.
-    pub(crate) fn plan(&self, topic: &Topic, index: usize, lanes: usize) -> Found<'_> {
+    /// Returns the cached route of a topic if it is current, and otherwise builds a new one.
+    pub(crate) fn route(&self, topic: &Topic, workers: usize) -> LockedRoute<'_> {
         let mut state = self.state.lock();
-        let known = state.plans.get(topic).map(Arc::clone);
-        if let Some(plan) = known.as_ref().filter(|plan| plan.generation == self.generation()) {
-            return Found { plan: Arc::clone(plan), cached: true, state };
+        let known = state.routes.get(topic).map(Arc::clone);
+        if let Some(route) = known.as_ref().filter(|route| route.is_current()) {
+            return LockedRoute { route: Arc::clone(route), cached: true, state };
         }
         drop(state);
         let counts = known.map(|stale| Arc::clone(&stale.counts)).unwrap_or_default();
         let patterns = self.patterns.read();
-        let plan = Plan::new(topic.clone(), index, self.generation(), patterns.matching(topic), lanes, counts);
-        let plan = Arc::new(plan);
+        let route = Route::new(topic.clone(), Arc::clone(&self.generation), patterns.matching(topic), workers, counts);
+        let route = Arc::new(route);
         let mut state = self.state.lock();
-        state.plans.put(Arc::clone(&plan));
-        Found { plan, cached: false, state }
+        state.routes.put(Arc::clone(&route));
+        LockedRoute { route, cached: false, state }
     }
 
-    /// Puts a subscription in place, after queueing the retained values it asked for. Whatever is published from
-    /// here on finds it, and no longer the former one.
+    /// Atomically removes `former`, queues the retained values if requested, and adds the subscription.
     pub(crate) fn insert(&self, subscription: &Arc<Subscription>, former: Option<&Subscription>, now: Instant) {
         self.change(|patterns, state| {
             if let Some(former) = former {
                 patterns.remove(former);
             }
-            if subscription.wants_last() {
+            if subscription.spec.last {
                 subscription.push(state.retained.matching(subscription.pattern(), now));
             }
-            patterns.trie.insert(subscription.pattern(), subscription.key());
-            patterns.subscriptions.insert(subscription.key(), Arc::clone(subscription));
+            patterns.trie.insert(subscription.pattern(), subscription.key);
+            patterns.subscriptions.insert(subscription.key, Arc::clone(subscription));
         });
     }
 
@@ -100,7 +92,7 @@ impl Shard {
         self.change(|patterns, _| patterns.remove(subscription));
     }
 
-    /// What another node is interested in under this key, from here on.
+    /// Adds or replaces another node's interest in a pattern.
     pub(crate) fn set_interest(&self, key: u64, pattern: &Pattern, remote: &Arc<Remote>, interest: &Arc<NodeInterest>) {
         self.change(|patterns, _| {
             patterns.trie.insert(pattern, key);
@@ -116,8 +108,8 @@ impl Shard {
         });
     }
 
-    /// Whether another node or a client is there has changed: plans are made anew.
-    pub(crate) fn reconsider(&self) {
+    /// Makes all routes stale, after a node or client has become unreachable or has come back.
+    pub(crate) fn invalidate_routes(&self) {
         self.change(|_, _| {});
     }
 
@@ -129,7 +121,7 @@ impl Shard {
 
     fn change(&self, change: impl FnOnce(&mut Patterns, &ShardState)) {
         let mut patterns = self.patterns.write();
-        // A retained value is stored under this lock, while the plan that it was published by holds.
+        // Publishers store retained values under this lock, and rely on their route staying current meanwhile.
         let state = self.state.lock();
         change(&mut patterns, &state);
         self.generation.fetch_add(1, Ordering::Release);
@@ -138,8 +130,8 @@ impl Shard {
 
 impl Patterns {
     fn remove(&mut self, subscription: &Subscription) {
-        self.trie.remove(subscription.pattern(), &subscription.key());
-        self.subscriptions.remove(&subscription.key());
+        self.trie.remove(subscription.pattern(), &subscription.key);
+        self.subscriptions.remove(&subscription.key);
     }
 
     fn matching(&self, topic: &Topic) -> Matched {
@@ -149,12 +141,5 @@ impl Patterns {
             None => matched.remote.extend(self.interests.get(&key).cloned()),
         });
         matched
-    }
-}
-
-impl ShardState {
-    /// Topics whose plans are remembered, the most recently used first.
-    pub(crate) fn plans(&self) -> impl Iterator<Item = &Arc<Plan>> {
-        self.plans.iter()
     }
 }

@@ -1,78 +1,53 @@
-mod leaving;
-mod queueing;
-mod sending;
+//! A subscription as a subscriber: queueing runs for it, and writing them to its client.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+pub(crate) mod absence;
+pub(crate) mod closing;
+pub(crate) mod local;
+mod pressure;
+pub(crate) mod spec;
+mod untaken;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use sinew_core::{self as flow, Limits, Queue, SendWindow};
-use sinew_topic::{Pattern, Topic};
-use sinew_wire::{Limit, Policy};
-
-use crate::backlog::{Backlog, Load};
-use crate::hub::Shared;
-use crate::lag::Lag;
-use crate::outbox::Outbox;
-use crate::run::Slice;
-use crate::suspended::Absence;
-use crate::untaken::Untaken;
 use sinew_connection::{Outgoing, Source, WriteBatch};
+use sinew_core::{Batch, Limits, Overgranted, Queue, SendWindow};
+use sinew_observe::DropReason;
+use sinew_topic::{Pattern, Topic};
+use sinew_wire::deliver::{DeliverHeader, Flags};
+use sinew_wire::{Control, Headers, Policy, encode_control};
+use tokio::sync::Notify;
 
-pub(crate) use leaving::Leaving;
-pub(crate) use queueing::count_unqueued;
+use crate::client::ClientState;
+use crate::confirm::{Ack, Wants};
+use crate::run::Slice;
+use crate::subscriber::{Backlog, Lag, Load, Shared, wake_all};
+use crate::subscription::absence::MissedCounters;
+use crate::subscription::spec::SubscriptionSpec;
+use crate::subscription::untaken::Untaken;
+use crate::trace::trace_delivery;
 
-/// What a client asks for.
-#[derive(Debug, Clone)]
-pub struct SubscriptionSpec {
-    /// The client's number for it.
-    pub number: u32,
-    /// What it wants to hear.
-    pub pattern: Pattern,
-    /// Queue group.
-    pub group: Option<Arc<str>>,
-    /// What to do when the queue is full.
-    pub policy: Policy,
-    /// Most messages queued; 0 for the node's limit.
-    pub buffer: usize,
-    /// Whether to begin with retained values.
-    pub last: bool,
-    /// Entry bytes that may be sent before credit returns.
-    pub window: u64,
-}
-
-/// Why a subscription is refused.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SubscribeError {
-    /// The node has no room for another one, or not for such a long queue.
-    #[error("limit {limit} reached: at most {allowed}")]
-    Limit {
-        /// Which limit.
-        limit: Limit,
-        /// Its value.
-        allowed: usize,
-    },
-}
-
-/// What the queue of policy `latest` keeps one message of.
+/// Topic and `key` header. Policy `latest` keeps one message for each.
 type LatestKey = (Topic, Box<[u8]>);
 
-/// One subscription: its queue, its credit, its place in the session's outbox.
+/// A client's subscription, with its queue and its credit window.
 #[derive(Debug)]
 pub struct Subscription {
-    key: u64,
-    /// The first version of the node's interest that may have it.
-    known_by: u64,
-    spec: SubscriptionSpec,
-    /// Messages it may queue.
-    capacity: usize,
+    pub(crate) key: u64,
+    /// The first version of the node's interest that can include it.
+    pub(crate) since_version: u64,
+    pub(crate) spec: SubscriptionSpec,
+    /// The delivery worker that serves it. `None` for policy `block`, where the publisher always delivers itself.
+    pub(crate) worker: Option<u32>,
     shared: Arc<Shared>,
-    outbox: Arc<Outbox>,
-    load: Load,
-    /// Its queue group counts it among those that do not answer. Changed under the lock of the interest.
-    passed_over: AtomicBool,
-    /// Its client has fallen silent, and may come back: [`PubSub::suspend`](crate::PubSub::suspend).
+    pub(crate) client: Arc<ClientState>,
+    pub(crate) load: Load,
+    /// Whether the node's interest counts it as a silent member. Changed under the lock of the interest feed.
+    pub(crate) counted_silent: AtomicBool,
+    /// Its client was lost and may resume. See [`PubSub::suspend`](crate::PubSub::suspend).
     suspended: AtomicBool,
     state: Mutex<State>,
 }
@@ -83,41 +58,33 @@ struct State {
     window: SendWindow,
     missed: Lag,
     backlog: Backlog,
-    /// Counted in the outbox as one that has something queued.
+    /// Whether the outgoing queue counts this queue as non-empty.
     unsent: bool,
     /// For members of queue groups.
     untaken: Option<Box<Untaken>>,
-    /// A member of a queue group whose client does not answer: it is sent nothing, so that others can have it.
+    /// A group member whose client is not responding. Nothing is sent to it, so its messages can still fail over.
     silent: bool,
-    /// Messages that the client was sent, or told to have missed. It counts them too, over all sessions with this node.
+    /// Messages sent or reported as missed. The client keeps the same count across its connections to this node.
     position: u64,
-    /// Once it is suspended.
-    absence: Option<Box<Absence>>,
+    /// Set when it is suspended.
+    absence: Option<Box<Suspension>>,
 }
 
-/// How far a subscriber is behind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lagging {
-    /// Messages queued.
-    pub queued: usize,
-    /// Messages that may be queued.
-    pub capacity: usize,
-    /// Entry bytes queued.
-    pub queued_bytes: usize,
-    /// Entry bytes that may be queued, unless memory is short.
-    pub capacity_bytes: usize,
-    /// Messages it did not get, since it subscribed.
-    pub missed: u64,
-    /// When it missed one last.
-    pub last_missed: Option<Instant>,
+#[derive(Debug, Default)]
+struct Suspension {
+    counts: MissedCounters,
+    /// The subscription with which the client has resumed.
+    successor: Weak<Subscription>,
 }
 
 impl Subscription {
     pub(crate) fn new(
-        (key, known_by): (u64, u64),
+        key: u64,
+        since_version: u64,
+        position: u64,
         spec: SubscriptionSpec,
         shared: Arc<Shared>,
-        outbox: Arc<Outbox>,
+        client: Arc<ClientState>,
     ) -> Self {
         let config = &shared.config;
         let buffer = match spec.buffer {
@@ -126,38 +93,29 @@ impl Subscription {
         };
         let limits = Limits { messages: buffer, bytes: config.max_queue_bytes };
         let policy = match spec.policy {
-            // `block` is a matter between publisher and queue; once it lags, it drops the oldest.
-            Policy::DropOldest | Policy::Block => flow::Policy::DropOldest,
-            Policy::DropNewest => flow::Policy::DropNewest,
-            Policy::Latest => flow::Policy::Latest,
+            // `offer` implements blocking. After a timeout the queue drops its oldest messages.
+            Policy::DropOldest | Policy::Block => sinew_core::Policy::DropOldest,
+            Policy::DropNewest => sinew_core::Policy::DropNewest,
+            Policy::Latest => sinew_core::Policy::Latest,
         };
         let window = SendWindow::new(spec.window.clamp(1, config.max_window));
         let queue = Queue::new(limits, policy);
         let untaken = spec.group.is_some().then(Box::default);
         let (missed, backlog) = (Lag::default(), Backlog::default());
         let state =
-            State { queue, window, missed, backlog, unsent: false, untaken, silent: false, position: 0, absence: None };
+            State { queue, window, missed, backlog, unsent: false, untaken, silent: false, position, absence: None };
         Self {
             key,
-            known_by,
+            since_version,
+            worker: (spec.policy != Policy::Block).then_some((key % config.workers as u64) as u32),
             spec,
-            capacity: buffer,
             shared,
-            outbox,
+            client,
             load: Load::default(),
-            passed_over: AtomicBool::new(false),
+            counted_silent: AtomicBool::new(false),
             suspended: AtomicBool::new(false),
             state: Mutex::new(state),
         }
-    }
-
-    pub(crate) const fn key(&self) -> u64 {
-        self.key
-    }
-
-    /// The first version of the interest here that may have it.
-    pub(crate) const fn known_by(&self) -> u64 {
-        self.known_by
     }
 
     /// The client's number for it.
@@ -170,87 +128,218 @@ impl Subscription {
         &self.spec.pattern
     }
 
-    pub(crate) const fn policy(&self) -> Policy {
-        self.spec.policy
-    }
-
     /// The queue group that it is a member of.
     pub const fn group(&self) -> Option<&Arc<str>> {
         self.spec.group.as_ref()
     }
 
-    pub(crate) const fn wants_last(&self) -> bool {
-        self.spec.last
+    /// Queues slices without waiting. If the queue is full, its policy decides what to drop.
+    pub(crate) fn push(self: &Arc<Self>, slices: impl IntoIterator<Item = Slice>) {
+        let mut state = self.state.lock();
+        for slice in slices {
+            self.push_locked(&mut state, slice);
+        }
+        self.after_push(state);
     }
 
-    pub(crate) const fn lane(&self, lanes: usize) -> usize {
-        (self.key % lanes as u64) as usize
+    /// Queues a slice. The publisher must keep a returned part and retry when `waiter` is notified.
+    ///
+    /// A part is returned only at level acked, under policy `block`, or by a closed member of a queue group. Otherwise
+    /// this behaves as [`Subscription::push`].
+    pub(crate) fn offer(self: &Arc<Self>, slice: Slice, waiter: &Arc<Notify>) -> Option<Slice> {
+        let acked = slice.is_acked();
+        let mut state = self.state.lock();
+        if state.backlog.closed && self.spec.group.is_some() {
+            // The publisher's route is stale. Its retry gives the share to another member.
+            drop(state);
+            waiter.notify_one();
+            return Some(slice);
+        }
+        let waits = acked || self.spec.policy == Policy::Block;
+        if state.backlog.closed || state.backlog.lagging || !waits || self.spec.policy == Policy::Latest {
+            self.push_locked(&mut state, slice);
+            self.after_push(state);
+            return None;
+        }
+        let rest = self.fill_locked(&mut state, slice);
+        if rest.is_some() {
+            state.backlog.waiters.add(waiter);
+        }
+        self.after_push(state);
+        rest
     }
 
-    pub(crate) const fn outbox(&self) -> &Arc<Outbox> {
-        &self.outbox
+    fn fill_locked(&self, state: &mut State, slice: Slice) -> Option<Slice> {
+        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.config.max_queue_bytes, slice.bytes()));
+        let messages = slice.messages();
+        let ack = slice.reported().cloned();
+        let rest = state.queue.push_or_return(slice).err();
+        if let Some(ack) = ack {
+            self.queued_for(&ack, (messages - rest.as_ref().map_or(0, Batch::messages)) as u64);
+        }
+        rest
     }
 
-    pub(crate) const fn passed_over(&self) -> &AtomicBool {
-        &self.passed_over
-    }
-
-    pub(crate) fn is_suspended(&self) -> bool {
-        self.suspended.load(Ordering::Acquire)
-    }
-
-    /// Of a member of a queue group: by it the group chooses.
-    pub(crate) fn load(&self) -> u64 {
-        self.load.get()
-    }
-
-    /// Messages queued now.
-    pub fn queued(&self) -> usize {
-        self.state.lock().queue.messages()
-    }
-
-    /// Messages that it has matched: sent, reported as missed, or still queued.
-    pub fn matched(&self) -> u64 {
-        let state = self.state.lock();
-        state.position.saturating_add(state.queue.messages() as u64)
-    }
-
-    /// How far it is behind now.
-    pub fn lagging(&self) -> Lagging {
-        let state = self.state.lock();
-        Lagging {
-            queued: state.queue.messages(),
-            capacity: self.capacity,
-            queued_bytes: state.queue.bytes(),
-            capacity_bytes: self.shared.config.max_queue_bytes,
-            missed: state.missed.total(),
-            last_missed: state.missed.last(),
+    fn push_locked(&self, state: &mut State, mut slice: Slice) {
+        if state.backlog.closed {
+            return self.miss_locked(state, &slice, DropReason::SubscriberGone);
+        }
+        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.config.max_queue_bytes, slice.bytes()));
+        let (ack, messages, mut refused) = (slice.reported().cloned(), slice.messages() as u64, 0);
+        let State { queue, missed, .. } = state;
+        let shared = &self.shared;
+        let mut dropped = |slice: Slice, reason: sinew_core::DropReason| {
+            let reason = match reason {
+                sinew_core::DropReason::Conflated => DropReason::Conflated,
+                _ => DropReason::QueueFull,
+            };
+            if matches!((&ack, &slice.run().ack), (Some(ours), Some(its)) if Arc::ptr_eq(ours, its)) {
+                refused += slice.messages() as u64;
+            }
+            self.drop_queued(missed, slice, reason);
+        };
+        if self.spec.policy != Policy::Latest {
+            let rest = queue.push(slice, dropped);
+            debug_assert!(rest.is_ok(), "only Policy::Block returns a rest");
+        } else if slice.run().any_headers {
+            for (single, entry) in slice.singles() {
+                let key = Headers::decode(entry.headers).ok().and_then(|headers| headers.get("key"));
+                let key = (single.run().topic.clone(), Box::from(key.unwrap_or_default()));
+                queue.push_latest(key, single.unpinned(&shared.budget), &mut dropped);
+            }
+        } else {
+            // Without headers all messages of a run have the same key.
+            if messages > 1 {
+                dropped(slice.split_front(messages as usize - 1), sinew_core::DropReason::Conflated);
+            }
+            let key = (slice.run().topic.clone(), Box::default());
+            queue.push_latest(key, slice.unpinned(&shared.budget), dropped);
+        }
+        if let Some(ack) = ack {
+            let refused = messages.min(refused);
+            self.queued_for(&ack, messages - refused);
+            ack.dropped(refused);
         }
     }
 
-    /// Lists it in the outbox when there is something to send, and credit to send it.
+    /// Counts queued messages in the publisher's report: as delivered, or as unknown if the client is silent.
+    fn queued_for(&self, ack: &Ack, messages: u64) {
+        if self.client.is_silent() { ack.unknown(messages) } else { ack.delivered(messages) }
+    }
+
+    /// Reports missed messages to the client that were dropped and counted elsewhere, such as on another node.
+    pub(crate) fn missed_elsewhere(self: &Arc<Self>, messages: u64) {
+        let mut state = self.state.lock();
+        state.missed.add(messages);
+        self.after_push(state);
+    }
+
+    /// Counts messages that never entered the queue. The subscriber sees them in its next `Lagged`.
+    fn miss_locked(&self, state: &mut State, slice: &Slice, reason: DropReason) {
+        state.missed.add(slice.messages() as u64);
+        self.shared.drop_slice(slice, 1, reason);
+    }
+
+    /// Counts messages that the queue dropped. Only a publisher at level acked still waits for their result.
+    fn drop_queued(&self, missed: &mut Lag, slice: Slice, reason: DropReason) {
+        missed.add(slice.messages() as u64);
+        self.shared.drop_slice(&slice.requeued(), 1, reason);
+    }
+
+    /// Accepts credit for `bytes` of entries. Fails if the client returns more than it was sent.
+    pub fn grant(self: &Arc<Self>, bytes: u64) -> Result<(), Overgranted> {
+        let mut state = self.state.lock();
+        state.window.grant(bytes)?;
+        if let Some(untaken) = &mut state.untaken {
+            untaken.credit(bytes);
+        }
+        self.after_push(state);
+        Ok(())
+    }
+
+    /// Writes a deliver frame. Returns the token that the client must confirm, or 0 for none.
+    fn encode(&self, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
+        let run = slice.run();
+        let ack = match &run.ack {
+            Some(ack) if ack.wants == Wants::Confirmed => self.client.expect_ack(ack, slice.messages() as u64, now),
+            _ => 0,
+        };
+        let packed = slice.packed(self.client.features);
+        let mut flags = Flags::default();
+        if run.retained {
+            flags = flags.with(Flags::RETAINED);
+        }
+        if packed.is_some() {
+            flags = flags.with(Flags::PACKED);
+        }
+        let header = DeliverHeader {
+            flags,
+            topic: run.topic.as_str(),
+            messages: slice.messages() as u32,
+            first_seq: slice.first_seq(),
+            subscription: self.spec.number,
+            entries_len: slice.bytes() as u32,
+            ack,
+            instance: run.origin.instance,
+            publisher: run.origin.peer,
+        };
+        let len = packed.map_or_else(|| slice.bytes(), Bytes::len);
+        match self.spec.group {
+            // Shares keep separate frames, because they fail over one by one.
+            Some(_) => header.encode(len, batch.head()),
+            None => batch.run_head(&header, len),
+        }
+        slice.write_body(packed, batch);
+        ack
+    }
+
+    /// For a suspended subscription whose client has resumed: passes the missed count to the new subscription.
+    #[cold]
+    fn report_to_successor(&self, mut state: MutexGuard<'_, State>) {
+        let State { absence, missed, .. } = &mut *state;
+        let Some(absence) = absence else { return };
+        let Some(successor) = absence.successor.upgrade() else { return };
+        let passed = absence.counts.take();
+        let missed = missed.take_unreported() + passed;
+        drop(state);
+        if missed > 0 {
+            self.shared.metrics.dropped(DropReason::SubscriberGone).inc_by(passed);
+            successor.missed_elsewhere(missed);
+        }
+    }
+
+    /// Schedules the subscription in the outgoing queue if it has something to send and the credit for it.
     fn after_push(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.backlog.closed {
-            return self.hand_on(state);
+            return self.report_to_successor(state);
         }
-        self.note(&mut state);
-        let list = state.has_work() && !state.backlog.listed;
-        state.backlog.listed |= list;
+        self.update_accounting(&mut state);
+        let schedule = state.has_work() && !state.backlog.scheduled;
+        state.backlog.scheduled |= schedule;
         drop(state);
-        if list {
-            self.outbox.schedule(Arc::<Self>::clone(self));
+        if schedule {
+            self.client.outgoing.schedule(Arc::<Self>::clone(self));
         }
     }
 
-    /// After a change of the queue: keeps what others see of it up to date.
-    fn note(&self, state: &mut State) {
+    /// Unlocks the queue after messages have left it, and wakes the publishers that wait for room.
+    #[inline]
+    fn after_pop(&self, mut state: MutexGuard<'_, State>) {
+        self.update_accounting(&mut state);
+        let waiters = state.backlog.waiters.take();
+        drop(state);
+        wake_all(waiters);
+    }
+
+    /// Updates the charged memory, the outgoing queue's count and the load, after the queue has changed.
+    fn update_accounting(&self, state: &mut State) {
         let untaken = state.untaken.as_ref().map_or(0, |untaken| untaken.memory());
         state.backlog.charge(state.queue.memory() + untaken, &self.shared.budget);
         if state.unsent == state.queue.is_empty() {
             state.unsent = !state.unsent;
-            self.outbox.count_unsent(state.unsent);
+            self.client.outgoing.count_unsent(state.unsent);
         }
-        // Only groups ask for it.
+        // Only queue groups read the load.
         if self.spec.group.is_some() {
             self.load.set(match state.backlog.closed || !state.queue.has_room() {
                 _ if state.silent => Load::SILENT,
@@ -259,21 +348,64 @@ impl Subscription {
             });
         }
     }
-
-    pub(crate) fn is_closed(&self) -> bool {
-        self.state.lock().backlog.closed
-    }
 }
 
 impl State {
     fn has_work(&self) -> bool {
         !self.backlog.closed
-            && (self.missed.is_untold() || (!self.queue.is_empty() && self.window.available() > 0 && !self.silent))
+            && (self.missed.has_unreported() || (!self.queue.is_empty() && self.window.available() > 0 && !self.silent))
     }
 }
 
 impl Source for Subscription {
     fn write(&self, _: &Outgoing, now: Instant, max_bytes: usize, batch: &mut WriteBatch) -> bool {
-        self.take(now, max_bytes, batch)
+        let mut state = self.state.lock();
+        let until = batch.gathered() + max_bytes;
+        let mut sent = 0;
+        let mut oldest = None;
+        while !state.backlog.closed {
+            if state.missed.has_unreported() {
+                let missed = state.missed.take_unreported();
+                state.position = state.position.wrapping_add(missed);
+                encode_control(&Control::Lagged { subscription: self.spec.number, missed }, batch.head());
+            }
+            let room = until.saturating_sub(batch.gathered());
+            let allowed = usize::try_from(state.window.available()).unwrap_or(0).min(room);
+            if allowed == 0 || state.silent {
+                break;
+            }
+            let Some(slice) = state.queue.pop(allowed) else { break };
+            if slice.is_expired(now) {
+                self.drop_queued(&mut state.missed, slice, DropReason::Expired);
+                continue;
+            }
+            state.window.spend(slice.bytes());
+            sent += slice.messages() as u64;
+            oldest.get_or_insert(slice.run().received);
+            if slice.run().any_headers {
+                trace_delivery(&slice, &self.shared.metrics.spans);
+            }
+            let token = self.encode(&slice, now, batch);
+            if let Some(untaken) = &mut state.untaken {
+                untaken.push(slice, token);
+                if self.shared.is_memory_short() {
+                    // Forget two for each one added, so that the list shrinks.
+                    untaken.forget();
+                    untaken.forget();
+                }
+            }
+        }
+        state.position = state.position.wrapping_add(sent);
+        if state.queue.is_empty() {
+            state.backlog.lagging = false;
+        }
+        state.backlog.scheduled = state.has_work();
+        let again = state.backlog.scheduled;
+        self.after_pop(state);
+        if let Some(received) = oldest {
+            self.shared.metrics.delivered.inc_by(sent);
+            self.shared.metrics.deliver_seconds.observe(now.saturating_duration_since(received), sent);
+        }
+        again
     }
 }

@@ -1,64 +1,59 @@
-//! What the node itself says and hears on reserved names, by the same ways as the messages of clients.
+//! The node's own subscriptions and publisher, on reserved topics.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use sinew_topic::Topic;
+use sinew_topic::{Pattern, Topic};
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::{Features, PeerId, Refusal};
+use sinew_wire::{Features, PeerId, Policy, Refusal};
 
-use crate::block::Block;
+use crate::client::ClientState;
 use crate::hub::PubSub;
-use crate::outbox::Outbox;
 use crate::publisher::{Publisher, Submission};
-use crate::run::{Origin, Slice};
-use crate::subscription::{Leaving, Subscription};
+use crate::run::{Block, Origin, Slice};
+use crate::subscribe::Predecessor;
+use crate::subscription::Subscription;
+use crate::subscription::closing::CloseCause;
+use crate::subscription::spec::SubscriptionSpec;
 
 /// Entry bytes that a tap takes out of its queue at a time.
 const TAKE_BYTES: usize = 128 << 10;
 
-/// A subscription of the node itself, from [`PubSub::tap`]: its messages are handed over in this process. It ends when this
-/// is dropped.
+/// An in-process subscription of the node itself, from [`PubSub::tap`]. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Tap {
     hub: PubSub,
     subscription: Arc<Subscription>,
-    outbox: Arc<Outbox>,
     slices: Vec<Slice>,
 }
 
 /// A message that a [`Tap`] got.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
-    /// Who published it: this node, or the node whose link it came over. Nobody else can.
+    /// The publishing node. It is authentic: a node can publish on reserved topics only under its own id.
     pub from: PeerId,
-    /// On which name.
+    /// The topic.
     pub topic: Topic,
-    /// What it says; shares the memory of the run that it came in.
+    /// The payload. It shares the memory of its run.
     pub payload: Bytes,
-    /// Its headers, encoded and checked; share the same memory.
+    /// The validated, encoded headers. They share the memory of the run too.
     pub headers: Bytes,
 }
 
 impl Tap {
-    pub(crate) const fn new(hub: PubSub, subscription: Arc<Subscription>, outbox: Arc<Outbox>) -> Self {
-        Self { hub, subscription, outbox, slices: Vec::new() }
-    }
-
     /// Waits until there may be something to [take](Self::take). Cancel safe.
     pub async fn ready(&self) {
-        self.outbox.woken().await;
+        self.subscription.client.outgoing.woken().await;
     }
 
-    /// What has come, in the order of each publisher, up to about 128 KiB; nothing if nothing has. [`Tap::ready`] returns at once
-    /// while there is more. Returns how many messages were given up since the last call because a queue was full, here or on
-    /// their way.
+    /// Passes up to about 128 KiB of queued messages to `heard`, in each publisher's order. [`Tap::ready`] returns
+    /// immediately if there are more. Returns how many messages any node has dropped for this tap since the last call.
     pub fn take(&mut self, now: Instant, mut heard: impl FnMut(Heard)) -> u64 {
-        self.outbox.unschedule_all();
+        self.subscription.client.outgoing.unschedule_all();
         let (missed, more) = self.subscription.take_slices(now, TAKE_BYTES, &mut self.slices);
         if more {
-            self.outbox.wake();
+            self.subscription.client.outgoing.wake();
         }
         for slice in self.slices.drain(..) {
             let run = slice.run();
@@ -70,7 +65,7 @@ impl Tap {
         missed
     }
 
-    /// Tells how many messages are queued, for as long as somebody wants to know.
+    /// Returns a function that reads the number of queued messages. It does not keep the tap alive.
     pub fn depth(&self) -> impl Fn() -> usize + Send + Sync + 'static {
         let subscription = Arc::downgrade(&self.subscription);
         move || subscription.upgrade().map_or(0, |subscription| subscription.queued())
@@ -79,9 +74,9 @@ impl Tap {
 
 impl Drop for Tap {
     fn drop(&mut self) {
-        // What is left was for nobody but who drops this.
-        self.hub.take_away(&self.subscription, Leaving::Unsubscribed);
-        self.outbox.abandon();
+        // The remaining messages have no other reader, so they are not counted as dropped.
+        self.hub.uninstall(&self.subscription, CloseCause::Unsubscribed);
+        self.subscription.client.abandon();
     }
 }
 
@@ -93,41 +88,35 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    pub(crate) fn new(hub: PubSub, node: PeerId, instance: u64) -> Self {
-        let origin = Arc::new(Origin { peer: node, instance });
-        // Nothing is asked of it, so nothing is ever put in here.
-        Self { publisher: hub.publisher(origin, Outbox::new(Features::default())), next_seq: 1 }
-    }
-
-    /// Largest payload that every node of the realm takes.
+    /// The largest payload that the nodes of the realm accept.
     pub fn max_payload(&self) -> usize {
-        self.publisher.hub().forwarding().limits.entry.payload
+        self.publisher.hub.shared.forwarding.limits.entry.payload
     }
 
-    /// Largest encoded headers that every node of the realm takes.
+    /// The largest encoded headers that the nodes of the realm accept.
     pub fn max_headers(&self) -> usize {
-        self.publisher.hub().forwarding().limits.entry.headers
+        self.publisher.hub.shared.forwarding.limits.entry.headers
     }
 
-    /// Publishes to whoever is subscribed now, without waiting: nobody can hold a node back.
+    /// Publishes to the current subscribers. Never waits.
     ///
     /// # Errors
     ///
-    /// A payload above [`Announcer::max_payload`]. [`Refusal::Unavailable`] while another node holds this publisher back, which
-    /// none has a reason to.
+    /// The payload exceeds [`Announcer::max_payload`]. [`Refusal::Unavailable`] while another node has put this
+    /// publisher on hold, which a correct node never does.
     pub fn publish(&mut self, topic: &Topic, payload: &[u8], now: Instant) -> Result<(), Refusal> {
         self.publish_with(topic, b"", payload, now)
     }
 
-    /// [`Announcer::publish`] with encoded headers, of at most [`Announcer::max_headers`].
+    /// As [`Announcer::publish`], with encoded headers.
     ///
     /// # Errors
     ///
-    /// The same, and headers above their limit.
+    /// Also fails if the headers exceed [`Announcer::max_headers`].
     pub fn publish_with(&mut self, topic: &Topic, headers: &[u8], payload: &[u8], now: Instant) -> Result<(), Refusal> {
         self.publisher.advance(now);
-        if self.publisher.is_parked() {
-            return Err(Refusal::Unavailable("a node holds the node's own messages back".to_owned()));
+        if self.publisher.is_blocked() {
+            return Err(Refusal::Unavailable("another node has put this node's own messages on hold".to_owned()));
         }
         let entry = Entry { id: b"", headers, payload };
         let mut entries = BytesMut::with_capacity(entry.encoded_len());
@@ -140,7 +129,7 @@ impl Announcer {
             first_seq: self.next_seq,
             ttl_ms: 0,
         };
-        let limits = self.publisher.hub().forwarding().limits;
+        let limits = self.publisher.hub.shared.forwarding.limits;
         let run = self.publisher.read(topic.clone(), block, &limits, now)?;
         self.next_seq += 1;
         let submission =
@@ -148,5 +137,31 @@ impl Announcer {
         self.publisher.submit(submission, now);
         self.publisher.take_processed();
         Ok(())
+    }
+}
+
+impl PubSub {
+    /// Subscribes the node itself to reserved topics. This does not count against the subscription limit. Beyond
+    /// `buffer` queued messages the oldest are dropped.
+    pub fn tap(&self, pattern: Pattern, buffer: usize, now: Instant) -> Tap {
+        let client = ClientState::new(Features::default());
+        let spec = SubscriptionSpec {
+            number: 0,
+            pattern,
+            group: None,
+            policy: Policy::DropOldest,
+            buffer,
+            last: false,
+            window: u64::MAX,
+        };
+        let subscription = self.install(&Predecessor::default(), spec, &client, now, || {});
+        Tap { hub: self.clone(), subscription, slices: Vec::new() }
+    }
+
+    /// Creates the publisher for the node's own messages on reserved topics.
+    pub fn announcer(&self, node: PeerId) -> Announcer {
+        let origin = Arc::new(Origin { peer: node, instance: self.0.random_start() });
+        // It asks for no results, so its outgoing queue stays empty.
+        Announcer { publisher: self.publisher(origin, ClientState::new(Features::default())), next_seq: 1 }
     }
 }

@@ -1,4 +1,4 @@
-//! The part of this node in traces that applications record: see [`sinew_observe::Spans`].
+//! Spans for traced messages: see [`sinew_observe::Spans`].
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -10,8 +10,8 @@ use sinew_wire::{Headers, TraceContext, entry};
 
 use crate::run::{Origin, Run, Slice};
 
-/// A run that a client of this node publishes, as far as traces want to know of it.
-pub(crate) struct Traced {
+/// The fields of a client's run that its publish spans need.
+pub(crate) struct TracedRun {
     topic: Topic,
     origin: Arc<Origin>,
     entries: Bytes,
@@ -19,20 +19,25 @@ pub(crate) struct Traced {
     received: Instant,
 }
 
-impl Traced {
-    /// Nearly always none: spans are exported, and the run has headers.
-    pub(crate) fn of(run: &Run, spans: &Spans) -> Option<Self> {
-        (run.any_headers && spans.wanted()).then(|| Self {
+impl TracedRun {
+    pub(crate) fn new(run: &Run) -> Self {
+        let Run { first_seq, received, .. } = *run;
+        Self {
             topic: run.topic.clone(),
             origin: Arc::clone(&run.origin),
             entries: run.entries.clone(),
-            first_seq: run.first_seq,
-            received: run.received,
-        })
+            first_seq,
+            received,
+        }
     }
 
-    /// It was handed to queues and other nodes.
-    pub(crate) fn published(self, spans: &Spans, outcome: (&'static str, bool), reached: (u64, u64)) {
+    /// Emits a publish span for each traced message. Later drops in a queue show as missing deliver spans.
+    pub(crate) fn published(self, spans: &Spans, matched: u64, nodes: usize, has_memory: bool) {
+        let outcome = match matched {
+            0 => ("unheard", false),
+            _ if has_memory => ("ok", false),
+            _ => ("dropped", true),
+        };
         for (seq, parent) in contexts(self.first_seq, &self.entries) {
             spans.emit(|| Span {
                 parent,
@@ -43,16 +48,16 @@ impl Traced {
                 took: self.received.elapsed(),
                 outcome,
                 other: None,
-                reached: Some(reached),
+                reached: Some((matched, nodes as u64)),
             });
         }
     }
 }
 
-/// Messages go to a subscriber. What was caused by their publication, whichever node that was on.
-pub(crate) fn delivered(slice: &Slice, spans: &Spans) {
+/// Emits a deliver span for each traced message. Its parent is the publish span, which may be on another node.
+pub(crate) fn trace_delivery(slice: &Slice, spans: &Spans) {
     let run = slice.run();
-    if !run.any_headers || !spans.wanted() {
+    if !spans.wanted() {
         return;
     }
     let origin = &run.origin;
@@ -73,7 +78,7 @@ pub(crate) fn delivered(slice: &Slice, spans: &Spans) {
 
 /// The messages of a block that belong to recorded traces, with their sequence numbers.
 fn contexts(first_seq: u64, block: &[u8]) -> impl Iterator<Item = (u64, TraceContext)> {
-    // The last number there is has no next one: a stranger may have chosen it.
+    // Wrapping, because `first_seq` is untrusted.
     let seqs = (0..).map(move |n| first_seq.wrapping_add(n));
     let numbered = seqs.zip(entry::Entries::new(block)).filter(|(_, (_, entry))| !entry.headers.is_empty());
     numbered.filter_map(|(seq, (_, entry))| Some((seq, TraceContext::sampled(&Headers::decode(entry.headers).ok()?)?)))

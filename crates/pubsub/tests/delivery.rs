@@ -1,4 +1,4 @@
-//! What reaches whom: plans, order, queue groups, retained values, ids, time to live.
+//! Delivery on one node: routes, order, queue groups, retained values, ids, time to live.
 
 mod support;
 
@@ -158,13 +158,13 @@ async fn what_was_meant_for_a_member_that_has_left_goes_to_the_others() {
     audience.iter().for_each(|client| _ = client.subscribe(1, "jobs"));
     publisher.publish("jobs", &["0"]);
     assert_eq!(leaver.payloads(1), ["0"]);
-    // It waits for the delivery workers, and knows the members there are now.
+    // The run waits for the delivery workers, with a route that lists the current members.
     publisher.publish_with("jobs", &["1"], Options { wants: Some(Wants::Confirmed), ..Options::default() });
-    assert!(publisher.publisher.is_parked());
+    assert!(publisher.publisher.is_blocked());
     service.hub.unsubscribe(&leaving);
     stayer.subscribe_with(1, "jobs", group);
     let woken = publisher.publisher.woken();
-    while publisher.publisher.is_parked() {
+    while publisher.publisher.is_blocked() {
         woken.notified().await;
         publisher.publisher.advance(Instant::now());
     }
@@ -258,7 +258,7 @@ async fn fewer_topics_are_remembered_when_each_has_many_subscribers() {
     assert_eq!(remembered(), ["d", "c"], "ten topics have room for 2,560 targets");
 }
 
-/// However many cores it has, and whether its topics begin alike or not.
+/// This holds for any number of shards, even if all topics fall into one.
 #[tokio::test]
 async fn the_bounds_of_retained_values_and_plans_are_the_nodes() {
     let config = || PubSubConfig { shards: 16, retained_values: 320, plan_cache: 320, ..PubSubConfig::default() };
@@ -301,7 +301,7 @@ async fn many_subscribers_are_served_by_the_workers_in_order() {
     let acked = Options { wants: Some(Wants::Confirmed), ..Options::default() };
     publisher.publish_with("wide", &["last"], acked);
     let woken = publisher.publisher.woken();
-    while publisher.publisher.is_parked() {
+    while publisher.publisher.is_blocked() {
         woken.notified().await;
         publisher.publisher.advance(Instant::now());
     }

@@ -1,4 +1,4 @@
-//! Shares of queue groups: what a member can't take, does not answer for, or leaves behind goes to another.
+//! Failover in queue groups when a member is full, silent or gone.
 
 mod support;
 
@@ -52,7 +52,7 @@ fn confirm(client: &Client) -> Vec<String> {
     let mut got = Vec::new();
     for seen in client.read() {
         if let Seen::Message { payload, ack, .. } = seen {
-            client.outbox.confirm(ack);
+            client.state.confirm(ack);
             got.push(payload);
         }
     }
@@ -66,12 +66,12 @@ async fn a_member_that_does_not_answer_is_passed_over() {
     join(&silent);
     publish(&mut publisher, &numbers(0..10), Options::default());
     join(&other);
-    silent.outbox.set_silent(true);
+    silent.set_silent(true);
     assert_eq!(other.payloads(1), numbers(0..10), "what was queued for it");
     publish(&mut publisher, &numbers(10..20), Options::default());
     assert_eq!(other.payloads(1), numbers(10..20));
     assert!(silent.payloads(1).is_empty());
-    silent.outbox.set_silent(false);
+    silent.set_silent(false);
     publish(&mut publisher, &numbers(20..30), Options::default());
     assert_eq!(silent.payloads(1).len() + other.payloads(1).len(), 10);
     publish(&mut publisher, &numbers(30..40), Options::default());
@@ -84,13 +84,13 @@ async fn a_group_in_which_nobody_answers_keeps_its_queues_in_order() {
     let (mut publisher, silent) = (service.client(1), worker(&service, 2));
     join(&silent);
     publish(&mut publisher, &numbers(0..10), Options::default());
-    silent.outbox.set_silent(true);
+    silent.set_silent(true);
     publish(&mut publisher, &numbers(10..20), Options::default());
-    silent.outbox.set_silent(false);
+    silent.set_silent(false);
     assert_eq!(silent.payloads(1), numbers(0..20));
 }
 
-/// At level acked a message may come twice, and so another member gets what may have been lost.
+/// Level acked allows repeats, so messages that may be lost go to another member.
 #[tokio::test]
 async fn what_a_silent_member_has_not_confirmed_goes_to_another_too() {
     let service = service();
@@ -99,17 +99,17 @@ async fn what_a_silent_member_has_not_confirmed_goes_to_another_too() {
     publish(&mut publisher, &numbers(0..10), acked());
     assert_eq!(silent.payloads(1), numbers(0..10));
     join(&other);
-    silent.outbox.set_silent(true);
-    // It is dead, and loses nothing that another has by now.
+    silent.set_silent(true);
+    // Its death drops nothing that has already failed over.
     service.hub.end(&member);
-    silent.outbox.abandon();
+    silent.state.abandon();
     assert_eq!(confirm(&other), numbers(0..10));
     assert_eq!(service.dropped(DropReason::SubscriberGone), 0);
     let result = result(&publisher);
     assert_eq!((result.matched, result.delivered, result.dropped, result.unknown), (10, 10, 0, 0));
 }
 
-/// At level fire none may come twice: it is not known whether they were taken.
+/// Level fire allows no repeats, and the member may have taken these messages.
 #[tokio::test]
 async fn what_a_dead_member_was_sent_at_level_fire_is_counted_as_dropped() {
     let service = service();
@@ -120,9 +120,9 @@ async fn what_a_dead_member_was_sent_at_level_fire_is_counted_as_dropped() {
     member.grant(4 * 9).expect("credit for what it has taken");
     publish(&mut publisher, &numbers(10..15), Options::default());
     join(&other);
-    dead.outbox.set_silent(true);
+    dead.set_silent(true);
     service.hub.end(&member);
-    dead.outbox.abandon();
+    dead.state.abandon();
     assert_eq!(other.payloads(1), numbers(10..15), "these were not sent");
     assert_eq!(service.dropped(DropReason::SubscriberGone), 6);
 }
@@ -175,7 +175,7 @@ async fn nobody_is_told_that_a_silent_subscriber_got_something() {
     let service = service();
     let (mut publisher, silent) = (service.client(1), service.client(2));
     silent.subscribe(1, "jobs.a");
-    silent.outbox.set_silent(true);
+    silent.set_silent(true);
     publish(&mut publisher, &numbers(0..3), Options { wants: Some(Wants::Queued), ..Options::default() });
     let result = result(&publisher);
     assert_eq!((result.matched, result.delivered, result.unknown), (3, 0, 3));
@@ -194,7 +194,7 @@ async fn what_a_stalled_member_has_no_room_for_goes_to_an_idle_one_wherever_it_i
     let mut got = Vec::new();
     for number in 0..100 {
         publisher.publish("jobs.a", &[&format!("{number:0992}")]);
-        assert!(!publisher.publisher.is_parked());
+        assert!(!publisher.publisher.is_blocked());
         mesh.settle();
         let more = idle.payloads(1);
         taking.grant(1_000 * more.len() as u64).expect("credit for what it has taken");
@@ -205,7 +205,7 @@ async fn what_a_stalled_member_has_no_room_for_goes_to_an_idle_one_wherever_it_i
     assert_eq!((dropped(0), dropped(1)), (0, 0));
 }
 
-/// Node 1 was chosen while its member answered.
+/// Node 1 was chosen while its member was responsive.
 #[tokio::test]
 async fn a_share_is_passed_on_once_by_a_node_whose_members_do_not_answer() {
     let mut mesh = Mesh::new(3);
@@ -218,10 +218,10 @@ async fn a_share_is_passed_on_once_by_a_node_whose_members_do_not_answer() {
     mesh.settle();
     let other = worker(&mesh.nodes[2].service, 3);
     join(&other);
-    // It gets the very same messages for somebody else, too.
+    // The node gets the same messages for another subscriber too.
     other.subscribe(2, "jobs.b");
     mesh.join();
-    silent.outbox.set_silent(true);
+    silent.set_silent(true);
     mesh.join();
     assert_eq!(confirm(&other), numbers(0..3));
     mesh.settle();
@@ -239,7 +239,7 @@ enum Step {
         node: usize,
         messages: usize,
     },
-    /// The client reads what there is, and says of a part of it that it has taken it.
+    /// The client reads everything and returns credit for a part.
     Read {
         member: usize,
         taken: usize,
@@ -277,7 +277,7 @@ const MEMBERS: usize = 7;
 struct Worker {
     client: Client,
     subscription: Option<Arc<Subscription>>,
-    /// Sizes of what it has and did not take.
+    /// Sizes of the messages received and not taken.
     has: Vec<(String, u64)>,
     taken: Vec<String>,
 }
@@ -304,7 +304,7 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let _guard = runtime.enter();
         let mut mesh = Mesh::new(NODES);
-        // One that always answers, and others on all nodes.
+        // One member that is always responsive, and more on all nodes.
         let mut members: Vec<Worker> = (0..=MEMBERS)
             .map(|i| {
                 let client = worker(&mesh.nodes[i % NODES].service, 100 + i as u64);
@@ -327,7 +327,7 @@ proptest! {
                     members[member].take(taken);
                 }
                 Step::Silent { member, on } if members[member].subscription.is_some() => {
-                    members[member].client.outbox.set_silent(on);
+                    members[member].client.set_silent(on);
                 }
                 Step::Unsubscribe { member } => {
                     if let Some(subscription) = members[member].subscription.take() {
@@ -338,9 +338,9 @@ proptest! {
                     let worker = &mut members[member];
                     if let Some(subscription) = worker.subscription.take() {
                         lost += worker.has.len();
-                        worker.client.outbox.set_silent(true);
+                        worker.client.set_silent(true);
                         mesh.nodes[member % NODES].service.hub.end(&subscription);
-                        worker.client.outbox.abandon();
+                        worker.client.state.abandon();
                     }
                 }
                 Step::Silent { .. } => {}
@@ -349,7 +349,7 @@ proptest! {
         }
         mesh.join();
         for worker in &mut members {
-            worker.client.outbox.set_silent(false);
+            worker.client.set_silent(false);
             worker.read();
             worker.take(usize::MAX);
         }

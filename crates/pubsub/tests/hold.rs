@@ -1,4 +1,4 @@
-//! Between nodes: full queues, who waits for whom, and what a stranger's numbers can do.
+//! Back pressure between nodes: full queues, holds, and invalid numbers from a peer.
 
 mod support;
 
@@ -28,7 +28,7 @@ fn tight(spec: &mut SubscriptionSpec) {
     (spec.policy, spec.buffer, spec.window) = (Policy::Block, 2, 1);
 }
 
-/// Whether somebody has been woken since this was asked.
+/// Whether the waiter was notified since the last check.
 fn was_woken(woken: &Notify) -> bool {
     let mut context = Context::from_waker(Waker::noop());
     pin!(woken.notified()).poll(&mut context).is_ready()
@@ -71,14 +71,14 @@ async fn a_slow_blocking_subscriber_holds_back_its_publisher_and_nobody_else() {
         mesh.flow();
     }
     assert_eq!(mesh.remote(0, 1).stats().held, 1);
-    assert!(held.publisher.is_parked(), "it waits at its own node");
-    assert!(mesh.inbound(1, 0).is_parked());
+    assert!(held.publisher.is_blocked(), "it waits at its own node");
+    assert!(mesh.inbound(1, 0).is_blocked());
     for i in 0..100 {
         free.publish("quick", &[&i.to_string()]);
         mesh.flow();
         assert_eq!(quick.payloads(1), [i.to_string()]);
     }
-    assert!(!free.publisher.is_parked());
+    assert!(!free.publisher.is_blocked());
 
     let mut got = Vec::new();
     while got.len() < sent.len() {
@@ -86,7 +86,7 @@ async fn a_slow_blocking_subscriber_holds_back_its_publisher_and_nobody_else() {
         got.extend(slow.payloads(1));
         assert!(got.len() > before, "stuck at {before}");
         blocking.grant(10).expect("credit for what was sent");
-        // As the readers do: nobody tries again who was not woken.
+        // Like the real read loops, retry only after a wake-up.
         let now = mesh.now;
         let woken = mesh.inbound(1, 0).woken();
         if was_woken(&woken) {
@@ -101,7 +101,7 @@ async fn a_slow_blocking_subscriber_holds_back_its_publisher_and_nobody_else() {
     }
     assert_eq!(got, sent);
     assert_eq!(mesh.remote(0, 1).stats().held, 0);
-    assert!(!held.publisher.is_parked() && !mesh.inbound(1, 0).is_parked());
+    assert!(!held.publisher.is_blocked() && !mesh.inbound(1, 0).is_blocked());
     for node in &mesh.nodes {
         assert_eq!(node.service.metrics.dropped_sum(), 0);
     }
@@ -120,7 +120,7 @@ async fn who_is_held_back_sleeps_until_it_is_released() {
         mesh.flow();
     }
     let woken = held.publisher.woken();
-    assert!(held.publisher.is_parked() && !was_woken(&woken));
+    assert!(held.publisher.is_blocked() && !was_woken(&woken));
     free.publish("quick", &["1"]);
     mesh.flow();
     assert_eq!(quick.payloads(1), ["1"]);
@@ -140,15 +140,15 @@ async fn who_never_reads_costs_its_publisher_its_patience_and_learns_what_it_mis
         held.publish("slow", &[payload]);
         mesh.flow();
     }
-    assert!(held.publisher.is_parked());
-    // Both patiences end: first here, then there.
+    assert!(held.publisher.is_blocked());
+    // Both block timeouts pass, one after the other.
     let later = mesh.now + PATIENCE;
     held.publisher.advance(later);
-    assert!(!held.publisher.is_parked(), "it lags");
+    assert!(!held.publisher.is_blocked(), "it lags");
     for payload in &numbers(50..60) {
         held.publish("slow", &[payload]);
     }
-    assert!(!held.publisher.is_parked());
+    assert!(!held.publisher.is_blocked());
     mesh.now = later;
     mesh.inbound(1, 0).advance(later);
     mesh.settle();
@@ -192,8 +192,8 @@ async fn a_full_forward_queue_makes_only_those_wait_who_may() {
     working.publish("jobs", &["0", "1"]);
     let deadline = Some(Duration::from_secs(1));
     acked.publish_with("drop", &["x"], Options { wants: Some(Wants::Confirmed), deadline, ..Options::default() });
-    assert!(!dropping.publisher.is_parked() && !blocked.publisher.is_parked());
-    assert!(working.publisher.is_parked() && acked.publisher.is_parked(), "room for one of two, and for none");
+    assert!(!dropping.publisher.is_blocked() && !blocked.publisher.is_blocked());
+    assert!(working.publisher.is_blocked() && acked.publisher.is_blocked(), "room for one of two, and for none");
     let stats = mesh.remote(0, 1).stats();
     assert_eq!((stats.queued_messages, stats.max_messages, stats.dropped), (8, 8, 6));
 
@@ -247,7 +247,7 @@ async fn a_dead_link_costs_bounded_memory_and_every_loss_is_told() {
         publisher.publish(&format!("t.{}", i % 100), &[&payload]);
         assert!(mesh.nodes[0].service.budget.used() <= memory);
     }
-    // Somebody here is served all the same.
+    // A local subscriber still gets its messages.
     let here = mesh.nodes[0].service.client(3);
     here.subscribe(1, "live");
     publisher.publish("live", &["still"]);
@@ -291,9 +291,9 @@ async fn what_a_node_sends_beyond_its_share_of_the_memory_is_not_kept() {
         publisher.publish("slow", &[&payload]);
         mesh.settle();
     }
-    assert!(mesh.inbound(1, 0).is_parked());
+    assert!(mesh.inbound(1, 0).is_blocked());
     assert!(mesh.nodes[1].service.budget.used() < memory / 2);
-    // Two are queued; behind them waits a quarter of the memory.
+    // Two are queued, and the blocked runs use a quarter of the memory.
     assert_eq!(mesh.nodes[1].service.dropped(DropReason::QueueMemory), 60 - 2 - 25);
 }
 
@@ -306,13 +306,13 @@ async fn many_publishers_of_a_node_pass_through_a_few_places() {
     slow.subscribe_with(1, "slow", tight);
     mesh.join();
     let mut clients: Vec<Client> = (10..20).map(|i| mesh.nodes[0].service.client(i)).collect();
-    // One of them is parked, and stays while the others come and go.
+    // The blocked publisher stays while the others are evicted.
     let mut held = mesh.nodes[0].service.client(3);
     for payload in &numbers(0..12) {
         held.publish("slow", &[payload]);
         mesh.flow();
     }
-    assert!(mesh.inbound(1, 0).is_parked());
+    assert!(mesh.inbound(1, 0).is_blocked());
     for round in 0..20 {
         for (i, client) in clients.iter_mut().enumerate() {
             client.publish("a", &[&format!("{i}.{round}")]);
@@ -322,7 +322,7 @@ async fn many_publishers_of_a_node_pass_through_a_few_places() {
     let got = there.payloads(1);
     let expected: Vec<String> = (0..20).flat_map(|round| (0..10).map(move |i| format!("{i}.{round}"))).collect();
     assert_eq!(got, expected);
-    assert!(mesh.inbound(1, 0).is_parked(), "the idle ones went");
+    assert!(mesh.inbound(1, 0).is_blocked(), "the idle ones went");
     assert_eq!(mesh.nodes[1].service.metrics.dropped_sum(), 0);
 }
 
@@ -428,7 +428,7 @@ async fn a_group_with_room_nowhere_waits_and_a_removed_node_frees_who_waits_for_
     let (mut working, mut blocked) = (mesh.nodes[0].service.client(2), mesh.nodes[0].service.client(3));
     working.publish("jobs", &["1", "2", "3"]);
     blocked.publish("block", &["1"]);
-    assert!(working.publisher.is_parked() && blocked.publisher.is_parked());
+    assert!(working.publisher.is_blocked() && blocked.publisher.is_blocked());
     let heir = mesh.nodes[0].service.client(4);
     heir.subscribe_with(1, "jobs", group);
     mesh.remove(1);
@@ -436,7 +436,7 @@ async fn a_group_with_room_nowhere_waits_and_a_removed_node_frees_who_waits_for_
     assert!(was_woken(&working.publisher.woken()) && was_woken(&blocked.publisher.woken()));
     working.publisher.advance(now);
     blocked.publisher.advance(now);
-    assert!(!working.publisher.is_parked() && !blocked.publisher.is_parked());
+    assert!(!working.publisher.is_blocked() && !blocked.publisher.is_blocked());
     assert_eq!(heir.payloads(1), ["1", "2", "3"]);
     assert_eq!(mesh.nodes[0].service.dropped(DropReason::NodeGone), 1);
 }

@@ -1,12 +1,13 @@
-//! Full queues: who waits, for how long, who is told, and how much memory it takes.
+//! Full queues: blocking, timeouts, drop reports and memory use.
 
 mod support;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::{Next, WriteBatch};
 use sinew_observe::DropReason;
-use sinew_pubsub::{Next, PubSubConfig, SubscribeError, SubscriptionSpec, Wants, WriteBatch};
+use sinew_pubsub::{PubSubConfig, SubscribeError, SubscriptionSpec, Wants};
 use sinew_topic::Pattern;
 use sinew_wire::{Control, Limit, Policy, PublishResult, Refusal, RefusedRun};
 use support::{Client, Options, Seen, Service};
@@ -41,10 +42,10 @@ async fn an_acknowledged_run_is_settled_when_every_subscriber_has_confirmed() {
         [Seen::Message { ack, .. }, Seen::Message { ack: same, .. }] if ack == same => *ack,
         other => panic!("{other:?}"),
     };
-    one.outbox.confirm(token(&one));
-    one.outbox.confirm(12345);
+    one.state.confirm(token(&one));
+    one.state.confirm(12345);
     assert!(publisher.read().is_empty(), "one of two is not enough");
-    two.outbox.confirm(token(&two));
+    two.state.confirm(token(&two));
     let result = result(&publisher);
     assert_eq!((result.matched, result.delivered, result.dropped, result.unknown), (4, 4, 0, 0));
 }
@@ -58,7 +59,7 @@ async fn a_lost_subscriber_and_a_passed_deadline_are_unknown() {
     publisher.publish_with("a", &["1"], acked());
     lost.read();
     silent.read();
-    lost.outbox.abandon();
+    lost.state.abandon();
     assert!(publisher.read().is_empty());
     let deadline = publisher.publisher.deadline().expect("one is open");
     publisher.publisher.advance(deadline);
@@ -76,9 +77,9 @@ async fn who_never_confirms_is_not_remembered_for_ever() {
         publisher.publish_with("a", &["1"], acked());
         silent.read_at(after_the_deadline);
     }
-    let outbox = Arc::clone(&publisher.outbox);
+    let outgoing = Arc::clone(publisher.state.outgoing());
     drop(publisher);
-    assert!(Arc::strong_count(&outbox) < 2_000, "{} results are still to be sent", Arc::strong_count(&outbox));
+    assert!(Arc::strong_count(&outgoing) < 2_000, "{} results are still to be sent", Arc::strong_count(&outgoing));
 }
 
 #[tokio::test]
@@ -105,7 +106,7 @@ async fn policy_block_holds_the_publisher_back_and_keeps_order() {
     }
     publisher.publish("b", &["5"]);
     publisher.publisher.barrier(9);
-    assert!(publisher.publisher.is_parked());
+    assert!(publisher.publisher.is_blocked());
     assert_eq!(publisher.publisher.take_processed(), 2 * 9, "no credit for what waits");
     assert_eq!(quick.payloads(1), ["1", "2", "3"], "the fourth waits behind the third");
 
@@ -133,11 +134,11 @@ async fn policy_block_lags_after_its_patience_until_it_was_empty() {
     publisher.publish("a", &["0"]);
     assert_eq!(slow.payloads(1), ["0"]);
     publisher.publish("a", &["1", "2", "3"]);
-    assert!(publisher.publisher.is_parked());
+    assert!(publisher.publisher.is_blocked());
     publisher.publisher.advance(Instant::now() + Duration::from_secs(6));
-    assert!(!publisher.publisher.is_parked());
+    assert!(!publisher.publisher.is_blocked());
     publisher.publish("a", &["4"]);
-    assert!(!publisher.publisher.is_parked(), "it lags, nobody waits for it again");
+    assert!(!publisher.publisher.is_blocked(), "it lags, nobody waits for it again");
 
     blocking.grant(9).expect("credit");
     let seen = slow.read();
@@ -145,7 +146,7 @@ async fn policy_block_lags_after_its_patience_until_it_was_empty() {
     blocking.grant(9).expect("credit");
     assert_eq!(slow.payloads(1), ["4"]);
     publisher.publish("a", &["5", "6", "7"]);
-    assert!(publisher.publisher.is_parked(), "it was empty: it may hold back again");
+    assert!(publisher.publisher.is_blocked(), "it was empty: it may hold back again");
 }
 
 #[tokio::test]
@@ -157,14 +158,14 @@ async fn an_acknowledged_run_waits_for_a_full_queue_of_any_policy() {
     assert_eq!(slow.payloads(1), ["0"]);
     publisher.publish("a", &["1", "2"]);
     publisher.publish_with("a", &["3"], acked());
-    assert!(publisher.publisher.is_parked());
+    assert!(publisher.publisher.is_blocked());
     subscription.grant(9).expect("credit");
     assert_eq!(slow.payloads(1), ["1"]);
     publisher.publisher.advance(Instant::now());
-    assert!(!publisher.publisher.is_parked());
+    assert!(!publisher.publisher.is_blocked());
     assert_eq!(service.dropped(DropReason::QueueFull), 0);
 
-    // And one that never gets room is given up at its deadline, and says so.
+    // A run that never finds room is dropped at its deadline, and its result says so.
     publisher.publish_with("a", &["4"], Options { deadline: Some(Duration::from_secs(1)), ..acked() });
     publisher.publisher.advance(Instant::now() + Duration::from_secs(2));
     let given_up = result(&publisher);
@@ -190,7 +191,7 @@ async fn a_deadline_counts_from_the_arrival_also_of_those_who_wait_in_line() {
         other => panic!("{other:?}"),
     };
     assert_eq!(publisher.read().into_iter().map(dropped).collect::<Vec<_>>(), [(3, 1), (4, 1), (5, 1)]);
-    assert!(!publisher.publisher.is_parked());
+    assert!(!publisher.publisher.is_blocked());
 }
 
 #[tokio::test]
@@ -202,7 +203,7 @@ async fn no_part_of_a_run_overtakes_one_that_waits_for_the_same_queue() {
     let large = "x".repeat(900);
     let jobs: Vec<&str> = std::iter::repeat_n("x", 63).chain([&*large, "y"]).collect();
     publisher.publish("jobs", &jobs);
-    assert!(publisher.publisher.is_parked());
+    assert!(publisher.publisher.is_blocked());
     publisher.publisher.advance(Instant::now());
     let mut got = Vec::new();
     while got.len() < jobs.len() {
@@ -221,7 +222,7 @@ async fn a_subscriber_that_leaves_frees_who_waits_for_it() {
     let subscription = slow.subscribe_with(1, "a", tight);
     publisher.publish("a", &["1", "2"]);
     publisher.publish_with("a", &["3"], acked());
-    assert!(publisher.publisher.is_parked());
+    assert!(publisher.publisher.is_blocked());
     service.hub.unsubscribe(&subscription);
     publisher.publisher.woken().notified().await;
     publisher.publisher.advance(Instant::now());
@@ -235,7 +236,7 @@ async fn a_drain_waits_for_the_credit_of_what_is_queued() {
     let (mut publisher, mut slow) = (service.client(1), service.client(2));
     let subscription = slow.subscribe_with(1, "a", |spec| spec.window = 1);
     publisher.publish("a", &["1", "2", "3"]);
-    slow.outbox.close(Refusal::Draining, true);
+    slow.state.outgoing().close(Refusal::Draining, true);
     for payload in ["1", "2"] {
         assert_eq!(slow.payloads(1), [payload], "and no goodbye");
         slow.publisher.barrier(9);
@@ -243,7 +244,7 @@ async fn a_drain_waits_for_the_credit_of_what_is_queued() {
         subscription.grant(9).expect("credit for what was sent");
     }
     let mut batch = WriteBatch::default();
-    assert_eq!(slow.outbox.collect(Instant::now(), &mut batch, 1 << 20), Next::Finish(Refusal::Draining));
+    assert_eq!(slow.state.outgoing().collect(Instant::now(), &mut batch, 1 << 20), Next::Finish(Refusal::Draining));
     assert_eq!(subscription.queued(), 0);
 }
 
@@ -256,7 +257,7 @@ async fn an_empty_queue_takes_whatever_there_was_memory_for() {
     publisher.publish("a", &[&payload]);
     assert_eq!(subscriber.payloads(1), [&*payload]);
     publisher.publish_with("a", &[&payload], acked());
-    assert!(!publisher.publisher.is_parked());
+    assert!(!publisher.publisher.is_blocked());
     assert_eq!(subscriber.payloads(1), [&*payload]);
 }
 
@@ -292,7 +293,7 @@ async fn stalled_subscribers_stay_within_the_memory_of_the_node() {
             assert!(service.budget.used() <= memory);
         }
     }
-    // Somebody who reads is served all the same.
+    // A subscriber that reads still gets its messages.
     let reader = service.client(2);
     reader.subscribe(1, "live");
     for _ in 0..100 {
@@ -323,7 +324,7 @@ async fn what_waits_behind_a_parked_run_leaves_memory_to_the_others() {
     for _ in 0..1000 {
         blocked.publish("a", &["x"]);
     }
-    assert!(blocked.publisher.is_parked());
+    assert!(blocked.publisher.is_blocked());
     assert!(service.dropped(DropReason::QueueMemory) > 0, "what there is no room for is known at once");
     let (mut publisher, reader) = (service.client(3), service.client(4));
     reader.subscribe(1, "b");
@@ -331,7 +332,7 @@ async fn what_waits_behind_a_parked_run_leaves_memory_to_the_others() {
     assert_eq!(reader.payloads(1), ["still served"]);
 
     let processed = blocked.publisher.take_processed();
-    while blocked.publisher.is_parked() {
+    while blocked.publisher.is_blocked() {
         blocked.publisher.advance(Instant::now() + Duration::from_secs(6));
     }
     assert_eq!(processed + blocked.publisher.take_processed(), 1000 * 9, "all credit returns, in its turn");
@@ -355,8 +356,8 @@ async fn what_has_waited_for_long_is_worked_off_in_turns() {
     let later = Instant::now() + Duration::from_secs(6);
     let woken = publisher.publisher.woken();
     publisher.publisher.advance(later);
-    assert!(publisher.publisher.is_parked(), "it leaves some for later");
-    while publisher.publisher.is_parked() {
+    assert!(publisher.publisher.is_blocked(), "it leaves some for later");
+    while publisher.publisher.is_blocked() {
         // Nobody else wakes it.
         woken.notified().await;
         publisher.publisher.advance(later);
@@ -372,7 +373,7 @@ async fn a_longer_queue_than_the_node_allows_is_refused_by_name() {
         let pattern = Pattern::parse("a").expect("a valid pattern");
         let policy = Policy::DropOldest;
         let spec = SubscriptionSpec { number: 1, pattern, group: None, policy, buffer, last: false, window: 1 };
-        service.hub.subscribe(spec, &client.outbox, Instant::now(), || {})
+        service.hub.subscribe(spec, &client.state, Instant::now(), || {})
     };
     assert_eq!(subscribe(101).err(), Some(SubscribeError::Limit { limit: Limit::QueueMessages, allowed: 100 }));
     assert_eq!(service.metrics.limit_refused(Limit::QueueMessages).get(), 1);

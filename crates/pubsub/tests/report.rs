@@ -1,4 +1,4 @@
-//! What a publisher is told that asks what became of its messages, without waiting for anybody to confirm them.
+//! Publish reports, which count queued messages without waiting for confirmations.
 
 mod support;
 
@@ -57,7 +57,7 @@ async fn what_a_full_queue_refuses_was_not_delivered() {
         publisher.publish_with(topic, &["1", "2", "3"], report());
     }
     assert_eq!(results(&publisher), [(3, 2, 1, 0, 0), (3, 2, 1, 0, 0), (3, 1, 2, 0, 0)]);
-    // What was in the queue when it was reported, and goes later for the sake of another one, was delivered.
+    // A message reported as queued stays delivered, even if it is evicted later.
     publisher.publish_with("oldest", &["4"], report());
     assert_eq!(results(&publisher), [(1, 1, 0, 0, 0)]);
 }
@@ -70,8 +70,8 @@ async fn what_one_member_of_a_group_leaves_to_another_is_reported_once() {
     subscriber.subscribe_with(2, "a", |spec| (spec.policy, spec.buffer) = (Policy::Block, 1));
     publisher.publish("a", &["full"]);
     publisher.publish_with("a", &["reported"], report());
-    assert!(publisher.publisher.is_parked());
-    // The only member is the one that has it: the next one inherits.
+    assert!(publisher.publisher.is_blocked());
+    // The message goes to the only member, and fails over to the next one.
     let heir = service.client(3);
     heir.subscribe_with(1, "a", |spec| spec.group = Some("workers".into()));
     service.hub.unsubscribe(&member);

@@ -1,4 +1,4 @@
-//! Clients that have fallen silent and come back: received and missed make sent.
+//! Lost clients that resume: received plus missed equals sent.
 
 mod support;
 
@@ -17,7 +17,7 @@ fn service() -> Service {
     Service::start(PubSubConfig { shards: 4, ..PubSubConfig::default() })
 }
 
-/// A client object, on a link of its own each time.
+/// The same client object on a new connection.
 fn link(service: &Service) -> Client {
     service.client_with(2, Features::RESUMES)
 }
@@ -33,15 +33,15 @@ fn resume(service: &Service, client: &Client, pattern: &str, position: Option<u6
         window: 8 << 20,
     };
     let origin = client.publisher.origin();
-    service.hub.resume(spec, (origin, position), &client.outbox, Instant::now(), || {}).expect("is admitted")
+    service.hub.resume(spec, (origin, position), &client.state, Instant::now(), || {}).expect("is admitted")
 }
 
 fn suspend(service: &Service, client: &Client, subscription: &Arc<Subscription>) {
     service.hub.suspend(subscription, client.publisher.origin(), Instant::now());
-    client.outbox.abandon();
+    client.state.abandon();
 }
 
-/// Messages received, and how many it is told to have missed.
+/// Messages received, and messages reported as missed.
 fn sum(client: &Client) -> (u64, u64) {
     client.read().into_iter().fold((0, 0), |(received, missed), seen| match seen {
         Seen::Message { .. } => (received + 1, missed),
@@ -87,13 +87,13 @@ async fn another_subscription_of_the_same_number_has_missed_nothing() {
         assert_eq!((sum(&client), service.hub.suspended_subscriptions().0), ((0, 0), 0));
         service.hub.end(&subscription);
     }
-    // Nor has one that the node does not know any more.
+    // The same goes for a subscription that the node has forgotten.
     let client = link(&service);
     resume(&service, &client, "a", Some(7));
     assert_eq!(sum(&client), (0, 0));
 }
 
-/// While publishers are at it, and over many sessions.
+/// With concurrent publishers, over many connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn not_a_message_is_counted_twice_or_not_at_all() {
     const PUBLISHERS: u64 = 2;
@@ -121,7 +121,7 @@ async fn not_a_message_is_counted_twice_or_not_at_all() {
         let (received, missed) = sum(&client);
         got += received + missed;
         if session % 3 == 0 {
-            // What is read from here on never arrives.
+            // Frames read from now on never reach the client.
             sum(&client);
         }
         suspend(&service, &client, &subscription);
@@ -147,7 +147,7 @@ async fn messages_of_other_nodes_are_missed_too() {
     mesh.join();
     publisher.publish("a", &["1", "2"]);
     mesh.settle();
-    // The nodes don't hear each other for a while, and the client is back before they do.
+    // The nodes are partitioned, and the client resumes before the partition ends.
     mesh.away(0, 1);
     publisher.publish("a", &["3"]);
     let client = link(&mesh.nodes[1].service);

@@ -12,7 +12,7 @@ use sinew_connection::{
 use sinew_core::ReceiveWindow;
 use sinew_link::LinkError;
 use sinew_observe::CloseReason;
-use sinew_pubsub::{Block, Origin, Outbox, Publisher, Submission, Wants};
+use sinew_pubsub::{Block, ClientState, Origin, Publisher, Submission, Wants};
 use sinew_services::calls::Port;
 use sinew_services::find::Owner;
 use sinew_wire::publish::{Flags, PublishHeader};
@@ -94,8 +94,8 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
 impl Session {
     fn start(greeting: Greeting, welcome: Welcome, client: &Arc<Client>, context: &Arc<Context>) -> (Self, Connection) {
         let (config, features, (reader, writer)) = (&context.config, welcome.features, greeting.finish());
-        let outbox = Outbox::new(features);
-        let (outgoing, calls) = (Arc::clone(&**outbox), CallQueue::new(config.call_queue));
+        let state = ClientState::new(features);
+        let (outgoing, calls) = (Arc::clone(state.outgoing()), CallQueue::new(config.call_queue));
         outgoing.control(&Control::Welcome(welcome));
         if features.contains(Features::LIMITS) {
             let allowed = context.calls.max_per_client() as u64;
@@ -109,13 +109,13 @@ impl Session {
             client: Arc::clone(client),
             outgoing: Arc::clone(&outgoing),
             calls: Arc::clone(&calls),
-            publisher: context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&outbox)),
+            publisher: context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&state)),
             credit: ReceiveWindow::new(config.publish_window, context.run_limits.frame.run as u64),
             subscriptions: Subscriptions {
                 context: Arc::clone(context),
                 client: Arc::clone(client),
                 origin,
-                outbox,
+                state,
                 outgoing: Arc::clone(&outgoing),
                 active: HashMap::new(),
                 in_groups: 0,
@@ -150,9 +150,9 @@ impl Session {
                             biased;
                             // These two come first, because the connection of a busy client is always readable.
                             () = self.monitor.changed() => self.check_monitor()?,
-                            () = unblocked.notified(), if self.publisher.is_parked() => {
+                            () = unblocked.notified(), if self.publisher.is_blocked() => {
             self.publisher.advance(Instant::now());
-            if self.publisher.is_parked() { connection.end_slice(); }
+            if self.publisher.is_blocked() { connection.end_slice(); }
             }
                             readable = connection.readable() => self.read(readable, connection, deadline)?,
                             () = self.provider.due() => self.check_provider()?,
@@ -234,7 +234,7 @@ impl Session {
                     subscription.grant(bytes).map_err(|_| End::violation("more delivery credit than was spent"))?;
                 }
             }
-            Control::DeliverAck { token } => self.subscriptions.outbox.confirm(token),
+            Control::DeliverAck { token } => self.subscriptions.state.confirm(token),
             Control::Subscribe(subscribe) => self.subscriptions.subscribe(subscribe, None, now)?,
             Control::Resume { subscribe, position } => self.subscriptions.subscribe(subscribe, Some(position), now)?,
             Control::Unsubscribe { subscription } => self.subscriptions.unsubscribe(subscription),
@@ -272,7 +272,7 @@ impl Session {
             return Err(Refusal::Draining.into());
         }
         let Findings { silent, dead, idle } = self.monitor.findings();
-        self.subscriptions.outbox.set_silent(silent);
+        self.context.pubsub.set_silent(&self.subscriptions.state, silent);
         self.flush_credit();
         if self.context.draining.is_cancelled() && !std::mem::replace(&mut self.draining, true) {
             self.outgoing.close(Refusal::Draining, true);
@@ -338,14 +338,14 @@ impl Session {
         drop(port);
         if close == CloseReason::Lost {
             // Passes its unconfirmed messages to the other members of its queue groups.
-            subscriptions.outbox.set_silent(true);
+            context.pubsub.set_silent(&subscriptions.state, true);
         }
         subscriptions.end(may_resume).await;
         drain_publisher(publisher, &context).await;
         let reason = if let End::Broken(error) = end { Refusal::Protocol(error.to_string()) } else { end.goodbye() };
         outgoing.close(context.counted(reason), false);
         connection.close(if matches!(end, End::Silent(_)) { SHORT_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT }).await;
-        subscriptions.outbox.abandon();
+        subscriptions.state.abandon();
     }
 }
 
@@ -369,7 +369,7 @@ impl Handler for Session {
 /// Delivers the blocked runs of a client that has left. Each waits no longer than its own deadline.
 async fn drain_publisher(mut publisher: Publisher, context: &Context) {
     let unblocked = publisher.woken();
-    while publisher.is_parked() {
+    while publisher.is_blocked() {
         tokio::select! {
             () = context.abort.cancelled() => return,
             () = unblocked.notified() => {}

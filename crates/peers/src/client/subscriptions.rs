@@ -3,7 +3,7 @@ use std::time::Instant;
 
 use hashbrown::HashMap;
 use sinew_connection::{End, Outgoing, TIME_SLICE};
-use sinew_pubsub::{Origin, Outbox, SubscribeError, Subscription, SubscriptionSpec};
+use sinew_pubsub::{ClientState, Origin, SubscribeError, Subscription, SubscriptionSpec};
 use sinew_topic::Pattern;
 use sinew_wire::{Control, Limit, Refusal, Subscribe};
 
@@ -15,7 +15,7 @@ pub(super) struct Subscriptions {
     pub(super) context: Arc<Context>,
     pub(super) client: Arc<Client>,
     pub(super) origin: Arc<Origin>,
-    pub(super) outbox: Arc<Outbox>,
+    pub(super) state: Arc<ClientState>,
     pub(super) outgoing: Arc<Outgoing>,
     /// A copy of [`Client::subscriptions`] that needs no lock.
     pub(super) active: HashMap<u32, Arc<Subscription>>,
@@ -86,7 +86,7 @@ impl Subscriptions {
         };
         let confirm = || self.outgoing.control(&Control::Subscribed { subscription: number });
         let client = (&*self.origin, position);
-        self.context.pubsub.resume(spec, client, &self.outbox, now, confirm).map_err(|error| match error {
+        self.context.pubsub.resume(spec, client, &self.state, now, confirm).map_err(|error| match error {
             SubscribeError::Limit { limit, allowed } => Refusal::Limit { limit, allowed: allowed as u64 },
         })
     }

@@ -129,8 +129,8 @@ async fn serve(
     close: &Close,
 ) -> End {
     let ((reader, writer), now) = (greeting.finish(), Instant::now());
-    let outbox = member.remote.link_up(position.received, position.window, features);
-    let (outgoing, calls) = (Arc::clone(&**outbox), CallQueue::new(context.config.call_queue));
+    let outgoing = member.remote.link_up(position.received, position.window, features);
+    let calls = CallQueue::new(context.config.call_queue);
     let mut session = Session {
         context,
         member,
@@ -172,7 +172,7 @@ async fn serve(
     outgoing.close(end.goodbye(), false);
     let hurry = matches!(end, End::Closed(Refusal::Replaced) | End::Broken(_) | End::Silent(_));
     connection.close(if hurry { SHORT_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT }).await;
-    member.remote.link_down(&outbox);
+    member.remote.link_down(&outgoing);
     end
 }
 
@@ -221,9 +221,9 @@ impl Session<'_> {
                                 }
                                 return Err(closed(self.context, reason));
                             }
-                            () = unblocked.notified(), if self.inbound.is_parked() => {
+                            () = unblocked.notified(), if self.inbound.is_blocked() => {
             self.inbound.advance(Instant::now());
-            if self.inbound.is_parked() { connection.end_slice(); }
+            if self.inbound.is_blocked() { connection.end_slice(); }
             }
                             readable = connection.readable() => match readable {
                                 Ok(()) => self.read(connection, deadline)?,

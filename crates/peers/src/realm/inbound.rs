@@ -54,7 +54,7 @@ impl InboundGuard {
         let lock = Arc::clone(&self.lock);
         let inbound = self.inbound();
         let woken = inbound.woken();
-        while inbound.is_parked() {
+        while inbound.is_blocked() {
             // Created before the check, so that a waiter that arrives in between is not missed.
             let new_waiter = lock.new_waiter.notified();
             if lock.waiters.load(Ordering::Acquire) > 0 {

@@ -3,10 +3,9 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
+use sinew_connection::{Next, WriteBatch};
 use sinew_core::Budget;
-use sinew_pubsub::{
-    Next, Origin, Outbox, PubSub, Publisher, Run, Submission, Subscription, SubscriptionSpec, Wants, WriteBatch,
-};
+use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Run, Submission, Subscription, SubscriptionSpec, Wants};
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::deliver::DeliverHeader;
 use sinew_wire::entry::{Entries, Entry};
@@ -18,7 +17,7 @@ use super::{Node, PATIENCE};
 pub(crate) struct Client {
     hub: PubSub,
     budget: Arc<Budget>,
-    outbox: Arc<Outbox>,
+    state: Arc<ClientState>,
     publisher: Publisher,
     subscriptions: HashMap<u32, Arc<Subscription>>,
     next_seq: u64,
@@ -33,13 +32,13 @@ pub(crate) enum Seen {
 
 impl Client {
     pub(crate) fn new(node: &Node, instance: u64) -> Self {
-        let outbox = Outbox::new(Features::default());
+        let state = ClientState::new(Features::default());
         let origin = Arc::new(Origin { peer: node.peer(), instance });
-        let publisher = node.hub.publisher(origin, Arc::clone(&outbox));
+        let publisher = node.hub.publisher(origin, Arc::clone(&state));
         Self {
             hub: node.hub.clone(),
             budget: Arc::clone(&node.budget),
-            outbox,
+            state,
             publisher,
             subscriptions: HashMap::new(),
             next_seq: 1,
@@ -62,7 +61,7 @@ impl Client {
             window: 4 << 20,
         };
         adjust(&mut spec);
-        let subscription = self.hub.subscribe(spec, &self.outbox, Instant::now(), || {}).expect("is admitted");
+        let subscription = self.hub.subscribe(spec, &self.state, Instant::now(), || {}).expect("is admitted");
         self.subscriptions.insert(number, subscription);
     }
 
@@ -124,7 +123,7 @@ impl Client {
 
     /// Waits until nothing of ours is held back.
     pub(crate) async fn pass(&mut self) {
-        while self.publisher.is_parked() {
+        while self.publisher.is_blocked() {
             self.advance_for(PATIENCE).await;
         }
     }
@@ -133,7 +132,7 @@ impl Client {
         let woken = self.publisher.woken();
         let deadline = self.publisher.deadline().unwrap_or_else(|| Instant::now() + most);
         tokio::select! {
-            () = woken.notified(), if self.publisher.is_parked() => {}
+            () = woken.notified(), if self.publisher.is_blocked() => {}
             () = tokio::time::sleep_until(deadline.into()) => {}
             () = tokio::time::sleep(most) => {}
         }
@@ -162,7 +161,7 @@ impl Client {
                     return self.unread.remove(at).expect("it was found there");
                 }
                 if !self.read() {
-                    self.outbox.woken().await;
+                    self.state.outgoing().woken().await;
                 }
             }
         };
@@ -179,7 +178,7 @@ impl Client {
     fn read(&mut self) -> bool {
         let mut bytes = Vec::new();
         let mut batch = WriteBatch::default();
-        while self.outbox.collect(Instant::now(), &mut batch, 256 << 10) == Next::Write {
+        while self.state.outgoing().collect(Instant::now(), &mut batch, 256 << 10) == Next::Write {
             batch.chunks.iter().for_each(|chunk| bytes.extend_from_slice(chunk));
         }
         let any = !bytes.is_empty();
@@ -208,7 +207,7 @@ impl Client {
                 });
             }
             if header.ack != 0 {
-                self.outbox.confirm(header.ack);
+                self.state.confirm(header.ack);
             }
             if let Some(subscription) = self.subscriptions.get(&header.subscription) {
                 subscription.grant(header.entries_len.into()).expect("what was spent");

@@ -1,4 +1,4 @@
-//! Nodes that do not answer for a while: what was published meanwhile is missed, and known to be.
+//! Nodes that are away: their subscribers miss messages and learn how many.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ async fn subscribers_of_a_node_that_was_away_learn_exactly_what_they_missed() {
     let mut publisher = mesh.nodes[0].service.client(1);
     publisher.publish("sensors.a.7", &["received"]);
     mesh.settle();
-    // On its way, queued, and published while it is away: on more topics than anybody keeps apart.
+    // Messages in flight, queued, and published while it is away, on more topics than the per-topic limit.
     publisher.publish("sensors.a.7", &["1", "2"]);
     mesh.write(0, 1, 1 << 20);
     mesh.disconnect(0, 1);
@@ -59,12 +59,12 @@ async fn subscribers_of_a_node_that_was_away_learn_exactly_what_they_missed() {
     assert_eq!(sum(&late, 1), (1, 0), "it has missed nothing since it is known");
     // Two subscriptions to everything, and one to a seventh.
     let dropped = |reason| mesh.nodes[0].service.dropped(reason);
-    // What it held of them is apart from what was published while it was away.
+    // Messages queued earlier are counted separately from those published while it was away.
     assert_eq!((dropped(DropReason::NodeGone), dropped(DropReason::NodeAway)), (2 * 3 + 3, 2 * 5_000 + 1));
     assert_eq!(mesh.remote(0, 1).stats().unattributed + mesh.remote(1, 0).stats().unattributed, 0);
 }
 
-/// It had taken some of what was on its way, though nobody had heard so.
+/// The node had received some runs in flight without acknowledging them.
 #[tokio::test]
 async fn what_a_node_had_taken_before_it_was_away_is_not_missed() {
     let mut mesh = Mesh::new(2);
@@ -129,7 +129,7 @@ async fn a_queue_group_whose_only_members_are_away_learns_what_it_missed() {
     assert_eq!(dropped(DropReason::NodeGone) + dropped(DropReason::NodeAway), 3);
 }
 
-/// Such a node is told by topic, as long as there are not too many.
+/// An older node gets counts by topic, up to the limit.
 #[tokio::test]
 async fn an_older_node_is_told_too() {
     let mut mesh = Mesh::new(2);
@@ -140,16 +140,16 @@ async fn an_older_node_is_told_too() {
         let (received, window) = (mesh.inbound(1, 0).received(), mesh.inbound(1, 0).window());
         mesh.remote(0, 1).link_up(received, window, Features::LZ4)
     };
-    let outbox = link(&mut mesh);
-    mesh.remote(0, 1).link_down(&outbox);
+    let outgoing = link(&mut mesh);
+    mesh.remote(0, 1).link_down(&outgoing);
     mesh.away(0, 1);
     let mut publisher = mesh.nodes[0].service.client(1);
     publisher.publish("a.1", &["1"]);
     publisher.publish("a.2", &["2", "3"]);
     mesh.back(0, 1);
-    let outbox = link(&mut mesh);
-    let mut batch = sinew_pubsub::WriteBatch::default();
-    assert_eq!(outbox.collect(mesh.now, &mut batch, 1 << 20), sinew_pubsub::Next::Write);
+    let outgoing = link(&mut mesh);
+    let mut batch = sinew_connection::WriteBatch::default();
+    assert_eq!(outgoing.collect(mesh.now, &mut batch, 1 << 20), sinew_connection::Next::Write);
     let bytes: Vec<u8> = batch.chunks.concat();
     let mut missed = BTreeMap::new();
     let mut rest = &bytes[..];
@@ -200,7 +200,7 @@ enum Step {
         a: usize,
         b: usize,
     },
-    /// Somebody comes to a pattern, and leaves again.
+    /// A client subscribes and unsubscribes again.
     Passer {
         node: usize,
         pattern: usize,

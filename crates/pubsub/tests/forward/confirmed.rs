@@ -1,4 +1,4 @@
-//! What a publisher hears of its messages on other nodes.
+//! Publish results for subscribers on other nodes.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ async fn acknowledgements_cross_nodes_and_correct_what_was_expected() {
     here.subscribe(1, "a");
     there.subscribe(1, "a");
     mesh.join();
-    // Nobody here knows of these two yet.
+    // The publisher's node does not know these two yet.
     there.subscribe(2, "*");
     there.subscribe(3, ">");
     publisher.publish_with("a", &["1", "2"], acked());
@@ -30,7 +30,7 @@ async fn acknowledgements_cross_nodes_and_correct_what_was_expected() {
     let result = results(&publisher)[0];
     assert_eq!((result.matched, result.delivered, result.dropped, result.unknown), (8, 8, 0, 0));
 
-    // Somebody there never confirms: the deadline of the publisher holds on both nodes.
+    // A remote subscriber never confirms. The publisher's deadline applies on both nodes.
     publisher.publish_with("a", &["3"], Options { deadline: Some(Duration::from_secs(1)), ..acked() });
     mesh.settle();
     confirm_all(&here);
@@ -96,7 +96,7 @@ async fn what_a_member_leaves_to_one_on_another_node_is_reported_once() {
     let mut publisher = mesh.nodes[0].service.client(1);
     publisher.publish("a", &["full"]);
     publisher.publish_with("a", &["reported"], report());
-    assert!(publisher.publisher.is_parked());
+    assert!(publisher.publisher.is_blocked());
     there.subscribe_with(1, "a", workers);
     mesh.join();
     mesh.nodes[0].service.hub.unsubscribe(&member);

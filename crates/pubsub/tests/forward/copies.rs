@@ -1,4 +1,4 @@
-//! What travels to which node, and how often.
+//! The copies that each node gets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

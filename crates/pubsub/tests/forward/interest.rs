@@ -1,4 +1,4 @@
-//! What nodes are told of each other's subscriptions, and what that comes to.
+//! The interest that nodes announce, and the routes built from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::{pattern, rt, support};
 const TOPICS: [&str; 4] = ["a", "a.b", "b", "b.c"];
 
 proptest! {
-    /// A plan is what the subscriptions and interests come to, added up by hand.
+    /// A route matches a naive sum over subscriptions and interests.
     #[test]
     fn matched_is_the_sum_over_the_realm(
         local in prop::collection::vec((0..6_usize, 0..4_usize), 0..8),
@@ -80,7 +80,7 @@ async fn interest_is_told_once_and_not_at_all_if_it_comes_to_nothing() {
     assert_eq!((told.as_str(), interest.direct, interest.blocking), ("a", 2, 1));
     assert_eq!(interest.groups, [("g".into(), 1)]);
     assert!(feed.take(10).is_empty());
-    // Back to what was told.
+    // Back to the announced state.
     let four = client.subscribe(5, "a");
     service.hub.unsubscribe(&four);
     assert!(feed.take(10).is_empty());

@@ -1,4 +1,4 @@
-//! What nodes tell each other on reserved names, and what the live view is told of the runs of clients.
+//! The nodes' own messages on reserved topics, and publish events for the live view.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ fn topic() -> Topic {
     Topic::parse(NAME).expect("valid")
 }
 
-/// What a tap has, and what it has missed.
+/// The messages in a tap, and its missed count.
 fn heard(tap: &mut Tap) -> (Vec<(sinew_wire::PeerId, String)>, u64) {
     let mut got = Vec::new();
     let missed = tap.take(Instant::now(), |Heard { from, topic, payload, .. }| {
@@ -82,7 +82,7 @@ async fn a_tap_that_is_not_read_gives_up_the_oldest_and_learns_how_many() {
     assert_eq!(service.metrics.live_lost.get(), 6);
     assert_eq!(service.metrics.dropped_sum(), 0);
     assert_eq!(heard(&mut tap), (Vec::new(), 0));
-    // It hears of what comes after it was empty.
+    // A message that arrives after the tap was emptied wakes it.
     announcer.publish(&topic(), b"more", Instant::now()).expect("is taken");
     tokio::time::timeout(Duration::from_secs(5), tap.ready()).await.expect("something is there");
     assert_eq!(heard(&mut tap).0.len(), 1);
@@ -110,7 +110,7 @@ async fn what_a_node_forwards_in_the_name_of_another_is_dropped_and_counted() {
     let mut mesh = Mesh::new(2);
     let mut tap = tap(&mesh.nodes[1].service);
     mesh.join();
-    // Node 0 forwards what a client of it, or a third node, would have said.
+    // Node 0 forwards a message under the id of a client or a third node.
     for liar in [PeerIdOf::CLIENT, PeerIdOf::NODE] {
         let hub = &mesh.nodes[0].service.hub;
         hub.announcer(liar).publish(&topic(), b"forged", mesh.now).expect("its own node takes it");
@@ -205,7 +205,7 @@ async fn an_acknowledged_run_is_an_event_when_its_result_is_known() {
     mesh.settle();
     assert_eq!(confirm_all(&here), 1);
     mesh.nodes[1].service.hub.unsubscribe(&gone);
-    far.outbox.abandon();
+    far.state.abandon();
     mesh.settle();
     assert_eq!(events(&mesh.nodes[0].service), [row("a", 1, 1, Outcome::Dropped, true)], "it is not known");
 

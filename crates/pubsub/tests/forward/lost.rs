@@ -32,7 +32,7 @@ async fn a_lost_node_settles_everything() {
     assert!(!mesh.remote(0, 1).is_idle());
     let remote = Arc::clone(mesh.remote(0, 1));
 
-    // Somebody else of the group turns up in time.
+    // Another member joins the group in time.
     let heir = mesh.nodes[2].service.client(3);
     heir.subscribe_with(1, "jobs", group);
     mesh.share_interest();
@@ -48,7 +48,7 @@ async fn a_lost_node_settles_everything() {
     assert_eq!(confirm_all(&heir), 1, "the job went to the other member");
     mesh.settle();
     assert_eq!(outcomes(&publisher), [(6, 1, 1, 0, 0)]);
-    // Two in flight, and two queued; that taken before is not known to be lost.
+    // Two are in flight and two queued. The one taken earlier does not count as lost.
     assert_eq!(mesh.nodes[0].service.dropped(DropReason::NodeGone), 4);
     assert!(remote.is_idle());
     assert_eq!(remote.stats().patterns, 0);
@@ -70,7 +70,7 @@ async fn a_node_that_started_anew_loses_what_was_in_flight_and_gets_the_rest() {
     mesh.write(0, 1, 1 << 20);
     mesh.disconnect(0, 1);
     publisher.publish("a", &["3"]);
-    // Its new life remembers nothing of ours.
+    // The new incarnation has no state about us.
     mesh.meet(1, 0);
     mesh.connect(0, 1);
     let result = results(&publisher)[0];
@@ -84,7 +84,7 @@ async fn a_node_that_started_anew_loses_what_was_in_flight_and_gets_the_rest() {
     assert_eq!(there.payloads(1), ["4"]);
 }
 
-/// Also where nothing was ever acknowledged, and the counts alone would not tell.
+/// This works even if nothing was ever acknowledged.
 #[tokio::test]
 async fn a_node_that_knows_us_anew_is_told_apart_from_the_first_frame_on() {
     let mut mesh = Mesh::new(2);
@@ -96,7 +96,7 @@ async fn a_node_that_knows_us_anew_is_told_apart_from_the_first_frame_on() {
     publisher.publish_with("a", &["1"], acked());
     mesh.write(0, 1, 1 << 20);
     mesh.read(0, 1, usize::MAX);
-    // The other node takes us for gone, and meets us again.
+    // The other node removes us and adds us again.
     mesh.meet(1, 0);
     mesh.connect(0, 1);
     mesh.settle();
@@ -119,19 +119,19 @@ async fn an_older_link_takes_nothing_any_more() {
     there.subscribe(1, "a");
     mesh.join();
     let remote = Arc::clone(mesh.remote(0, 1));
-    let old = remote.outbox().expect("is up");
+    let old = remote.outgoing().expect("is up");
     let mut publisher = mesh.nodes[0].service.client(1);
     publisher.publish("a", &["1"]);
-    // The former link stands in line with it, and its writer has not noticed that another one is up.
+    // The node is still scheduled on the old link, whose writer has not noticed the new one.
     let (received, window) = (mesh.inbound(1, 0).received(), mesh.inbound(1, 0).window());
     let new = remote.link_up(received, window, sinew_wire::Features::LZ4);
-    let mut batch = sinew_pubsub::WriteBatch::default();
-    assert_eq!(old.collect(mesh.now, &mut batch, 1 << 20), sinew_pubsub::Next::Wait);
+    let mut batch = sinew_connection::WriteBatch::default();
+    assert_eq!(old.collect(mesh.now, &mut batch, 1 << 20), sinew_connection::Next::Wait);
     assert_eq!(batch.bytes(), 0);
-    // Its end comes late, and does not end the new one.
+    // The old link ends late, which must not end the new one.
     remote.link_down(&old);
     assert!(remote.stats().up);
-    assert_eq!(new.collect(mesh.now, &mut batch, 1 << 20), sinew_pubsub::Next::Write);
+    assert_eq!(new.collect(mesh.now, &mut batch, 1 << 20), sinew_connection::Next::Write);
     remote.link_down(&new);
     mesh.connect(0, 1);
     mesh.settle();
@@ -167,7 +167,7 @@ fn futures_poll<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
     }
 }
 
-/// At level acked a job is done at least once, as long as somebody of its queue group lives.
+/// At level acked a job is done at least once while any member of its queue group is alive.
 #[tokio::test]
 async fn acknowledged_jobs_of_a_killed_node_go_to_others() {
     for restarts in [false, true] {
@@ -195,7 +195,7 @@ async fn acknowledged_jobs_of_a_killed_node_go_to_others() {
         mesh.settle();
         let results = results(&publisher);
         let tally = |result: &PublishResult| (result.matched, result.delivered, result.dropped, result.unknown);
-        // Of the subscription outside of the group nobody knows.
+        // The outcome for the direct subscription is unknown.
         assert_eq!(results.iter().map(tally).collect::<Vec<_>>(), [(8, 4, 0, 4); 2]);
     }
 }

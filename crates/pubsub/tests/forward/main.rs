@@ -1,4 +1,4 @@
-//! Between nodes: who gets what, in which order, and what a broken link costs.
+//! Forwarding between nodes: recipients, order and broken links.
 
 mod away;
 mod confirmed;
@@ -69,7 +69,7 @@ fn confirm_all(client: &Client) -> usize {
         }
     }
     tokens.dedup();
-    tokens.into_iter().filter(|token| *token != 0).for_each(|token| client.outbox.confirm(token));
+    tokens.into_iter().filter(|token| *token != 0).for_each(|token| client.state.confirm(token));
     messages
 }
 

@@ -1,4 +1,4 @@
-//! Whatever publishers and links do.
+//! Properties that hold under random publishing and link failures.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::support::mesh::Mesh;
 use crate::support::{Client, Options, Seen};
 use crate::{pattern, results, rt, tally, wide_open};
 
-/// What the nodes are made to do.
+/// One random action.
 #[derive(Debug, Clone)]
 enum Step {
     Publish { publisher: usize, topic: usize, messages: usize },
@@ -129,7 +129,7 @@ proptest! {
         }
         tokens.dedup();
         for (i, token) in tokens {
-            subscribers[i].1.outbox.confirm(token);
+            subscribers[i].1.state.confirm(token);
         }
         mesh.settle();
         let mut settled = 0;
@@ -149,7 +149,7 @@ proptest! {
         }
     }
 
-    /// In overload every subscriber gets what it gets in order, and learns exactly how much it missed.
+    /// In overload every subscriber gets its messages in order, and an exact count of those it missed.
     #[test]
     fn in_overload_received_and_missed_make_sent(
         steps in prop::collection::vec(step(), 1..150),

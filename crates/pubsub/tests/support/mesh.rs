@@ -1,11 +1,12 @@
-//! Nodes without links: what the writer of one would have written goes into the reader of the other, when the test
-//! says so. A link that breaks loses what is on its way.
+//! Nodes connected in memory. The test decides when frames are written and read.
+//! A link that breaks loses its frames in flight.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_pubsub::{ForwardConfig, Inbound, Next, NodeInterest, Outbox, PubSub, PubSubConfig, Remote, WriteBatch};
+use sinew_connection::{Next, Outgoing, WriteBatch};
+use sinew_pubsub::{ForwardConfig, Inbound, NodeInterest, PubSub, PubSubConfig, Remote};
 use sinew_topic::Pattern;
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::{Features, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, MeshControl, PeerId, Refusal};
@@ -19,9 +20,9 @@ pub(crate) struct Mesh {
 
 pub(crate) struct Node {
     pub(crate) service: Service,
-    /// What it has of each other node; nothing of itself, and of those it does not know.
+    /// Its state for each other node. `None` for itself and for unknown nodes.
     peers: Vec<Option<Peer>>,
-    /// Of its interest, as it was last told to the others.
+    /// The version of its interest that was announced last.
     version: u64,
 }
 
@@ -29,10 +30,10 @@ struct Peer {
     remote: Arc<Remote>,
     inbound: Inbound,
     /// While a link is up.
-    outbox: Option<Arc<Outbox>>,
+    outgoing: Option<Arc<Outgoing>>,
     /// Frames written by that node that were not read yet.
     transit: VecDeque<(FrameKind, Vec<u8>)>,
-    /// That node does not answer this one. What it says of its interest meanwhile is heard when it is back.
+    /// That node is unreachable. Changes of its interest are applied when it is back.
     away: bool,
     unheard: Vec<(u64, Pattern, Option<NodeInterest>)>,
 }
@@ -72,13 +73,13 @@ impl Mesh {
         mesh
     }
 
-    /// Node `a` hears of node `b`, or of its new life.
+    /// Node `a` learns of node `b`, or of its new incarnation.
     pub(crate) fn meet(&mut self, a: usize, b: usize) {
         let hub = &self.nodes[a].service.hub;
         let remote = hub.add_remote(node_id(b));
         let inbound = hub.inbound(&remote);
         self.nodes[a].peers[b] =
-            Some(Peer { remote, inbound, outbox: None, transit: VecDeque::new(), away: false, unheard: Vec::new() });
+            Some(Peer { remote, inbound, outgoing: None, transit: VecDeque::new(), away: false, unheard: Vec::new() });
     }
 
     pub(crate) fn remote(&self, a: usize, b: usize) -> &Arc<Remote> {
@@ -104,7 +105,7 @@ impl Mesh {
         pairs.filter(|(a, b)| knows(*a, *b) && knows(*b, *a)).collect()
     }
 
-    /// Everybody learns what the others are interested in, but for those that are away from each other.
+    /// Announces each node's interest to all nodes that can reach it.
     pub(crate) fn share_interest(&mut self) {
         for a in 0..self.nodes.len() {
             let changes = self.nodes[a].service.hub.interest().take(usize::MAX);
@@ -124,7 +125,7 @@ impl Mesh {
         }
     }
 
-    /// Node `a` hears nothing of node `b`. There is no link between them from here on.
+    /// Node `a` marks node `b` as away, and their link breaks.
     pub(crate) fn away(&mut self, a: usize, b: usize) {
         self.disconnect(a, b);
         let Node { service, peers, .. } = &mut self.nodes[a];
@@ -133,7 +134,7 @@ impl Mesh {
         service.hub.remote_away(&peer.remote);
     }
 
-    /// Two nodes hear each other again.
+    /// Ends the partition between two nodes.
     pub(crate) fn back(&mut self, a: usize, b: usize) {
         for (near, far) in [(a, b), (b, a)] {
             let Node { service, peers, .. } = &mut self.nodes[near];
@@ -149,23 +150,23 @@ impl Mesh {
         self.peer(a, b).away || self.peer(b, a).away
     }
 
-    /// A new link between two nodes takes the place of the one there may be.
+    /// Opens a link between two nodes, replacing any earlier one.
     pub(crate) fn connect(&mut self, a: usize, b: usize) {
         self.disconnect(a, b);
         for (near, far) in [(a, b), (b, a)] {
             let (received, window) = (self.inbound(far, near).received(), self.inbound(far, near).window());
             let peer = self.peer_mut(near, far);
-            peer.outbox = Some(peer.remote.link_up(received, window, Features::OURS));
+            peer.outgoing = Some(peer.remote.link_up(received, window, Features::OURS));
         }
     }
 
-    /// What was written and not read is lost.
+    /// Frames written and not read are lost.
     pub(crate) fn disconnect(&mut self, a: usize, b: usize) {
         for (near, far) in [(a, b), (b, a)] {
             let Some(peer) = self.nodes[near].peers[far].as_mut() else { continue };
             peer.transit.clear();
-            if let Some(outbox) = peer.outbox.take() {
-                peer.remote.link_down(&outbox);
+            if let Some(outgoing) = peer.outgoing.take() {
+                peer.remote.link_down(&outgoing);
             }
         }
     }
@@ -173,9 +174,9 @@ impl Mesh {
     /// Writes once what `a` has for `b`. Returns whether there was anything.
     pub(crate) fn write(&mut self, a: usize, b: usize, max_bytes: usize) -> bool {
         let now = self.now;
-        let Some(outbox) = self.peer(a, b).outbox.clone() else { return false };
+        let Some(outgoing) = self.peer(a, b).outgoing.clone() else { return false };
         let mut batch = WriteBatch::default();
-        let next = outbox.collect(now, &mut batch, max_bytes);
+        let next = outgoing.collect(now, &mut batch, max_bytes);
         assert!(!matches!(next, Next::Finish(_)), "{next:?}");
         let bytes: Vec<u8> = batch.chunks.iter().flat_map(|chunk| chunk.iter().copied()).collect();
         let mut rest = &bytes[..];
@@ -224,8 +225,8 @@ impl Mesh {
         Ok(())
     }
 
-    /// All links that are up carry everything that is to be carried, while time stands still but for what acknowledging
-    /// takes.
+    /// Carries all pending frames over the links that are up.
+    /// Time advances only as far as acknowledgements need.
     pub(crate) fn flow(&mut self) {
         loop {
             let mut moved = false;
@@ -237,7 +238,7 @@ impl Mesh {
                 self.read(a, b, usize::MAX);
                 let now = self.now;
                 let inbound = self.inbound(b, a);
-                if inbound.is_parked() || inbound.deadline().is_some_and(|at| at <= now) {
+                if inbound.is_blocked() || inbound.deadline().is_some_and(|at| at <= now) {
                     inbound.advance(now);
                 }
             }
@@ -260,7 +261,7 @@ impl Mesh {
     pub(crate) fn join(&mut self) {
         self.share_interest();
         for (a, b) in self.pairs() {
-            if a < b && self.peer(a, b).outbox.is_none() && !self.is_away(a, b) {
+            if a < b && self.peer(a, b).outgoing.is_none() && !self.is_away(a, b) {
                 self.connect(a, b);
             }
         }

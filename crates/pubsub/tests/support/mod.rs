@@ -1,4 +1,4 @@
-//! A client of the service without a link: it reads what its writer would have written.
+//! A client without a link: it reads its outgoing queue directly.
 
 // Each test program uses a part of it.
 #![allow(dead_code)]
@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use sinew_connection::{Next, WriteBatch};
 use sinew_core::Budget;
 use sinew_observe::{DropReason, Metrics, Registry};
 use sinew_pubsub::{
-    ForwardConfig, Next, Origin, Outbox, PubSub, PubSubConfig, Publisher, Run, Submission, Subscription,
-    SubscriptionSpec, Wants, WriteBatch,
+    ClientState, ForwardConfig, Origin, PubSub, PubSubConfig, Publisher, Run, Submission, Subscription,
+    SubscriptionSpec, Wants,
 };
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::deliver::DeliverHeader;
@@ -47,10 +48,10 @@ impl Service {
     }
 
     pub(crate) fn client_with(&self, instance: u64, features: Features) -> Client {
-        let outbox = Outbox::new(features);
+        let state = ClientState::new(features);
         let origin = Arc::new(Origin { peer: PeerId::from_public_key([7; 32]), instance });
-        let publisher = self.hub.publisher(origin, Arc::clone(&outbox));
-        Client { hub: self.hub.clone(), budget: Arc::clone(&self.budget), outbox, publisher, next_seq: 1 }
+        let publisher = self.hub.publisher(origin, Arc::clone(&state));
+        Client { hub: self.hub.clone(), budget: Arc::clone(&self.budget), state, publisher, next_seq: 1 }
     }
 
     pub(crate) fn dropped(&self, reason: DropReason) -> u64 {
@@ -61,7 +62,7 @@ impl Service {
 pub(crate) struct Client {
     hub: PubSub,
     budget: Arc<Budget>,
-    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) state: Arc<ClientState>,
     pub(crate) publisher: Publisher,
     next_seq: u64,
 }
@@ -86,6 +87,10 @@ pub(crate) struct Options {
 }
 
 impl Client {
+    pub(crate) fn set_silent(&self, silent: bool) {
+        self.hub.set_silent(&self.state, silent);
+    }
+
     pub(crate) fn subscribe(&self, number: u32, pattern: &str) -> Arc<Subscription> {
         self.subscribe_with(number, pattern, |_| {})
     }
@@ -106,7 +111,7 @@ impl Client {
             window: 1 << 20,
         };
         adjust(&mut spec);
-        self.hub.subscribe(spec, &self.outbox, Instant::now(), || {}).expect("is admitted")
+        self.hub.subscribe(spec, &self.state, Instant::now(), || {}).expect("is admitted")
     }
 
     pub(crate) fn publish(&mut self, topic: &str, payloads: &[&str]) {
@@ -164,7 +169,7 @@ impl Client {
     pub(crate) fn read_at(&self, now: Instant) -> Vec<Seen> {
         let mut bytes = Vec::new();
         let mut batch = WriteBatch::default();
-        while self.outbox.collect(now, &mut batch, 256 << 10) == Next::Write {
+        while self.state.outgoing().collect(now, &mut batch, 256 << 10) == Next::Write {
             batch.chunks.iter().for_each(|chunk| bytes.extend_from_slice(chunk));
         }
         decode(&bytes)

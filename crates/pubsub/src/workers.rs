@@ -1,3 +1,5 @@
+//! Delivery workers, which serve topics with many subscriptions.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,27 +8,27 @@ use parking_lot::Mutex;
 use sinew_observe::Beats;
 use tokio::sync::Notify;
 
-use crate::backlog::{self, Waiters};
-use crate::plan::Plan;
+use crate::route::Route;
 use crate::run::Slice;
-use crate::turn::Turn;
+use crate::subscriber::{Waiters, wake_all};
+use crate::time_slice::TimeSlice;
 
-/// Runs that wait for one delivery worker. A publisher that finds the lane full waits for room.
-const LANE_JOBS: usize = 256;
+/// Maximum number of queued jobs per worker. A publisher that finds the queue full is blocked.
+pub(crate) const MAX_JOBS: usize = 256;
 
-/// Subscribers that are served before the clock is looked at.
-const PORTION: usize = 64;
+/// How many subscriptions are served between two readings of the clock.
+const CLOCK_CHECK_EVERY: usize = 64;
 
-/// One run for all subscribers that a lane serves on its topic.
+/// One run for all subscribers that a worker serves on its topic.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) slice: Slice,
-    pub(crate) plan: Arc<Plan>,
+    pub(crate) route: Arc<Route>,
 }
 
-/// Queue of one delivery worker. Each subscription belongs to one lane, so that runs keep their order.
+/// Queue of one delivery worker. Each subscription belongs to one worker, so that runs keep their order.
 #[derive(Debug, Default)]
-pub(crate) struct Lane {
+pub(crate) struct Worker {
     jobs: Mutex<Jobs>,
     work: Notify,
     /// Jobs done since the start.
@@ -36,28 +38,28 @@ pub(crate) struct Lane {
 #[derive(Debug, Default)]
 struct Jobs {
     waiting: VecDeque<Job>,
-    /// Jobs taken in since the start: the number of the newest.
-    taken_in: u64,
+    /// Jobs accepted since the start, which is also the number of the newest.
+    accepted: u64,
     waiters: Waiters,
 }
 
-impl Lane {
-    /// Queues a job and returns its number; hands it back when the lane is full, and wakes `waiter` when it is not.
+impl Worker {
+    /// Queues a job and returns its number. If the queue is full, fails with the job and notifies `waiter` later.
     pub(crate) fn push(&self, job: Job, waiter: &Arc<Notify>) -> Result<u64, Job> {
         let mut jobs = self.jobs.lock();
-        if jobs.waiting.len() >= LANE_JOBS {
+        if jobs.waiting.len() >= MAX_JOBS {
             jobs.waiters.add(waiter);
             return Err(job);
         }
         jobs.waiting.push_back(job);
-        jobs.taken_in += 1;
-        let number = jobs.taken_in;
+        jobs.accepted += 1;
+        let number = jobs.accepted;
         drop(jobs);
         self.work.notify_one();
         Ok(number)
     }
 
-    /// Whether the job with this number is done; if not, wakes `waiter` when more are.
+    /// Whether the job with this number is done. If not, `waiter` is notified after the next batch.
     pub(crate) fn is_done(&self, number: u64, waiter: &Arc<Notify>) -> bool {
         if self.done.load(Ordering::Acquire) >= number {
             return true;
@@ -67,13 +69,13 @@ impl Lane {
         self.done.load(Ordering::Acquire) >= number
     }
 
-    /// Jobs that wait now.
+    /// The number of queued jobs.
     pub(crate) fn depth(&self) -> usize {
         self.jobs.lock().waiting.len()
     }
 
-    /// The worker: takes all that wait at once and gives each subscriber all runs that are for it in one go.
-    pub(crate) async fn work(&self, lane: usize, mut beats: Beats) {
+    /// The worker's task. It takes all queued jobs at once, so that each subscription gets several runs per lock.
+    pub(crate) async fn work(&self, worker: usize, mut beats: Beats) {
         let mut batch = VecDeque::new();
         loop {
             std::mem::swap(&mut self.jobs.lock().waiting, &mut batch);
@@ -85,33 +87,28 @@ impl Lane {
                 continue;
             }
             let done = batch.len() as u64;
-            deliver(batch.make_contiguous(), lane).await;
+            deliver(batch.make_contiguous(), worker).await;
             batch.clear();
             self.done.fetch_add(done, Ordering::Release);
             let waiters = self.jobs.lock().waiters.take();
-            backlog::wake(waiters);
+            wake_all(waiters);
             beats.beat().await;
             tokio::task::yield_now().await;
         }
     }
 }
 
-async fn deliver(jobs: &[Job], lane: usize) {
-    let mut turn = Turn::begin();
-    for same_plan in jobs.chunk_by(|a, b| Arc::ptr_eq(&a.plan, &b.plan)) {
-        for portion in same_plan[0].plan.lane(lane).chunks(PORTION) {
+async fn deliver(jobs: &[Job], worker: usize) {
+    let mut turn = TimeSlice::begin();
+    for same_route in jobs.chunk_by(|a, b| Arc::ptr_eq(&a.route, &b.route)) {
+        for portion in same_route[0].route.worker(worker).chunks(CLOCK_CHECK_EVERY) {
             for subscription in portion {
-                subscription.push(same_plan.iter().map(|job| job.slice.clone()));
+                subscription.push(same_route.iter().map(|job| job.slice.clone()));
             }
             if turn.is_over() {
                 tokio::task::yield_now().await;
-                turn = Turn::begin();
+                turn = TimeSlice::begin();
             }
         }
     }
-}
-
-/// Capacity of one lane, for the metric.
-pub(crate) const fn capacity() -> usize {
-    LANE_JOBS
 }

@@ -1,3 +1,5 @@
+//! Receives the runs and control frames that another node sends.
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,118 +11,119 @@ use sinew_wire::{MeshControl, Refusal};
 use tokio::sync::Notify;
 use tracing::warn;
 
-use crate::ack::{Outcome, Wants};
-use crate::audience::Audience;
-use crate::block::Block;
-use crate::hub::PubSub;
-use crate::publisher::{Publisher, Submission};
-use crate::remote::Remote;
-use crate::run::Origin;
-use crate::turn::Turn;
+use crate::confirm::{Outcome, Wants};
+use crate::hub::{Hub, PubSub};
+use crate::node::Remote;
+use crate::publisher::{Publisher, Sender, Submission};
+use crate::route::Audience;
+use crate::run::{Block, Origin};
+use crate::subscription::Subscription;
+use crate::time_slice::TimeSlice;
 
-/// Frames and time after which the node is told what was taken; and half of its window, whichever comes first.
+/// An acknowledgement is sent after this many frames, this delay or a quarter of the window, whichever comes first.
 const ACK_FRAMES: u64 = 256;
 const ACK_DELAY: Duration = Duration::from_millis(20);
 
 /// Longest wait for confirmations on behalf of another node.
 const MAX_DEADLINE: Duration = Duration::from_secs(600);
 
-/// What waits for slow subscribers may take this part of the queue memory, for each node that sends.
-const PARKED_SHARE: u64 = 4;
+/// The blocked runs of one node may use the queue memory divided by this.
+const BLOCKED_SHARE: u64 = 4;
 
-/// Publishers looked at for an idle one when another has to go.
+/// How many publishers an eviction examines to find an idle one.
 const IDLE_SEARCH: usize = 64;
 
-/// The receiving half of what another node sends: takes its frames, for as long as that node runs (its epoch).
+/// Receives the frames of one incarnation of another node.
 ///
-/// The reader of the link owns it while the link lasts, and hands it to the next one: its count goes on, and so does
-/// what is parked in it, which wants to be advanced between two links as well. A node that starts anew gets a new one.
+/// It outlives links: the reader of one link hands it to the next, with its frame count and its blocked runs. It must
+/// be advanced between links too.
 ///
-/// Each publisher of that node has its own place in line: one whose runs wait for a slow subscriber delays nobody
-/// else's, and once [`crate::ForwardConfig::hold_bytes`] of it wait, its node is asked to hold it back.
+/// Each remote publisher has its own queue, so one that waits for a slow subscriber does not delay the others. When
+/// [`crate::ForwardConfig::hold_bytes`] of it are waiting, its node is asked to put it on hold.
 #[derive(Debug)]
 pub struct Inbound {
-    hub: PubSub,
+    hub: Arc<Hub>,
     remote: Arc<Remote>,
     received: u64,
-    /// Frames and entry bytes taken of which the node was not told.
+    /// Frames and entry bytes received since the last acknowledgement.
     unacknowledged: (u64, u64),
     acknowledge_at: Option<Instant>,
-    origins: LruCache<Origin, Source>,
-    /// Those that are parked or wait for confirmations.
+    origins: LruCache<Origin, RemotePublisher>,
+    /// Publishers that are blocked or wait for confirmations.
     busy: HashSet<Origin>,
-    /// When one of them wants to be advanced; may be too early.
+    /// The earliest deadline of a busy publisher. May be too early.
     due: Option<Instant>,
-    parked: usize,
-    /// Entry bytes that wait, of all publishers.
+    blocked: usize,
+    /// Blocked entry bytes of all publishers.
     pending: u64,
     woken: Arc<Notify>,
-    /// [`Inbound::has_searched`].
+    /// See [`Inbound::has_searched`].
     searched: bool,
-    /// The groups of the last frame: they are often the same.
+    /// The groups of the last frame, reused if the next frame names the same.
     groups: Arc<GroupList>,
 }
 
 /// A publisher on the other node.
 #[derive(Debug)]
-struct Source {
+struct RemotePublisher {
     publisher: Publisher,
-    /// Entry bytes that wait.
+    /// Blocked entry bytes.
     pending: u64,
-    parked: bool,
+    blocked: bool,
     held: bool,
 }
 
-impl Inbound {
-    pub(crate) fn new(hub: PubSub, remote: Arc<Remote>, received: u64) -> Self {
-        Self {
-            hub,
-            remote,
-            received,
+impl PubSub {
+    /// Creates the receiver for one incarnation of another node.
+    pub fn inbound(&self, remote: &Arc<Remote>) -> Inbound {
+        Inbound {
+            hub: Arc::clone(&self.0),
+            remote: Arc::clone(remote),
+            received: self.0.random_start(),
             unacknowledged: (0, 0),
             acknowledge_at: None,
-            // The bound is kept by `make_room`, which prefers to forget one that is idle.
+            // Bounded by `make_room`, which prefers to evict an idle publisher.
             origins: LruCache::unbounded(),
             busy: HashSet::new(),
             due: None,
-            parked: 0,
+            blocked: 0,
             pending: 0,
             woken: Arc::default(),
             searched: false,
             groups: Arc::default(),
         }
     }
+}
 
-    /// The node it takes frames of.
+impl Inbound {
+    /// The sending node.
     pub const fn remote(&self) -> &Arc<Remote> {
         &self.remote
     }
 
-    /// Counted frames taken so far: what the handshake of a link tells the node. To be read only when no other link feeds
-    /// this any more.
-    ///
-    /// It begins anywhere, so that the node notices when this was made anew.
+    /// The number of counted frames received, for the handshake of a new link. Read it only after the previous link's
+    /// reader has stopped. The count starts at a random value, so that the other node can detect a new receiver.
     pub const fn received(&self) -> u64 {
         self.received
     }
 
-    /// Bytes that the node may have on their way: what the handshake of a link tells it.
+    /// Bytes that the other node may have in flight, for the handshake of a new link.
     pub fn window(&self) -> u64 {
-        self.hub.forwarding().window
+        self.hub.shared.forwarding.window
     }
 
-    /// Takes the body of a forward frame, split by [`ForwardHeader::decode`], and delivers it to local subscriptions.
+    /// Delivers a forward frame, split by [`ForwardHeader::decode`], to local subscriptions. Never waits.
     ///
-    /// Never waits. An error is the peer's fault and ends the link; the frame counts as taken even so, or it would
-    /// come again on the next one.
+    /// An error is the peer's fault and ends the link. The frame still counts as received, or the peer would resend it
+    /// on the next link.
     pub fn forward(&mut self, header: ForwardHeader<'_>, entries: &[u8], now: Instant) -> Result<(), Refusal> {
         self.count(header.entries_len.into(), now);
         if header.ack != 0 {
             self.remote.check_controls()?;
         }
         if sinew_topic::is_reserved(header.topic) && header.publisher != self.remote.node() {
-            // Reserved names are for nodes, and each speaks for itself.
-            self.hub.shared().metrics.live_forged.inc_by(header.messages.into());
+            // A node may publish on reserved topics only under its own id.
+            self.hub.shared.metrics.live_forged.inc_by(header.messages.into());
             return Ok(());
         }
         let origin = Origin { peer: header.publisher, instance: header.instance };
@@ -129,9 +132,9 @@ impl Inbound {
         }
         let (hub, remote, woken) = (&self.hub, &self.remote, &self.woken);
         let source = self.origins.get_or_insert_mut_ref(&origin, || {
-            let publisher =
-                Publisher::of_node(hub.clone(), Arc::new(origin.clone()), Arc::clone(remote), Arc::clone(woken));
-            Source { publisher, pending: 0, parked: false, held: false }
+            let sender = Sender::Node(Arc::clone(remote));
+            let publisher = Publisher::new(Arc::clone(hub), Arc::new(origin.clone()), sender, Arc::clone(woken));
+            RemotePublisher { publisher, pending: 0, blocked: false, held: false }
         });
         let block = Block {
             bytes: entries,
@@ -142,11 +145,11 @@ impl Inbound {
             ttl_ms: header.ttl_ms,
         };
         let topic = source.publisher.topic(header.topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-        let mut run = source.publisher.read(topic, block, &hub.forwarding().limits, now)?;
+        let mut run = source.publisher.read(topic, block, &hub.shared.forwarding.limits, now)?;
         let bytes = run.entries.len() as u64;
-        if source.parked && self.pending.saturating_add(bytes) > self.hub.shared().budget.limit() as u64 / PARKED_SHARE
+        if source.blocked && self.pending.saturating_add(bytes) > self.hub.shared.budget.limit() as u64 / BLOCKED_SHARE
         {
-            // The node goes on sending what it was asked to hold back.
+            // The node keeps sending despite the hold, so the run is dropped.
             run.memory = None;
         }
         if header.groups != self.groups.as_groups() {
@@ -160,73 +163,86 @@ impl Inbound {
         let submission = Submission {
             run,
             wants: wants(header.flags),
-            deadline: deadline(header.deadline_ms),
+            deadline: Duration::from_millis(header.deadline_ms.into()).min(MAX_DEADLINE),
             retain: false,
             require_subscribers: false,
         };
-        source.publisher.submit_forwarded(submission, audience, header.ack, now);
+        source.publisher.submit_to(submission, audience, header.ack, now);
         self.searched |= source.publisher.has_searched();
         source.pending += bytes;
         self.pending += bytes;
-        self.follow_up(&origin);
+        self.update_publisher(&origin);
         Ok(())
     }
 
-    /// Takes a mesh frame: everything but the two of the handshake, which are refused here. An error is the peer's fault
-    /// and ends the link.
+    /// Handles any mesh frame except those of the handshake. An error is the peer's fault and ends the link.
     pub fn control(&mut self, control: MeshControl, now: Instant) -> Result<(), Refusal> {
         if let MeshControl::ForwardAck { received } = control {
             return self.remote.acknowledged(received).map_err(|error| Refusal::Protocol(error.to_string()));
         }
-        let counted = |this: &mut Self| this.count(0, now);
         match control {
             MeshControl::ForwardResult { token, matched, delivered, dropped, unknown } => {
-                counted(self);
+                self.count(0, now);
                 self.remote.result(token, Outcome { matched, delivered, dropped, unknown });
                 Ok(())
             }
             MeshControl::Hold { publisher, instance } => {
-                counted(self);
+                self.count(0, now);
                 self.remote.hold(Origin { peer: publisher, instance }, true)
             }
             MeshControl::Release { publisher, instance } => {
-                counted(self);
+                self.count(0, now);
                 self.remote.hold(Origin { peer: publisher, instance }, false)
             }
             MeshControl::Missed { topic, messages, direct, groups } => {
-                counted(self);
+                self.count(0, now);
                 self.missed(&topic, messages, direct, &groups)
             }
             MeshControl::MissedBy { pattern, group, messages, known } => {
-                counted(self);
+                self.count(0, now);
                 let pattern = Pattern::parse(&pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-                self.hub.missed(&pattern, group.as_deref(), messages, known);
+                self.missed_by(&pattern, group.as_deref(), messages, known);
                 Ok(())
             }
-            _ => Err(Refusal::Protocol("a mesh frame that does not belong here".to_owned())),
+            _ => Err(Refusal::Protocol("unexpected mesh frame after the handshake".to_owned())),
         }
     }
 
-    /// The node dropped messages that were for subscriptions here: they learn of it.
+    /// Notifies the local subscriptions of a topic that the other node has dropped messages for them.
     fn missed(&self, topic: &str, messages: u64, direct: bool, groups: &[String]) -> Result<(), Refusal> {
         if topic.is_empty() {
-            warn!(node = %self.remote.node().short(), messages, "messages were dropped on too many topics to say which");
+            warn!(node = %self.remote.node().short(), messages, "another node dropped messages for this one, on too many topics to list");
             self.remote.count_unattributed(messages);
             return Ok(());
         }
         let topic = Topic::parse(topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-        let plan = self.hub.plan(&topic);
+        let route = self.hub.route(&topic);
         if direct {
-            for subscription in plan.direct() {
+            for subscription in &route.direct {
                 subscription.missed_elsewhere(messages);
             }
         }
         for name in groups {
-            if let Some(member) = plan.group(name).and_then(|group| group.here()) {
+            if let Some(member) = route.group(name).and_then(|group| group.here()) {
                 member.missed_elsewhere(messages);
             }
         }
         Ok(())
+    }
+
+    /// As [`Self::missed`], for one member of `group` or else all direct subscriptions to `pattern`. Skips
+    /// subscriptions newer than `known`, the version of our interest that the other node had.
+    fn missed_by(&self, pattern: &Pattern, group: Option<&str>, messages: u64, known: u64) {
+        let Some(shard) = self.hub.shards_of(pattern).first() else { return };
+        let is_up_to_date = known == self.hub.interest.version();
+        let meant = |subscription: &&Arc<Subscription>| {
+            subscription.group().map(|group| &**group) == group
+                && (is_up_to_date || known >= subscription.since_version)
+        };
+        let listeners = shard.listeners(pattern);
+        let meant = listeners.iter().filter(meant);
+        let most = if group.is_some() { 1 } else { usize::MAX };
+        meant.take(most).for_each(|subscription| subscription.missed_elsewhere(messages));
     }
 
     /// As [`Publisher::has_searched`], for all publishers of the node.
@@ -234,34 +250,32 @@ impl Inbound {
         std::mem::replace(&mut self.searched, false)
     }
 
-    /// Whether something is parked, and [`Inbound::woken`] is worth waiting for.
-    pub const fn is_parked(&self) -> bool {
-        self.parked > 0
+    /// Whether any publisher is blocked. If so, wait for [`Inbound::woken`].
+    pub const fn is_blocked(&self) -> bool {
+        self.blocked > 0
     }
 
-    /// Notified when what is parked may go on.
+    /// Notified when it is time to call [`Inbound::advance`].
     pub fn woken(&self) -> Arc<Notify> {
         Arc::clone(&self.woken)
     }
 
-    /// When to call [`Inbound::advance`] even if nobody woke it: for what is parked, for open acknowledgements, for the
-    /// [`MeshControl::ForwardAck`] that is due.
+    /// When to call [`Inbound::advance`] at the latest, for a timeout or a delayed [`MeshControl::ForwardAck`].
     pub fn deadline(&self) -> Option<Instant> {
         [self.due, self.acknowledge_at].into_iter().flatten().min()
     }
 
-    /// Goes on with what was parked, gives up what has waited too long, settles what is past its deadline, and has the
-    /// node told what was taken.
+    /// Sends the acknowledgement if it is due, and [advances](Publisher::advance) the busy publishers.
     pub fn advance(&mut self, now: Instant) {
         if self.acknowledge_at.is_some_and(|at| at <= now) {
             self.acknowledge();
         }
         self.due = None;
-        let turn = Turn::begin();
+        let turn = TimeSlice::begin();
         let mut busy = std::mem::take(&mut self.busy).into_iter();
         while let Some(origin) = busy.next() {
             if turn.is_over() {
-                // The others have their turn with the next call, which is due at once.
+                // The rest is left to the next call, which is due immediately.
                 self.due = Some(now);
                 self.busy.insert(origin);
                 self.busy.extend(busy);
@@ -269,7 +283,7 @@ impl Inbound {
             }
             if let Some(source) = self.origins.peek_mut(&origin) {
                 source.publisher.advance(now);
-                self.follow_up(&origin);
+                self.update_publisher(&origin);
             }
         }
     }
@@ -279,7 +293,7 @@ impl Inbound {
         let (frames, sum) = &mut self.unacknowledged;
         *frames += 1;
         *sum += bytes;
-        if *frames >= ACK_FRAMES || *sum >= self.hub.forwarding().window / 4 {
+        if *frames >= ACK_FRAMES || *sum >= self.hub.shared.forwarding.window / 4 {
             self.acknowledge();
         } else if self.acknowledge_at.is_none() {
             self.acknowledge_at = Some(now + ACK_DELAY);
@@ -292,37 +306,37 @@ impl Inbound {
         self.remote.owe_ack(self.received);
     }
 
-    /// Brings the books of a publisher up to date, and has its node hold it back or release it.
-    fn follow_up(&mut self, origin: &Origin) {
+    /// Updates the counters for a publisher, and sends a hold or a release if needed.
+    fn update_publisher(&mut self, origin: &Origin) {
         let Some(source) = self.origins.peek_mut(origin) else { return };
         let processed = source.publisher.take_processed();
         source.pending = source.pending.saturating_sub(processed);
         self.pending = self.pending.saturating_sub(processed);
-        let parked = source.publisher.is_parked();
-        if parked != source.parked {
-            source.parked = parked;
-            if parked { self.parked += 1 } else { self.parked -= 1 }
+        let blocked = source.publisher.is_blocked();
+        if blocked != source.blocked {
+            source.blocked = blocked;
+            if blocked { self.blocked += 1 } else { self.blocked -= 1 }
         }
         let deadline = source.publisher.deadline();
         if let Some(at) = deadline {
             self.due = Some(self.due.map_or(at, |due| due.min(at)));
         }
-        if (parked || deadline.is_some()) && !self.busy.contains(origin) {
+        if (blocked || deadline.is_some()) && !self.busy.contains(origin) {
             self.busy.insert(origin.clone());
         }
-        let hold_bytes = self.hub.forwarding().hold_bytes as u64;
-        if !source.held && parked && source.pending >= hold_bytes {
+        let hold_bytes = self.hub.shared.forwarding.hold_bytes as u64;
+        if !source.held && blocked && source.pending >= hold_bytes {
             source.held = true;
             self.remote.control(MeshControl::Hold { publisher: origin.peer, instance: origin.instance });
-        } else if source.held && (!parked || source.pending < hold_bytes / 2) {
+        } else if source.held && (!blocked || source.pending < hold_bytes / 2) {
             source.held = false;
             self.remote.control(MeshControl::Release { publisher: origin.peer, instance: origin.instance });
         }
     }
 
-    /// Forgets a publisher when there are as many as may be: one that is idle, of those not heard of for longest.
+    /// At the limit, evicts one of the least recently used publishers, preferably an idle one.
     fn make_room(&mut self) {
-        if self.origins.len() < self.hub.forwarding().max_origins.max(1) {
+        if self.origins.len() < self.hub.shared.forwarding.max_origins.max(1) {
             return;
         }
         let idle = self
@@ -335,10 +349,10 @@ impl Inbound {
             Some(origin) => self.origins.pop_entry(&origin),
             None => self.origins.pop_lru(),
         };
-        // What was parked in it is dropped with it, and counted.
+        // Dropping the publisher counts its blocked runs as missed.
         let Some((origin, source)) = gone else { return };
         self.busy.remove(&origin);
-        self.parked -= usize::from(source.parked);
+        self.blocked -= usize::from(source.blocked);
         self.pending = self.pending.saturating_sub(source.pending);
         if source.held {
             self.remote.control(MeshControl::Release { publisher: origin.peer, instance: origin.instance });
@@ -354,8 +368,4 @@ const fn wants(flags: Flags) -> Option<Wants> {
     } else {
         None
     }
-}
-
-fn deadline(asked_ms: u32) -> Duration {
-    Duration::from_millis(asked_ms.into()).min(MAX_DEADLINE)
 }

@@ -1,59 +1,59 @@
+//! Counts of dropped messages that another node has yet to learn of.
+
 use hashbrown::HashMap;
 use sinew_topic::Topic;
 use sinew_wire::forward::GroupList;
 use sinew_wire::{Features, MeshControl};
 
-use crate::recipients::{Listener, Recipients};
+use crate::reach::{Listener, Recipients};
 
-/// Topics that are kept apart for nodes that are told by topic. Beyond it, messages are counted without theirs.
+/// Maximum number of per-topic counts. Further messages are counted without a topic.
 const MAX_TOPICS: usize = 1024;
 
-/// Listeners that are kept apart, in each state of a node's interest: more than a node has patterns.
+/// Maximum number of counts by listener and interest version. It exceeds the number of patterns a node may have.
 const MAX_LISTENERS: usize = 131_072;
 
-/// What was dropped on the way to another node, until that node is told.
+/// Messages dropped for another node and not reported to it yet.
 ///
-/// It is counted by whom it was for, which a node has only so many of, however many topics there are. Nodes that know no
-/// [`MeshControl::MissedBy`] are told by topic.
+/// They are counted by [`Listener`], because a node's patterns are bounded and topics are not. Older nodes, without
+/// [`MeshControl::MissedBy`], get counts by topic.
 #[derive(Debug, Default)]
-pub(crate) struct Missed {
+pub(crate) struct MissedCounts {
     listeners: HashMap<(Listener, u64), u64>,
-    topics: HashMap<Key, u64>,
-    /// Messages of which nothing else is known any more.
-    others: u64,
-    /// The node is told by topic.
+    topics: HashMap<TopicKey, u64>,
+    /// Messages counted without a listener or topic.
+    unattributed: u64,
+    /// The node needs counts by topic.
     by_topic: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Key {
+struct TopicKey {
     topic: Topic,
     direct: bool,
     groups: GroupList,
 }
 
-impl Missed {
-    /// What the node can be told, from now on.
-    pub(crate) fn tell_by(&mut self, features: Features) {
+impl MissedCounts {
+    pub(crate) fn set_features(&mut self, features: Features) {
         self.by_topic = !features.contains(Features::MISSED_BY);
     }
 
-    /// So many messages for these recipients.
     pub(crate) fn add(&mut self, topic: &Topic, messages: u64, to: &Recipients) {
         if self.by_topic {
-            let key = Key { topic: topic.clone(), direct: to.direct > 0, groups: to.groups.clone() };
-            return self.others += count(&mut self.topics, MAX_TOPICS, key, messages);
+            let key = TopicKey { topic: topic.clone(), direct: to.direct > 0, groups: to.groups.clone() };
+            return self.unattributed += count(&mut self.topics, MAX_TOPICS, key, messages);
         }
         for listener in &to.listeners {
-            self.others += count(&mut self.listeners, MAX_LISTENERS, (listener.clone(), to.known), messages);
+            self.unattributed += count(&mut self.listeners, MAX_LISTENERS, (listener.clone(), to.known), messages);
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.listeners.is_empty() && self.topics.is_empty() && self.others == 0
+        self.listeners.is_empty() && self.topics.is_empty() && self.unattributed == 0
     }
 
-    /// Takes up to so many frames for that node.
+    /// Removes up to `max` counts from each table and returns them as frames.
     pub(crate) fn take(&mut self, max: usize) -> Vec<MeshControl> {
         let mut frames = Vec::new();
         let by_topic = self.by_topic;
@@ -62,28 +62,28 @@ impl Missed {
                 let (pattern, group) = (pattern.as_str().to_owned(), group.map(|group| (*group).to_owned()));
                 frames.push(MeshControl::MissedBy { pattern, group, messages, known });
             } else if pattern.is_literal() {
-                // Counted before it was known how the node is to be told: a pattern without wildcards is a topic.
+                // Counted before the node's features were known. A literal pattern can be reported as a topic.
                 let (topic, direct) = (pattern.as_str().to_owned(), group.is_none());
                 let groups = group.iter().map(|group| (**group).to_owned()).collect();
                 frames.push(MeshControl::Missed { topic, messages, direct, groups });
             } else {
-                self.others = self.others.saturating_add(messages);
+                self.unattributed = self.unattributed.saturating_add(messages);
             }
         }
-        for (Key { topic, direct, groups }, messages) in take_some(&mut self.topics, max) {
+        for (TopicKey { topic, direct, groups }, messages) in take_some(&mut self.topics, max) {
             let groups = groups.as_groups().iter().map(str::to_owned).collect();
             frames.push(MeshControl::Missed { topic: topic.as_str().to_owned(), messages, direct, groups });
         }
-        let others = std::mem::take(&mut self.others);
-        if others > 0 {
+        let unattributed = std::mem::take(&mut self.unattributed);
+        if unattributed > 0 {
             let (topic, groups) = (String::new(), Vec::new());
-            frames.push(MeshControl::Missed { topic, messages: others, direct: true, groups });
+            frames.push(MeshControl::Missed { topic, messages: unattributed, direct: true, groups });
         }
         frames
     }
 }
 
-/// Adds to a count of a bounded table. Returns what has no place in it.
+/// Adds to a count in a bounded table. Returns `messages` if the table is full, otherwise 0.
 fn count<K: std::hash::Hash + Eq>(table: &mut HashMap<K, u64>, max: usize, key: K, messages: u64) -> u64 {
     if let Some(count) = table.get_mut(&key) {
         *count = count.saturating_add(messages);

@@ -2,9 +2,9 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{granted} bytes of credit returned, only {outstanding} were outstanding")]
 pub struct Overgranted {
-    /// What it returned.
+    /// The credit returned.
     pub granted: u64,
-    /// What it could have returned.
+    /// The most that it could have returned.
     pub outstanding: u64,
 }
 
@@ -12,16 +12,16 @@ pub struct Overgranted {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{outstanding} bytes sent without credit returned, at most {allowed} are allowed")]
 pub struct Overrun {
-    /// What would be outstanding.
+    /// Bytes outstanding, including the excess.
     pub outstanding: u64,
-    /// What may be.
+    /// The limit on outstanding bytes.
     pub allowed: u64,
 }
 
-/// Sender's half of a credit window, in bytes.
+/// The sender's half of a credit window, in bytes.
 ///
-/// It may send while [`SendWindow::available`] is above zero. The last message sent may overdraw the window, so that
-/// one larger than the window can pass; by that one message, and no more, the window is exceeded.
+/// The sender may send while [`SendWindow::available`] is above zero. It may overdraw the window by one message, so
+/// that a message larger than the window can pass.
 #[derive(Debug, Clone, Copy)]
 pub struct SendWindow {
     size: u64,
@@ -30,12 +30,12 @@ pub struct SendWindow {
 }
 
 impl SendWindow {
-    /// A window of so many bytes, all of them available. One of size 0 never lets anything pass.
+    /// A fully available window of `size` bytes. Size 0 never lets anything pass.
     pub const fn new(size: u64) -> Self {
         Self { size, outstanding: 0 }
     }
 
-    /// Bytes that may be sent now; 0 when nothing may be.
+    /// Bytes that may be sent now.
     pub const fn available(&self) -> u64 {
         self.size.saturating_sub(self.outstanding)
     }
@@ -45,7 +45,7 @@ impl SendWindow {
         self.outstanding
     }
 
-    /// Notes that so many bytes were sent.
+    /// Records sent bytes.
     pub const fn spend(&mut self, bytes: usize) {
         self.outstanding = self.outstanding.saturating_add(bytes as u64);
     }
@@ -60,7 +60,7 @@ impl SendWindow {
     }
 }
 
-/// Receiver's half of a credit window: collects what was consumed and says when it is worth telling the sender.
+/// The receiver's half of a credit window. It adds up consumed bytes and decides when to return them as credit.
 #[derive(Debug, Clone, Copy)]
 pub struct ReceiveWindow {
     size: u64,
@@ -78,7 +78,7 @@ impl ReceiveWindow {
         Self { size, max_message, outstanding: 0, consumed: 0 }
     }
 
-    /// Notes that so many bytes arrived. Fails, and notes nothing, when the sender had no credit for them.
+    /// Records received bytes. Fails, without any change, if the sender had no credit for them.
     pub const fn receive(&mut self, bytes: u64) -> Result<(), Overrun> {
         let outstanding = self.outstanding.saturating_add(bytes);
         let allowed = self.size.saturating_add(self.max_message);
@@ -89,8 +89,7 @@ impl ReceiveWindow {
         Ok(())
     }
 
-    /// Notes that so many of the received bytes were consumed; more than were received count as all of them. Returns
-    /// the credit to send back as soon as half a window has come together.
+    /// Records consumed bytes, capped to those received. Returns the credit to send once it reaches half a window.
     pub const fn consume(&mut self, bytes: u64) -> Option<u64> {
         let consumed = self.consumed.saturating_add(bytes);
         self.consumed = if consumed < self.outstanding { consumed } else { self.outstanding };

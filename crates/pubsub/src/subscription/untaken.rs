@@ -1,4 +1,4 @@
-//! What a member of a queue group was sent, until its application has taken it.
+//! Messages sent to a member of a queue group that its application has not taken yet.
 
 use std::collections::VecDeque;
 
@@ -6,22 +6,20 @@ use sinew_core::Batch;
 
 use crate::run::Slice;
 
-/// The shares that a member was sent and has not returned all credit for, in the order in which they went out. What of
-/// them turns out not to have been taken can be given to another member.
+/// The shares sent to a member whose credit has not fully returned, oldest first. They are kept for failover.
 ///
-/// Bounded by the subscription's window. They stay in the node's queue memory; where that is short, the oldest are
-/// [forgotten](Untaken::forget), which only leaves their number.
+/// The subscription's window bounds them. They use queue memory, so when that is short the oldest are
+/// [forgotten](Untaken::forget) and only counted.
 #[derive(Debug, Default)]
 pub(crate) struct Untaken {
-    sent: VecDeque<Sent>,
-    /// Bytes of the first one that credit has returned for, less than its first message takes.
+    sent: VecDeque<SentShare>,
+    /// Returned credit that does not cover a whole message yet.
     credited: usize,
     forgotten: Forgotten,
 }
 
-/// A share that went out.
 #[derive(Debug)]
-pub(crate) struct Sent {
+pub(crate) struct SentShare {
     pub(crate) slice: Slice,
     pub(crate) awaits: Awaits,
 }
@@ -29,11 +27,11 @@ pub(crate) struct Sent {
 /// What the node waits for after it has sent a share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Awaits {
-    /// Credit: nobody asked for more.
+    /// Only credit, because the publisher wants no confirmation.
     Credit,
-    /// That the client confirms it under this token.
+    /// The client's confirmation of this token.
     Confirmation(u64),
-    /// Nothing: another member has it by now.
+    /// Nothing, because the share has failed over.
     Nothing,
 }
 
@@ -44,22 +42,22 @@ struct Forgotten {
 }
 
 impl Untaken {
-    /// `token`: by which the client confirms it, 0 if it need not.
+    /// `token` is the one that the client must confirm, or 0 for none.
     pub(crate) fn push(&mut self, slice: Slice, token: u64) {
         let awaits = if token == 0 { Awaits::Credit } else { Awaits::Confirmation(token) };
-        self.sent.push_back(Sent { slice, awaits });
+        self.sent.push_back(SentShare { slice, awaits });
     }
 
-    /// Memory is short: keeps only the number of the oldest share.
+    /// Frees the oldest share and keeps only its size.
     pub(crate) fn forget(&mut self) {
-        if let Some(Sent { slice, .. }) = self.sent.pop_front() {
+        if let Some(SentShare { slice, .. }) = self.sent.pop_front() {
             self.forgotten.messages += slice.messages() as u64;
             self.forgotten.bytes += slice.bytes() - self.credited;
             self.credited = 0;
         }
     }
 
-    /// Credit for so many bytes has returned: whole messages from the first one on, by a client that keeps to it.
+    /// Removes the oldest messages that `bytes` of returned credit cover.
     pub(crate) fn credit(&mut self, bytes: u64) {
         let mut bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         if self.forgotten.bytes > 0 {
@@ -68,7 +66,7 @@ impl Untaken {
             bytes -= of_forgotten;
         }
         self.credited = self.credited.saturating_add(bytes);
-        while let Some(Sent { slice, .. }) = self.sent.front_mut() {
+        while let Some(SentShare { slice, .. }) = self.sent.front_mut() {
             if self.credited < slice.bytes() {
                 let taken = slice.messages_within(self.credited);
                 if taken > 0 {
@@ -85,24 +83,24 @@ impl Untaken {
         }
     }
 
-    /// Everything that is left, oldest first, and the number of messages that were forgotten before it.
-    pub(crate) fn take(&mut self) -> (u64, VecDeque<Sent>) {
+    /// Returns the number of forgotten messages and the remaining shares, oldest first.
+    pub(crate) fn take(&mut self) -> (u64, VecDeque<SentShare>) {
         let Self { sent, forgotten, .. } = std::mem::take(self);
         (forgotten.messages, sent)
     }
 
-    /// Those that the client has yet to confirm.
-    pub(crate) fn unconfirmed(&mut self) -> impl Iterator<Item = &mut Sent> {
+    /// The shares that the client has yet to confirm.
+    pub(crate) fn unconfirmed(&mut self) -> impl Iterator<Item = &mut SentShare> {
         self.sent.iter_mut().filter(|sent| matches!(sent.awaits, Awaits::Confirmation(_)))
     }
 
     pub(crate) fn memory(&self) -> usize {
-        self.sent.capacity() * size_of::<Sent>()
+        self.sent.capacity() * size_of::<SentShare>()
     }
 }
 
 impl Forgotten {
-    /// Of how many messages the bytes were is not known any more: those that are left are taken to be as large as the others.
+    /// The sizes of single messages are lost, so this assumes that all are equal.
     fn shrink(&mut self, bytes: usize) {
         let left = self.bytes - bytes;
         self.messages = (self.messages * left as u64).div_ceil(self.bytes as u64);
@@ -117,7 +115,7 @@ mod tests {
     use super::*;
     use crate::run::testing::slice;
 
-    /// What every message of [`slice`] takes.
+    /// The encoded size of each message of [`slice`].
     const BYTES: u64 = 9;
 
     proptest! {

@@ -9,7 +9,7 @@ use sinew_core::{Overgranted, Overrun, ReceiveWindow, SendWindow};
 enum Step {
     /// Sends a message of that size if there is credit.
     Send(usize),
-    /// The application takes so many bytes.
+    /// The application takes this many bytes.
     Consume(u64),
     /// The oldest grant arrives at the sender.
     Return,
@@ -66,14 +66,14 @@ proptest! {
                     grants.extend(grant);
                 }
             }
-            // Every byte sent waits for the application, for company, or for its grant to arrive.
+            // Every outstanding byte is unconsumed, consumed but not yet granted, or in a grant on its way.
             let returning: u64 = grants.iter().sum();
             prop_assert_eq!(receiver.outstanding(), unconsumed + consumed);
             prop_assert_eq!(sender.outstanding(), receiver.outstanding() + returning);
             prop_assert_eq!(sender.available(), size.saturating_sub(sender.outstanding()));
             prop_assert!(sender.outstanding() < size + max as u64);
         }
-        // However it stood, once everything is consumed and returned the sender may send again.
+        // Once everything is consumed and returned, the sender may always send again.
         grants.extend(receiver.consume(unconsumed));
         for grant in grants {
             prop_assert_eq!(sender.grant(grant), Ok(()));

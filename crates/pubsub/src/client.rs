@@ -1,0 +1,77 @@
+//! What pub/sub keeps for each connected client.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use sinew_connection::Outgoing;
+use sinew_wire::Features;
+
+use crate::confirm::{Ack, PendingAck, PendingAcks};
+
+/// The state that a client's publisher and subscriptions share.
+#[derive(Debug)]
+pub struct ClientState {
+    pub(crate) features: Features,
+    pub(crate) outgoing: Arc<Outgoing>,
+    /// Deliveries that the client has yet to confirm.
+    pending_acks: Mutex<PendingAcks>,
+    /// The client is not responding.
+    pub(crate) silent: AtomicBool,
+}
+
+impl ClientState {
+    /// Creates the state of a client that supports `features`, with an empty outgoing queue.
+    pub fn new(features: Features) -> Arc<Self> {
+        Arc::new(Self {
+            features,
+            outgoing: Arc::default(),
+            pending_acks: Mutex::new(PendingAcks::after(0)),
+            silent: AtomicBool::new(false),
+        })
+    }
+
+    /// The outgoing queue of the client's connection.
+    pub const fn outgoing(&self) -> &Arc<Outgoing> {
+        &self.outgoing
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silent.load(Ordering::Relaxed)
+    }
+
+    /// Registers `messages` deliveries for confirmation. Returns the token that the client must send back.
+    pub(crate) fn expect_ack(&self, ack: &Arc<Ack>, messages: u64, now: Instant) -> u64 {
+        let pending = PendingAck { ack: Arc::clone(ack), expected: messages, share: None };
+        self.pending_acks.lock().open(pending, now)
+    }
+
+    /// Handles a confirmation. An unknown token is ignored, because its deadline may have passed.
+    pub fn confirm(&self, token: u64) {
+        let open = self.pending_acks.lock().close(token);
+        if let Some(PendingAck { ack, expected, .. }) = open {
+            ack.delivered(expected);
+        }
+    }
+
+    /// Withdraws the last `left` messages of a token, so that another member can get them. The earlier ones count as
+    /// delivered. Returns `false` if the client has already confirmed the token.
+    pub(crate) fn recall(&self, token: u64, left: u64) -> bool {
+        let open = self.pending_acks.lock().close(token);
+        if let Some(PendingAck { ack, expected, .. }) = &open {
+            ack.delivered(expected.saturating_sub(left));
+        }
+        open.is_some()
+    }
+
+    /// Cleans up after the connection has ended. Unconfirmed deliveries count as unknown.
+    pub fn abandon(&self) {
+        let open = self.pending_acks.lock().take();
+        for PendingAck { ack, expected, .. } in open {
+            ack.unknown(expected);
+        }
+        // A suspended subscription may keep this state alive for minutes.
+        self.outgoing.clear();
+    }
+}

@@ -1,0 +1,96 @@
+//! Moves messages from a member of a queue group that has left or is silent to the other members.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use hashbrown::HashSet;
+use sinew_observe::DropReason;
+use sinew_topic::Topic;
+
+use crate::client::ClientState;
+use crate::group::GroupNode;
+use crate::hub::{Hub, PubSub};
+use crate::node::Remote;
+use crate::node_queue::Forwarded;
+use crate::route::Route;
+use crate::run::Slice;
+use crate::subscription::Subscription;
+
+/// The key of a subscription in [`Hub::group_members`]. The subscription keeps its client alive, so the address is
+/// unique.
+pub(crate) fn member_key(client: &Arc<ClientState>, subscription: u64) -> (usize, u64) {
+    (Arc::as_ptr(client).addr(), subscription)
+}
+
+impl PubSub {
+    /// Marks a client as silent (not responding), or clears the mark. Idempotent. For a dead client, call it before
+    /// [`PubSub::end`].
+    ///
+    /// Queue groups on all nodes skip the members of a silent client. Their queued messages and their unconfirmed
+    /// messages of level acked go to other members, if there are any.
+    pub fn set_silent(&self, client: &Arc<ClientState>, silent: bool) {
+        if client.silent.swap(silent, Ordering::Relaxed) == silent {
+            return;
+        }
+        let keys = member_key(client, 0)..=member_key(client, u64::MAX);
+        let members: Vec<_> = self.0.group_members.lock().range(keys).map(|(_, member)| Arc::clone(member)).collect();
+        for member in &members {
+            self.0.interest.set_silent(member, silent);
+            member.set_silent(silent);
+        }
+        // Only after all are marked: one client may have several members of the same group.
+        members.iter().filter(|_| silent).for_each(|member| self.0.redistribute(member));
+    }
+}
+
+impl Hub {
+    /// Moves the messages of a silent member to the rest of its group, on the topics that have a responsive member.
+    fn redistribute(&self, silent: &Subscription) {
+        let Some(name) = silent.group() else { return };
+        let is_responsive = |topic: &Topic| self.route(topic).group(name).is_some_and(|group| group.is_responsive());
+        let topics: HashSet<Topic> = silent.topics().into_iter().filter(is_responsive).collect();
+        if !topics.is_empty() {
+            for share in silent.release_shares(&topics) {
+                self.give_to_group(name, share, DropReason::SubscriberGone);
+            }
+        }
+    }
+
+    /// Hands a slice of a closed subscription to another member of its queue group, if there is one.
+    pub(crate) fn reassign(&self, closed: &Subscription, slice: Slice) {
+        match closed.group() {
+            Some(name) => self.give_to_group(name, slice, DropReason::SubscriberGone),
+            None => self.shared.drop_slice(&slice, 1, DropReason::SubscriberGone),
+        }
+    }
+
+    /// Handles a run queued for a lost node: group shares go to other members, and direct deliveries are dropped.
+    pub(crate) fn reassign_from_node(&self, gone: &Remote, item: &Forwarded) {
+        if item.to.direct > 0 {
+            gone.lost_with_node(item);
+        }
+        for group in item.to.groups.as_groups().iter() {
+            self.give_to_group(group, item.slice.clone(), DropReason::NodeGone);
+        }
+    }
+
+    /// Queues a share with members that have room. If all are full, one member's policy applies. If the group has no
+    /// members, the share is dropped for `reason`.
+    fn give_to_group(&self, name: &str, share: Slice, reason: DropReason) {
+        let route = self.route(&share.run().topic);
+        let Some(group) = route.group(name) else { return self.drop_share(&route, name, &share, reason) };
+        let Some(rest) = group.fill(share, GroupNode::fill) else { return };
+        match group.choose(&rest) {
+            Some(member) => member.push(rest),
+            None => self.drop_share(&route, name, &rest, reason),
+        }
+    }
+
+    /// Drops a share whose group has no reachable member. A member on a node that is away gets the missed count later.
+    pub(crate) fn drop_share(&self, route: &Route, name: &str, share: &Slice, reason: DropReason) {
+        match route.away_group(name) {
+            Some((remote, to)) => remote.miss(&Forwarded::new(share.clone(), to), DropReason::NodeAway),
+            None => self.shared.drop_slice(share, 1, reason),
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! Another node as a subscriber: queueing runs for it, and writing them to its link.
+
+mod control;
+mod links;
+mod missed;
+mod pressure;
+pub(crate) mod stats;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Instant;
+
+use hashbrown::HashMap;
+use parking_lot::{Mutex, MutexGuard};
+use sinew_connection::{Outgoing, Source, WriteBatch};
+use sinew_core::{Batch, Limits, Overgranted};
+use sinew_observe::DropReason;
+use sinew_topic::Pattern;
+use sinew_wire::{Features, MeshControl, PeerId, encode_mesh};
+use tokio::sync::Notify;
+
+use crate::confirm::{PendingAck, PendingAcks};
+use crate::node::missed::MissedCounts;
+use crate::node_queue::{Forwarded, InFlight, NodeQueue, Sent, encode_forward};
+use crate::reach::Recipients;
+use crate::run::Origin;
+use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
+
+/// Missed counts are sent only while fewer control frames than this are in flight.
+const MAX_REPORTS: usize = 4_096;
+
+/// Another node of the realm, with the runs that are queued or in flight for it. It outlives the links to that node.
+///
+/// Runs, results, holds, releases and missed counts are *counted frames*: the receiver acknowledges how many it has got
+/// ([`crate::Inbound::received`]). Unacknowledged frames are kept, up to the peer's window, and resent on the next
+/// link. A change of link therefore neither loses nor repeats anything.
+#[derive(Debug)]
+pub struct Remote {
+    node: PeerId,
+    /// Unique on this node. A node that is removed and added again gets a new number.
+    pub(crate) number: u64,
+    shared: Arc<Shared>,
+    pub(crate) load: Load,
+    /// Runs from that node that are waiting for their result.
+    open_results: Arc<AtomicUsize>,
+    unattributed: AtomicU64,
+    /// The node is unreachable but may come back. See [`PubSub::remote_away`](crate::PubSub::remote_away).
+    away: AtomicBool,
+    /// The newest version of its interest that has arrived here.
+    known: AtomicU64,
+    state: Mutex<State>,
+    /// Its patterns, with their keys in the shards. `None` after the node was removed.
+    pub(crate) interests: Mutex<Option<HashMap<Pattern, u64>>>,
+    work: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    queue: NodeQueue,
+    backlog: Backlog,
+    link: Option<CurrentLink>,
+    in_flight: InFlight,
+    /// Counted frames that were not written yet.
+    controls: VecDeque<MeshControl>,
+    /// The frame count to acknowledge in the next write.
+    owed_ack: Option<u64>,
+    missed: MissedCounts,
+    held: HashMap<Origin, OnHold>,
+    /// Sent runs that await a result. Tokens start at a random value, so that a late result meant for an earlier
+    /// `Remote` of the same node matches nothing.
+    pending_acks: PendingAcks<Box<Forwarded>>,
+    forwarded: u64,
+    dropped: u64,
+}
+
+#[derive(Debug)]
+struct CurrentLink {
+    outgoing: Arc<Outgoing>,
+    features: Features,
+    window: u64,
+}
+
+/// A publisher that the other node has put on hold.
+#[derive(Debug, Default)]
+struct OnHold {
+    /// The block timeout has passed: its runs are dropped until it is released.
+    lagging: bool,
+    /// Woken on release.
+    waiters: Waiters,
+}
+
+impl Remote {
+    pub(crate) fn new(node: PeerId, number: u64, last_token: u64, shared: Arc<Shared>) -> Self {
+        let config = &shared.forwarding;
+        let limits = Limits { messages: config.max_queue_messages, bytes: config.max_queue_bytes };
+        let state = State {
+            queue: NodeQueue::new(limits),
+            backlog: Backlog::default(),
+            link: None,
+            in_flight: InFlight::default(),
+            controls: VecDeque::new(),
+            owed_ack: None,
+            missed: MissedCounts::default(),
+            held: HashMap::new(),
+            pending_acks: PendingAcks::after(last_token),
+            forwarded: 0,
+            dropped: 0,
+        };
+        Self {
+            node,
+            number,
+            shared,
+            load: Load::default(),
+            open_results: Arc::default(),
+            unattributed: AtomicU64::new(0),
+            away: AtomicBool::new(false),
+            known: AtomicU64::new(0),
+            state: Mutex::new(state),
+            interests: Mutex::new(Some(HashMap::new())),
+            work: Notify::new(),
+        }
+    }
+
+    /// The node's id.
+    pub const fn node(&self) -> PeerId {
+        self.node
+    }
+
+    /// Records the version of the node's interest. Call it before applying the changes of that version.
+    pub fn knows(&self, version: u64) {
+        self.known.fetch_max(version, Ordering::Relaxed);
+    }
+
+    /// An empty set of recipients on that node, marked with the known version of its interest.
+    pub(crate) fn no_recipients(&self) -> Recipients {
+        Recipients { known: self.known.load(Ordering::Relaxed), ..Recipients::default() }
+    }
+
+    pub(crate) fn is_away(&self) -> bool {
+        self.away.load(Ordering::Relaxed)
+    }
+
+    /// Queues a run. The publisher must keep a returned part and retry when `waiter` is notified.
+    ///
+    /// A run waits for room if it is acked, has a recipient with policy `block`, or is a share of a queue group. It
+    /// also waits while its publisher is on hold. Any other run evicts the oldest droppable ones.
+    pub(crate) fn offer(self: &Arc<Self>, item: Forwarded, waiter: &Arc<Notify>) -> Option<Forwarded> {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        if state.backlog.closed || (self.is_away() && !item.to.groups.as_groups().is_empty()) {
+            // The publisher's route is stale. Its retry gives the shares of groups to other members.
+            drop(guard);
+            waiter.notify_one();
+            return Some(item);
+        }
+        if self.is_away() {
+            self.drop_locked(state, &item, DropReason::NodeAway);
+            return None;
+        }
+        if let Some(held) = state.held.get_mut(&*item.slice.run().origin) {
+            if !held.lagging {
+                held.waiters.add(waiter);
+                return Some(item);
+            }
+            self.drop_locked(state, &item, DropReason::ForwardQueueFull);
+            self.after_push(guard);
+            return None;
+        }
+        let acked = item.slice.is_acked();
+        if !acked && (!item.to.waits || state.backlog.lagging) {
+            self.push_locked(state, item);
+            self.after_push(guard);
+            return None;
+        }
+        let rest = self.fill_locked(state, item);
+        if rest.is_some() {
+            state.backlog.waiters.add(waiter);
+        }
+        self.after_push(guard);
+        rest
+    }
+
+    fn fill_locked(&self, state: &mut State, item: Forwarded) -> Option<Forwarded> {
+        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.forwarding.max_queue_bytes, item.bytes()));
+        state.queue.push_waiting(item).err()
+    }
+
+    fn push_locked(&self, state: &mut State, item: Forwarded) {
+        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.forwarding.max_queue_bytes, item.bytes()));
+        let State { queue, missed, dropped, .. } = state;
+        queue.push(item, |gone| {
+            *dropped += gone.messages() as u64;
+            self.shared.drop_slice(&gone.slice, gone.to.expected(), DropReason::ForwardQueueFull);
+            missed.add(&gone.slice.run().topic, gone.messages() as u64, &gone.to);
+        });
+    }
+
+    /// Counts a drop in the metrics and the publisher's result, and for the node's subscribers unless it is removed.
+    fn drop_locked(&self, state: &mut State, item: &Forwarded, reason: DropReason) {
+        state.dropped += item.messages() as u64;
+        self.shared.drop_slice(&item.slice, item.to.expected(), reason);
+        if !state.backlog.closed {
+            state.missed.add(&item.slice.run().topic, item.messages() as u64, &item.to);
+        }
+    }
+
+    /// The next counted frame. Control frames go first, because they are small and the peer is waiting for them.
+    fn next(&self, state: &mut State, window: u64, now: Instant, room: usize, popped: &mut bool) -> Option<Sent> {
+        loop {
+            if state.controls.is_empty() && !state.missed.is_empty() && state.in_flight.controls() < MAX_REPORTS {
+                state.controls.extend(state.missed.take(MAX_REPORTS));
+            }
+            if let Some(control) = state.controls.pop_front() {
+                return Some(Sent::Control(control));
+            }
+            let available = window.saturating_sub(state.in_flight.bytes());
+            if available == 0 {
+                return None;
+            }
+            let item = state.queue.pop(usize::try_from(available).unwrap_or(usize::MAX).min(room))?;
+            *popped = true;
+            if item.slice.is_expired(now) {
+                self.drop_locked(state, &item, DropReason::Expired);
+                continue;
+            }
+            let messages = item.messages() as u64;
+            if !item.slice.run().topic.is_reserved() {
+                state.forwarded += messages;
+                self.shared.metrics.forwarded.inc_by(messages);
+            }
+            let token = item.slice.awaited().map_or(0, |ack| {
+                let (ack, expected, share) = (Arc::clone(ack), item.expected(), self.failover_copy(&item));
+                state.pending_acks.open(PendingAck { ack, expected, share }, now)
+            });
+            return Some(Sent::Run(item, token));
+        }
+    }
+
+    /// The acked shares of a run, kept for other members in case the node is lost before it confirms them.
+    fn failover_copy(&self, item: &Forwarded) -> Option<Box<Forwarded>> {
+        let is_kept = item.slice.is_acked() && !item.to.groups.as_groups().is_empty() && !self.shared.is_memory_short();
+        is_kept.then(|| Box::new(item.in_groups()))
+    }
+
+    /// Handles a [`MeshControl::ForwardAck`]. Fails if it acknowledges more frames than were sent.
+    pub(crate) fn acknowledged(self: &Arc<Self>, received: u64) -> Result<(), Overgranted> {
+        let mut state = self.state.lock();
+        state.in_flight.acknowledge(received)?;
+        self.after_push(state);
+        Ok(())
+    }
+
+    /// Schedules an acknowledgement of `received` frames, if a link is up.
+    pub(crate) fn owe_ack(self: &Arc<Self>, received: u64) {
+        let mut state = self.state.lock();
+        if state.link.is_some() {
+            state.owed_ack = Some(received);
+            self.after_push(state);
+        }
+    }
+
+    /// If there is something to send, schedules the node in its link's outgoing queue, or requests a link.
+    fn after_push(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        self.update_accounting(&mut state);
+        let Some(link) = &state.link else {
+            let work = state.is_pending();
+            drop(state);
+            if work {
+                self.work.notify_one();
+            }
+            return;
+        };
+        if state.has_work(link) && !state.backlog.scheduled {
+            let outgoing = Arc::clone(&link.outgoing);
+            state.backlog.scheduled = true;
+            drop(state);
+            outgoing.schedule(Arc::<Self>::clone(self));
+        }
+    }
+
+    /// Updates the load and the memory charged for the queue's tables.
+    fn update_accounting(&self, state: &mut State) {
+        let memory = state.queue.memory() + state.in_flight.memory();
+        state.backlog.charge(memory, &self.shared.budget);
+        self.load.set(match state.backlog.closed || self.is_away() || !state.queue.has_room() {
+            true => Load::FULL,
+            false => state.queue.bytes() as u64 + state.in_flight.bytes(),
+        });
+    }
+}
+
+impl State {
+    /// Whether anything is unsent or unacknowledged.
+    fn is_pending(&self) -> bool {
+        !self.backlog.closed
+            && (!self.queue.is_empty()
+                || self.in_flight.frames() > 0
+                || !self.controls.is_empty()
+                || !self.missed.is_empty())
+    }
+
+    fn has_work(&self, link: &CurrentLink) -> bool {
+        self.owed_ack.is_some()
+            || !self.in_flight.all_written()
+            || !self.controls.is_empty()
+            || (!self.missed.is_empty() && self.in_flight.controls() < MAX_REPORTS)
+            || (!self.queue.is_empty() && self.in_flight.bytes() < link.window)
+    }
+
+    /// Lifts all holds. Returns the publishers that wait for a release or for room.
+    fn release_all(&mut self) -> Vec<Arc<Notify>> {
+        let held = std::mem::take(&mut self.held).into_values();
+        held.flat_map(|mut held| held.waiters.take()).chain(self.backlog.waiters.take()).collect()
+    }
+}
+
+impl Source for Remote {
+    fn write(&self, to: &Outgoing, now: Instant, max_bytes: usize, batch: &mut WriteBatch) -> bool {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        // The writer of a replaced link gets nothing.
+        let Some(up) = state.link.take_if(|up| std::ptr::eq(&*up.outgoing, to)) else { return false };
+        let until = batch.gathered() + max_bytes;
+        if let Some(received) = state.owed_ack.take() {
+            encode_mesh(&MeshControl::ForwardAck { received }, batch.head());
+        }
+        let mut popped = false;
+        while batch.gathered() < until {
+            if state.in_flight.all_written() {
+                let room = until - batch.gathered();
+                let Some(sent) = self.next(state, up.window, now, room, &mut popped) else { break };
+                state.in_flight.push(sent);
+            }
+            match state.in_flight.write_next() {
+                Some(Sent::Run(item, token)) => encode_forward(item, *token, up.features, now, batch),
+                Some(Sent::Control(control)) => encode_mesh(control, batch.head()),
+                // `link_up` has removed all abandoned runs.
+                Some(Sent::Abandoned(_)) | None => break,
+            }
+        }
+        if state.queue.is_empty() {
+            state.backlog.lagging = false;
+        }
+        let again = state.has_work(&up);
+        state.backlog.scheduled = again;
+        state.link = Some(up);
+        self.update_accounting(state);
+        let waiters = if popped { state.backlog.waiters.take() } else { Vec::new() };
+        drop(guard);
+        wake_all(waiters);
+        again
+    }
+}

@@ -1,0 +1,78 @@
+//! Results and holds exchanged with another node.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sinew_wire::{Limit, MeshControl, Refusal};
+
+use super::Remote;
+use crate::confirm::{Outcome, PendingAck, Permit, Reply, ResultSink};
+use crate::run::Origin;
+use crate::subscriber::wake_all;
+
+/// Maximum number of publishers that one node may put on hold. A correct node tracks fewer than this.
+const MAX_HELD: usize = 65_536;
+
+/// Maximum number of unsent or unacknowledged control frames per node.
+const MAX_CONTROLS: usize = 131_072;
+
+impl Remote {
+    /// Handles the result of a run that was forwarded to the node.
+    pub(crate) fn result(&self, token: u64, outcome: Outcome) {
+        let open = self.state.lock().pending_acks.close(token);
+        if let Some(PendingAck { ack, expected, .. }) = open {
+            ack.settled_elsewhere(expected, outcome);
+        }
+    }
+
+    /// Puts a publisher on hold at the node's request, or releases it.
+    pub(crate) fn hold(&self, origin: Origin, on: bool) -> Result<(), Refusal> {
+        let mut state = self.state.lock();
+        if on {
+            if state.held.len() >= MAX_HELD && !state.held.contains_key(&origin) {
+                return Err(Refusal::Protocol(format!("more than {MAX_HELD} publishers are on hold")));
+            }
+            state.held.entry(origin).or_default();
+            return Ok(());
+        }
+        let released = state.held.remove(&origin);
+        drop(state);
+        wake_all(released.map(|mut held| held.waiters.take()).unwrap_or_default());
+        Ok(())
+    }
+
+    /// Sends a counted frame.
+    pub(crate) fn control(self: &Arc<Self>, control: MeshControl) {
+        let mut state = self.state.lock();
+        if !state.backlog.closed {
+            state.controls.push_back(control);
+            self.after_push(state);
+        }
+    }
+
+    /// Fails if the node has left too many control frames unacknowledged.
+    pub(crate) fn check_controls(&self) -> Result<(), Refusal> {
+        let state = self.state.lock();
+        match state.controls.len() + state.in_flight.controls() > MAX_CONTROLS {
+            true => Err(Refusal::Limit { limit: Limit::ControlQueue, allowed: MAX_CONTROLS as u64 }),
+            false => Ok(()),
+        }
+    }
+
+    /// The reply address for a run from that node. `None` if too many of its results are pending.
+    pub(crate) fn open_result(self: &Arc<Self>, token: u64) -> Option<Reply> {
+        let permit = Permit::take(&self.open_results, self.shared.forwarding.max_open_results)?;
+        Some(Reply::Node { node: Arc::<Self>::clone(self), token, _permit: permit })
+    }
+
+    pub(crate) fn count_unattributed(&self, messages: u64) {
+        let add = |n: u64| Some(n.saturating_add(messages));
+        _ = self.unattributed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+    }
+}
+
+impl ResultSink for Remote {
+    fn send_result(self: Arc<Self>, token: u64, Outcome { matched, delivered, dropped, unknown }: Outcome) {
+        self.control(MeshControl::ForwardResult { token, matched, delivered, dropped, unknown });
+    }
+}

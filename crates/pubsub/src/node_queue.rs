@@ -1,0 +1,465 @@
+//! A run on its way to another node: queued, encoded, and in flight until it is acknowledged.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sinew_connection::WriteBatch;
+use sinew_core::{Batch, Limits, Overgranted, Policy, Queue};
+use sinew_topic::Topic;
+use sinew_wire::forward::{Flags, ForwardHeader};
+use sinew_wire::{Features, MeshControl};
+
+use crate::confirm::Wants;
+use crate::reach::Recipients;
+use crate::run::Slice;
+
+/// A run, or a part of it, on its way to another node.
+#[derive(Debug, Clone)]
+pub(crate) struct Forwarded {
+    pub(crate) slice: Slice,
+    pub(crate) to: Arc<Recipients>,
+    /// Set by the queue, to recognise the parts of a run that it has split.
+    pub(crate) serial: u64,
+}
+
+impl Forwarded {
+    pub(crate) const fn new(slice: Slice, to: Arc<Recipients>) -> Self {
+        Self { slice, to, serial: 0 }
+    }
+
+    /// The same messages, for the direct subscriptions only.
+    pub(crate) fn outside_of_groups(&self) -> Self {
+        Self::new(self.slice.clone(), Arc::new(self.to.outside_of_groups()))
+    }
+
+    /// The same messages, for the queue groups only.
+    pub(crate) fn in_groups(&self) -> Self {
+        Self::new(self.slice.clone(), Arc::new(self.to.in_groups()))
+    }
+
+    /// The expected number of deliveries.
+    pub(crate) fn expected(&self) -> u64 {
+        self.slice.messages() as u64 * self.to.expected()
+    }
+}
+
+impl Batch for Forwarded {
+    fn messages(&self) -> usize {
+        self.slice.messages()
+    }
+
+    fn bytes(&self) -> usize {
+        self.slice.bytes()
+    }
+
+    fn split_front(&mut self, n: usize) -> Self {
+        Self { slice: self.slice.split_front(n), to: Arc::clone(&self.to), serial: self.serial }
+    }
+
+    fn messages_within(&self, bytes: usize) -> usize {
+        self.slice.messages_within(bytes)
+    }
+}
+
+/// The queue for one other node. It holds two kinds of runs, which leave in their common order of arrival.
+///
+/// A droppable run makes room by evicting the oldest droppable ones. A waiting run blocks its publisher until there is
+/// room. Each kind has its own limits, so a flood of one kind never displaces the other.
+#[derive(Debug)]
+pub(crate) struct NodeQueue {
+    dropping: Queue<Forwarded>,
+    waiting: Queue<Forwarded>,
+    /// For each batch in `waiting`, the value of `entered` when it was queued. It is next once `left` reaches that.
+    turns: VecDeque<u64>,
+    /// Messages that ever entered `dropping`, and that ever left it.
+    entered: u64,
+    left: u64,
+    last_serial: u64,
+}
+
+impl NodeQueue {
+    /// The limits apply to each kind separately.
+    pub(crate) fn new(limits: Limits) -> Self {
+        Self {
+            dropping: Queue::new(limits, Policy::DropOldest),
+            waiting: Queue::new(limits, Policy::Block),
+            turns: VecDeque::new(),
+            entered: 0,
+            left: 0,
+            last_serial: 0,
+        }
+    }
+
+    /// Queues a droppable run. Evicted messages, which may be its own, go to `dropped`.
+    pub(crate) fn push(&mut self, mut item: Forwarded, mut dropped: impl FnMut(Forwarded)) {
+        self.last_serial += 1;
+        let serial = self.last_serial;
+        item.serial = serial;
+        let mut entered = item.messages() as u64;
+        let left = &mut self.left;
+        let rest = self.dropping.push(item, |gone, _reason| {
+            // Dropped parts of the new run count as never having entered.
+            let messages = gone.messages() as u64;
+            if gone.serial == serial {
+                entered -= messages
+            } else {
+                *left += messages
+            }
+            dropped(gone);
+        });
+        debug_assert!(rest.is_ok(), "only Policy::Block returns a rest");
+        self.entered += entered;
+    }
+
+    /// Queues as much of a waiting run as fits, and fails with the rest.
+    pub(crate) fn push_waiting(&mut self, mut item: Forwarded) -> Result<(), Forwarded> {
+        self.last_serial += 1;
+        item.serial = self.last_serial;
+        let before = self.waiting.batches();
+        let rest = self.waiting.push_or_return(item);
+        if self.waiting.batches() > before {
+            self.turns.push_back(self.entered);
+        }
+        rest
+    }
+
+    /// Takes up to `bytes` of the front run, but at least one message.
+    pub(crate) fn pop(&mut self, bytes: usize) -> Option<Forwarded> {
+        if self.turns.front().is_some_and(|turn| *turn <= self.left) {
+            let before = self.waiting.batches();
+            let item = self.waiting.pop(bytes)?;
+            if self.waiting.batches() < before {
+                self.turns.pop_front();
+            }
+            return Some(item);
+        }
+        let item = self.dropping.pop(bytes)?;
+        self.left += item.messages() as u64;
+        Some(item)
+    }
+
+    /// Empties it, in order.
+    pub(crate) fn drain(&mut self) -> Vec<Forwarded> {
+        std::iter::from_fn(|| self.pop(usize::MAX)).collect()
+    }
+
+    pub(crate) const fn set_byte_limit(&mut self, bytes: usize) {
+        self.dropping.set_byte_limit(bytes);
+        self.waiting.set_byte_limit(bytes);
+    }
+
+    pub(crate) const fn messages(&self) -> usize {
+        self.dropping.messages() + self.waiting.messages()
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.dropping.bytes() + self.waiting.bytes()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.dropping.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Whether a waiting run is likely to fit.
+    pub(crate) const fn has_room(&self) -> bool {
+        self.waiting.has_room()
+    }
+
+    /// Whether at least one message of this waiting run fits.
+    pub(crate) fn fits_waiting(&self, item: &Forwarded) -> bool {
+        self.waiting.fits(item)
+    }
+
+    /// Bytes allocated for its own tables.
+    pub(crate) fn memory(&self) -> usize {
+        self.dropping.memory() + self.waiting.memory() + self.turns.capacity() * size_of::<u64>()
+    }
+}
+
+/// Extra bytes that each run charges to the window, which bounds the number of small runs in flight.
+const RUN_OVERHEAD: u64 = 128;
+
+/// A counted frame that was written, and may have to be written again.
+#[derive(Debug)]
+pub(crate) enum Sent {
+    /// A run and the token for its result, or 0 if no result is wanted.
+    Run(Forwarded, u64),
+    /// A run that will not be resent, because the node was away.
+    Abandoned(RunSummary),
+    Control(MeshControl),
+}
+
+/// The data needed to count a run as missed.
+#[derive(Debug)]
+pub(crate) struct RunSummary {
+    pub(crate) topic: Topic,
+    pub(crate) messages: u64,
+    pub(crate) to: Arc<Recipients>,
+}
+
+impl From<Forwarded> for RunSummary {
+    fn from(item: Forwarded) -> Self {
+        Self { topic: item.slice.run().topic.clone(), messages: item.messages() as u64, to: item.to }
+    }
+}
+
+impl Sent {
+    fn charge(&self) -> u64 {
+        match self {
+            Self::Run(item, _) => item.bytes() as u64 + RUN_OVERHEAD,
+            Self::Abandoned(_) | Self::Control(_) => 0,
+        }
+    }
+}
+
+/// The counted frames that the other node has not acknowledged.
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    frames: VecDeque<Sent>,
+    /// The number of frames acknowledged so far.
+    acknowledged: u64,
+    /// Index of the first frame not yet written on the current link.
+    next: usize,
+    bytes: u64,
+    controls: usize,
+}
+
+impl InFlight {
+    pub(crate) fn push(&mut self, sent: Sent) {
+        self.bytes += sent.charge();
+        self.controls += usize::from(matches!(sent, Sent::Control(_)));
+        self.frames.push_back(sent);
+    }
+
+    /// Returns the next frame and marks it as written.
+    pub(crate) fn write_next(&mut self) -> Option<&Sent> {
+        let sent = self.frames.get(self.next)?;
+        self.next += 1;
+        Some(sent)
+    }
+
+    /// Whether all frames were written on the current link.
+    pub(crate) fn all_written(&self) -> bool {
+        self.next == self.frames.len()
+    }
+
+    /// Marks all frames as unwritten, for a new link.
+    pub(crate) const fn rewind(&mut self) {
+        self.next = 0;
+    }
+
+    /// Frees the runs and keeps their summaries, to count those that turn out not to have arrived. `fails_over` says
+    /// whether the shares of a token go to other members instead.
+    pub(crate) fn give_up(&mut self, fails_over: impl Fn(u64) -> bool) {
+        let given_up = |sent| match sent {
+            Sent::Run(item, token) if fails_over(token) => Sent::Abandoned(item.outside_of_groups().into()),
+            Sent::Run(item, _) => Sent::Abandoned(item.into()),
+            other => other,
+        };
+        self.frames = std::mem::take(&mut self.frames).into_iter().map(given_up).collect();
+        self.bytes = 0;
+    }
+
+    /// Whether any run was abandoned.
+    pub(crate) fn has_gaps(&self) -> bool {
+        self.frames.iter().any(|sent| matches!(sent, Sent::Abandoned(_)))
+    }
+
+    /// Removes frames up to the total count `received`. Ignores an outdated count. Fails, without any change, if the
+    /// count exceeds the frames sent.
+    pub(crate) fn acknowledge(&mut self, received: u64) -> Result<(), Overgranted> {
+        let Some(granted) = received.checked_sub(self.acknowledged) else { return Ok(()) };
+        let outstanding = self.frames.len() as u64;
+        if granted > outstanding {
+            return Err(Overgranted { granted, outstanding });
+        }
+        for sent in self.frames.drain(..granted as usize) {
+            self.bytes -= sent.charge();
+            self.controls -= usize::from(matches!(sent, Sent::Control(_)));
+        }
+        self.acknowledged = received;
+        self.next = self.next.saturating_sub(granted as usize);
+        if self.frames.is_empty() {
+            self.frames.shrink_to(128);
+        }
+        Ok(())
+    }
+
+    /// Whether `received` is a possible count for a node that has not restarted.
+    pub(crate) fn can_have_received(&self, received: u64) -> bool {
+        received.checked_sub(self.acknowledged).is_some_and(|granted| granted <= self.frames.len() as u64)
+    }
+
+    /// Restarts at the count `received`. Returns the frames that were in flight.
+    pub(crate) fn reset(&mut self, received: u64) -> VecDeque<Sent> {
+        std::mem::replace(self, Self { acknowledged: received, ..Self::default() }).frames
+    }
+
+    pub(crate) fn frames(&self) -> usize {
+        self.frames.len()
+    }
+
+    /// Control frames in flight.
+    pub(crate) const fn controls(&self) -> usize {
+        self.controls
+    }
+
+    /// Bytes charged to the window.
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Bytes allocated for its own table.
+    pub(crate) fn memory(&self) -> usize {
+        self.frames.capacity() * size_of::<Sent>()
+    }
+}
+
+/// Writes a forward frame. The node returns `token` with the result; 0 asks for no result.
+pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, now: Instant, batch: &mut WriteBatch) {
+    let slice = &item.slice;
+    let run = slice.run();
+    let packed = slice.packed(features);
+    let mut flags = Flags::default();
+    if item.to.direct > 0 {
+        flags = flags.with(Flags::DIRECT);
+    }
+    let mut deadline_ms = 0;
+    if let Some(ack) = run.ack.as_ref().filter(|_| token != 0) {
+        flags = flags.with(match ack.wants {
+            Wants::Confirmed => Flags::ACKED,
+            Wants::Queued => Flags::REPORT,
+        });
+        deadline_ms = millis(ack.deadline.saturating_duration_since(now));
+    }
+    if packed.is_some() {
+        flags = flags.with(Flags::PACKED);
+    }
+    if slice.is_foreign() && features.contains(Features::PASSED_ON) {
+        flags = flags.with(Flags::PASSED_ON);
+    }
+    let header = ForwardHeader {
+        flags,
+        topic: run.topic.as_str(),
+        messages: slice.messages() as u32,
+        first_seq: slice.first_seq(),
+        entries_len: slice.bytes() as u32,
+        ttl_ms: run.expires.map_or(0, |at| millis(at.saturating_duration_since(now))),
+        ack: token,
+        deadline_ms,
+        instance: run.origin.instance,
+        publisher: run.origin.peer,
+        groups: item.to.groups.as_groups(),
+    };
+    header.encode(packed.map_or_else(|| slice.bytes(), Bytes::len), batch.head());
+    slice.write_body(packed, batch);
+}
+
+/// Whole milliseconds, at least 1: 0 stands for none.
+fn millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::run::testing::slice;
+
+    #[derive(Debug, Clone)]
+    enum Step {
+        Push { waits: bool, messages: u32 },
+        Pop { messages: usize },
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            (any::<bool>(), 1..6_u32).prop_map(|(waits, messages)| Step::Push { waits, messages }),
+            (1..8_usize).prop_map(|messages| Step::Pop { messages }),
+        ]
+    }
+
+    /// Single messages: number, and whether it waits.
+    #[derive(Default)]
+    struct Model {
+        queue: VecDeque<(u64, bool)>,
+        dropped: Vec<u64>,
+    }
+
+    const LIMIT: usize = 10;
+
+    impl Model {
+        fn held(&self, waits: bool) -> usize {
+            self.queue.iter().filter(|(_, kind)| *kind == waits).count()
+        }
+
+        fn push(&mut self, number: u64, waits: bool) -> bool {
+            if self.held(waits) == LIMIT {
+                if waits {
+                    return false;
+                }
+                let oldest = self.queue.iter().position(|(_, kind)| !kind).expect("there are some");
+                self.dropped.extend(self.queue.remove(oldest).map(|(number, _)| number));
+            }
+            self.queue.push_back((number, waits));
+            true
+        }
+    }
+
+    proptest! {
+        /// One order for both kinds; each kind keeps its own bound.
+        #[test]
+        fn as_a_list_of_single_messages(steps in prop::collection::vec(step(), 0..60)) {
+            let mut queue = NodeQueue::new(Limits { messages: LIMIT, bytes: usize::MAX });
+            let mut model = Model::default();
+            let mut next = 1;
+            let (mut got, mut expected, mut dropped) = (Vec::new(), Vec::new(), Vec::new());
+            for step in steps {
+                match step {
+                    Step::Push { waits, messages } => {
+                        let slice = slice(next, messages);
+                        let numbers = next..next + u64::from(messages);
+                        next = numbers.end;
+                        let item = Forwarded::new(slice, Arc::new(Recipients::default()));
+                        if waits {
+                            let rest = queue.push_waiting(item).err().map_or(0, |rest| rest.messages());
+                            let refused = numbers.filter(|number| !model.push(*number, true)).count();
+                            prop_assert_eq!(rest, refused);
+                        } else {
+                            queue.push(item, |gone| {
+                                let first = gone.slice.first_seq();
+                                dropped.extend(first..first + gone.messages() as u64);
+                            });
+                            numbers.for_each(|number| _ = model.push(number, false));
+                        }
+                    }
+                    Step::Pop { messages } => {
+                        // Every message takes 9 bytes.
+                        let Some(item) = queue.pop(9 * messages) else {
+                            prop_assert!(model.queue.is_empty());
+                            continue;
+                        };
+                        let first = item.slice.first_seq();
+                        got.extend(first..first + item.messages() as u64);
+                        for _ in 0..item.messages() {
+                            expected.extend(model.queue.pop_front().map(|(number, _)| number));
+                        }
+                    }
+                }
+                prop_assert_eq!(queue.messages(), model.queue.len());
+                prop_assert_eq!(queue.has_room(), model.held(true) < LIMIT);
+            }
+            for item in queue.drain() {
+                let first = item.slice.first_seq();
+                got.extend(first..first + item.messages() as u64);
+            }
+            expected.extend(model.queue.iter().map(|(number, _)| *number));
+            prop_assert_eq!(got, expected);
+            prop_assert_eq!(dropped, model.dropped);
+            prop_assert!(queue.is_empty() && queue.turns.is_empty());
+        }
+    }
+}

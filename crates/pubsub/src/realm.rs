@@ -1,0 +1,91 @@
+//! Adds other nodes and their patterns to the routes, and removes them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use hashbrown::HashMap;
+use sinew_topic::Pattern;
+use sinew_wire::PeerId;
+
+use crate::hub::PubSub;
+use crate::node::Remote;
+use crate::reach::NodeInterest;
+
+impl PubSub {
+    /// Adds another node. It gets no messages until its interest is set.
+    pub fn add_remote(&self, node: PeerId) -> Arc<Remote> {
+        let number = self.0.next_node.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Remote::new(node, number, self.0.random_start(), Arc::clone(&self.0.shared)))
+    }
+
+    /// Sets another node's interest in a pattern, or removes it with `None`. Applies to all later messages.
+    ///
+    /// Returns `false` if the node has too many patterns or was removed.
+    pub fn set_remote_interest(&self, remote: &Arc<Remote>, pattern: &Pattern, interest: Option<NodeInterest>) -> bool {
+        // Held to the end, so that two changes of one pattern reach the shards in their order.
+        let mut interests = remote.interests.lock();
+        let Some(known) = interests.as_mut() else { return false };
+        let shards = self.0.shards_of(pattern);
+        let Some(interest) = interest.filter(|interest| !interest.is_empty()) else {
+            if let Some(key) = known.remove(pattern) {
+                shards.iter().for_each(|shard| shard.remove_interest(key, pattern));
+            }
+            return true;
+        };
+        let key = match known.get(pattern) {
+            Some(key) => *key,
+            None if known.len() >= self.0.shared.forwarding.max_patterns => return false,
+            None => {
+                let key = self.0.next_key.fetch_add(1, Ordering::Relaxed);
+                known.insert(pattern.clone(), key);
+                key
+            }
+        };
+        let interest = Arc::new(interest);
+        shards.iter().for_each(|shard| shard.set_interest(key, pattern, remote, &interest));
+        true
+    }
+
+    /// Removes a node that has left or restarted. Its queued runs count as dropped, and those in flight as lost or
+    /// unknown. Unsent shares of queue groups go to other members.
+    pub fn remove_remote(&self, remote: &Arc<Remote>) {
+        let Some(interests) = remote.interests.lock().take() else { return };
+        for (pattern, key) in interests {
+            self.0.shards_of(&pattern).iter().for_each(|shard| shard.remove_interest(key, &pattern));
+        }
+        for item in remote.close() {
+            self.0.reassign_from_node(remote, &item);
+        }
+    }
+
+    /// Marks an unreachable node as away, until [`PubSub::remote_back`] or [`PubSub::remove_remote`]. Its messages are
+    /// dropped and counted, so that its subscribers can learn how many they missed. Queue groups choose other members.
+    pub fn remote_away(&self, remote: &Arc<Remote>) {
+        let queued = remote.set_away();
+        self.invalidate_routes(remote);
+        for item in queued {
+            self.0.reassign_from_node(remote, &item);
+        }
+    }
+
+    /// Resumes forwarding to a node that was away and has not restarted.
+    pub fn remote_back(&self, remote: &Arc<Remote>) {
+        remote.set_back();
+        self.invalidate_routes(remote);
+    }
+
+    /// Invalidates the routes of all shards in which the node has patterns.
+    fn invalidate_routes(&self, remote: &Remote) {
+        let interests = remote.interests.lock();
+        let mut shards = vec![false; self.0.shards.len()];
+        for pattern in interests.iter().flat_map(HashMap::keys) {
+            match pattern.first_token() {
+                Some(first) => shards[self.0.shard_index(first)] = true,
+                None => shards.fill(true),
+            }
+        }
+        drop(interests);
+        let concerned = self.0.shards.iter().zip(shards).filter(|(_, concerned)| *concerned);
+        concerned.for_each(|(shard, _)| shard.invalidate_routes());
+    }
+}

@@ -1,0 +1,322 @@
+//! The subscribers of one topic.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use hashbrown::{HashMap, HashSet};
+use sinew_core::Batch;
+use sinew_topic::{Pattern, Topic};
+use sinew_wire::forward::{GroupList, MAX_GROUPS};
+
+use crate::group::{Group, GroupNode};
+use crate::node::Remote;
+use crate::reach::{Listener, NodeInterest, Recipients};
+use crate::run::Slice;
+use crate::subscription::Subscription;
+use crate::subscription::absence::RouteCounter;
+
+/// A route with at least this many non-blocking direct subscriptions is served by the delivery workers.
+const WIDE: usize = 128;
+
+/// The subscribers of one topic, valid for one generation of its shard. Immutable, and shared by all publishers.
+#[derive(Debug)]
+pub(crate) struct Route {
+    pub(crate) topic: Topic,
+    /// The generation counter of the topic's shard, and its value when the route was built.
+    shard: Arc<AtomicU64>,
+    generation: u64,
+    /// Local direct subscriptions: first those with policy `block`, then the others sorted by worker.
+    pub(crate) direct: Vec<Arc<Subscription>>,
+    blocking: usize,
+    /// Where the subscriptions of each worker start in `direct`, followed by its length.
+    starts: Vec<usize>,
+    pub(crate) groups: Vec<Group>,
+    /// Other nodes with matching subscriptions.
+    pub(crate) remotes: Vec<RouteNode>,
+    /// Nodes that are away, with the recipients whose missed messages are counted.
+    pub(crate) away: Vec<(Arc<Remote>, Recipients)>,
+    /// Suspended subscriptions here, if there are any.
+    pub(crate) absent: Option<SuspendedMatches>,
+    /// Subscriptions outside of queue groups on other nodes.
+    remote_direct: u64,
+    pub(crate) counts: Arc<TopicCounts>,
+}
+
+/// Another node in a route.
+#[derive(Debug)]
+pub(crate) struct RouteNode {
+    pub(crate) remote: Arc<Remote>,
+    /// Its subscriptions outside of queue groups; `None` when it has only members of groups.
+    pub(crate) direct: Option<Arc<Recipients>>,
+}
+
+/// Messages published on a topic since its route entered the cache.
+#[derive(Debug, Default)]
+pub(crate) struct TopicCounts {
+    pub(crate) published: AtomicU64,
+    /// Published messages that had no subscriber.
+    pub(crate) unheard: AtomicU64,
+}
+
+/// The subscribers that the shard's trie has found for a topic.
+#[derive(Debug, Default)]
+pub(crate) struct Matched {
+    pub(crate) local: Vec<Arc<Subscription>>,
+    pub(crate) remote: Vec<Interested>,
+}
+
+/// Another node that is interested in a pattern.
+#[derive(Debug, Clone)]
+pub(crate) struct Interested {
+    pub(crate) remote: Arc<Remote>,
+    pub(crate) pattern: Pattern,
+    pub(crate) interest: Arc<NodeInterest>,
+}
+
+impl Route {
+    pub(crate) fn new(
+        topic: Topic,
+        shard: Arc<AtomicU64>,
+        matched: Matched,
+        workers: usize,
+        counts: Arc<TopicCounts>,
+    ) -> Self {
+        let (mut direct, mut absent) = (Vec::with_capacity(matched.local.len()), Vec::new());
+        let mut by_group = ByGroup::new();
+        for subscription in matched.local {
+            match subscription.group() {
+                None if subscription.is_suspended() => absent.push(subscription),
+                None => direct.push(subscription),
+                Some(name) => by_group.entry(Arc::clone(name)).or_default().0.push(subscription),
+            }
+        }
+        let (gone, there) = matched.remote.into_iter().partition(|interested: &Interested| interested.remote.is_away());
+        let remotes = add_remotes(there, &mut by_group);
+        let away = add_away(gone, &by_group);
+        let remote_direct = remotes.iter().filter_map(|r| r.direct.as_ref()).map(|to| u64::from(to.direct)).sum();
+        direct.sort_unstable_by_key(|subscription| (subscription.worker, subscription.key));
+        let starts =
+            (0..=workers as u32).map(|worker| direct.partition_point(|s| s.worker < Some(worker))).collect::<Vec<_>>();
+        let blocking = starts[0];
+        let generation = shard.load(Ordering::Acquire);
+        let group = |(name, (members, remotes))| Group::new(name, members, remotes);
+        let groups = by_group.into_iter().map(group).collect();
+        let absent = (!absent.is_empty()).then(|| SuspendedMatches::new(absent));
+        Self {
+            topic,
+            shard,
+            generation,
+            direct,
+            blocking,
+            starts,
+            groups,
+            remotes,
+            away,
+            absent,
+            remote_direct,
+            counts,
+        }
+    }
+
+    /// The number of subscribers that it refers to, as a measure of its size.
+    pub(crate) fn targets(&self) -> usize {
+        let grouped: usize = self.groups.iter().map(|group| group.members.len() + group.remotes.len()).sum();
+        let absent = self.absent.as_ref().map_or(0, |absent| absent.subscriptions.len());
+        self.direct.len() + self.remotes.len() + self.away.len() + absent + grouped
+    }
+
+    /// Expected deliveries per message in the whole realm.
+    pub(crate) fn matched(&self) -> u64 {
+        self.direct.len() as u64 + self.remote_direct + self.groups.len() as u64
+    }
+
+    /// Local direct subscriptions, plus the groups with a local member.
+    pub(crate) fn matched_here(&self) -> u64 {
+        let here = self.groups.iter().filter(|group| !group.members.is_empty()).count();
+        (self.direct.len() + here) as u64
+    }
+
+    /// Whether no subscription of its shard has changed since it was built.
+    pub(crate) fn is_current(&self) -> bool {
+        self.shard.load(Ordering::Acquire) == self.generation
+    }
+
+    /// Counts a slice as missed by the suspended subscriptions.
+    pub(crate) fn count_absent(&self, slice: &Slice) {
+        let Some(absent) = &self.absent else { return };
+        absent.passed.messages.fetch_add(slice.messages() as u64, Ordering::AcqRel);
+        // Checked after counting: if the route is stale, a client may have resumed and got a count without this slice.
+        if !self.is_current() {
+            absent.subscriptions.iter().for_each(|subscription| subscription.report_missed());
+        }
+    }
+
+    /// Counts a slice as missed by the subscribers on nodes that are away.
+    pub(crate) fn count_away(&self, slice: &Slice) {
+        self.away.iter().for_each(|(remote, to)| remote.miss_away(slice, to));
+    }
+
+    /// The direct subscriptions with policy `block`.
+    pub(crate) fn blocking(&self) -> &[Arc<Subscription>] {
+        &self.direct[..self.blocking]
+    }
+
+    /// The direct subscriptions that one worker serves.
+    pub(crate) fn worker(&self, worker: usize) -> &[Arc<Subscription>] {
+        &self.direct[self.starts[worker]..self.starts[worker + 1]]
+    }
+
+    /// Whether the delivery workers serve it.
+    pub(crate) fn is_wide(&self) -> bool {
+        self.direct.len() - self.blocking >= WIDE
+    }
+
+    pub(crate) fn group(&self, name: &str) -> Option<&Group> {
+        self.groups.iter().find(|group| &*group.name == name)
+    }
+
+    /// For a group whose members are all on nodes that are away: one such node, with the group as its only recipient.
+    pub(crate) fn away_group(&self, name: &str) -> Option<(&Arc<Remote>, Arc<Recipients>)> {
+        let of_group = |listener: &&Listener| listener.group.as_deref() == Some(name);
+        let find = |(remote, to): &'_ (Arc<Remote>, Recipients)| {
+            let listeners = vec![to.listeners.iter().find(of_group)?.clone()];
+            let groups = GroupList::new([name]).ok()?;
+            Some(Arc::new(Recipients { groups, listeners, ..remote.no_recipients() }))
+        };
+        self.away.iter().find_map(|node| Some((&node.0, find(node)?)))
+    }
+
+    pub(crate) fn count_published(&self, messages: u64) {
+        self.counts.published.fetch_add(messages, Ordering::Relaxed);
+        if self.matched() == 0 {
+            self.counts.unheard.fetch_add(messages, Ordering::Relaxed);
+        }
+    }
+}
+
+/// For each queue group, its local members and the other nodes with members.
+type ByGroup = HashMap<Arc<str>, (Vec<Arc<Subscription>>, Vec<GroupNode>)>;
+
+/// Sums up each node's interest over its matching patterns, and adds the node to its groups in `by_group`.
+fn add_remotes(matched: Vec<Interested>, by_group: &mut ByGroup) -> Vec<RouteNode> {
+    if matched.is_empty() {
+        return Vec::new();
+    }
+    let mut nodes: Vec<(Arc<Remote>, Recipients)> = Vec::new();
+    let mut index: HashMap<u64, usize> = HashMap::new();
+    for Interested { remote, pattern, interest } in matched {
+        let at = *index.entry(remote.number).or_insert_with(|| {
+            nodes.push((Arc::clone(&remote), remote.no_recipients()));
+            nodes.len() - 1
+        });
+        nodes[at].1.add_direct(&pattern, &interest);
+        for (name, members) in &interest.groups {
+            // Skip an invalid group name.
+            let Ok(groups) = GroupList::new([&**name]) else { continue };
+            let known = &mut by_group.entry(Arc::clone(name)).or_default().1;
+            // A node appears once per group, even if several of its patterns match.
+            let latest = known.len().saturating_sub(1);
+            let before = (latest..known.len()).chain(0..latest).find(|index| known[*index].at == at);
+            match before {
+                Some(index) => known[index].is_responsive |= *members > 0,
+                None => {
+                    let listeners = vec![Listener { pattern: pattern.clone(), group: Some(Arc::clone(name)) }];
+                    let to = Arc::new(Recipients { groups, waits: true, listeners, ..remote.no_recipients() });
+                    known.push(GroupNode { remote: Arc::clone(&remote), at, to, is_responsive: *members > 0 });
+                }
+            }
+        }
+    }
+    let route_remote = |(remote, to): (Arc<Remote>, Recipients)| {
+        let direct = (to.direct > 0).then(|| Arc::new(to));
+        RouteNode { remote, direct }
+    };
+    nodes.into_iter().map(route_remote).collect()
+}
+
+/// The recipients on nodes that are away. A queue group without reachable members is assigned to one of these nodes.
+fn add_away(matched: Vec<Interested>, by_group: &ByGroup) -> Vec<(Arc<Remote>, Recipients)> {
+    let mut nodes: Vec<(Arc<Remote>, Recipients)> = Vec::new();
+    let mut groups: HashSet<Arc<str>> = HashSet::new();
+    for Interested { remote, pattern, interest } in matched {
+        let at = nodes.iter().position(|(known, _)| Arc::ptr_eq(known, &remote)).unwrap_or_else(|| {
+            nodes.push((Arc::clone(&remote), remote.no_recipients()));
+            nodes.len() - 1
+        });
+        let to = &mut nodes[at].1;
+        to.add_direct(&pattern, &interest);
+        for (name, _) in &interest.groups {
+            if !by_group.contains_key(name) && groups.insert(Arc::clone(name)) {
+                to.listeners.push(Listener { pattern: pattern.clone(), group: Some(Arc::clone(name)) });
+            }
+        }
+    }
+    for (_, to) in &mut nodes {
+        let groups = to.listeners.iter().filter_map(|listener| listener.group.as_deref());
+        to.groups = GroupList::new(groups.take(MAX_GROUPS)).unwrap_or_default();
+    }
+    nodes.retain(|(_, to)| !to.listeners.is_empty());
+    nodes
+}
+
+/// The suspended subscriptions that a route matches.
+#[derive(Debug)]
+pub(crate) struct SuspendedMatches {
+    subscriptions: Vec<Arc<Subscription>>,
+    passed: Arc<RouteCounter>,
+}
+
+impl SuspendedMatches {
+    pub(crate) fn new(subscriptions: Vec<Arc<Subscription>>) -> Self {
+        let passed = Arc::default();
+        subscriptions.iter().for_each(|subscription| subscription.add_counter(&passed));
+        Self { subscriptions, passed }
+    }
+}
+
+impl Drop for SuspendedMatches {
+    fn drop(&mut self) {
+        self.passed.is_final.store(true, Ordering::Release);
+    }
+}
+
+/// Which part of a route a run is for.
+#[derive(Debug, Clone)]
+pub(crate) enum Audience {
+    /// All subscribers on all nodes. Used for runs published on this node.
+    Realm,
+    /// Local subscribers only. Used for forwarded runs, whose sender has chosen the `groups`.
+    Here {
+        /// Whether the direct subscriptions get it.
+        direct: bool,
+        groups: Arc<GroupList>,
+        /// The sender is not the publisher's node: it passed the share on because none of its members had room.
+        passed_on: bool,
+    },
+}
+
+impl Audience {
+    /// Whether it is for local subscriptions outside of queue groups.
+    pub(crate) const fn has_direct(&self) -> bool {
+        match self {
+            Self::Realm => true,
+            Self::Here { direct, .. } => *direct,
+        }
+    }
+
+    /// Whether the run has been forwarded twice.
+    pub(crate) const fn is_passed_on(&self) -> bool {
+        matches!(self, Self::Here { passed_on: true, .. })
+    }
+
+    /// Expected deliveries per message. A named group counts even if its last local member has left.
+    pub(crate) fn matched(&self, route: &Route) -> u64 {
+        match self {
+            Self::Realm => route.matched(),
+            Self::Here { direct, groups, .. } => {
+                let direct = if *direct { route.direct.len() } else { 0 };
+                (direct + groups.as_groups().len()) as u64
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Starts and ends subscriptions.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use sinew_wire::Limit;
+
+use crate::client::ClientState;
+use crate::config::PubSubConfig;
+use crate::failover::member_key;
+use crate::hub::PubSub;
+use crate::run::Slice;
+use crate::subscription::Subscription;
+use crate::subscription::closing::CloseCause;
+use crate::subscription::spec::SubscriptionSpec;
+
+/// Why a subscription is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SubscribeError {
+    /// The node has too many subscriptions, or the requested queue is too long.
+    #[error("limit {limit} reached: at most {allowed}")]
+    Limit {
+        /// Which limit.
+        limit: Limit,
+        /// Its value.
+        allowed: usize,
+    },
+}
+
+/// The earlier subscription that a client resumes.
+#[derive(Debug, Default)]
+pub(crate) struct Predecessor {
+    /// Messages that the client has received or seen reported as missed.
+    pub(crate) position: u64,
+    pub(crate) suspended: Option<Arc<Subscription>>,
+}
+
+impl PubSub {
+    /// Starts a subscription for `client`. It gets every message published after this returns.
+    ///
+    /// `confirm` is called once the subscription is admitted, before anything can be delivered to it.
+    pub fn subscribe(
+        &self,
+        spec: SubscriptionSpec,
+        client: &Arc<ClientState>,
+        now: Instant,
+        confirm: impl FnOnce(),
+    ) -> Result<Arc<Subscription>, SubscribeError> {
+        self.subscribe_after(&Predecessor::default(), spec, client, now, confirm)
+    }
+
+    pub(crate) fn subscribe_after(
+        &self,
+        former: &Predecessor,
+        spec: SubscriptionSpec,
+        client: &Arc<ClientState>,
+        now: Instant,
+        confirm: impl FnOnce(),
+    ) -> Result<Arc<Subscription>, SubscribeError> {
+        let hub = &self.0;
+        let PubSubConfig { max_queue_messages, max_subscriptions, .. } = hub.shared.config;
+        let refuse = |limit, allowed| {
+            hub.shared.metrics.limit_refused(limit).inc();
+            Err(SubscribeError::Limit { limit, allowed })
+        };
+        if spec.buffer > max_queue_messages {
+            return refuse(Limit::QueueMessages, max_queue_messages);
+        }
+        let admit = |n| (n < max_subscriptions).then_some(n + 1);
+        if hub.subscriptions.fetch_update(Ordering::Relaxed, Ordering::Relaxed, admit).is_err() {
+            return refuse(Limit::Subscriptions, max_subscriptions);
+        }
+        let subscription = self.install(former, spec, client, now, confirm);
+        hub.shared.metrics.subscriptions.inc();
+        Ok(subscription)
+    }
+
+    /// Adds a subscription to its shards, replacing a suspended predecessor. Each message goes to exactly one of them.
+    pub(crate) fn install(
+        &self,
+        former: &Predecessor,
+        spec: SubscriptionSpec,
+        client: &Arc<ClientState>,
+        now: Instant,
+        confirm: impl FnOnce(),
+    ) -> Arc<Subscription> {
+        let hub = &self.0;
+        let key = hub.next_key.fetch_add(1, Ordering::Relaxed);
+        let Predecessor { position, suspended: former } = former;
+        // A new subscription is announced with the next version at the earliest.
+        let since_version = former.as_ref().map_or_else(|| hub.interest.version() + 1, |former| former.since_version);
+        let subscription =
+            Subscription::new(key, since_version, *position, spec, Arc::clone(&hub.shared), Arc::clone(client));
+        let subscription = Arc::new(subscription);
+        if subscription.group().is_some() {
+            hub.group_members.lock().insert(member_key(client, key), Arc::clone(&subscription));
+        }
+        confirm();
+        for shard in self.0.shards_of(subscription.pattern()) {
+            shard.insert(&subscription, former.as_deref(), now);
+        }
+        // Announce it only now: other nodes forward to it as soon as they know of it.
+        hub.interest.add(&subscription);
+        if let Some(former) = former {
+            hub.interest.remove(former);
+            former.resume_as(&subscription, *position);
+        }
+        subscription
+    }
+
+    /// Ends a subscription at its client's request. The untaken messages of a group member go to the other members. The
+    /// unsent messages of a direct subscription count as dropped.
+    pub fn unsubscribe(&self, subscription: &Arc<Subscription>) {
+        self.retire(subscription, CloseCause::Unsubscribed);
+    }
+
+    /// Ends a subscription because its connection has ended. Unlike [`PubSub::unsubscribe`], it leaves sent messages to
+    /// the client. If the client is dead ([`PubSub::set_silent`]), they fail over at level acked and drop at level
+    /// fire.
+    pub fn end(&self, subscription: &Arc<Subscription>) {
+        self.retire(subscription, CloseCause::Ended);
+    }
+
+    fn retire(&self, subscription: &Arc<Subscription>, cause: CloseCause) {
+        for slice in self.uninstall(subscription, cause) {
+            self.0.reassign(subscription, slice);
+        }
+        self.count_ended();
+    }
+
+    pub(crate) fn count_ended(&self) {
+        self.0.subscriptions.fetch_sub(1, Ordering::Relaxed);
+        self.0.shared.metrics.subscriptions.dec();
+    }
+
+    /// Removes and closes a subscription. Returns the messages that other members of its group may get.
+    pub(crate) fn uninstall(&self, subscription: &Subscription, cause: CloseCause) -> Vec<Slice> {
+        self.0.interest.remove(subscription);
+        for shard in self.0.shards_of(subscription.pattern()) {
+            shard.remove(subscription);
+        }
+        if subscription.group().is_some() {
+            self.0.group_members.lock().remove(&member_key(&subscription.client, subscription.key));
+        }
+        subscription.close(cause)
+    }
+}

@@ -1,0 +1,163 @@
+//! What the queues of subscriptions and of nodes share: memory limits, drop counts, scheduling and waiting publishers.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use hashbrown::HashSet;
+use sinew_core::{Batch, Budget, Reservation};
+use sinew_observe::{DropReason, Metrics};
+use sinew_topic::Topic;
+use tokio::sync::Notify;
+
+use crate::config::{ForwardConfig, PubSubConfig};
+use crate::run::Slice;
+
+/// The limits, memory budget and metrics of all queues.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: PubSubConfig,
+    pub(crate) forwarding: ForwardConfig,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) metrics: Metrics,
+}
+
+impl Shared {
+    /// Counts dropped deliveries. The node's own messages, on reserved topics, have a separate metric.
+    pub(crate) fn count_dropped(&self, topic: &Topic, reason: DropReason, deliveries: u64) {
+        match topic.is_reserved() {
+            true => self.metrics.live_lost.inc_by(deliveries),
+            false => self.metrics.dropped(reason).inc_by(deliveries),
+        };
+    }
+
+    /// Counts a slice as dropped for `recipients` subscribers, in the metrics and in the publisher's result.
+    pub(crate) fn drop_slice(&self, slice: &Slice, recipients: u64, reason: DropReason) {
+        let deliveries = slice.messages() as u64 * recipients;
+        self.count_dropped(&slice.run().topic, reason, deliveries);
+        if let Some(ack) = slice.awaited() {
+            ack.dropped(deliveries);
+        }
+    }
+
+    /// Whether less than half of the queue memory is free. Sent messages are then not kept for failover.
+    pub(crate) fn is_memory_short(&self) -> bool {
+        self.budget.free() < self.budget.limit() / 2
+    }
+
+    /// A queue's current byte limit: at most `max`, and at most the free queue memory. Stalled subscribers thus shrink
+    /// each other's queues and always leave memory for the rest (dynamic thresholds, Choudhury and Hahne 1998).
+    ///
+    /// The `arriving` bytes are already reserved and count as free here, so an empty queue takes any run that got
+    /// memory.
+    pub(crate) fn byte_limit(&self, max: usize, arriving: usize) -> usize {
+        max.min(self.budget.free().saturating_add(arriving))
+    }
+}
+
+/// The state around a subscriber's queue. It does not depend on the queue's items or on how many patterns feed it.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    /// The subscriber is scheduled in its connection's outgoing queue.
+    pub(crate) scheduled: bool,
+    /// Nothing is sent any more.
+    pub(crate) closed: bool,
+    /// A publisher's block timeout has passed. The queue drops its oldest messages until it has been emptied once.
+    pub(crate) lagging: bool,
+    /// Publishers to wake when there is room.
+    pub(crate) waiters: Waiters,
+    /// Memory of the queue's own tables, charged to the node's budget.
+    reserved: Option<Reservation>,
+}
+
+impl Backlog {
+    /// Charges the queue's own tables to the budget. Their size rarely changes, so most calls do nothing.
+    pub(crate) fn charge(&mut self, bytes: usize, budget: &Arc<Budget>) {
+        let charged = self.reserved.as_ref().map_or(0, Reservation::bytes);
+        if bytes != charged {
+            match &mut self.reserved {
+                // If this fails, the charge is one resize too low, but the reduced byte limit stops further growth.
+                Some(reservation) => _ = reservation.resize(bytes),
+                none => *none = budget.try_reserve(bytes),
+            }
+        }
+    }
+}
+
+/// A set of waiting publishers. All are woken together, in order of arrival.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    waiting: Vec<Arc<Notify>>,
+    /// The addresses of the entries of `waiting`.
+    known: HashSet<usize>,
+}
+
+impl Waiters {
+    pub(crate) fn add(&mut self, waiter: &Arc<Notify>) {
+        if self.known.insert(Arc::as_ptr(waiter).addr()) {
+            self.waiting.push(Arc::clone(waiter));
+        }
+    }
+
+    /// Removes the waiters. The caller wakes them after releasing its lock.
+    #[must_use]
+    pub(crate) fn take(&mut self) -> Vec<Arc<Notify>> {
+        self.known.clear();
+        std::mem::take(&mut self.waiting)
+    }
+}
+
+pub(crate) fn wake_all(waiters: Vec<Arc<Notify>>) {
+    for waiter in waiters {
+        waiter.notify_one();
+    }
+}
+
+/// Bytes queued or in flight, readable without the queue's lock. Queue groups choose the member with the lowest load.
+#[derive(Debug, Default)]
+pub(crate) struct Load(AtomicU64);
+
+impl Load {
+    /// The queue is full. Such a member is chosen after all that have room.
+    pub(crate) const FULL: u64 = u64::MAX - 1;
+
+    /// The client is not responding. Such a member is chosen last.
+    pub(crate) const SILENT: u64 = u64::MAX;
+
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set(&self, load: u64) {
+        self.0.store(load, Ordering::Relaxed);
+    }
+}
+
+/// Counts the messages that one subscription has missed.
+#[derive(Debug, Default)]
+pub(crate) struct Lag {
+    /// Not yet sent to the client in a `Lagged` frame.
+    unreported: u64,
+    /// All missed messages since the subscription began.
+    pub(crate) total: u64,
+    /// When the last one was missed.
+    pub(crate) last: Option<Instant>,
+}
+
+impl Lag {
+    pub(crate) fn add(&mut self, messages: u64) {
+        if messages > 0 {
+            self.unreported = self.unreported.saturating_add(messages);
+            self.total = self.total.saturating_add(messages);
+            self.last = Some(Instant::now());
+        }
+    }
+
+    pub(crate) const fn has_unreported(&self) -> bool {
+        self.unreported > 0
+    }
+
+    pub(crate) fn take_unreported(&mut self) -> u64 {
+        std::mem::take(&mut self.unreported)
+    }
+}

@@ -1,0 +1,64 @@
+//! A subscription's queue under pressure: partial pushes, waiting for room, timeouts and drops.
+
+use std::sync::Arc;
+
+use sinew_observe::DropReason;
+use sinew_wire::Policy;
+use tokio::sync::Notify;
+
+use super::Subscription;
+use crate::run::Slice;
+use crate::subscriber::Load;
+
+impl Subscription {
+    /// Queues as much of a share as fits. Returns the rest, for other members of the group.
+    pub(crate) fn fill(self: &Arc<Self>, share: Slice) -> Option<Slice> {
+        let mut state = self.state.lock();
+        if state.backlog.closed {
+            return Some(share);
+        }
+        let rest = if self.spec.policy == Policy::Latest {
+            self.push_locked(&mut state, share);
+            None
+        } else {
+            self.fill_locked(&mut state, share)
+        };
+        self.after_push(state);
+        rest
+    }
+
+    /// Notifies `waiter` as soon as there is room for the share.
+    pub(crate) fn await_room(&self, share: &Slice, waiter: &Arc<Notify>) {
+        let mut state = self.state.lock();
+        if self.load.get() < Load::FULL && state.queue.fits(share) {
+            drop(state);
+            waiter.notify_one();
+        } else {
+            state.backlog.waiters.add(waiter);
+        }
+    }
+
+    /// Handles a run that has been blocked until its timeout. An acked run is dropped; otherwise the queue starts
+    /// lagging.
+    pub(crate) fn give_up(self: &Arc<Self>, slice: Slice) {
+        let mut state = self.state.lock();
+        if slice.is_acked() {
+            self.miss_locked(&mut state, &slice, DropReason::BlockTimeout);
+        } else {
+            state.backlog.lagging = true;
+            self.push_locked(&mut state, slice);
+        }
+        self.after_push(state);
+    }
+
+    /// Counts messages that never entered the queue.
+    pub(crate) fn miss(self: &Arc<Self>, slice: &Slice, reason: DropReason) {
+        let mut state = self.state.lock();
+        self.miss_locked(&mut state, slice, reason);
+        self.after_push(state);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.state.lock().backlog.closed
+    }
+}
