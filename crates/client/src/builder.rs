@@ -1,14 +1,15 @@
-use std::fmt;
 use std::time::Duration;
 
 use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig};
 use sinew_wire::{Features, FrameLimits, Hello, MAX_PAYLOAD, PROTOCOL_VERSION, Role};
 
-use crate::driver;
+use crate::client::Client;
+use crate::config::{Config, Reconnect};
+use crate::error::messages::ConnectError;
+use crate::reconnect::connect_and_spawn;
 use crate::search::Servers;
-use crate::{Client, ConnectError};
 
-/// Options for a [`Client`]: who, where to, and how patient.
+/// Configures a [`Client`]: servers, identity, timeouts and limits.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), sinew_client::ConnectError> {
@@ -30,60 +31,18 @@ pub struct Builder {
     name: String,
     identity: Option<Identity>,
     dialer: Option<Dialer>,
-    max_message_bytes: usize,
     config: Config,
 }
 
-/// What the tasks of a client go by.
-#[derive(Debug, Clone)]
-pub(crate) struct Config {
-    pub(crate) compression: bool,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) close_timeout: Duration,
-    pub(crate) reconnect: Reconnect,
-    pub(crate) max_in_flight: usize,
-    pub(crate) max_calls: usize,
-    pub(crate) max_call_bytes: usize,
-    pub(crate) call_deadline: Duration,
-    pub(crate) frame_limits: FrameLimits,
-    pub(crate) max_payload: usize,
-}
-
-/// How a lost connection is tried again: at once where there are other servers, then with pauses that grow by half, each by
-/// chance up to half shorter or longer, so that the clients of a node that restarts do not come back in the same moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Reconnect {
-    /// The first pause. Default 100 ms.
-    pub min_delay: Duration,
-    /// What the pauses grow to. Default 5 s.
-    pub max_delay: Duration,
-    /// How often all servers are tried before the client gives up; `None` for ever, which is the default, and 0 for
-    /// never.
-    pub max_attempts: Option<u32>,
-}
-
-impl Default for Reconnect {
-    fn default() -> Self {
-        Self { min_delay: Duration::from_millis(100), max_delay: Duration::from_secs(5), max_attempts: None }
-    }
-}
-
-impl Reconnect {
-    /// Never again.
-    pub const fn never() -> Self {
-        Self { min_delay: Duration::ZERO, max_delay: Duration::ZERO, max_attempts: Some(0) }
-    }
-}
-
-impl Builder {
-    pub(crate) fn new() -> Self {
-        Self {
+impl Client {
+    /// Returns a builder, for settings other than the defaults of [`connect`](crate::connect).
+    pub fn builder() -> Builder {
+        Builder {
             servers: Ok(Vec::new()),
             realm: "default".to_owned(),
             name: String::new(),
             identity: None,
             dialer: None,
-            max_message_bytes: MAX_PAYLOAD,
             config: Config {
                 compression: false,
                 connect_timeout: Duration::from_secs(5),
@@ -98,127 +57,125 @@ impl Builder {
             },
         }
     }
+}
 
-    /// Adds a server: `quic://host:port`, `tls://host:port`, `unix:///path`, or `memory://name` for a node in the same process;
-    /// or several, separated by commas.
+impl Builder {
+    /// Adds a server: `quic://host:port`, `tls://host:port`, `unix:///path`, or `memory://name` for a node in the same
+    /// process; or several, separated by commas.
     ///
-    /// They are tried in the order in which they were added, the next one after half a second if one does not answer; when a
-    /// connection is lost, beginning with the server after it.
+    /// Servers are tried in the order they were added. If one does not answer within half a second, the next is dialled
+    /// too. After a lost connection the client starts with the next server.
     pub fn server(mut self, address: impl AsRef<str>) -> Self {
-        if let Ok(servers) = &mut self.servers {
+        self.servers = self.servers.and_then(|mut servers| {
             for one in address.as_ref().split(',').map(str::trim).filter(|one| !one.is_empty()) {
-                match one.parse() {
-                    Ok(address) => servers.push(address),
-                    Err(error) => {
-                        self.servers = Err(error);
-                        break;
-                    }
-                }
+                servers.push(one.parse()?);
             }
-        }
+            Ok(servers)
+        });
         self
     }
 
-    /// Adds servers: as [`Builder::server`] for each.
+    /// Calls [`Builder::server`] for each address.
     pub fn servers(self, addresses: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         addresses.into_iter().fold(self, Self::server)
     }
 
-    /// The realm to be in. Default: `default`.
+    /// The realm to join. Default: `default`.
     pub fn realm(mut self, realm: impl Into<String>) -> Self {
         self.realm = realm.into();
         self
     }
 
-    /// A name for people, shown where clients are listed: up to 128 bytes.
+    /// The name shown in lists of clients, up to 128 bytes.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Who the client is. Default: a new identity for each client.
+    /// The client's key pair. Default: a new identity for each client.
     pub fn identity(mut self, identity: Identity) -> Self {
         self.identity = Some(identity);
         self
     }
 
-    /// Dials as another client of this process does: as the same identity and, over QUIC, from the same UDP socket. The buffers
-    /// of a socket take megabytes, which counts where a process has hundreds of clients.
+    /// Shares another client's identity and, over QUIC, its UDP socket. A socket's buffers take megabytes, so this
+    /// saves memory in a process with hundreds of clients.
     ///
-    /// In place of [`Builder::identity`]. [`Builder::max_message_bytes`] has to be that of the other client, and its
-    /// [`Builder::connect_timeout`] holds for handshakes too.
+    /// Overrides [`Builder::identity`]. [`Builder::max_message_bytes`] must equal that of `other`, whose
+    /// [`Builder::connect_timeout`] also limits this client's handshakes.
     pub fn beside(mut self, other: &Client) -> Self {
         self.dialer = Some(other.dialer().clone());
         self
     }
 
-    /// Packs runs of more than 1 KiB by lz4 where that makes them smaller, for slow networks. Costs time of both ends; off by
-    /// default. What comes packed is read in either case.
+    /// Compresses runs over 1 KiB with lz4 if that makes them smaller. This helps on slow networks and costs CPU at
+    /// both ends. Off by default; compressed incoming runs are always accepted.
     pub const fn compression(mut self, on: bool) -> Self {
         self.config.compression = on;
         self
     }
 
-    /// Time for one server to answer: dialling, both proofs of identity, and the node's welcome. Default 5 s.
+    /// The time allowed for each server: dialling, authentication and the node's welcome. Default 5 s.
     pub const fn connect_timeout(mut self, limit: Duration) -> Self {
         self.config.connect_timeout = limit;
         self
     }
 
-    /// Time that [`Client::close`] may take. Default 5 s.
+    /// The time limit of [`Client::close`]. Default 5 s.
     pub const fn close_timeout(mut self, limit: Duration) -> Self {
         self.config.close_timeout = limit;
         self
     }
 
-    /// What to do when the connection is lost. The first connection is not tried again: that fails at once.
+    /// How to reconnect after a lost connection. The first connection is tried only once.
     pub const fn reconnect(mut self, reconnect: Reconnect) -> Self {
         self.config.reconnect = reconnect;
         self
     }
 
-    /// Publishes that may wait for their result at once; more of them wait in line, as they do if the node allows fewer. From 1
-    /// on; default 4,096, which is half of what a node allows unless configured.
+    /// The most publishes that await their result at once. Further ones wait, and the node may set a lower limit. At
+    /// least 1; default 4,096, which is half of a node's default.
     pub const fn max_in_flight(mut self, publishes: usize) -> Self {
         self.config.max_in_flight = if publishes == 0 { 1 } else { publishes };
         self
     }
 
-    /// Calls that may be open at once; more of them wait in line, within their deadlines, as they do if the node allows fewer.
-    /// From 1 on; default 256, which is what a node allows unless configured.
+    /// The most calls that are open at once. Further ones wait within their deadlines, and the node may set a lower
+    /// limit. At least 1; default 256, which is also a node's default.
     pub const fn max_calls(mut self, calls: usize) -> Self {
         self.config.max_calls = if calls == 0 { 1 } else { calls };
         self
     }
 
-    /// Largest argument, result, or item of a stream to send and to take in calls, in bytes. Default 64 MiB.
+    /// The largest argument, result or stream item to send or accept, in bytes. Default 64 MiB.
     pub const fn max_call_bytes(mut self, bytes: usize) -> Self {
         self.config.max_call_bytes = bytes;
         self
     }
 
-    /// How long a call may take that [names no deadline](crate::CallBuilder::deadline) itself. Default 10 s.
+    /// The deadline of calls that do not [set their own](crate::CallBuilder::deadline). Default 10 s.
     pub const fn call_deadline(mut self, deadline: Duration) -> Self {
         self.config.call_deadline = deadline;
         self
     }
 
-    /// Largest payload to accept from a node and to publish, in bytes, for nodes that allow more than the default of 1 MiB.
+    /// Largest payload to accept from a node and to publish, in bytes, for nodes that allow more than the default of 1
+    /// MiB.
     pub const fn max_message_bytes(mut self, bytes: usize) -> Self {
-        self.max_message_bytes = bytes;
+        self.config.max_payload = bytes;
         self
     }
 
-    /// Connects to the first server that takes the client, each tried once. Must be called in a tokio runtime with time and
-    /// I/O enabled.
+    /// Tries each server once, and connects to the first that accepts the client. Must be called in a tokio runtime
+    /// with time and I/O enabled.
     ///
-    /// Cancel safe: dropped early, there is no connection.
+    /// Cancel safe.
     ///
     /// # Errors
-    /// No server, realm or name not valid; or, when all servers have failed, the most telling of their errors: a refusal before
-    /// a failed link.
+    /// No server was given, an address, the realm or the name is invalid, or all servers failed. Of several failures
+    /// the most informative is returned, such as a node's limit in preference to a failed link.
     pub async fn connect(self) -> Result<Client, ConnectError> {
-        let Self { servers, realm, name, identity, dialer, max_message_bytes, mut config } = self;
+        let Self { servers, realm, name, identity, dialer, mut config } = self;
         let servers = Servers::new(servers?)?;
         let hello = Hello {
             version: PROTOCOL_VERSION,
@@ -229,21 +186,16 @@ impl Builder {
             features: Features::OURS,
         };
         hello.validate().map_err(ConnectError::Options)?;
-        config.frame_limits = FrameLimits::for_payload(max_message_bytes);
-        config.max_payload = max_message_bytes;
+        config.frame_limits = FrameLimits::for_payload(config.max_payload);
         let link = LinkConfig {
             frame_limits: config.frame_limits,
             handshake_timeout: config.connect_timeout,
             ..LinkConfig::default()
         };
         let dialer = dialer.unwrap_or_else(|| Dialer::new(identity.unwrap_or_else(Identity::generate), link));
-        let shared = driver::start(servers, dialer.clone(), hello, config).await?;
+        let shared = connect_and_spawn(servers, dialer.clone(), hello, config).await?;
         Ok(Client::new(shared, dialer))
     }
 }
 
-impl fmt::Debug for Builder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Builder").field("servers", &self.servers).field("realm", &self.realm).finish_non_exhaustive()
-    }
-}
+debug_fields!(Builder, servers, realm);

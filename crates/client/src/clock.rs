@@ -1,46 +1,47 @@
+//! Timeouts and waiting.
+
 use std::pin::pin;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The clock of a client's runtime, for handles in any thread: tokio's own timers panic outside of a runtime.
+/// Timers that work on any thread. tokio's own timers panic outside a runtime.
 #[derive(Debug)]
 pub(crate) struct Clock {
     runtime: Handle,
 }
 
-/// The time is over.
+/// The deadline has passed.
 #[derive(Debug)]
-pub(crate) struct Late;
+pub(crate) struct TimedOut;
 
 impl Clock {
-    /// That of the runtime in which this is called.
-    pub(crate) fn here() -> Self {
+    /// Uses the current runtime.
+    pub(crate) fn current() -> Self {
         Self { runtime: Handle::current() }
     }
 
-    /// Waits for the future until then.
-    pub(crate) async fn timeout_at<F: Future>(&self, until: Instant, future: F) -> Result<F::Output, Late> {
+    /// Like `tokio::time::timeout_at`.
+    pub(crate) async fn timeout_at<F: Future>(&self, until: Instant, future: F) -> Result<F::Output, TimedOut> {
         let mut future = pin!(future);
-        if self.is_here() {
-            return tokio::time::timeout_at(until, future).await.map_err(|_| Late);
+        if self.is_current() {
+            return tokio::time::timeout_at(until, future).await.map_err(|_| TimedOut);
         }
         let slept = tokio::select! {
             biased;
             output = &mut future => return Ok(output),
             slept = self.sleep_elsewhere(until) => slept,
         };
-        match slept {
-            Slept::Whole => Err(Late),
-            // The client has ended with its runtime, and the future with the client.
-            Slept::Cut => Ok(future.await),
-        }
+        // If the runtime has shut down, the client is closed and the future is about to finish.
+        if slept { Err(TimedOut) } else { Ok(future.await) }
     }
 
-    /// Waits until then, or for the end of the runtime.
+    /// Sleeps until `until`, or until the runtime shuts down.
     pub(crate) async fn sleep_until(&self, until: Instant) {
-        if self.is_here() {
+        if self.is_current() {
             tokio::time::sleep_until(until).await;
         } else {
             self.sleep_elsewhere(until).await;
@@ -48,22 +49,40 @@ impl Clock {
     }
 
     /// Whether this is called in the runtime of the client.
-    pub(crate) fn is_here(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id())
     }
 
-    /// Has a task of the runtime sleep. A timer polled from outside would panic if the runtime ends at that moment.
-    async fn sleep_elsewhere(&self, until: Instant) -> Slept {
+    /// Sleeps in a spawned task, because a timer polled from outside panics if the runtime shuts down. Returns `false`
+    /// if it did shut down.
+    async fn sleep_elsewhere(&self, until: Instant) -> bool {
         let sleeping = self.runtime.spawn(async move { tokio::time::sleep_until(until).await });
-        match AbortOnDropHandle::new(sleeping).await {
-            Ok(()) => Slept::Whole,
-            Err(_) => Slept::Cut,
-        }
+        AbortOnDropHandle::new(sleeping).await.is_ok()
     }
 }
 
-enum Slept {
-    Whole,
-    /// The runtime has ended.
-    Cut,
+/// The instant `deadline` from now, capped at a year so that it cannot overflow.
+pub(crate) fn deadline_in(deadline: Duration) -> Instant {
+    const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+    Instant::now() + deadline.min(YEAR)
+}
+
+/// Milliseconds for the wire. At least 1, because 0 means "not set" there.
+pub(crate) fn millis(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1)
+}
+
+/// How long past a deadline the client waits for the node to report the timeout itself.
+pub(crate) const DEADLINE_GRACE: Duration = Duration::from_millis(500);
+
+/// Runs `check` now and after each `notify_waiters`, until it returns a value. Cancel safe.
+pub(crate) async fn wait_for<T>(changed: &Notify, mut check: impl FnMut() -> Option<T>) -> T {
+    loop {
+        // Created before the check, so that it catches a notification in between.
+        let notified = changed.notified();
+        if let Some(value) = check() {
+            return value;
+        }
+        notified.await;
+    }
 }

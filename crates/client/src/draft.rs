@@ -1,4 +1,3 @@
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +7,14 @@ use sinew_wire::encode_header;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
 
-use crate::report::{self, Report};
-use crate::shared::{Parcel, RunOptions};
-use crate::{Client, PublishError};
+use crate::client::Client;
+use crate::clock::millis;
+use crate::error::messages::PublishError;
+use crate::outgoing::RunOptions;
+use crate::publisher::{Publication, Publisher};
+use crate::report::{Report, publish_acked, publish_reported};
 
-/// A message to be published, with all that a message can have. From [`Client::message`].
+/// A message with options, not yet published. Created by [`Client::message`].
 ///
 /// ```no_run
 /// # async fn example(client: sinew_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -38,38 +40,39 @@ pub struct Draft<P = [u8; 0]> {
     options: RunOptions,
     id: Vec<u8>,
     headers: BytesMut,
-    /// The first thing that was wrong with a header.
-    wrong: Option<PublishError>,
+    /// The first invalid option, reported when the message is published.
+    invalid: Option<PublishError>,
     payload: P,
 }
 
-impl Draft {
-    pub(crate) fn new(client: Client, topic: String) -> Self {
-        Self { checked: false, ..Self::of_publisher(client, topic.into(), RunOptions::default()) }
+impl Client {
+    /// Returns a builder for a message with headers, an id, a time to live, retention or a delivery report.
+    pub fn message(&self, topic: impl Into<String>) -> Draft {
+        Draft::new(self.clone(), topic.into().into(), false, RunOptions::default())
     }
+}
 
-    pub(crate) fn of_publisher(client: Client, topic: Arc<str>, options: RunOptions) -> Self {
-        Self {
-            client,
-            topic,
-            checked: true,
-            options,
-            id: Vec::new(),
-            headers: BytesMut::new(),
-            wrong: None,
-            payload: [],
-        }
+impl Publisher {
+    /// Like [`Client::message`], with this publisher's topic and options.
+    pub fn message(&self) -> Draft {
+        Draft::new(self.client.clone(), Arc::clone(&self.topic), true, self.options)
+    }
+}
+
+impl Draft {
+    fn new(client: Client, topic: Arc<str>, checked: bool, options: RunOptions) -> Self {
+        Self { client, topic, checked, options, id: Vec::new(), headers: BytesMut::new(), invalid: None, payload: [] }
     }
 }
 
 impl<P> Draft<P> {
-    /// The content: anything that is bytes, owned or borrowed. It is copied once, when it is published.
+    /// Sets the payload, owned or borrowed. It is copied once, when the message is published.
     pub fn payload<Q: AsRef<[u8]>>(self, payload: Q) -> Draft<Q> {
-        let Self { client, topic, checked, options, id, headers, wrong, payload: _ } = self;
-        Draft { client, topic, checked, options, id, headers, wrong, payload }
+        let Self { client, topic, checked, options, id, headers, invalid, payload: _ } = self;
+        Draft { client, topic, checked, options, id, headers, invalid, payload }
     }
 
-    /// The content, as JSON. What can't be written as JSON is told when the message is published.
+    /// Sets a JSON payload. If serialization fails, publishing returns [`PublishError::Encode`].
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::PublishError> {
@@ -82,43 +85,43 @@ impl<P> Draft<P> {
     /// ```
     pub fn json<T: Serialize + ?Sized>(mut self, content: &T) -> Draft<Vec<u8>> {
         let payload = serde_json::to_vec(content).unwrap_or_else(|error| {
-            self.wrong.get_or_insert_with(|| PublishError::Encode(error.to_string()));
+            self.invalid.get_or_insert_with(|| PublishError::Encode(error.to_string()));
             Vec::new()
         });
         self.payload(payload)
     }
 
-    /// Adds a header. Keys have 1 to 255 bytes, and all headers together 4 KiB at most, with 3 bytes added to each. What
-    /// is wrong with it is told when the message is published.
+    /// Adds a header. A key has 1 to 255 bytes. All headers together may have 4 KiB, counting 3 extra bytes for each.
+    /// An invalid header makes publishing fail.
     pub fn header(mut self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Self {
         if let Err(error) = encode_header(key.as_ref(), value.as_ref(), &mut self.headers) {
-            self.wrong.get_or_insert(PublishError::Header(error));
+            self.invalid.get_or_insert(PublishError::Header(error));
         }
         self
     }
 
-    /// Gives it an id of up to 255 bytes. A message whose id was seen in the last two minutes is suppressed: so one can
-    /// publish again what may not have arrived.
+    /// Sets an id of up to 255 bytes. The node suppresses a message whose id it saw in the last two minutes, which
+    /// makes it safe to publish again after an uncertain outcome.
     pub fn id(mut self, id: impl AsRef<[u8]>) -> Self {
         self.id = id.as_ref().to_vec();
         self
     }
 
-    /// Lets it expire where it waits for a subscriber for longer than this: from 1 ms to 49 days.
+    /// Drops the message if it is queued for a subscriber longer than this: from 1 ms to 49 days.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl_ms = millis(ttl);
         self
     }
 
-    /// Keeps it as the topic's value, for subscriptions that ask for
-    /// [last values](crate::SubscriptionBuilder::last_values). An empty message clears the value.
+    /// Keeps it as the topic's value, for subscriptions that ask for [last
+    /// values](crate::SubscriptionBuilder::last_values). An empty message clears the value.
     pub const fn retain(mut self) -> Self {
         self.options.flags = self.options.flags.with(Flags::RETAIN);
         self
     }
 
-    /// Has it refused with [`PublishError::Refused`] when nobody subscribes to the topic. Every way of publishing waits for
-    /// the node's answer then.
+    /// Fails with [`PublishError::Refused`] if the topic has no subscriber. Publishing then always waits for the node's
+    /// answer.
     pub const fn require_subscribers(mut self) -> Self {
         self.options.flags = self.options.flags.with(Flags::REQUIRE_SUBSCRIBERS);
         self
@@ -126,74 +129,64 @@ impl<P> Draft<P> {
 }
 
 impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
-    /// Publishes it at level fire: as [`Client::publish`], which see for waiting and cancellation.
+    /// Publishes the message at level fire. See [`Client::publish`] for waiting and cancellation.
     ///
     /// # Errors
-    /// Topic, header, id or size is not valid, or the client is closed; with [`Draft::require_subscribers`] also those
-    /// of [`Draft::report`].
+    /// The topic, a header, the id or the size is invalid, or the client is closed. With
+    /// [`Draft::require_subscribers`], also the errors of [`Draft::report`].
     pub async fn publish(self) -> Result<(), PublishError> {
         if self.options.wants_result() {
             return self.report().await.map(|_report| ());
         }
         let entry = self.entry()?;
-        let parcel = self.parcel(self.options, &entry);
-        self.client.shared().publish(&parcel).await.map(|_seq| ())
+        let publication = self.publication(self.options, &entry);
+        self.client.shared().publish(&publication).await
     }
 
-    /// Publishes it at level fire and tells how many matched, and for how many of them it was queued. What is not known after
-    /// 2 s, because another node does not answer or a subscriber of policy `block` has no room, is [`Report::unknown`].
+    /// Publishes the message at level fire, and reports how many subscribers matched and for how many it was queued.
+    /// Deliveries still open after 2 s count as [`Report::unknown`]. That happens when another node does not answer, or
+    /// a subscriber with policy `block` is full.
     ///
-    /// Waits for the node's answer. Cancel safe until it is sent; dropped later, it is on its way all the same.
+    /// Waits for the node's answer. Dropping the future does not recall a message that is already queued.
     ///
     /// # Errors
-    /// As [`Draft::publish`]; and [`PublishError::Refused`], or [`PublishError::Disconnected`] when the link was lost before
-    /// the answer.
+    /// As [`Draft::publish`]; and [`PublishError::Refused`], or [`PublishError::Disconnected`] when the link was lost
+    /// before the answer.
     pub async fn report(self) -> Result<Report, PublishError> {
         let options = RunOptions { flags: self.options.flags.with(Flags::REPORT), ..self.options };
         let entry = self.entry()?;
-        report::report(self.client.shared(), &self.parcel(options, &entry)).await
+        publish_reported(self.client.shared(), &self.publication(options, &entry)).await
     }
 
-    /// Publishes it at level acked: waits until every matching subscriber has confirmed it, or for the deadline. What is
-    /// certain by then is in the report.
+    /// Publishes the message at level acked, and waits until every matching subscriber has confirmed it or the deadline
+    /// passes.
     ///
-    /// A subscriber confirms when its application has taken the message, at least once. Each message gets a report of
-    /// its own: it travels in its own run. How many may wait at once is [`Builder::max_in_flight`](crate::Builder::max_in_flight);
-    /// beyond it, and for publish credit, they wait in line. The deadline holds for the time in line and, anew, for the time
-    /// after it. A node waits for confirmations for `limits.max_ack_deadline` at most, 5 min by default, whatever the deadline: what
-    /// is not certain by then is [`Report::unknown`].
+    /// Delivery is at least once. A subscriber confirms a message when its application reads it. Each message travels
+    /// in its own run and gets its own report. The message first waits for publish credit and a free slot
+    /// ([`Builder::max_in_flight`](crate::Builder::max_in_flight)). The deadline applies to that wait, and again to the wait for confirmations. The
+    /// node caps it at `limits.max_ack_deadline`, 5 min by default. Deliveries that are unconfirmed by then count as
+    /// [`Report::unknown`].
     ///
-    /// Cancel safe until it is sent; dropped later, it is on its way all the same.
+    /// Dropping the future does not recall a message that is already queued.
     ///
     /// # Errors
-    /// As [`Draft::report`]; [`PublishError::NotSent`] when the deadline passed in line, and [`PublishError::Unanswered`]
-    /// when the node says nothing for 5 s after the deadline.
+    /// Those of [`Draft::report`]; [`PublishError::NotSent`] if the deadline passed before sending;
+    /// [`PublishError::Unanswered`] if the node has not answered 5 s after the deadline.
     pub async fn acked(self, deadline: Duration) -> Result<Report, PublishError> {
-        let options =
-            RunOptions { flags: self.options.flags.with(Flags::ACKED), deadline_ms: millis(deadline), ..self.options };
         let entry = self.entry()?;
-        report::acked(self.client.shared(), &self.parcel(options, &entry), deadline).await
+        publish_acked(self.client.shared(), &self.publication(self.options, &entry), deadline).await
     }
 
     fn entry(&self) -> Result<Entry<'_>, PublishError> {
-        match &self.wrong {
-            Some(wrong) => Err(wrong.clone()),
+        match &self.invalid {
+            Some(invalid) => Err(invalid.clone()),
             None => Ok(Entry { id: &self.id, headers: &self.headers, payload: self.payload.as_ref() }),
         }
     }
 
-    fn parcel<'a>(&'a self, options: RunOptions, entry: &'a Entry<'a>) -> Parcel<'a> {
-        Parcel { topic: &self.topic, checked: self.checked, options, entries: std::slice::from_ref(entry) }
+    fn publication<'a>(&'a self, options: RunOptions, entry: &'a Entry<'a>) -> Publication<'a> {
+        Publication { topic: &self.topic, checked: self.checked, options, entries: std::slice::from_ref(entry) }
     }
 }
 
-/// A time for the wire, where 0 means none.
-pub(crate) fn millis(time: Duration) -> u32 {
-    u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1)
-}
-
-impl<P> fmt::Debug for Draft<P> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Draft").field("topic", &self.topic).finish_non_exhaustive()
-    }
-}
+debug_fields!(Draft<P>, topic);

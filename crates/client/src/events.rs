@@ -1,76 +1,99 @@
 use std::fmt;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use sinew_link::Address;
 use sinew_topic::Pattern;
 use sinew_wire::{PeerId, Refusal};
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::broadcast;
+use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::ReusableBoxFuture;
 
-use crate::ConnectError;
+use crate::error::messages::ConnectError;
 
 /// Events that an observer may leave unread before it misses some.
-pub(crate) const CAPACITY: usize = 64;
+pub(crate) const EVENT_CAPACITY: usize = 64;
 
-/// What happens to the connection of a client.
+/// The node that a client is connected to, and its limits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Connection {
+    /// The server that was dialled.
+    pub server: Address,
+    /// The node's authenticated identity.
+    pub node: PeerId,
+    /// The node's number for this connection.
+    pub session: u64,
+    /// Largest payload of one message, in bytes.
+    pub max_message_bytes: usize,
+    /// Largest encoded headers of one message, in bytes.
+    pub max_header_bytes: usize,
+    /// The most publishes that await their result at once: the lower of the node's limit and
+    /// [`Builder::max_in_flight`](crate::Builder::max_in_flight).
+    pub max_in_flight: usize,
+    /// The listen address of the node's admin server, if any. It is often reachable only from the node's host.
+    pub admin: Option<SocketAddr>,
+}
+
+/// A change in a client's connection.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ConnectionEvent {
-    /// A node has taken the client in.
+    /// A node has accepted the client.
     Connected {
-        /// Where.
+        /// The server that was dialled.
         server: Address,
-        /// Which node.
+        /// The node's identity.
         node: PeerId,
         /// Its number for this connection.
         session: u64,
     },
-    /// The connection is gone.
+    /// The connection was lost.
     Disconnected {
-        /// Why.
+        /// The cause.
         reason: DisconnectReason,
-        /// At most so many messages of level fire did not arrive at the node. Publishes that wait for a result
-        /// get [`PublishError::Disconnected`](crate::PublishError::Disconnected) each, and are not among them.
+        /// An upper bound on the messages that did not reach the node. It excludes publishes that await a result, which
+        /// fail with [`PublishError::Disconnected`](crate::PublishError::Disconnected).
         unconfirmed: u64,
     },
-    /// The client will try all servers again after a pause.
+    /// The client will try all servers again after a delay.
     Reconnecting {
-        /// Which attempt it will be since the connection was lost, from 1.
+        /// The number of the attempt since the connection was lost, from 1.
         attempt: u32,
-        /// The pause.
+        /// The delay before it.
         delay: Duration,
     },
-    /// All subscriptions of before are in place again.
+    /// All subscriptions are restored after a reconnect.
     Resubscribed {
-        /// How many.
+        /// The number of subscriptions.
         subscriptions: usize,
     },
     /// The node has ended a subscription, or refused it after a reconnect. Its stream has ended.
     SubscriptionLost {
         /// Its pattern.
         pattern: Pattern,
-        /// What the node said.
+        /// The node's reason.
         reason: Refusal,
     },
-    /// The node has ended the lease of a service, or refused it after a reconnect, for good: it is announced no longer.
+    /// The node has permanently ended or refused a service's lease. The service is no longer announced.
     ServiceLost {
         /// Its name.
         name: String,
-        /// What the node said.
+        /// The node's reason.
         reason: Refusal,
     },
-    /// The client gives up: every server refuses it for good, or it has tried as often as it may.
+    /// The client has given up: every server refused it permanently, or it has used all its attempts.
     Lost {
         /// The last error.
         error: Arc<ConnectError>,
     },
     /// The application has closed the client.
     Closed,
-    /// This observer was too slow and has missed so many events.
+    /// The reader of this stream was too slow and missed this many events.
     Missed(u64),
 }
 
@@ -78,13 +101,13 @@ pub enum ConnectionEvent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DisconnectReason {
-    /// The node said goodbye, and why.
+    /// The node sent a goodbye with this reason.
     Goodbye(Refusal),
-    /// The link ended without a word: the node was killed, or the network is gone.
+    /// The link ended without a goodbye: the node was killed, or the network failed.
     Broken(String),
     /// The node broke the protocol.
     Protocol(String),
-    /// Nothing was heard of the node for so long.
+    /// The node did not answer for this long.
     Silent(Duration),
 }
 
@@ -94,14 +117,14 @@ impl fmt::Display for DisconnectReason {
             Self::Goodbye(refusal) => write!(f, "the node said goodbye: {refusal}"),
             Self::Broken(how) => write!(f, "the link broke: {how}"),
             Self::Protocol(how) => write!(f, "the node broke the protocol: {how}"),
-            Self::Silent(time) => write!(f, "nothing heard of the node for {time:.1?}"),
+            Self::Silent(time) => write!(f, "no answer from the node for {time:.1?}"),
         }
     }
 }
 
 type Received = (Result<ConnectionEvent, RecvError>, broadcast::Receiver<ConnectionEvent>);
 
-/// The events of a connection, from the moment on when it was asked for: a [`Stream`] that ends with the client.
+/// A [`Stream`] of connection events, which ends with the client. Created by [`Client::events`](crate::Client::events).
 pub struct Events {
     /// `None` after the last event.
     next: Option<ReusableBoxFuture<'static, Received>>,
@@ -112,28 +135,9 @@ impl Events {
         Self { next: receiver.map(|receiver| ReusableBoxFuture::new(receive(receiver))) }
     }
 
-    /// The next event; `None` after the last one. Cancel safe: no event is lost when the future is dropped.
+    /// Returns the next event, or `None` after the last. Cancel safe.
     pub async fn next(&mut self) -> Option<ConnectionEvent> {
-        std::future::poll_fn(|cx| self.poll_event(cx)).await
-    }
-
-    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<ConnectionEvent>> {
-        let Some(next) = &mut self.next else { return Poll::Ready(None) };
-        let (event, receiver) = ready!(next.poll(cx));
-        Poll::Ready(match event {
-            Ok(event) => {
-                next.set(receive(receiver));
-                Some(event)
-            }
-            Err(RecvError::Lagged(missed)) => {
-                next.set(receive(receiver));
-                Some(ConnectionEvent::Missed(missed))
-            }
-            Err(RecvError::Closed) => {
-                self.next = None;
-                None
-            }
-        })
+        StreamExt::next(self).await
     }
 }
 
@@ -145,13 +149,20 @@ async fn receive(mut receiver: broadcast::Receiver<ConnectionEvent>) -> Received
 impl Stream for Events {
     type Item = ConnectionEvent;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ConnectionEvent>> {
-        self.get_mut().poll_event(cx)
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ConnectionEvent>> {
+        let Some(next) = &mut self.next else { return Poll::Ready(None) };
+        let (event, receiver) = ready!(next.poll(cx));
+        let event = match event {
+            Ok(event) => event,
+            Err(RecvError::Lagged(missed)) => ConnectionEvent::Missed(missed),
+            Err(RecvError::Closed) => {
+                self.next = None;
+                return Poll::Ready(None);
+            }
+        };
+        next.set(receive(receiver));
+        Poll::Ready(Some(event))
     }
 }
 
-impl fmt::Debug for Events {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events").finish_non_exhaustive()
-    }
-}
+debug_fields!(Events);

@@ -1,4 +1,3 @@
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
@@ -12,33 +11,33 @@ use tokio::task::coop::unconstrained;
 
 type Outcome = Result<(), LinkError>;
 
-/// The future of a task, which can also be polled by others than the task.
-pub(crate) struct InPlace {
+/// A spawned future that other code can also poll directly. A dropped client uses it to write its last frames.
+pub(crate) struct InPlaceTask {
     future: Mutex<MaybeDone<BoxFuture<'static, Outcome>>>,
-    /// What wakes the task; there since its first turn.
+    /// The task's waker, set on its first poll.
     task: OnceLock<Waker>,
 }
 
-/// Returns what is to be spawned, and the handle by which it can be run in place.
-pub(crate) fn split(
+/// Returns a handle for polling `future` directly, and the future to spawn.
+pub(crate) fn split_task(
     future: impl Future<Output = Outcome> + Send + 'static,
-) -> (Arc<InPlace>, impl Future<Output = Outcome> + Send) {
-    let shared = Arc::new(InPlace { future: Mutex::new(maybe_done(future.boxed())), task: OnceLock::new() });
+) -> (Arc<InPlaceTask>, impl Future<Output = Outcome> + Send) {
+    let shared = Arc::new(InPlaceTask { future: Mutex::new(maybe_done(future.boxed())), task: OnceLock::new() });
     let task = Task(Arc::clone(&shared));
     (shared, poll_fn(move |cx| task.0.poll(cx)))
 }
 
-struct Task(Arc<InPlace>);
+struct Task(Arc<InPlaceTask>);
 
 impl Drop for Task {
-    /// The future goes with its task: a handle that is kept for longer must not keep a link open.
+    /// Drops the future with its task, so that a remaining handle does not keep the link open.
     fn drop(&mut self) {
         let future = std::mem::replace(&mut *self.0.future.lock(), MaybeDone::Gone);
         drop(future);
     }
 }
 
-impl InPlace {
+impl InPlaceTask {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<Outcome> {
         self.task.get_or_init(|| cx.waker().clone());
         let mut future = self.future.lock();
@@ -48,14 +47,14 @@ impl InPlace {
         Pin::new(&mut *future).take_output().map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Runs the future until it has to wait. Blocks while another thread polls it. Must be called in its tokio runtime, and not
-    /// by the future itself.
+    /// Runs the future until it has to wait. Blocks while another thread polls it. Must be called in its tokio runtime,
+    /// and not by the future itself.
     pub(crate) fn run(&self) {
-        // Before its first turn there is nothing to wake: that comes by itself.
+        // A task that has not run yet is already scheduled, and needs no wake-up.
         let waker = self.task.get().unwrap_or(Waker::noop());
         let mut future = self.future.lock();
         if matches!(*future, MaybeDone::Future(_)) {
-            // The caller may have used up the time that tokio gives its own task.
+            // The calling task may have used up its tokio budget.
             let polled = pin!(unconstrained(&mut *future)).poll(&mut Context::from_waker(waker));
             if polled.is_ready() {
                 waker.wake_by_ref();
@@ -64,11 +63,7 @@ impl InPlace {
     }
 }
 
-impl fmt::Debug for InPlace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("InPlace").finish_non_exhaustive()
-    }
-}
+debug_fields!(InPlaceTask);
 
 #[cfg(test)]
 mod tests {
@@ -82,14 +77,14 @@ mod tests {
     async fn goes_on_in_its_task_after_it_was_run_in_place() {
         let (steps, more) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
         let (counted, awaited) = (Arc::clone(&steps), Arc::clone(&more));
-        let (in_place, task) = split(async move {
+        let (in_place, task) = split_task(async move {
             for _ in 0..3 {
                 counted.fetch_add(1, Ordering::SeqCst);
                 awaited.notified().await;
             }
             Ok(())
         });
-        // Before the task has begun, and without it.
+        // The task has not been spawned yet.
         in_place.run();
         assert_eq!(steps.load(Ordering::SeqCst), 1);
         let task = tokio::spawn(task);
@@ -97,7 +92,7 @@ mod tests {
         more.notify_one();
         in_place.run();
         assert_eq!(steps.load(Ordering::SeqCst), 2);
-        // The waker of the task was registered by that.
+        // That run registered the task's waker.
         more.notify_one();
         while steps.load(Ordering::SeqCst) < 3 {
             tokio::task::yield_now().await;

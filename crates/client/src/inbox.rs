@@ -8,10 +8,11 @@ use sinew_topic::{NameError, Pattern, Topic};
 use sinew_wire::{Control, PeerId, Policy, Subscribe};
 use tokio::sync::oneshot;
 
-use crate::SubscribeError;
-use crate::delivery::Block;
+use crate::error::messages::SubscribeError;
+use crate::received::RunData;
+use crate::standing::{Phase, Standing};
 
-/// What a subscription asks the node for.
+/// The options that a subscription sends to the node.
 #[derive(Debug, Clone)]
 pub(crate) struct SubscribeOptions {
     pub(crate) pattern: Pattern,
@@ -22,10 +23,10 @@ pub(crate) struct SubscribeOptions {
     pub(crate) window: u64,
 }
 
-/// What the stream of a subscription is made of.
+/// An entry in a subscription's queue.
 #[derive(Debug)]
-pub(crate) enum Item {
-    Run(Arc<Block>),
+pub(crate) enum InboxItem {
+    Run(Arc<RunData>),
     Lagged(u64),
     Resumed,
 }
@@ -37,86 +38,56 @@ pub(crate) struct LinkWindow {
     pub(crate) link: u64,
     /// How far the node may overdraw a delivery window, in bytes.
     pub(crate) max_overdraw: u64,
-    /// The node, if it can say what a subscription has missed when it is [resumed](Control::Resume).
+    /// The node's identity, if it reports missed messages after a [`Control::Resume`].
     pub(crate) resumes: Option<PeerId>,
 }
 
-/// What a subscription was before something happened to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Was {
-    Asked,
-    Active,
-    Resuming,
-    Ended,
-}
+/// When the inbox runs empty, credit of at least this size is returned without waiting for half a window. The node may
+/// have granted a smaller window than requested, and would otherwise wait forever.
+const IDLE_CREDIT_BYTES: u64 = 32 << 10;
 
-/// Entry bytes that the application has taken for which credit returns as soon as it has taken everything, and not only at
-/// half a window: the node may have granted a smaller window than was asked for, and would wait for ever.
-const DRY_BYTES: u64 = 32 << 10;
-
-/// What [`Inbox::take`] found.
+/// The result of [`Inbox::take`].
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
+pub(crate) enum InboxPoll {
     Items,
-    /// Nothing yet. The frame is credit to send, if there is any.
+    /// The inbox is empty. Holds a link number and a credit frame, if credit is due.
     Nothing(Option<(u64, Control)>),
-    /// Nothing, and nothing will come.
+    /// The inbox is empty and the subscription has ended.
     Ended,
 }
 
-/// Runs between the reader of the link and the stream of one subscription.
+/// The queue of runs between the session and one subscription.
 ///
-/// Bounded by the delivery window, which the node may not overrun, and once more the same for what came over earlier
-/// links. So a subscriber that does not read costs its window and holds up nobody.
+/// It holds at most one delivery window from the current link, and one from earlier links. A subscriber that stops
+/// reading therefore uses bounded memory and blocks no other.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    number: u32,
-    options: SubscribeOptions,
-    state: Mutex<State>,
+    pub(crate) number: u32,
+    pub(crate) options: SubscribeOptions,
+    state: Mutex<InboxState>,
 }
 
 #[derive(Debug)]
-struct State {
-    phase: Phase,
+struct InboxState {
+    standing: Standing<SubscribeError>,
     link: u64,
     window: ReceiveWindow,
     /// [`LinkWindow::resumes`].
     resumes: Option<PeerId>,
-    /// The node that has confirmed it last, if it can go on there.
+    /// The node that last confirmed the subscription, if it supports resuming.
     known_at: Option<PeerId>,
-    /// Messages that came from that node, or that it told as missed.
+    /// The number of messages that this node has delivered or reported as missed.
     position: u64,
-    /// Entry bytes that the application has taken, and no credit returned for.
+    /// Entry bytes that the application has read since credit was last returned.
     unreturned: u64,
-    queue: VecDeque<Item>,
+    queue: VecDeque<InboxItem>,
     /// Entry bytes of the runs in `queue`.
     queued: u64,
     /// The last topic: most runs have the same one as the run before.
     topic: Option<Topic>,
-    /// Stands in the reader's list of those to wake.
+    /// Whether the session has already noted this inbox for a wake-up.
     touched: bool,
     waker: Option<Waker>,
-}
-
-#[derive(Debug)]
-enum Phase {
-    /// The node has not answered yet.
-    Asked(oneshot::Sender<Result<(), SubscribeError>>),
-    Active,
-    /// It was active on an earlier link, and the node has not answered on this one.
-    Resuming,
-    Ended(SubscribeError),
-}
-
-impl Phase {
-    const fn was(&self) -> Was {
-        match self {
-            Self::Asked(_) => Was::Asked,
-            Self::Active => Was::Active,
-            Self::Resuming => Was::Resuming,
-            Self::Ended(_) => Was::Ended,
-        }
-    }
 }
 
 impl Inbox {
@@ -125,8 +96,8 @@ impl Inbox {
         options: SubscribeOptions,
         answer: oneshot::Sender<Result<(), SubscribeError>>,
     ) -> Self {
-        let state = State {
-            phase: Phase::Asked(answer),
+        let state = InboxState {
+            standing: Standing::new(answer),
             link: 0,
             window: ReceiveWindow::new(0, 0),
             resumes: None,
@@ -142,81 +113,57 @@ impl Inbox {
         Self { number, options, state: Mutex::new(state) }
     }
 
-    pub(crate) const fn number(&self) -> u32 {
-        self.number
-    }
-
-    pub(crate) const fn pattern(&self) -> &Pattern {
-        &self.options.pattern
-    }
-
-    /// What the node of the link that was [begun](Inbox::begin_link) is asked.
+    /// The frame that subscribes on the current link. Call [`Inbox::begin_link`] first.
     pub(crate) fn request(&self) -> Control {
         let SubscribeOptions { pattern, group, policy, buffer, last, window } = self.options.clone();
         let pattern = pattern.as_str().to_owned();
         let subscribe = Subscribe { subscription: self.number, pattern, group, policy, buffer, last, window };
         let state = self.state.lock();
-        match (&state.phase, state.known_at) {
+        match (state.standing.phase, state.known_at) {
             (Phase::Resuming, Some(_)) => Control::Resume { subscribe, position: state.position },
             _ => Control::Subscribe(subscribe),
         }
     }
 
-    /// A full window on a new link. What is still here from earlier ones stays, up to one window; what is more turns into
-    /// a number of missed messages, the oldest first.
-    pub(crate) fn begin_link(&self, window: LinkWindow) -> Was {
+    /// Resets the window for a new link. If more than one window is still queued, the oldest runs become a `Lagged`
+    /// item.
+    pub(crate) fn begin_link(&self, window: LinkWindow) -> Phase {
         let mut state = self.state.lock();
-        if matches!(state.phase, Phase::Active) {
-            state.phase = Phase::Resuming;
-        }
+        state.standing.suspend();
         state.link = window.link;
         state.resumes = window.resumes;
         if state.known_at != window.resumes {
-            // What came from another node, this one has not counted.
+            // A position is valid only at the node that counted it.
             (state.known_at, state.position) = (None, 0);
         }
         state.window = ReceiveWindow::new(self.options.window, window.max_overdraw);
         state.unreturned = 0;
         state.trim(self.options.window);
-        state.phase.was()
+        state.standing.phase
     }
 
-    /// The node has confirmed it.
-    pub(crate) fn confirm(&self) -> Was {
+    /// Records the node's confirmation. Returns the previous phase.
+    pub(crate) fn confirm(&self) -> Phase {
         let mut state = self.state.lock();
-        let was = state.phase.was();
         state.known_at = state.resumes;
-        match std::mem::replace(&mut state.phase, Phase::Active) {
-            Phase::Asked(answer) => {
-                let _cancelled = answer.send(Ok(()));
-            }
-            Phase::Active => {}
-            Phase::Resuming => {
-                state.push(Item::Resumed);
-                wake(state);
-            }
-            ended @ Phase::Ended(_) => state.phase = ended,
+        let was = state.standing.resolve(Ok(()));
+        if was == Phase::Resuming {
+            state.push(InboxItem::Resumed);
+            wake(state);
         }
         was
     }
 
-    /// Nothing more will come; what is here can still be taken. The first reason stays.
-    pub(crate) fn end(&self, reason: SubscribeError) -> Was {
+    /// Ends the subscription, unless it has ended already. Queued items can still be read.
+    pub(crate) fn end(&self, reason: SubscribeError) -> Phase {
         let mut state = self.state.lock();
-        let was = state.phase.was();
-        match std::mem::replace(&mut state.phase, Phase::Ended(reason.clone())) {
-            Phase::Asked(answer) => {
-                let _cancelled = answer.send(Err(reason));
-            }
-            Phase::Active | Phase::Resuming => {}
-            ended @ Phase::Ended(_) => state.phase = ended,
-        }
+        let was = state.standing.resolve(Err(reason));
         wake(state);
         was
     }
 
-    /// Nobody will take anything any more.
-    pub(crate) fn abandon(&self) -> Was {
+    /// Ends the subscription and discards its queue.
+    pub(crate) fn abandon(&self) -> Phase {
         let was = self.end(SubscribeError::Closed);
         let mut state = self.state.lock();
         state.queue = VecDeque::new();
@@ -226,81 +173,73 @@ impl Inbox {
 
     /// Why it has ended, if it has.
     pub(crate) fn ended(&self) -> Option<SubscribeError> {
-        match &self.state.lock().phase {
-            Phase::Ended(reason) => Some(reason.clone()),
-            _ => None,
-        }
+        self.state.lock().standing.end_reason.clone()
     }
 
-    /// This name as a topic; free of cost when it is the one used last.
+    /// Parses a topic, or reuses the previous one if the name is the same.
     pub(crate) fn topic(&self, name: &str) -> Result<Topic, NameError> {
         let mut state = self.state.lock();
         match &state.topic {
             Some(topic) if topic.as_str() == name => Ok(topic.clone()),
-            _ => {
-                let topic = Topic::parse(name)?;
-                state.topic = Some(topic.clone());
-                Ok(topic)
-            }
+            _ => Ok(state.topic.insert(Topic::parse(name)?).clone()),
         }
     }
 
-    /// A run has come. Returns whether the reader must call [`Inbox::wake`] when it has read everything it can. The error
-    /// is the node's: it sent more than the window allows.
-    pub(crate) fn deliver(&self, run: Arc<Block>) -> Result<bool, Overrun> {
+    /// Queues a run. Returns whether the session must call [`Inbox::wake`] after this batch. Fails if the node overran
+    /// the window.
+    pub(crate) fn deliver(&self, run: Arc<RunData>) -> Result<bool, Overrun> {
         let mut state = self.state.lock();
-        if matches!(state.phase, Phase::Ended(_)) {
+        if state.standing.phase == Phase::Ended {
             return Ok(false);
         }
-        let bytes = run.entries().len() as u64;
+        let bytes = run.entries.len() as u64;
         state.window.receive(bytes)?;
         state.queued += bytes;
-        state.position += u64::from(run.messages());
-        state.push(Item::Run(run));
+        state.position += u64::from(run.messages);
+        state.push(InboxItem::Run(run));
         Ok(!std::mem::replace(&mut state.touched, true))
     }
 
     /// The node has dropped messages at this point of the stream. Returns the same as [`Inbox::deliver`].
     pub(crate) fn lag(&self, missed: u64) -> bool {
         let mut state = self.state.lock();
-        if matches!(state.phase, Phase::Ended(_)) {
+        if state.standing.phase == Phase::Ended {
             return false;
         }
         state.position = state.position.saturating_add(missed);
-        state.push(Item::Lagged(missed));
+        state.push(InboxItem::Lagged(missed));
         !std::mem::replace(&mut state.touched, true)
     }
 
-    /// Wakes the stream: once for all that came with one read.
+    /// Wakes the stream, once per batch of frames.
     pub(crate) fn wake(&self) {
         let mut state = self.state.lock();
         state.touched = false;
         wake(state);
     }
 
-    /// Moves everything that is here into `into`, which is empty. When nothing is here yet, the waker of `cx` is called
-    /// once there is.
-    pub(crate) fn take(&self, into: &mut VecDeque<Item>, cx: &mut Context<'_>) -> Taken {
+    /// Moves all queued items to `into`, which must be empty. If there are none, registers the waker of `cx`.
+    pub(crate) fn take(&self, into: &mut VecDeque<InboxItem>, cx: &mut Context<'_>) -> InboxPoll {
         debug_assert!(into.is_empty());
         let mut state = self.state.lock();
         if !state.queue.is_empty() {
             std::mem::swap(&mut state.queue, into);
             state.queued = 0;
-            return Taken::Items;
+            return InboxPoll::Items;
         }
-        if matches!(state.phase, Phase::Ended(_)) {
-            return Taken::Ended;
+        if state.standing.phase == Phase::Ended {
+            return InboxPoll::Ended;
         }
         match &mut state.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
         }
-        let credit = if state.unreturned >= DRY_BYTES { state.window.flush() } else { None };
-        Taken::Nothing(credit.map(|bytes| (state.link, self.credit(&mut state, bytes))))
+        let credit = if state.unreturned >= IDLE_CREDIT_BYTES { state.window.flush() } else { None };
+        InboxPoll::Nothing(credit.map(|bytes| (state.link, self.credit(&mut state, bytes))))
     }
 
-    /// The application has taken so many entry bytes that came over this link. Returns the credit to send, if it is worth
-    /// a frame.
+    /// Records that the application has read `bytes` received on `link`. Returns a credit frame once enough has
+    /// accumulated.
     pub(crate) fn consume(&self, link: u64, bytes: u64) -> Option<Control> {
         let mut state = self.state.lock();
         if state.link != link {
@@ -311,27 +250,27 @@ impl Inbox {
         Some(self.credit(&mut state, bytes))
     }
 
-    /// Whether it is a member of a queue group. The node keeps what such a one was sent until credit says that it was taken.
+    /// Whether the subscription is in a queue group. The node keeps a member's messages until their credit returns.
     pub(crate) const fn is_member(&self) -> bool {
         self.options.group.is_some()
     }
 
-    /// For a member of a queue group: the credit that was not worth a frame so far.
-    pub(crate) fn rest_of_credit(&self) -> Option<Control> {
+    /// For a queue group member, returns all outstanding credit, however small.
+    pub(crate) fn flush_credit(&self) -> Option<Control> {
         self.options.group.as_ref()?;
         let mut state = self.state.lock();
         let bytes = state.window.flush()?;
         Some(self.credit(&mut state, bytes))
     }
 
-    const fn credit(&self, state: &mut State, bytes: u64) -> Control {
+    const fn credit(&self, state: &mut InboxState, bytes: u64) -> Control {
         state.unreturned = 0;
         Control::DeliverCredit { subscription: self.number, bytes }
     }
 }
 
-/// Wakes whoever waits, after the lock is gone.
-fn wake(mut state: parking_lot::MutexGuard<'_, State>) {
+/// Releases the lock, then wakes the stream.
+fn wake(mut state: parking_lot::MutexGuard<'_, InboxState>) {
     let waker = state.waker.take();
     drop(state);
     if let Some(waker) = waker {
@@ -339,12 +278,12 @@ fn wake(mut state: parking_lot::MutexGuard<'_, State>) {
     }
 }
 
-impl State {
-    /// Appends an item. Neighbours that are no runs become one, so that the window bounds them too.
-    fn push(&mut self, item: Item) {
+impl InboxState {
+    /// Appends an item. Adjacent gap markers are merged, so that the window bounds their number too.
+    fn push(&mut self, item: InboxItem) {
         match (self.queue.back_mut(), item) {
-            (Some(Item::Lagged(before)), Item::Lagged(missed)) => *before = before.saturating_add(missed),
-            (Some(Item::Resumed), Item::Resumed) => {}
+            (Some(InboxItem::Lagged(before)), InboxItem::Lagged(missed)) => *before = before.saturating_add(missed),
+            (Some(InboxItem::Resumed), InboxItem::Resumed) => {}
             (_, item) => self.queue.push_back(item),
         }
     }
@@ -355,16 +294,16 @@ impl State {
             && let Some(oldest) = self.queue.pop_front()
         {
             match oldest {
-                Item::Run(run) => {
-                    self.queued -= run.entries().len() as u64;
-                    missed = missed.saturating_add(u64::from(run.messages()));
+                InboxItem::Run(run) => {
+                    self.queued -= run.entries.len() as u64;
+                    missed = missed.saturating_add(u64::from(run.messages));
                 }
-                Item::Lagged(earlier) => missed = missed.saturating_add(earlier),
-                Item::Resumed => {}
+                InboxItem::Lagged(earlier) => missed = missed.saturating_add(earlier),
+                InboxItem::Resumed => {}
             }
         }
         if missed > 0 {
-            self.queue.push_front(Item::Lagged(missed));
+            self.queue.push_front(InboxItem::Lagged(missed));
         }
     }
 }
@@ -389,10 +328,10 @@ mod tests {
     }
 
     /// One message of 100 bytes.
-    fn run(seq: u64, link: u64) -> Arc<Block> {
+    fn run(seq: u64, link: u64) -> Arc<RunData> {
         let mut entries = BytesMut::new();
         Entry { id: &[], headers: &[], payload: &[0; 92] }.encode(&mut entries);
-        Arc::new(Block {
+        Arc::new(RunData {
             topic: Topic::parse("a").expect("is a topic"),
             publisher: PeerId::from_public_key([1; 32]),
             instance: 1,
@@ -409,9 +348,9 @@ mod tests {
         let mut items = VecDeque::new();
         inbox.take(&mut items, &mut Context::from_waker(Waker::noop()));
         let text = |item| match item {
-            Item::Run(run) => run.first_seq.to_string(),
-            Item::Lagged(missed) => format!("-{missed}"),
-            Item::Resumed => "resumed".to_owned(),
+            InboxItem::Run(run) => run.first_seq.to_string(),
+            InboxItem::Lagged(missed) => format!("-{missed}"),
+            InboxItem::Resumed => "resumed".to_owned(),
         };
         items.into_iter().map(text).collect()
     }
@@ -435,7 +374,7 @@ mod tests {
         inbox.deliver(run(1, 1)).expect("fits");
         inbox.deliver(run(2, 1)).expect("overdraws");
         inbox.deliver(run(3, 1)).expect_err("too much");
-        // Taking them out is not enough: the application must have them.
+        // Credit returns only when the application has read the messages.
         take(&inbox);
         inbox.deliver(run(3, 1)).expect_err("too much");
         assert_eq!(inbox.consume(1, 100), Some(Control::DeliverCredit { subscription: 1, bytes: 100 }));
@@ -454,27 +393,27 @@ mod tests {
         for _ in 0..400 {
             inbox.state.lock().window.receive(100).expect("fits");
         }
-        assert_eq!(take(DRY_BYTES - 1), Taken::Nothing(None));
-        let credit = Control::DeliverCredit { subscription: 1, bytes: DRY_BYTES };
-        assert_eq!(take(1), Taken::Nothing(Some((1, credit))));
-        assert_eq!(take(1), Taken::Nothing(None));
+        assert_eq!(take(IDLE_CREDIT_BYTES - 1), InboxPoll::Nothing(None));
+        let credit = Control::DeliverCredit { subscription: 1, bytes: IDLE_CREDIT_BYTES };
+        assert_eq!(take(1), InboxPoll::Nothing(Some((1, credit))));
+        assert_eq!(take(1), InboxPoll::Nothing(None));
     }
 
     #[test]
     fn phases_follow_the_answers_of_the_node() {
         let (inbox, mut answered) = inbox(1_000);
-        assert_eq!(inbox.begin_link(LinkWindow { link: 2, max_overdraw: 0, resumes: None }), Was::Asked);
-        assert_eq!(inbox.confirm(), Was::Asked);
+        assert_eq!(inbox.begin_link(LinkWindow { link: 2, max_overdraw: 0, resumes: None }), Phase::Asked);
+        assert_eq!(inbox.confirm(), Phase::Asked);
         assert_eq!(answered.try_recv(), Ok(Ok(())));
-        assert_eq!(inbox.begin_link(LinkWindow { link: 3, max_overdraw: 0, resumes: None }), Was::Resuming);
-        assert_eq!(inbox.confirm(), Was::Resuming);
-        assert_eq!(inbox.confirm(), Was::Active);
-        assert_eq!(inbox.end(SubscribeError::Closed), Was::Active);
+        assert_eq!(inbox.begin_link(LinkWindow { link: 3, max_overdraw: 0, resumes: None }), Phase::Resuming);
+        assert_eq!(inbox.confirm(), Phase::Resuming);
+        assert_eq!(inbox.confirm(), Phase::Active);
+        assert_eq!(inbox.end(SubscribeError::Closed), Phase::Active);
         assert_eq!(take(&inbox), ["resumed"]);
-        assert_eq!(inbox.begin_link(LinkWindow { link: 4, max_overdraw: 0, resumes: None }), Was::Ended);
+        assert_eq!(inbox.begin_link(LinkWindow { link: 4, max_overdraw: 0, resumes: None }), Phase::Ended);
         assert_eq!(inbox.ended(), Some(SubscribeError::Closed));
         let end = inbox.take(&mut VecDeque::new(), &mut Context::from_waker(Waker::noop()));
-        assert_eq!(end, Taken::Ended);
+        assert_eq!(end, InboxPoll::Ended);
         assert!(!inbox.deliver(run(1, 4)).expect("is ignored"));
     }
 

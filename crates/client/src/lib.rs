@@ -13,7 +13,7 @@
 //!         match event {
 //!             Event::Message(message) => {
 //!                 println!("{}: {:?}", message.topic(), message.payload());
-//!                 break; // one will do here
+//!                 break;
 //!             }
 //!             Event::Lagged(missed) => eprintln!("too slow: missed {missed} messages"),
 //!             _ => {}
@@ -24,64 +24,61 @@
 //! }
 //! ```
 //!
-//! End each program with [`Client::close`]: what was published right before the process ends may not have left it otherwise.
+//! End each program with [`Client::close`]. Otherwise the last messages may not leave the process.
 //!
-//! # Parts
+//! # Overview
 //!
-//! * [`connect`] and [`Builder`] make a [`Client`], which keeps its connection up by itself and tells about it:
-//!   [`Client::events`].
-//! * [`Client::publish`] is the short way. [`Client::message`] is the way for headers, ids, retained values and results;
-//!   [`Client::publisher`] that for millions of messages to one topic.
-//! * [`Client::subscribe`] and [`Client::subscription`] make a [`Subscription`], a stream of [`Event`]s; its
-//!   [messages](Subscription::messages) alone are a stream too.
-//! * [`Client::announce`] offers a [`Service`] for as long as its [`Announcement`] lives; [`Client::lookup`] finds who
-//!   provides one, [`Client::services`] lists them, [`Client::watch_services`] tells how they change.
-//! * [`Client::call`] calls a procedure wherever it is served; [`Client::calling`] is the way for deadlines, headers, a strategy, and
-//!   streams in either direction. [`Client::serve`] serves one, for as long as its [`Serving`] lives.
-//! * JSON goes in and out by [`Draft::json`], [`Message::json`], [`Client::call_typed`] and [`Request::json`].
-//! * [`Client::settle`] and [`Subscription::ready`] wait until the other nodes know of the subscriptions.
+//! | to | use |
+//! |---|---|
+//! | connect | [`connect`] or [`Client::builder`]; the client reconnects automatically and reports it in [`Client::events`] |
+//! | publish | [`Client::publish`]; [`Client::message`] for headers, ids and reports; [`Client::publisher`] for high rates |
+//! | subscribe | [`Client::subscribe`]; [`Client::subscription`] for options; [`Subscription::messages`] to skip gap events |
+//! | call | [`Client::call`]; [`Client::calling`] for deadlines, headers, retries and streams |
+//! | serve | [`Client::serve`] |
+//! | announce and find services | [`Client::announce`], [`Client::lookup`], [`Client::services`], [`Client::watch_services`] |
+//! | use JSON | [`Draft::json`], [`Message::json`], [`Client::call_typed`], [`Request::json`], [`Response::json`] |
+//! | wait until other nodes know a subscription | [`Client::settle`], [`Subscription::ready`] |
 //!
-//! Each part has errors of its own; all of them turn into [`Error`] with `?`.
+//! Each operation has its own error type, and `?` converts all of them to [`Error`].
 //!
 //! # What success means
 //!
-//! | call | returned `Ok` means |
+//! | function | `Ok` means |
 //! |---|---|
-//! | [`Client::publish`] | the message is in the next write; at most once to each subscriber |
+//! | [`Client::publish`] | the message is queued for sending; each subscriber gets it at most once (level *fire*) |
 //! | [`Client::flush`] | the node has processed everything published before |
-//! | [`Draft::report`] | as many as the report says have it in their queue |
-//! | [`Draft::acked`] | as many as the report says have taken it; at least once |
-//! | [`Client::announce`] | the node holds a lease, and other nodes are being told |
+//! | [`Draft::report`] | the message is queued for [`Report::delivered`] subscribers |
+//! | [`Draft::acked`] | [`Report::delivered`] subscribers have read the message at least once (level *acked*) |
+//! | [`Client::announce`] | the node holds a lease and is informing the other nodes |
 //! | [`Client::call`] | the procedure was executed, and this is its result |
-//! | [`ServeBuilder::handler`] | the node holds a lease, and calls may come |
-//! | [`Client::settle`] | as many other nodes as it says know of every subscription made before |
+//! | [`ServeBuilder::handler`] | the node holds a lease, and calls may arrive |
+//! | [`Client::settle`] | [`Settled::nodes`] other nodes know all earlier subscriptions |
 //!
-//! Nothing is lost without a word. A subscriber learns what it missed, in the stream, at the place where it is missing
-//! ([`Event::Lagged`], [`Event::Resumed`]). A publisher learns how many messages a lost connection may have taken with it
-//! ([`ConnectionEvent::Disconnected`], [`FlushError::Disconnected`]), and of a message it awaits the result of, that
-//! nothing is known ([`PublishError::Disconnected`]). Of each call that fails it is said whether the procedure was executed:
-//! [`CallError::executed`].
+//! Losses are reported. A subscriber sees each gap in its stream ([`Event::Lagged`], [`Event::Resumed`]). A publisher
+//! learns how many messages may have been lost with a connection ([`ConnectionEvent::Disconnected`],
+//! [`FlushError::Disconnected`], [`PublishError::Disconnected`]). A failed call says whether the procedure ran
+//! ([`CallError::executed`]).
 //!
 //! # Bounds
 //!
-//! No queue of a client grows without bound. What is published waits in a batch of 256 KiB and one message at most, and the
-//! node lets so much be on its way as its publish window allows; then publishing waits. What is received waits for the
-//! application within the [window](SubscriptionBuilder::window) of its subscription, then at the node, under the
-//! subscription's policy.
-//!
-//! As many calls are open at once as [`Builder::max_calls`] says; the others wait in line. A procedure runs as many as its
-//! [concurrency](ServeBuilder::concurrency), and as many wait; what the node sends beyond that is answered as overload. Parts of
-//! arguments, results and streams travel under credit: up to 256 KiB of each wait for whoever takes them, then its sender waits.
+//! | queue | bound | when it is full |
+//! |---|---|---|
+//! | unsent messages | 256 KiB plus one message | publishing waits |
+//! | messages that the node has not processed | the node's publish window | publishing waits |
+//! | unread messages | the subscription's [window](SubscriptionBuilder::window) | they queue at the node, under its [`Policy`] |
+//! | open calls | [`Builder::max_calls`] | further calls wait |
+//! | calls of a served procedure | [concurrency](ServeBuilder::concurrency) running, as many queued | [`CallError::Overloaded`] |
+//! | unread data of a call | the call's [window](CallBuilder::window) | the sender waits |
 //!
 //! # Tasks
 //!
-//! A client has two tasks on the tokio runtime in which it was connected: one reads and reconnects, one writes. Its handles may be
-//! used from any thread and with any executor, as long as that runtime runs. A call needs no task at its caller, and one at its provider while it is executed, beside those two: a
-//! handler that takes its time holds up nothing else.
+//! A client runs two tasks on the tokio runtime in which it connected: one reads and reconnects, the other writes.
+//! While that runtime runs, you can use the client from any thread and with any executor. Making a call spawns no task.
+//! Handlers run in their own tasks, so a slow one delays nothing else.
 
 #![warn(missing_docs)]
 
-/// The programs of the readme and the manual, so that they compile.
+/// Compiles the code in the README and the manual as doctests.
 #[cfg(doctest)]
 mod manual {
     #[doc = include_str!("../../../README.md")]
@@ -92,52 +89,72 @@ mod manual {
     struct Tutorial;
 }
 
+/// Implements `Debug` with only the listed fields or getters, so that a handle does not print the client's whole state.
+macro_rules! debug_fields {
+    ($name:ident $(<$generic:tt>)? $(, $field:ident $(($($none:tt)*))?)*) => {
+        impl $(<$generic>)? std::fmt::Debug for $name $(<$generic>)? {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct(stringify!($name))
+                    $(.field(stringify!($field), &self.$field $(($($none)*))?))*
+                    .finish_non_exhaustive()
+            }
+        }
+    };
+}
+
+mod backoff;
 mod builder;
 mod calls;
 mod client;
 mod clock;
-mod delivery;
+mod compress;
+mod config;
+mod dial;
 mod draft;
-mod driver;
 mod error;
-mod establish;
 mod events;
+mod flush;
 mod in_place;
 mod inbox;
+mod lifecycle;
 mod liveness;
 mod messages;
-mod pauses;
+mod outgoing;
 mod publisher;
+mod received;
+mod reconnect;
 mod report;
+mod results;
 mod search;
 mod serve;
 mod services;
 mod session;
-mod shared;
 mod standby;
+mod standing;
+mod state;
+mod subscribe;
 mod subscription;
-mod writer;
 
-pub use builder::{Builder, Reconnect};
-pub use calls::{
-    Answers, AppError, CallBuilder, CallError, CallSender, Executed, Gathered, GatheredAnswer, Reply, SendError,
-};
-pub use client::{Client, Connection};
-pub use delivery::{Message, MessageRef, Run, RunIntoIter, RunIter};
+pub use builder::Builder;
+pub use calls::{Answers, CallBuilder, CallSender, Gathered, GatheredAnswer, Reply};
+pub use client::Client;
+pub use config::Reconnect;
 pub use draft::Draft;
-pub use error::{ConnectError, Error, FlushError, PublishError, SubscribeError};
-pub use events::{ConnectionEvent, DisconnectReason, Events};
+pub use error::{
+    AnnounceError, AppError, CallError, ConnectError, Error, Executed, FlushError, ListError, LookupError,
+    PublishError, SendError, SettleError, SubscribeError, WatchError,
+};
+pub use events::{Connection, ConnectionEvent, DisconnectReason, Events};
 pub use messages::Messages;
 pub use publisher::Publisher;
+pub use received::{Message, MessageRef, Run, RunIntoIter, RunIter};
 pub use report::Report;
 pub use serve::{IntoResponse, ItemSender, Items, Request, Response, ServeBuilder, Serving};
-pub use services::{
-    AnnounceError, Announcement, ListError, LookupError, Service, ServiceEvent, ServiceWatch, Services, SettleError,
-    Settled, WatchError,
-};
-pub use subscription::{Event, RunEvent, Subscription, SubscriptionBuilder};
+pub use services::{Announcement, Service, ServiceEvent, ServiceWatch, Services, Settled};
+pub use subscribe::SubscriptionBuilder;
+pub use subscription::{Event, RunEvent, Subscription};
 
-// What stands in signatures above.
+// Types of other crates that appear in this API.
 pub use sinew_link::{Address, AddressError, DialError, Identity, IdentityError, LinkError};
 pub use sinew_topic::{NameError, Pattern};
 pub use sinew_wire::call::Strategy;

@@ -1,8 +1,8 @@
-//! Notices that the node of a link is dead, or stopped.
+//! Detects a dead or stopped node.
 //!
-//! A node that answers costs nothing: the writer compares what has come from it 250 ms after a write, and only when that is
-//! nothing at all, or when the link was idle for seconds, the node is asked. What a node is asked it answers at once, whatever
-//! else it has to do; a [`Ping`](sinew_wire::Control::Ping) it answers in its turn, behind publishes that are held back.
+//! A responsive node causes no extra traffic. The client probes it only if nothing arrives within 250 ms of a write, or
+//! if the link has been idle for seconds. The node answers a probe immediately, whereas an ordinary ping waits behind
+//! blocked publishes.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -15,46 +15,46 @@ use sinew_link::{LinkReader, Probe, Signs};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep_until};
 
-/// How long after a write something must have come, and how often it is looked while the node has not answered.
-const LOOK: Duration = Duration::from_millis(250);
+/// How soon after a write the node must respond, and the interval between checks while it is silent.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What reader and writer of a link tell each other.
+/// Signals between the writer and the session.
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
-    /// Something was written since the reader has looked last.
+pub(crate) struct WriteActivity {
+    /// Something was written since the session's last idle check.
     pub(crate) wrote: AtomicBool,
-    /// Nothing was written for a while: memory kept for more may go.
+    /// The link is idle, so the writer may free its spare buffers.
     pub(crate) idle: AtomicBool,
-    /// Something was written, and nothing has come since.
+    /// A write got no response.
     unanswered: Notify,
 }
 
 /// Counts that change with each sign of life of a peer.
-type Seen = (u64, u64, u64);
+type Counters = (u64, u64, u64);
 
-fn seen(signs: &Signs) -> Seen {
+fn counters(signs: &Signs) -> Counters {
     (signs.bytes(), signs.received().unwrap_or(0), signs.made_room())
 }
 
-/// The writer's part: after each write, looks whether anything comes back.
-pub(crate) struct Echo {
+/// Runs in the writer, and checks that the node responds after each write.
+pub(crate) struct ResponseTimer {
     signs: Signs,
-    pulse: Arc<Pulse>,
+    pub(crate) activity: Arc<WriteActivity>,
     timer: Pin<Box<Sleep>>,
-    /// What had been seen of the node at the write that the timer runs for.
-    before: Option<Seen>,
+    /// The counters at the time the timer was started.
+    before: Option<Counters>,
     /// There was another write since.
     more: bool,
 }
 
-impl Echo {
-    pub(crate) fn new(signs: Signs, pulse: Arc<Pulse>) -> Self {
-        Self { signs, pulse, timer: Box::pin(tokio::time::sleep(LOOK)), before: None, more: false }
+impl ResponseTimer {
+    pub(crate) fn new(signs: Signs, activity: Arc<WriteActivity>) -> Self {
+        Self { signs, activity, timer: Box::pin(tokio::time::sleep(CHECK_INTERVAL)), before: None, more: false }
     }
 
-    /// Something is going to be written.
+    /// Call this before each write.
     pub(crate) fn write(&mut self) {
-        self.pulse.wrote.store(true, Ordering::Relaxed);
+        self.activity.wrote.store(true, Ordering::Relaxed);
         if self.before.is_some() {
             self.more = true;
         } else {
@@ -63,12 +63,12 @@ impl Echo {
     }
 
     fn start(&mut self) {
-        self.before = Some(seen(&self.signs));
+        self.before = Some(counters(&self.signs));
         self.more = false;
-        self.timer.as_mut().reset(tokio::time::Instant::now() + LOOK);
+        self.timer.as_mut().reset(tokio::time::Instant::now() + CHECK_INTERVAL);
     }
 
-    /// Does something, and tells the reader meanwhile when a write stays unanswered.
+    /// Runs `work`, and meanwhile notifies the session if a write gets no response.
     pub(crate) async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         std::future::poll_fn(|cx| {
@@ -79,8 +79,8 @@ impl Echo {
                 && self.timer.as_mut().poll(cx).is_ready()
             {
                 self.before = None;
-                if before == seen(&self.signs) {
-                    self.pulse.unanswered.notify_one();
+                if before == counters(&self.signs) {
+                    self.activity.unanswered.notify_one();
                 } else if self.more {
                     self.start();
                 }
@@ -91,85 +91,84 @@ impl Echo {
     }
 }
 
-/// What [`Liveness::due`] has found.
+/// The result of [`Liveness::due`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sign {
-    /// Nothing came after a write: the node is to be asked, see [`Liveness::ask`].
+pub(crate) enum LivenessEvent {
+    /// A write got no response, so the session should probe the node.
     Unanswered,
-    /// The node was asked, and has said nothing for so long.
+    /// The probe has been unanswered for this long.
     Silent(Duration),
-    /// It is there.
+    /// The node has responded.
     Alive,
-    /// Its host says that nobody listens there any more.
+    /// The node's host reports that the port is closed.
     Gone,
 }
 
-/// The reader's part: knows whether the node was asked, and since when it has not answered.
+/// Runs in the session, and tracks how long a probe has been unanswered.
 #[derive(Debug)]
 pub(crate) struct Liveness {
     signs: Signs,
-    pulse: Arc<Pulse>,
-    /// Finds out over QUIC that its process is dead; the system tells of the others.
+    activity: Arc<WriteActivity>,
+    /// Detects a dead process over QUIC. On other transports the operating system reports it.
     probe: Option<Probe>,
-    question: Unanswered,
-    /// What had been seen of the node when it was asked, until it answers.
-    asked: Option<Seen>,
-    next_look: Instant,
+    unanswered: Unanswered,
+    /// The counters at the time of the unanswered probe.
+    asked: Option<Counters>,
+    next_check: Instant,
 }
 
 impl Liveness {
-    /// The node has just said welcome.
-    pub(crate) fn new(reader: &LinkReader, pulse: Arc<Pulse>) -> Self {
+    pub(crate) fn new(reader: &LinkReader, activity: Arc<WriteActivity>) -> Self {
         let mut probe = reader.probe();
         if let (Some(probe), Some(rtt)) = (&mut probe, reader.rtt()) {
             probe.learn(rtt);
         }
-        let (question, next_look) = (Unanswered::default(), Instant::now());
-        Self { signs: reader.signs(), pulse, probe, question, asked: None, next_look }
+        let (unanswered, next_check) = (Unanswered::default(), Instant::now());
+        Self { signs: reader.signs(), activity, probe, unanswered, asked: None, next_check }
     }
 
-    /// Whether the node was asked and has not answered.
+    /// Whether a probe is unanswered.
     pub(crate) const fn is_asked(&self) -> bool {
         self.asked.is_some()
     }
 
-    /// The node is being asked. `silent`: it has left something unanswered already.
+    /// Records a probe. `silent` means that a write has already gone unanswered.
     pub(crate) fn ask(&mut self, silent: bool, now: Instant) {
-        self.asked = Some(seen(&self.signs));
-        self.question.ask(now);
-        self.next_look = now + LOOK;
+        self.asked = Some(counters(&self.signs));
+        self.unanswered.ask(now);
+        self.next_check = now + CHECK_INTERVAL;
         if silent && let Some(probe) = &mut self.probe {
             probe.ask();
         }
     }
 
-    /// The node has said something, whatever it was. Returns whether it was asked.
+    /// Records a sign of life. Returns whether a probe was unanswered.
     pub(crate) fn heard(&mut self) -> bool {
         if self.asked.take().is_none() {
             return false;
         }
-        self.question.heard();
+        self.unanswered.heard();
         if let Some(probe) = &mut self.probe {
             probe.heard();
         }
         true
     }
 
-    /// For how long the node has left its question unanswered.
+    /// How long the probe has been unanswered.
     pub(crate) fn silence(&mut self, now: Instant) -> Duration {
-        self.question.look(now).unwrap_or_default()
+        self.unanswered.look(now).unwrap_or_default()
     }
 
-    /// Bytes that have come over the link.
+    /// Bytes received on the link.
     pub(crate) fn bytes(&self) -> u64 {
         self.signs.bytes()
     }
 
-    /// Waits until there is something to do, or to know. Cancel safe.
-    pub(crate) async fn due(&mut self) -> Sign {
+    /// Waits for the next event. Cancel safe.
+    pub(crate) async fn due(&mut self) -> LivenessEvent {
         let Some(asked) = self.asked else {
-            self.pulse.unanswered.notified().await;
-            return Sign::Unanswered;
+            self.activity.unanswered.notified().await;
+            return LivenessEvent::Unanswered;
         };
         let probe = self.probe.as_ref();
         let closed = async {
@@ -180,20 +179,20 @@ impl Liveness {
         };
         let is_closed = tokio::select! {
             () = closed => true,
-            () = sleep_until(self.next_look.into()) => false,
+            () = sleep_until(self.next_check.into()) => false,
         };
-        if seen(&self.signs) != asked {
+        if counters(&self.signs) != asked {
             self.heard();
-            return Sign::Alive;
+            return LivenessEvent::Alive;
         }
         if is_closed {
-            return Sign::Gone;
+            return LivenessEvent::Gone;
         }
         let now = Instant::now();
-        self.next_look = now + LOOK;
+        self.next_check = now + CHECK_INTERVAL;
         if let Some(probe) = &mut self.probe {
             probe.ask();
         }
-        Sign::Silent(self.silence(now))
+        LivenessEvent::Silent(self.silence(now))
     }
 }

@@ -2,19 +2,19 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use futures::Stream;
+use futures::{Stream, StreamExt};
 
-use crate::{Event, Message, Subscription};
+use crate::received::Message;
+use crate::subscription::{Event, Subscription};
 
-/// The messages of a subscription and nothing else: a [`Stream`] of [`Message`]. From [`Subscription::messages`].
+/// A [`Stream`] of a subscription's messages, without the gap events. Created by [`Subscription::messages`].
 pub struct Messages {
     subscription: Subscription,
     missed: u64,
 }
 
 impl Subscription {
-    /// For who does not care about gaps: only the messages. What is missing between them is logged as a warning, and counted
-    /// by [`Messages::missed`].
+    /// Returns a stream of only the messages. Gaps are logged as warnings and counted in [`Messages::missed`].
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::SubscribeError> {
@@ -31,46 +31,42 @@ impl Subscription {
 }
 
 impl Messages {
-    /// The next message; `None` when the subscription has ended. Cancel safe: nothing is lost when the future is dropped.
+    /// Returns the next message, or `None` after the subscription has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
-        std::future::poll_fn(|cx| self.poll_message(cx)).await
+        StreamExt::next(self).await
     }
 
-    /// Messages that were dropped so far because the application was too slow. Those that were published while the client was
-    /// not connected are not among them: nobody has counted them.
+    /// The sum of all [`Event::Lagged`] so far. It may exclude messages published while the client was disconnected:
+    /// see [`Event::Resumed`].
     pub const fn missed(&self) -> u64 {
         self.missed
     }
 
-    /// The subscription again, with its gaps.
+    /// Returns the underlying subscription, which also yields the gaps.
     pub fn into_events(self) -> Subscription {
         self.subscription
-    }
-
-    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Message>> {
-        loop {
-            match ready!(Pin::new(&mut self.subscription).poll_next(cx)) {
-                Some(Event::Message(message)) => return Poll::Ready(Some(message)),
-                Some(Event::Lagged(missed)) => {
-                    self.missed = self.missed.saturating_add(missed);
-                    let pattern = self.subscription.pattern().as_str();
-                    tracing::warn!(pattern, missed, "too slow: messages were dropped");
-                }
-                Some(Event::Resumed) => {
-                    let pattern = self.subscription.pattern().as_str();
-                    tracing::warn!(pattern, "connected again: messages of the time between did not come");
-                }
-                None => return Poll::Ready(None),
-            }
-        }
     }
 }
 
 impl Stream for Messages {
     type Item = Message;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Message>> {
-        self.get_mut().poll_message(cx)
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Message>> {
+        loop {
+            match ready!(Pin::new(&mut self.subscription).poll_next(cx)) {
+                Some(Event::Message(message)) => return Poll::Ready(Some(message)),
+                Some(Event::Lagged(missed)) => {
+                    self.missed = self.missed.saturating_add(missed);
+                    let pattern = self.subscription.pattern().as_str();
+                    tracing::warn!(pattern, missed, "the subscription missed messages");
+                }
+                Some(Event::Resumed) => {
+                    let pattern = self.subscription.pattern().as_str();
+                    tracing::warn!(pattern, "reconnected: messages published while disconnected are missing");
+                }
+                None => return Poll::Ready(None),
+            }
+        }
     }
 }
 

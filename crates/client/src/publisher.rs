@@ -1,42 +1,82 @@
-use std::fmt;
+//! Publishing: validates messages and appends them to the batch.
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_wire::entry::Entry;
+use sinew_topic::validate_topic;
+use sinew_wire::Limit;
+use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::publish::Flags;
-use sinew_wire::{Limit, MAX_RUN_BYTES, MAX_RUN_MESSAGES};
 
-use crate::draft::{Draft, millis};
-use crate::report::{self, Report};
-use crate::shared::{Parcel, RunOptions, Shared, check_topic};
-use crate::{Client, PublishError};
+use crate::client::Client;
+use crate::clock::millis;
+use crate::error::messages::PublishError;
+use crate::outgoing::RunOptions;
+use crate::state::{LinkPhase, MAX_BATCH_BYTES, Shared, State};
 
-/// Entry bytes of a batch that are appended in one go.
-const SHARE_BYTES: usize = 64 << 10;
+/// Entry bytes that `publish_batch` appends per lock acquisition.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// A publisher yields after this many bytes. On a single-threaded runtime that lets the writer run, with a batch large
+/// enough to justify a system call.
+const YIELD_BYTES: usize = 64 << 10;
+
+/// Entry bytes that may overtake a waiting publisher while it wakes up. Without this, two publishers that had waited
+/// together once would queue behind each other for every later message.
+const OVERTAKE_BYTES: usize = 64 << 10;
+
+impl Client {
+    /// Publishes a message at level fire: each current subscriber gets it at most once, and learns of every drop.
+    ///
+    /// Returns once the message is queued for the next write, which starts immediately. Waits, in FIFO order, while the
+    /// node is behind (no publish credit) or the client is disconnected. [`Client::flush`] confirms that the message
+    /// has arrived.
+    ///
+    /// Cancel safe: if the future is dropped, nothing is published, so you can wrap it in a timeout. For many messages
+    /// to one topic, [`Client::publisher`] is a little faster.
+    ///
+    /// # Errors
+    /// The topic is not valid, the message is larger than the node allows, or the client is closed.
+    pub async fn publish(
+        &self,
+        topic: impl AsRef<str> + Send,
+        payload: impl AsRef<[u8]> + Send,
+    ) -> Result<(), PublishError> {
+        let entries = &[plain_entry(payload.as_ref())];
+        let publication =
+            Publication { topic: topic.as_ref(), checked: false, options: RunOptions::default(), entries };
+        self.shared().publish(&publication).await
+    }
+
+    /// Returns a [`Publisher`], for sending many messages to one topic.
+    ///
+    /// # Errors
+    /// The topic is not valid.
+    pub fn publisher(&self, topic: impl AsRef<str>) -> Result<Publisher, PublishError> {
+        let topic = topic.as_ref();
+        check_topic(topic)?;
+        Ok(Publisher { client: self.clone(), topic: topic.into(), options: RunOptions::default() })
+    }
+}
 
 /// Publishes to one topic, whose name is checked once. Cheap to clone. It keeps the client connected.
 #[derive(Clone)]
 pub struct Publisher {
-    client: Client,
-    topic: Arc<str>,
-    options: RunOptions,
+    pub(crate) client: Client,
+    pub(crate) topic: Arc<str>,
+    pub(crate) options: RunOptions,
 }
 
 impl Publisher {
-    pub(crate) fn new(client: Client, topic: &str) -> Result<Self, PublishError> {
-        check_topic(topic)?;
-        Ok(Self { client, topic: topic.into(), options: RunOptions::default() })
-    }
-
-    /// Lets messages expire that wait for a subscriber for longer than this: from 1 ms to 49 days.
+    /// Drops messages that are queued for a subscriber longer than this: from 1 ms to 49 days.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl_ms = millis(ttl);
         self
     }
 
-    /// Keeps the last message as the topic's value, for subscriptions that ask for
-    /// [last values](crate::SubscriptionBuilder::last_values). An empty message clears it.
+    /// Keeps the last message as the topic's value, for subscriptions that ask for [last
+    /// values](crate::SubscriptionBuilder::last_values). An empty message clears it.
     #[must_use]
     pub const fn retain(mut self) -> Self {
         self.options.flags = self.options.flags.with(Flags::RETAIN);
@@ -48,42 +88,42 @@ impl Publisher {
         &self.topic
     }
 
-    /// Publishes a message at level fire: as [`Client::publish`].
+    /// Like [`Client::publish`].
     ///
     /// # Errors
     /// The message is larger than the node allows, or the client is closed.
     #[inline]
     pub async fn publish(&self, payload: impl AsRef<[u8]> + Send) -> Result<(), PublishError> {
-        let entry = plain(payload.as_ref());
-        self.shared().publish(&self.parcel(self.options, std::slice::from_ref(&entry))).await.map(|_seq| ())
+        let entry = plain_entry(payload.as_ref());
+        self.shared().publish(&self.publication(self.options, std::slice::from_ref(&entry))).await
     }
 
-    /// Publishes a message at level fire if there is room for it now, without waiting and outside of a task too.
+    /// Publishes a message at level fire without waiting. Works in synchronous code too.
     ///
-    /// A loop of nothing but these keeps the thread from sending what it publishes, if the runtime has no other: on
-    /// [`PublishError::Full`] go on with [`Publisher::publish`], which waits.
+    /// On a single-threaded runtime, a loop of these calls keeps the writer from running. After [`PublishError::Full`],
+    /// use [`Publisher::publish`], which waits.
     ///
     /// # Errors
     /// As [`Publisher::publish`], and [`PublishError::Full`] where that would wait.
     #[inline]
     pub fn try_publish(&self, payload: impl AsRef<[u8]>) -> Result<(), PublishError> {
-        let entry = plain(payload.as_ref());
-        self.shared().try_publish(&self.parcel(self.options, std::slice::from_ref(&entry))).map(|_seq| ())
+        let entry = plain_entry(payload.as_ref());
+        self.shared().try_publish(&self.publication(self.options, std::slice::from_ref(&entry)))
     }
 
     /// Publishes messages at level fire, in order, with fewer locks than one by one.
     ///
-    /// Waits as [`Publisher::publish`] does. Dropped early, some from the front may have been published.
+    /// Waits as [`Publisher::publish`] does. If the future is dropped, the first messages may already be published.
     ///
     /// # Errors
-    /// As [`Publisher::publish`]. When one message is too large, none of those from there on is published.
+    /// As [`Publisher::publish`]. If a message is too large, neither it nor any later one is published.
     pub async fn publish_batch<P: AsRef<[u8]> + Sync>(&self, payloads: &[P]) -> Result<(), PublishError> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for payload in payloads {
-            let entry = plain(payload.as_ref());
-            if bytes + entry.encoded_len() > SHARE_BYTES && !entries.is_empty() {
-                self.shared().publish(&self.parcel(self.options, &entries)).await?;
+            let entry = plain_entry(payload.as_ref());
+            if bytes + entry.encoded_len() > CHUNK_BYTES && !entries.is_empty() {
+                self.shared().publish(&self.publication(self.options, &entries)).await?;
                 entries.clear();
                 bytes = 0;
             }
@@ -91,85 +131,155 @@ impl Publisher {
             entries.push(entry);
         }
         if !entries.is_empty() {
-            self.shared().publish(&self.parcel(self.options, &entries)).await?;
+            self.shared().publish(&self.publication(self.options, &entries)).await?;
         }
         Ok(())
     }
 
-    /// Publishes a message at level acked and waits until every subscriber has confirmed it: as [`Draft::acked`], which
-    /// says more.
-    ///
-    /// Futures that are polled concurrently have no order among each other: they wait for their place in line one by one, and
-    /// which of them comes first is not said. Messages whose order counts are awaited one after the other, or go together in
-    /// [`Publisher::publish_batch_acked`].
-    ///
-    /// # Errors
-    /// As [`Draft::acked`].
-    pub async fn publish_acked(
-        &self,
-        payload: impl AsRef<[u8]> + Send,
-        deadline: Duration,
-    ) -> Result<Report, PublishError> {
-        let entry = plain(payload.as_ref());
-        let parcel = self.parcel(self.acked(deadline), std::slice::from_ref(&entry));
-        report::acked(self.shared(), &parcel, deadline).await
-    }
-
-    /// Publishes messages at level acked as one: they travel together, and there is one report, whose counts are of
-    /// deliveries, messages times subscribers.
-    ///
-    /// The way to many acknowledged messages per second; awaiting many [`Publisher::publish_acked`] at once is the
-    /// other. Cancellation as for [`Draft::acked`]: all or none are published.
-    ///
-    /// # Errors
-    /// As [`Draft::acked`]; and [`PublishError::TooLarge`] for more than 65,536 messages, or 256 KiB with 8 bytes added to
-    /// each.
-    pub async fn publish_batch_acked<P: AsRef<[u8]> + Sync>(
-        &self,
-        payloads: &[P],
-        deadline: Duration,
-    ) -> Result<Report, PublishError> {
-        let too_large = |limit, actual, allowed| Err(PublishError::TooLarge { limit, actual, allowed });
-        if payloads.is_empty() {
-            return Ok(Report::default());
-        }
-        if payloads.len() > MAX_RUN_MESSAGES {
-            return too_large(Limit::RunMessages, payloads.len(), MAX_RUN_MESSAGES);
-        }
-        let entries: Vec<_> = payloads.iter().map(|payload| plain(payload.as_ref())).collect();
-        let bytes = entries.iter().map(Entry::encoded_len).sum();
-        // One message may be as large as a message may be.
-        if bytes > MAX_RUN_BYTES && entries.len() > 1 {
-            return too_large(Limit::FrameBytes, bytes, MAX_RUN_BYTES);
-        }
-        let parcel = self.parcel(self.acked(deadline), &entries);
-        report::acked(self.shared(), &parcel, deadline).await
-    }
-
-    /// Begins a message with headers, an id or a result. Options of the publisher hold for it too.
-    pub fn message(&self) -> Draft {
-        Draft::of_publisher(self.client.clone(), Arc::clone(&self.topic), self.options)
-    }
-
-    fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &Shared {
         self.client.shared()
     }
 
-    fn acked(&self, deadline: Duration) -> RunOptions {
-        RunOptions { flags: self.options.flags.with(Flags::ACKED), deadline_ms: millis(deadline), ..self.options }
-    }
-
-    fn parcel<'a>(&'a self, options: RunOptions, entries: &'a [Entry<'a>]) -> Parcel<'a> {
-        Parcel { topic: &self.topic, checked: true, options, entries }
+    pub(crate) fn publication<'a>(&'a self, options: RunOptions, entries: &'a [Entry<'a>]) -> Publication<'a> {
+        Publication { topic: &self.topic, checked: true, options, entries }
     }
 }
 
-const fn plain(payload: &[u8]) -> Entry<'_> {
+pub(crate) const fn plain_entry(payload: &[u8]) -> Entry<'_> {
     Entry { id: &[], headers: &[], payload }
 }
 
-impl fmt::Debug for Publisher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Publisher").field("topic", &self.topic).finish_non_exhaustive()
+debug_fields!(Publisher, topic);
+
+/// Messages with one topic and one set of options, which are published atomically.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Publication<'a> {
+    pub(crate) topic: &'a str,
+    /// The topic was validated before.
+    pub(crate) checked: bool,
+    pub(crate) options: RunOptions,
+    pub(crate) entries: &'a [Entry<'a>],
+}
+
+enum Attempt {
+    Done,
+    /// Yield to other tasks, then try again.
+    Yield,
+    /// No room, or others are waiting for it already.
+    Wait,
+}
+
+impl Shared {
+    /// Publishes as soon as there is room. Cancel safe.
+    pub(crate) async fn publish(&self, publication: &Publication<'_>) -> Result<(), PublishError> {
+        loop {
+            match self.with(|state| state.attempt(publication))? {
+                Attempt::Done => return Ok(()),
+                Attempt::Yield => tokio::task::yield_now().await,
+                Attempt::Wait => return self.in_turn(|state| state.append(publication)).await.map(drop),
+            }
+        }
     }
+
+    /// Publishes now, or fails with [`PublishError::Full`].
+    pub(crate) fn try_publish(&self, publication: &Publication<'_>) -> Result<(), PublishError> {
+        let published = self.with(|state| state.append_now(publication))?;
+        published.map(drop).ok_or(PublishError::Full)
+    }
+
+    /// Adds publish credit. Fails if the node returned more than was spent.
+    pub(crate) fn on_publish_credit(&self, bytes: u64) -> Result<(), sinew_core::Overgranted> {
+        let mut state = self.state.lock();
+        state.window.grant(bytes)?;
+        state.confirmations.credit(bytes);
+        let room = state.waiting > 0;
+        drop(state);
+        if room {
+            self.room.notify_one();
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn attempt(&mut self, publication: &Publication<'_>) -> Result<Attempt, PublishError> {
+        if self.unyielded >= YIELD_BYTES {
+            self.unyielded = 0;
+            return Ok(Attempt::Yield);
+        }
+        Ok(self.append_now(publication)?.map_or(Attempt::Wait, |_| Attempt::Done))
+    }
+
+    /// Like [`State::append`], but overtakes waiting publishers by at most [`OVERTAKE_BYTES`].
+    fn append_now(&mut self, publication: &Publication<'_>) -> Result<Option<u64>, PublishError> {
+        if self.waiting > 0 && self.overtaken >= OVERTAKE_BYTES {
+            return Ok(None);
+        }
+        let before = self.unyielded;
+        let seq = self.append(publication)?;
+        if self.waiting > 0 {
+            self.overtaken += self.unyielded - before;
+        }
+        Ok(seq)
+    }
+
+    /// Appends the messages to the batch. Returns the first sequence number, or `None` if there is no room.
+    pub(crate) fn append(&mut self, publication: &Publication<'_>) -> Result<Option<u64>, PublishError> {
+        // The open run's topic was checked when it was opened.
+        if !publication.checked && !self.batch.has_topic(publication.topic) {
+            check_topic(publication.topic)?;
+        }
+        for entry in publication.entries {
+            check_entry(entry, &self.limits)?;
+        }
+        match self.phase {
+            LinkPhase::Up => {}
+            LinkPhase::Down => return Ok(None),
+            LinkPhase::Closing | LinkPhase::Closed => return Err(PublishError::Closed),
+        }
+        // The last message may overdraw the window, so that one larger than the window can pass.
+        if self.blocked || self.window.available() == 0 || self.batch.len() >= MAX_BATCH_BYTES {
+            return Ok(None);
+        }
+        let has_result = publication.options.wants_result();
+        if has_result {
+            self.batch.close_run();
+        }
+        let first_seq = self.next_seq;
+        for entry in publication.entries {
+            let len = entry.encoded_len();
+            self.batch.append(publication.topic, publication.options, self.next_seq, entry);
+            self.next_seq += 1;
+            self.window.spend(len);
+            self.confirmations.publish(len, has_result);
+            self.unyielded += len;
+        }
+        if has_result {
+            self.batch.close_run();
+        }
+        Ok(Some(first_seq))
+    }
+}
+
+/// Whether applications may publish to this topic.
+fn check_topic(topic: &str) -> Result<(), PublishError> {
+    validate_topic(topic)?;
+    if sinew_topic::is_reserved(topic) {
+        return Err(PublishError::Reserved);
+    }
+    Ok(())
+}
+
+fn check_entry(entry: &Entry<'_>, limits: &EntryLimits) -> Result<(), PublishError> {
+    let too_large = |limit, actual, allowed| Err(PublishError::TooLarge { limit, actual, allowed });
+    if entry.payload.len() > limits.payload {
+        return too_large(Limit::MessageBytes, entry.payload.len(), limits.payload);
+    }
+    if entry.headers.len() > limits.headers {
+        return too_large(Limit::HeaderBytes, entry.headers.len(), limits.headers);
+    }
+    if entry.id.len() > sinew_wire::MAX_ID {
+        return Err(PublishError::IdTooLong { actual: entry.id.len() });
+    }
+    Ok(())
 }

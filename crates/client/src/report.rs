@@ -1,28 +1,37 @@
+//! Publishes that wait for a result from the node.
+
+use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_wire::PublishResult;
+use sinew_wire::entry::Entry;
+use sinew_wire::publish::Flags;
+use sinew_wire::{Limit, MAX_RUN_BYTES, MAX_RUN_MESSAGES, PublishResult};
+use tokio::sync::oneshot;
 
-use crate::PublishError;
-use crate::services::after;
-use crate::shared::{Parcel, Shared};
+use crate::clock::{deadline_in, millis};
+use crate::error::messages::PublishError;
+use crate::outgoing::RunOptions;
+use crate::publisher::{Publication, Publisher, plain_entry};
+use crate::state::{Shared, State};
 
-/// How long after the deadline the node may take to tell the result. It counts from the arrival of the message, and
-/// messages of other publishers may be in front.
+/// How long after the deadline the result may arrive. The node starts the deadline when it reads the message, which may
+/// be queued behind others.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// What became of a message, in numbers of subscribers; of a batch, in deliveries: messages times subscribers.
+/// The outcome of a publish, counted in deliveries: messages times subscribers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Report {
     /// Number of the message, or of the first of the batch: [`Message::seq`](crate::Message::seq).
     pub seq: u64,
-    /// Subscribers that matched: the deliveries that were due.
+    /// Deliveries that were due: one per message and matching subscriber.
     pub matched: u64,
-    /// Confirmed by the subscriber; for a report without acknowledgement, queued for it.
+    /// Deliveries that the subscriber confirmed. For [`Draft::report`](crate::Draft::report), deliveries that were queued.
     pub delivered: u64,
-    /// Known not to have happened.
+    /// Deliveries that failed.
     pub dropped: u64,
-    /// Nothing is known: the deadline passed, or the subscriber's link broke after the message was sent. It may still arrive.
+    /// Deliveries with an unknown outcome: the deadline passed, or the subscriber's link broke. The message may still
+    /// arrive.
     pub unknown: u64,
     /// Messages that were suppressed, because their id was seen before.
     pub duplicates: u32,
@@ -48,21 +57,29 @@ impl From<PublishResult> for Report {
     }
 }
 
-/// Publishes, waits for the result. Cancelled while it waits for room it has published nothing; later, the message is on
-/// its way and only the result is not looked at.
-pub(crate) async fn report(shared: &Shared, parcel: &Parcel<'_>) -> Result<Report, PublishError> {
-    let result = shared.publish_for_result(parcel).await?;
+/// Publishes and waits for the result. Cancellation does not recall a message that is already queued.
+pub(crate) async fn publish_reported(shared: &Shared, publication: &Publication<'_>) -> Result<Report, PublishError> {
+    let result = shared.publish_for_result(publication).await?;
     outcome(result.await.ok())
 }
 
-/// The same, within a deadline.
-pub(crate) async fn acked(shared: &Shared, parcel: &Parcel<'_>, deadline: Duration) -> Result<Report, PublishError> {
-    let sent = shared.clock.timeout_at(after(deadline), shared.publish_for_result(parcel)).await;
+/// Publishes at level acked and waits for the result.
+pub(crate) async fn publish_acked(
+    shared: &Shared,
+    publication: &Publication<'_>,
+    deadline: Duration,
+) -> Result<Report, PublishError> {
+    let flags = publication.options.flags.with(Flags::ACKED);
+    let publication = &Publication {
+        options: RunOptions { flags, deadline_ms: millis(deadline), ..publication.options },
+        ..*publication
+    };
+    let sent = shared.clock.timeout_at(deadline_in(deadline), shared.publish_for_result(publication)).await;
     let result = sent.map_err(|_| PublishError::NotSent(deadline))??;
-    let patience = deadline.saturating_add(GRACE);
-    match shared.clock.timeout_at(after(patience), result).await {
+    let timeout = deadline.saturating_add(GRACE);
+    match shared.clock.timeout_at(deadline_in(timeout), result).await {
         Ok(result) => outcome(result.ok()),
-        Err(_) => Err(PublishError::Unanswered(patience)),
+        Err(_) => Err(PublishError::Unanswered(timeout)),
     }
 }
 
@@ -71,5 +88,89 @@ fn outcome(result: Option<PublishResult>) -> Result<Report, PublishError> {
     match result.refusal {
         Some(refusal) => Err(PublishError::Refused(refusal)),
         None => Ok(result.into()),
+    }
+}
+
+impl Publisher {
+    /// Publishes a message at level acked and waits until every subscriber has confirmed it. See [`Draft::acked`](crate::Draft::acked).
+    ///
+    /// Concurrent calls may publish in any order. If the order matters, await them one by one or use
+    /// [`Publisher::publish_batch_acked`].
+    ///
+    /// # Errors
+    /// As [`Draft::acked`](crate::Draft::acked).
+    pub async fn publish_acked(
+        &self,
+        payload: impl AsRef<[u8]> + Send,
+        deadline: Duration,
+    ) -> Result<Report, PublishError> {
+        let entry = plain_entry(payload.as_ref());
+        let publication = self.publication(self.options, std::slice::from_ref(&entry));
+        publish_acked(self.shared(), &publication, deadline).await
+    }
+
+    /// Publishes messages at level acked in one run, with one report for all of them.
+    ///
+    /// For high throughput use this, or await many [`Publisher::publish_acked`] concurrently. If the future is dropped,
+    /// either all messages are published or none.
+    ///
+    /// # Errors
+    /// As [`Draft::acked`](crate::Draft::acked); and [`PublishError::TooLarge`] for more than 65,536 messages, or 256
+    /// KiB with 8 bytes added to each.
+    pub async fn publish_batch_acked<P: AsRef<[u8]> + Sync>(
+        &self,
+        payloads: &[P],
+        deadline: Duration,
+    ) -> Result<Report, PublishError> {
+        let too_large = |limit, actual, allowed| Err(PublishError::TooLarge { limit, actual, allowed });
+        if payloads.is_empty() {
+            return Ok(Report::default());
+        }
+        if payloads.len() > MAX_RUN_MESSAGES {
+            return too_large(Limit::RunMessages, payloads.len(), MAX_RUN_MESSAGES);
+        }
+        let entries: Vec<_> = payloads.iter().map(|payload| plain_entry(payload.as_ref())).collect();
+        let bytes = entries.iter().map(Entry::encoded_len).sum();
+        // A single message is bounded only by the message size limit.
+        if bytes > MAX_RUN_BYTES && entries.len() > 1 {
+            return too_large(Limit::FrameBytes, bytes, MAX_RUN_BYTES);
+        }
+        let publication = self.publication(self.options, &entries);
+        publish_acked(self.shared(), &publication, deadline).await
+    }
+}
+
+impl Shared {
+    /// Waits for a result permit and for room, then publishes. The receiver fails if the link is lost. Cancel safe.
+    pub(crate) async fn publish_for_result(
+        &self,
+        publication: &Publication<'_>,
+    ) -> Result<oneshot::Receiver<PublishResult>, PublishError> {
+        debug_assert!(publication.options.wants_result());
+        loop {
+            let permits = self.state.lock().results.permits.clone();
+            // The semaphore is closed and replaced when a new link has a different limit.
+            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { continue };
+            let mut permit = Some(permit);
+            let append = |state: &mut State| -> Result<_, PublishError> {
+                // The limit has changed since: get a permit from the new semaphore.
+                if !Arc::ptr_eq(&state.results.permits, &permits) {
+                    return Ok(Some(None));
+                }
+                Ok(state.append(publication)?.map(|seq| permit.take().map(|permit| state.results.expect(seq, permit))))
+            };
+            if let Some(result) = self.in_turn(append).await? {
+                return Ok(result);
+            }
+        }
+    }
+
+    /// Passes a result to its publisher. Duplicate and unsolicited results are ignored.
+    pub(crate) fn on_publish_result(&self, result: PublishResult) {
+        let waiter = self.state.lock().results.open.remove(&result.first_seq);
+        if let Some((answer, permit)) = waiter {
+            drop(permit);
+            let _cancelled = answer.send(result);
+        }
     }
 }

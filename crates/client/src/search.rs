@@ -1,27 +1,19 @@
+//! Chooses among a client's servers.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_link::{Address, Dialer};
-use sinew_wire::Hello;
+use sinew_link::Address;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::ConnectError;
-use crate::establish::{Established, establish};
+use crate::dial::{Connector, Established, establish};
+use crate::error::messages::ConnectError;
 
-/// How long a server is dialled alone before the next one is dialled beside it: longer than a handshake takes over any good
-/// path, so that the order of the servers counts, and shorter than the patience with one that does not answer.
+/// The delay before the next server is dialled in parallel. It is longer than a healthy handshake, so that the order of
+/// servers is respected, and shorter than the connect timeout.
 const HEAD_START: Duration = Duration::from_millis(500);
-
-/// How a client dials, and introduces itself.
-#[derive(Debug)]
-pub(crate) struct Caller {
-    pub(crate) dialer: Dialer,
-    pub(crate) hello: Hello,
-    /// Time for one server to answer.
-    pub(crate) limit: Duration,
-}
 
 /// The servers of a client.
 #[derive(Debug)]
@@ -38,59 +30,65 @@ impl Servers {
         Ok(Self { list: list.into() })
     }
 
-    /// How many there are beside the first.
+    /// The number of servers other than the first.
     pub(crate) fn others(&self) -> usize {
         self.list.len() - 1
     }
 
-    /// The client is connected to this one, which comes first from now on.
+    /// Rotates the list so that `server` is first.
     pub(crate) fn connected(&mut self, server: &Address) {
         let at = self.list.iter().position(|known| known == server);
         self.list.rotate_left(at.unwrap_or(0));
     }
 
-    /// The connection to the first one is lost: it comes last.
+    /// Moves the first server to the end.
     pub(crate) fn lost(&mut self) {
         self.list.rotate_left(1);
     }
 
-    /// Dials all of them.
-    pub(crate) fn search(&self, caller: &Arc<Caller>) -> Search {
-        Search::new(caller, self.list.clone())
+    /// Dials all servers.
+    pub(crate) fn search(&self, connector: &Arc<Connector>) -> Search {
+        Search::new(connector, self.list.clone())
     }
 
-    /// Dials the others, and after them the first one too, if it is wanted.
-    pub(crate) fn search_others(&self, caller: &Arc<Caller>, and_first: bool) -> Search {
+    /// Dials all servers but the first. With `and_first`, dials that one last.
+    pub(crate) fn search_others(&self, connector: &Arc<Connector>, and_first: bool) -> Search {
         let first = self.list.front().filter(|_| and_first);
-        Search::new(caller, self.list.iter().skip(1).chain(first).cloned().collect())
+        Search::new(connector, self.list.iter().skip(1).chain(first).cloned().collect())
     }
 }
 
-/// Dials servers until one says welcome, each once: one after the other, but none waits for long for those before it.
+/// Dials each server once, with staggered starts, until one sends a welcome.
 #[derive(Debug)]
 pub(crate) struct Search {
-    caller: Arc<Caller>,
+    connector: Arc<Connector>,
     waiting: VecDeque<Address>,
     dials: JoinSet<Result<Established, ConnectError>>,
-    /// When the next one is dialled if nobody has answered.
+    /// When to dial the next server.
     next: Instant,
     failed: Option<ConnectError>,
 }
 
 impl Search {
-    fn new(caller: &Arc<Caller>, servers: VecDeque<Address>) -> Self {
-        Self { caller: Arc::clone(caller), waiting: servers, dials: JoinSet::new(), next: Instant::now(), failed: None }
+    fn new(connector: &Arc<Connector>, servers: VecDeque<Address>) -> Self {
+        Self {
+            connector: Arc::clone(connector),
+            waiting: servers,
+            dials: JoinSet::new(),
+            next: Instant::now(),
+            failed: None,
+        }
     }
 
-    /// The first one that says welcome. The error is the most telling one, and final only if all are. Cancel safe; those that
-    /// are still dialled are given up with the search.
+    /// Returns the first established link, or the error with the highest [`error_rank`]. Cancel safe. Dropping the
+    /// search aborts the remaining dials.
     pub(crate) async fn found(&mut self) -> Result<Established, ConnectError> {
         loop {
             if (self.dials.is_empty() || self.next <= Instant::now())
                 && let Some(server) = self.waiting.pop_front()
             {
-                let caller = Arc::clone(&self.caller);
-                self.dials.spawn(async move { establish(&caller, &server).await });
+                let connector = Arc::clone(&self.connector);
+                self.dials.spawn(async move { establish(&connector, &server).await });
                 self.next = Instant::now() + HEAD_START;
             }
             tokio::select! {
@@ -98,7 +96,7 @@ impl Search {
                 dialled = self.dials.join_next() => match dialled {
                     Some(Ok(Ok(established))) => return Ok(established),
                     Some(Ok(Err(error))) => self.note(error),
-                    // A dial that panicked is one that failed.
+                    // A panic counts as a failed dial.
                     Some(Err(_)) => {}
                     None => return Err(self.failed.take().unwrap_or(ConnectError::NoServer)),
                 },
@@ -109,15 +107,15 @@ impl Search {
 
     fn note(&mut self, error: ConnectError) {
         tracing::debug!(%error, "not connected");
-        if self.failed.as_ref().is_none_or(|known| tells(&error) >= tells(known)) {
+        if self.failed.as_ref().is_none_or(|known| error_rank(&error) >= error_rank(known)) {
             self.failed = Some(error);
         }
     }
 }
 
-/// How much an error tells, when several servers have failed. One that may heal counts more than one that is final, so
-/// that the client does not give up while a server may come back.
-const fn tells(error: &ConnectError) -> u8 {
+/// Ranks errors by how informative they are. Permanent ones rank lowest, so that the client keeps trying while any
+/// server may recover.
+const fn error_rank(error: &ConnectError) -> u8 {
     match error {
         ConnectError::Refused { .. } if !error.is_final() => 3,
         ConnectError::Refused { .. } => 0,

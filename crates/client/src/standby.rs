@@ -4,59 +4,60 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use sinew_wire::{Control, Goodbye, PeerId, Refusal, encode_control};
 
-use crate::establish::Established;
-use crate::search::{Caller, Search, Servers};
-use crate::session::{FAREWELL, discard};
+use crate::dial::{Connector, Established, hang_up, writer_end};
+use crate::search::{Search, Servers};
 
-/// The other servers are dialled, and publishers wait, when the node has been silent for so long.
-pub(crate) const OTHERS: Duration = Duration::from_secs(1);
+/// After this much silence the client dials the other servers and blocks publishers.
+pub(crate) const SEARCH_AFTER: Duration = Duration::from_secs(1);
 
-/// A node that has been silent for so long after a question is not merely slow, and is left as soon as there is another link.
-const PATIENCE: Duration = Duration::from_millis(2250);
+/// After this much silence the client switches to another link as soon as it has one.
+const FAILOVER_AFTER: Duration = Duration::from_millis(2250);
 
-/// A node that was stopped and goes on may say welcome on a new link before it has answered on the old one, on which nothing is
-/// lost. So much longer it may be silent there before the new link is taken.
-const SAME_NODE: Duration = Duration::from_secs(1);
+/// Extra time before switching to a new link to the same node. A node that resumes after a stop may answer there first,
+/// and keeping the old link loses no messages.
+const SAME_NODE_GRACE: Duration = Duration::from_secs(1);
 
-/// Between two searches, stretched by chance up to twice as long: the other clients of a node that does not answer look for
-/// another one too.
+/// The delay between searches. Jitter adds up to as much again, because the node's other clients are searching too.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Another link, made beside one whose node does not answer. Nothing is known of such a node: it may be stopped, slow, or dead.
-/// So its link is kept until another node has said welcome.
+/// Dials a replacement for a silent link. The node may be only stopped or slow, so its link is kept until the
+/// replacement is established.
 #[derive(Debug)]
 pub(crate) struct Standby<'a> {
     servers: &'a Servers,
-    caller: &'a Arc<Caller>,
+    connector: &'a Arc<Connector>,
     search: Option<Search>,
     /// When the next search may begin.
     next: Option<Instant>,
     found: Option<Established>,
-    /// For how long the node had been silent when it was seen that the other link leads to it too.
+    /// The length of the silence when the replacement turned out to lead to the same node.
     same_since: Option<Duration>,
 }
 
 impl<'a> Standby<'a> {
-    pub(crate) const fn new(servers: &'a Servers, caller: &'a Arc<Caller>) -> Self {
-        Self { servers, caller, search: None, next: None, found: None, same_since: None }
+    pub(crate) const fn new(servers: &'a Servers, connector: &'a Arc<Connector>) -> Self {
+        Self { servers, connector, search: None, next: None, found: None, same_since: None }
     }
 
-    /// This node has been silent for so long: looks for another one, and returns the link to it when it is time to go.
+    /// Starts a search if `silence` is long enough. Returns the replacement when it is time to switch.
     pub(crate) fn silent(&mut self, node: PeerId, silence: Duration, now: Instant) -> Option<Established> {
         if let Some(found) = &self.found {
-            let patience =
-                if found.welcome.node == node { *self.same_since.get_or_insert(silence) + SAME_NODE } else { PATIENCE };
-            return if silence >= patience { self.found.take() } else { None };
+            let timeout = if found.welcome.node == node {
+                *self.same_since.get_or_insert(silence) + SAME_NODE_GRACE
+            } else {
+                FAILOVER_AFTER
+            };
+            return if silence >= timeout { self.found.take() } else { None };
         }
         let may_begin = self.next.is_none_or(|next| next <= now) && self.search.is_none();
-        let and_same = silence >= PATIENCE;
-        if may_begin && (and_same || (silence >= OTHERS && self.servers.others() > 0)) {
-            self.search = Some(self.servers.search_others(self.caller, and_same));
+        let and_same = silence >= FAILOVER_AFTER;
+        if may_begin && (and_same || (silence >= SEARCH_AFTER && self.servers.others() > 0)) {
+            self.search = Some(self.servers.search_others(self.connector, and_same));
         }
         None
     }
 
-    /// Goes on with the search, if there is one. Resolves when it has ended. Cancel safe.
+    /// Drives the current search to its end, or waits forever if there is none. Cancel safe.
     pub(crate) async fn searched(&mut self) {
         let Some(search) = &mut self.search else { return std::future::pending().await };
         let found = search.found().await;
@@ -66,7 +67,7 @@ impl<'a> Standby<'a> {
         self.same_since = None;
     }
 
-    /// The node speaks again: stays there.
+    /// Cancels the failover, because the node has answered.
     pub(crate) fn alive(&mut self) {
         self.search = None;
         if let Some(found) = self.found.take() {
@@ -75,13 +76,11 @@ impl<'a> Standby<'a> {
     }
 }
 
-/// Takes leave of a node that has said welcome and is not needed after all.
+/// Closes a replacement link that is no longer needed.
 fn decline(established: Established) {
-    let Established { mut reader, writer, .. } = established;
+    let Established { reader, writer, .. } = established;
     let mut goodbye = BytesMut::new();
     encode_control(&Control::Goodbye(Goodbye { reason: Refusal::Closed }), &mut goodbye);
-    tokio::spawn(async move {
-        let said = async { tokio::join!(writer.finish(vec![goodbye.freeze()]), discard(&mut reader)) };
-        let _in_time = tokio::time::timeout(FAREWELL, said).await;
-    });
+    let writing = async move { writer_end(writer.finish(vec![goodbye.freeze()]).await) };
+    tokio::spawn(async move { hang_up(&mut sinew_connection::Connection::new(reader, writing)).await });
 }

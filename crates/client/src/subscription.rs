@@ -3,42 +3,39 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use futures::Stream;
 use sinew_topic::Pattern;
-use sinew_wire::{Control, Policy, check_group};
+use sinew_wire::Control;
 
-use crate::client::Handle;
-use crate::delivery::{Message, Run};
-use crate::inbox::{Item, SubscribeOptions, Taken};
-use crate::shared::{Registration, Shared};
-use crate::{Client, SubscribeError};
+use crate::client::Client;
+use crate::error::messages::SubscribeError;
+use crate::events::ConnectionEvent;
+use crate::inbox::{Inbox, InboxItem, InboxPoll};
+use crate::received::{Message, Run};
+use crate::standing::Phase;
+use crate::state::{LinkPhase, Shared};
 
-/// Window of a subscription that asks for none: 1 MiB. At 1 GB/s half of it, after which credit returns, are 2,000 credit
-/// frames a second; and a client with a hundred stalled subscriptions holds 100 MiB at most.
-const DEFAULT_WINDOW: u64 = 1 << 20;
-
-/// Largest window: what nodes grant at most, unless configured otherwise.
-const MAX_WINDOW: u64 = 8 << 20;
-
-/// What a subscription brings.
+/// An item of a [`Subscription`].
 ///
-/// Gaps are part of the stream, at the place where the messages are missing, so that nobody can overlook them by accident.
+/// Gaps appear in the stream where the messages are missing, so that they are hard to overlook.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
     /// A message.
     Message(Message),
-    /// So many messages were dropped here, by the policy of the subscription, because the application was too slow.
+    /// This many messages were dropped at this point, usually by the subscription's policy because the application was
+    /// too slow.
     Lagged(u64),
-    /// The connection was lost and is back, and so is the subscription. Messages that were published in between did not
-    /// come. If the link was silent (client or node was stopped, or the network cut) and the client is back at the same node within
-    /// 10 minutes, an [`Event::Lagged`] follows with their number; else nobody has counted them.
+    /// The subscription was restored after a reconnect. Messages published in between are missing. An [`Event::Lagged`]
+    /// with their number follows only if the link had gone silent (a stopped process or a network cut) and the client
+    /// returned to the same node within 10 minutes.
     Resumed,
 }
 
-/// What a subscription brings, in runs: [`Event`] for those in a hurry.
+/// Like [`Event`], but with a whole run at a time. Returned by [`Subscription::next_run`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum RunEvent {
@@ -50,149 +47,66 @@ pub enum RunEvent {
     Resumed,
 }
 
-/// Options of a subscription to come: see [`Client::subscription`].
-#[must_use = "does nothing until subscribed"]
-#[derive(Debug, Clone)]
-pub struct SubscriptionBuilder {
-    client: Client,
-    pattern: String,
-    group: Option<String>,
-    policy: Policy,
-    buffer: u32,
-    last: bool,
-    window: u64,
-}
-
-impl SubscriptionBuilder {
-    pub(crate) fn new(client: Client, pattern: &str) -> Self {
-        Self {
-            client,
-            pattern: pattern.to_owned(),
-            group: None,
-            policy: Policy::default(),
-            buffer: 0,
-            last: false,
-            window: DEFAULT_WINDOW,
-        }
-    }
-
-    /// Joins a queue group: each message goes to one member of it, to the one with the least to do. Groups go by name,
-    /// over all patterns.
-    pub fn queue_group(mut self, name: impl Into<String>) -> Self {
-        self.group = Some(name.into());
-        self
-    }
-
-    /// What the node does when the subscription's queue is full. Default: [`Policy::DropOldest`].
-    pub const fn policy(mut self, policy: Policy) -> Self {
-        self.policy = policy;
-        self
-    }
-
-    /// Most messages that the node queues. Default: what the node allows, beyond which it refuses the subscription.
-    pub const fn buffer(mut self, messages: u32) -> Self {
-        self.buffer = messages;
-        self
-    }
-
-    /// Begins with the retained values of the topics that match, after each reconnect as well.
-    pub const fn last_values(mut self) -> Self {
-        self.last = true;
-        self
-    }
-
-    /// Bytes of messages that may be on their way to the application, or wait in this process for it to take them:
-    /// from 1 to 8 MiB, default 1 MiB.
-    ///
-    /// A small window leaves the choice of what to drop to the policy, at the node, where it knows newer messages; a large
-    /// one carries more over a long path.
-    pub const fn window(mut self, bytes: u64) -> Self {
-        self.window = bytes;
-        self
-    }
-
-    /// Subscribes. Every message that is published after this resolved is seen, as long as the connection lasts.
-    ///
-    /// Waits while the client is not connected. Cancel safe: dropped early, there is no subscription.
-    ///
-    /// # Errors
-    /// The pattern or the group is not valid, or the node refuses: one of its limits, by name.
-    pub async fn subscribe(self) -> Result<Subscription, SubscribeError> {
-        if let Some(group) = &self.group {
-            check_group(group).map_err(SubscribeError::Group)?;
-        }
-        let options = SubscribeOptions {
-            pattern: Pattern::parse(&self.pattern)?,
-            group: self.group,
-            policy: self.policy,
-            buffer: self.buffer,
-            last: self.last,
-            window: self.window.clamp(1, MAX_WINDOW),
-        };
-        let handle = Arc::clone(self.client.handle());
-        let registration = handle.shared().subscribe(options).await?;
-        Ok(Subscription { registration, handle, local: VecDeque::new(), current: None, ended: false })
-    }
-}
-
-/// Messages of the topics that match a pattern, as they come: a [`Stream`] of [`Event`].
+/// A [`Stream`] of [`Event`]s with the messages whose topics match a pattern.
 ///
-/// The stream outlives connections: when the client has reconnected, it goes on after an [`Event::Resumed`]. It ends when
-/// the client is closed or gives up, or when the node ends the subscription; [`Subscription::end_reason`] says why.
+/// After a reconnect the stream continues with [`Event::Resumed`]. It ends when the client is closed or gives up, or
+/// when the node ends the subscription. [`Subscription::end_reason`] says why.
 ///
-/// A subscription that is not read costs its [window](SubscriptionBuilder::window) of memory and nobody's time; the node
-/// applies the policy to what does not fit. It keeps the client connected.
+/// An unread subscription buffers one [window](crate::SubscriptionBuilder::window) in this process. Further messages
+/// queue at the node, under the subscription's policy. A subscription keeps the client connected.
 ///
-/// Dropping it unsubscribes. What a member of a [queue group](SubscriptionBuilder::queue_group) has received by then and was not
-/// read goes to the other members. After [`Client::close`] it can only be read here: drop members before, or read them to their
-/// end.
+/// Dropping it unsubscribes, and the unread messages of a [queue group](crate::SubscriptionBuilder::queue_group) member
+/// go to the other members. [`Client::close`] does not hand them over, so drop members first or read them to the end.
 pub struct Subscription {
-    registration: Registration,
-    handle: Arc<Handle>,
-    /// Taken from the inbox in one go, so that its lock is taken once per read of the link.
-    local: VecDeque<Item>,
+    inbox: Arc<Inbox>,
+    client: Client,
+    /// Items moved out of the inbox in bulk, so that its lock is taken once per batch.
+    local: VecDeque<InboxItem>,
     current: Option<Run>,
     ended: bool,
 }
 
 impl Subscription {
+    pub(crate) const fn new(client: Client, inbox: Arc<Inbox>) -> Self {
+        Self { inbox, client, local: VecDeque::new(), current: None, ended: false }
+    }
+
     /// The pattern that was subscribed to.
     pub fn pattern(&self) -> &Pattern {
-        self.registration.inbox.pattern()
+        &self.inbox.options.pattern
     }
 
     /// The next event; `None` when the subscription has ended.
     ///
-    /// An acknowledged message counts as delivered when the last one of its run was returned from here. Cancel safe:
-    /// nothing is lost when the future is dropped.
+    /// A message of level acked is confirmed when the last message of its run is returned. Cancel safe.
     pub async fn next(&mut self) -> Option<Event> {
         poll_fn(|cx| self.poll_event(cx)).await
     }
 
-    /// The next run of messages, or the rest of the one that [`Subscription::next`] has begun; `None` when the subscription
-    /// has ended.
+    /// The next run of messages, or the rest of the one that [`Subscription::next`] has begun; `None` when the
+    /// subscription has ended.
     ///
-    /// Cheaper than message by message, where millions come in a second. A run counts as delivered when it was returned
-    /// from here. Cancel safe: nothing is lost when the future is dropped.
+    /// At millions of messages per second this is cheaper than `next`. A run is confirmed when it is returned. Cancel
+    /// safe.
     pub async fn next_run(&mut self) -> Option<RunEvent> {
         poll_fn(|cx| self.poll_run(cx)).await
     }
 
     /// Why the subscription has ended; `None` while it has not.
     pub fn end_reason(&self) -> Option<SubscribeError> {
-        self.registration.inbox.ended()
+        self.inbox.ended()
     }
 
     pub(crate) fn shared(&self) -> &Shared {
-        self.handle.shared()
+        self.client.shared()
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event>> {
         if self.current.is_none() {
             match ready!(self.poll_item(cx)) {
-                Some(Item::Run(block)) => self.current = Some(Run::new(block)),
-                Some(Item::Lagged(missed)) => return Poll::Ready(Some(Event::Lagged(missed))),
-                Some(Item::Resumed) => return Poll::Ready(Some(Event::Resumed)),
+                Some(InboxItem::Run(data)) => self.current = Some(Run::new(data)),
+                Some(InboxItem::Lagged(missed)) => return Poll::Ready(Some(Event::Lagged(missed))),
+                Some(InboxItem::Resumed) => return Poll::Ready(Some(Event::Resumed)),
                 None => return Poll::Ready(None),
             }
         }
@@ -207,9 +121,9 @@ impl Subscription {
         let run = match self.current.take() {
             Some(rest) => rest,
             None => match ready!(self.poll_item(cx)) {
-                Some(Item::Run(block)) => Run::new(block),
-                Some(Item::Lagged(missed)) => return Poll::Ready(Some(RunEvent::Lagged(missed))),
-                Some(Item::Resumed) => return Poll::Ready(Some(RunEvent::Resumed)),
+                Some(InboxItem::Run(data)) => Run::new(data),
+                Some(InboxItem::Lagged(missed)) => return Poll::Ready(Some(RunEvent::Lagged(missed))),
+                Some(InboxItem::Resumed) => return Poll::Ready(Some(RunEvent::Resumed)),
                 None => return Poll::Ready(None),
             },
         };
@@ -217,7 +131,7 @@ impl Subscription {
         Poll::Ready(Some(RunEvent::Run(run)))
     }
 
-    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<InboxItem>> {
         loop {
             if let Some(item) = self.local.pop_front() {
                 return Poll::Ready(Some(item));
@@ -225,32 +139,31 @@ impl Subscription {
             if self.ended {
                 return Poll::Ready(None);
             }
-            // A stream that never runs dry must not keep the tasks beside it from their turn.
+            // A stream that is always ready must not starve other tasks.
             let progress = ready!(tokio::task::coop::poll_proceed(cx));
-            match self.registration.inbox.take(&mut self.local, cx) {
-                Taken::Items => progress.made_progress(),
-                Taken::Nothing(credit) => {
+            match self.inbox.take(&mut self.local, cx) {
+                InboxPoll::Items => progress.made_progress(),
+                InboxPoll::Nothing(credit) => {
                     if let Some((link, credit)) = credit {
-                        let _link_gone = self.handle.shared().urgent(link, &credit);
+                        self.client.shared().urgent(link, &credit);
                     }
                     return Poll::Pending;
                 }
-                Taken::Ended => self.ended = true,
+                InboxPoll::Ended => self.ended = true,
             }
         }
     }
 
-    /// The application has the last message of a run: confirms it, and returns credit.
+    /// Confirms a run that the application has read, and returns its credit.
     fn taken(&self, run: &Run) {
-        let block = run.block();
-        let shared = self.handle.shared();
-        // A node that doesn't read is found out by the reader of the link.
-        if block.ack != 0 {
-            let _link_gone = shared.urgent(block.link, &Control::DeliverAck { token: block.ack });
+        let data = &run.data;
+        let shared = self.client.shared();
+        if data.ack != 0 {
+            shared.urgent(data.link, &Control::DeliverAck { token: data.ack });
         }
-        if let Some(credit) = self.registration.inbox.consume(block.link, block.entries().len() as u64) {
-            let _link_gone = shared.urgent(block.link, &credit);
-        } else if self.registration.inbox.is_member() {
+        if let Some(credit) = self.inbox.consume(data.link, data.entries.len() as u64) {
+            shared.urgent(data.link, &credit);
+        } else if self.inbox.is_member() {
             shared.return_credit_soon();
         }
     }
@@ -258,12 +171,13 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        // What was taken of a run that was not read to its end.
+        // Return the credit for the messages already read from an unfinished run.
         if let Some(run) = &self.current
-            && let Some(credit) = self.registration.inbox.consume(run.block().link, run.taken_bytes())
+            && let Some(credit) = self.inbox.consume(run.data.link, run.offset as u64)
         {
-            let _link_gone = self.shared().urgent(run.block().link, &credit);
+            self.shared().urgent(run.data.link, &credit);
         }
+        self.shared().unsubscribe(&self.inbox);
     }
 }
 
@@ -278,5 +192,42 @@ impl Stream for Subscription {
 impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Subscription").field("pattern", &self.pattern().as_str()).finish_non_exhaustive()
+    }
+}
+
+impl Shared {
+    fn unsubscribe(&self, inbox: &Inbox) {
+        self.with(|state| {
+            if state.inboxes.remove(&inbox.number).is_some() && state.phase == LinkPhase::Up {
+                // The node gives all uncredited messages to the other members of the queue group.
+                if let Some(credit) = inbox.flush_credit() {
+                    state.batch.control(&credit);
+                }
+                state.batch.control(&Control::Unsubscribe { subscription: inbox.number });
+            }
+        });
+        if inbox.abandon() == Phase::Resuming {
+            self.count_resubscription();
+        }
+    }
+
+    /// Schedules a queue group member's small credit for the next tick, so that the node soon knows which messages were
+    /// read.
+    fn return_credit_soon(&self) {
+        if self.credit_due.load(Ordering::Relaxed) || self.credit_due.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        self.start_ticking(&mut self.state.lock());
+    }
+
+    pub(crate) fn count_resubscription(&self) {
+        let subscriptions = {
+            let mut state = self.state.lock();
+            state.resubscribing = state.resubscribing.saturating_sub(1);
+            (state.resubscribing == 0).then_some(state.resubscribed)
+        };
+        if let Some(subscriptions) = subscriptions {
+            self.emit(ConnectionEvent::Resubscribed { subscriptions });
+        }
     }
 }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use sinew_link::{Fill, Link, LinkReader, LinkWriter, Transport};
+use sinew_link::{Fill, Link, LinkError, LinkReader, LinkWriter, Transport};
 use sinew_wire::{Control, Frame, FrameKind, Goodbye, Hello, MeshControl, PeerId, Refusal, encode_control};
 use tokio::time::timeout;
 
@@ -63,10 +63,13 @@ impl Greeting {
     }
 
     async fn read(&mut self) -> Result<Frame<'_>, End> {
-        match timeout(self.timeout, self.reader.fill()).await.map_err(|_| End::Silent(self.timeout))?? {
-            Fill::Frames => self.reader.next_frame()?.ok_or(End::Eof),
-            Fill::End => Err(End::Eof),
-        }
+        let limit = self.timeout;
+        timeout(limit, self.read_frame()).await.map_err(|_| End::Silent(limit))??.ok_or(End::Eof)
+    }
+
+    /// Reads one frame without a timeout, and keeps the link's own error. `None` if the peer has ended its stream.
+    pub async fn read_frame(&mut self) -> Result<Option<Frame<'_>>, LinkError> {
+        if self.reader.fill().await? == Fill::Frames { self.reader.next_frame() } else { Ok(None) }
     }
 
     /// Sends a goodbye and closes the link, whether or not the peer reads it in time.

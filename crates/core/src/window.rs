@@ -22,7 +22,7 @@ pub struct Overrun {
 ///
 /// The sender may send while [`SendWindow::available`] is above zero. It may overdraw the window by one message, so
 /// that a message larger than the window can pass.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct SendWindow {
     size: u64,
     /// Sent, and credit not yet returned.

@@ -1,4 +1,3 @@
-use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,22 +10,20 @@ use sinew_topic::validate_topic;
 use sinew_wire::call::{Flags, MAX_KEY, Strategy};
 use sinew_wire::{TRACEPARENT, encode_header};
 
-use crate::calls::open::{Order, rest_of};
+use crate::calls::open::{CallOptions, CallSpec};
+use crate::calls::reply::Reply;
 use crate::calls::stream::{Answers, CallSender, Gathered};
-use crate::calls::{CallError, Reply, SendError};
 use crate::client::Client;
-use crate::services::after;
-
-/// Bytes of answers that may be on their way to a caller that does not take them.
-const WINDOW: u32 = 256 << 10;
+use crate::clock::deadline_in;
+use crate::error::calls::{CallError, SendError};
 
 /// Smallest window, in bytes.
 const MIN_WINDOW: u32 = 4 << 10;
 
-/// Largest window, in bytes: nodes cut what is larger.
+/// Largest window, in bytes. Nodes reduce a larger one.
 const MAX_WINDOW: u32 = 1 << 20;
 
-/// A call to be made, with all that a call can have. From [`Client::calling`].
+/// A call with options. Created by [`Client::calling`].
 ///
 /// ```no_run
 /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::CallError> {
@@ -46,43 +43,18 @@ const MAX_WINDOW: u32 = 1 << 20;
 #[must_use = "does nothing until sent"]
 #[derive(Clone)]
 pub struct CallBuilder {
-    pub(crate) client: Client,
-    pub(crate) name: String,
-    pub(crate) options: CallOptions,
-    pub(crate) key: Bytes,
-    pub(crate) headers: BytesMut,
-    /// The first thing that was wrong.
-    wrong: Option<CallError>,
-}
-
-/// What fits into a word or two of a call.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct CallOptions {
-    pub(crate) flags: Flags,
-    pub(crate) strategy: Strategy,
-    pub(crate) priority: u8,
-    pub(crate) answers: u16,
-    pub(crate) window: u32,
-    /// `None` for the client's default.
-    pub(crate) deadline: Option<Duration>,
-}
-
-impl Default for CallOptions {
-    fn default() -> Self {
-        Self {
-            flags: Flags::default(),
-            strategy: Strategy::Balanced,
-            priority: 128,
-            answers: 0,
-            window: WINDOW,
-            deadline: None,
-        }
-    }
+    client: Client,
+    name: String,
+    options: CallOptions,
+    key: Bytes,
+    headers: BytesMut,
+    /// The first invalid option, reported when the call is sent.
+    invalid: Option<CallError>,
 }
 
 impl Client {
-    /// Calls a procedure and waits for its result, within the client's
-    /// [default deadline](crate::Builder::call_deadline), 10 s.
+    /// Calls a procedure and waits for its result, within the client's [default
+    /// deadline](crate::Builder::call_deadline), 10 s.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::CallError> {
@@ -92,16 +64,16 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// See [`CallBuilder::send`] for what is waited for, errors and cancellation.
+    /// See [`CallBuilder::send`] for waiting, errors and cancellation.
     pub async fn call(&self, name: impl AsRef<str> + Send, body: impl Into<Bytes> + Send) -> Result<Reply, CallError> {
         let name = name.as_ref();
         check_procedure(name)?;
         let options = CallOptions::default();
-        let until = after(self.shared().config.call_deadline);
-        Order { name, key: &[], headers: &[], options, body: body.into(), until }.unary(self.handle()).await
+        let until = deadline_in(self.shared().config.call_deadline);
+        CallSpec { name, key: &[], headers: &[], options, body: body.into(), until }.unary(self).await
     }
 
-    /// Begins a call with a deadline, headers, a strategy, or streams.
+    /// Returns a builder for a call with a deadline, headers, a strategy or streams.
     pub fn calling(&self, name: impl Into<String>) -> CallBuilder {
         CallBuilder {
             client: self.clone(),
@@ -109,12 +81,11 @@ impl Client {
             options: CallOptions::default(),
             key: Bytes::new(),
             headers: BytesMut::new(),
-            wrong: None,
+            invalid: None,
         }
     }
 
-    /// Calls a procedure that takes and gives JSON: one served by
-    /// [`ServeBuilder::typed_handler`](crate::ServeBuilder::typed_handler), say.
+    /// Calls a procedure with a JSON argument and result, such as one served by [`ServeBuilder::typed_handler`](crate::ServeBuilder::typed_handler).
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::CallError> {
@@ -130,7 +101,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`CallBuilder::send`]; [`CallError::Encode`] and [`CallError::Decode`].
+    /// Those of [`CallBuilder::send`], [`CallError::Encode`] and [`CallError::Decode`].
     pub async fn call_typed<Req, Res>(&self, name: impl AsRef<str> + Send, request: &Req) -> Result<Res, CallError>
     where
         Req: Serialize + Sync + ?Sized,
@@ -141,82 +112,81 @@ impl Client {
 }
 
 impl CallBuilder {
-    /// How long the whole call may take, streams included: from 1 ms to what the node allows, which is 5 min unless
-    /// configured. It is counted from the sending function on, and travels to the provider. Default:
-    /// [`Builder::call_deadline`](crate::Builder::call_deadline).
+    /// The time limit of the whole call, streams included: from 1 ms to the node's maximum (5 min by default). It
+    /// starts when the call is sent, and the provider sees it. Default: [`Builder::call_deadline`](crate::Builder::call_deadline).
     ///
-    /// The node keeps it; a client to which it says nothing gives up half a second later.
+    /// The node enforces the deadline. If the node does not answer, the client gives up half a second later.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.options.deadline = Some(deadline);
         self
     }
 
-    /// Adds a header. Keys have 1 to 255 bytes, and all headers together 4 KiB at most, with 3 bytes added to each. What is
-    /// wrong with it is told when the call is sent.
+    /// Adds a header. A key has 1 to 255 bytes. All headers together may have 4 KiB, counting 3 extra bytes for each.
+    /// An invalid header makes the call fail when it is sent.
     pub fn header(mut self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Self {
         if let Err(error) = encode_header(key.as_ref(), value.as_ref(), &mut self.headers) {
-            self.wrong.get_or_insert(CallError::Header(error));
+            self.invalid.get_or_insert(CallError::Header(error));
         }
         self
     }
 
-    /// Adds a trace context in the form of W3C, which nodes log and the provider gets:
-    /// [`Request::traceparent`](crate::Request::traceparent). None is added by itself.
+    /// Adds a W3C trace context. Nodes log it, and the provider reads it with [`Request::traceparent`](crate::Request::traceparent). The SDK never
+    /// adds one automatically.
     pub fn traceparent(self, context: impl AsRef<str>) -> Self {
         self.header(TRACEPARENT, context.as_ref())
     }
 
-    /// Under overload, waiting calls of lower priority are given up first. Default 128.
+    /// Under overload, waiting calls of lower priority are rejected first. Default 128.
     pub const fn priority(mut self, priority: u8) -> Self {
         self.options.priority = priority;
         self
     }
 
-    /// How to choose among providers. Default [`Strategy::Balanced`]. For [`Strategy::All`] see [`CallBuilder::gather`], for
-    /// [`Strategy::Sticky`] see [`CallBuilder::key`].
+    /// How to choose among providers. Default [`Strategy::Balanced`]. For [`Strategy::All`] see
+    /// [`CallBuilder::gather`], for [`Strategy::Sticky`] see [`CallBuilder::key`].
     pub const fn strategy(mut self, strategy: Strategy) -> Self {
         self.options.strategy = strategy;
         self
     }
 
-    /// Has calls of the same key go to the same provider, while it is there: [`Strategy::Sticky`]. At most 256 bytes.
+    /// Sends calls with the same key to the same provider while it is available ([`Strategy::Sticky`]). At most 256
+    /// bytes.
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         let key = key.into();
         if key.len() > MAX_KEY {
-            self.wrong.get_or_insert(CallError::KeyTooLong { actual: key.len() });
+            self.invalid.get_or_insert(CallError::KeyTooLong { actual: key.len() });
         }
         self.key = key;
         self.options.strategy = Strategy::Sticky;
         self
     }
 
-    /// To execute it twice does no harm: it may be tried again although it may have been executed.
+    /// Marks the call as safe to execute twice, so that it is retried even if it may have been executed.
     pub const fn idempotent(mut self) -> Self {
         self.options.flags = self.options.flags.with(Flags::IDEMPOTENT);
         self
     }
 
-    /// If the answer takes longer than usual, a second provider is asked. Only for a call that is
-    /// [idempotent](CallBuilder::idempotent), or a procedure that is.
+    /// Also calls a second provider if the first is unusually slow. The call or the procedure must be
+    /// [idempotent](CallBuilder::idempotent).
     pub const fn hedged(mut self) -> Self {
         self.options.flags = self.options.flags.with(Flags::HEDGE);
         self
     }
 
-    /// Not to be answered from a cache.
+    /// Bypasses cached results.
     pub const fn fresh(mut self) -> Self {
         self.options.flags = self.options.flags.with(Flags::FRESH);
         self
     }
 
-    /// With [`CallBuilder::gather`]: so many answers are enough. Default 0: those of all.
+    /// Ends [`CallBuilder::gather`] after this many answers. The default, 0, waits for all providers.
     pub const fn answers(mut self, answers: u16) -> Self {
         self.options.answers = answers;
         self
     }
 
-    /// Bytes of answers that may be on their way while the application does not take them. From 4 KiB to
-    /// 1 MiB; default 256 KiB.
+    /// How many bytes of answers may be in transit or unread. From 4 KiB to 1 MiB; default 256 KiB.
     pub const fn window(mut self, bytes: u32) -> Self {
         self.options.window = match bytes {
             0..MIN_WINDOW => MIN_WINDOW,
@@ -226,27 +196,25 @@ impl CallBuilder {
         self
     }
 
-    /// Calls, and waits for the result.
+    /// Sends the call and waits for the result.
     ///
-    /// Waits while the client is not connected, and while as many calls are open as may be
-    /// ([`Builder::max_calls`](crate::Builder::max_calls)), all within the deadline. When the connection is lost, a call that was
-    /// not sent, or is [idempotent](CallBuilder::idempotent), is sent again within the deadline. So is one that a node refuses
-    /// because it is shutting down, as soon as the client has found another node.
+    /// Within the deadline, it waits for a connection and for a free slot ([`Builder::max_calls`](crate::Builder::max_calls)). After a lost
+    /// connection it retries a call that was not yet sent or is [idempotent](CallBuilder::idempotent). A call that a
+    /// draining node refused is retried on the next connection.
     ///
-    /// Dropped early, the call is cancelled: on its way, in the queue, and at the provider, whose handler is dropped. It may have
-    /// been executed.
+    /// Dropping the future cancels the call and drops the provider's handler. The call may already have been executed.
     ///
     /// # Errors
-    /// Name, header, key or size is not valid; how the call failed; or the client is closed. [`CallError::executed`] tells whether
-    /// it was executed.
+    /// The name, a header, the key or the size is invalid, the call failed, or the client is closed.
+    /// [`CallError::executed`] says whether the procedure ran.
     pub async fn send(self, body: impl Into<Bytes> + Send) -> Result<Reply, CallError> {
-        self.order(Flags::default(), body.into())?.unary(self.client.handle()).await
+        self.spec(Flags::default(), body.into())?.unary(&self.client).await
     }
 
-    /// Calls a procedure that takes and gives JSON: as [`Client::call_typed`], with the options of this call.
+    /// Like [`Client::call_typed`], with the options of this call.
     ///
     /// # Errors
-    /// As [`CallBuilder::send`]; [`CallError::Encode`] and [`CallError::Decode`].
+    /// Those of [`CallBuilder::send`], [`CallError::Encode`] and [`CallError::Decode`].
     pub async fn send_typed<Req, Res>(self, request: &Req) -> Result<Res, CallError>
     where
         Req: Serialize + Sync + ?Sized,
@@ -255,41 +223,37 @@ impl CallBuilder {
         self.send(json(request)?).await?.json()
     }
 
-    /// Calls, and takes a stream of answers.
+    /// Sends one argument and receives a stream of answers.
     ///
-    /// Resolves when the argument is sent. Waits as [`CallBuilder::send`] does. A stream is never sent again. Dropped early, the
-    /// call is cancelled.
+    /// Waits as [`CallBuilder::send`] does, and returns once the argument is sent. Streaming calls are never resent.
+    /// Dropping the future cancels the call.
     ///
     /// # Errors
-    /// As [`CallBuilder::send`]; how the call itself fails is told by [`Answers`].
+    /// As [`CallBuilder::send`]. Failures after the request was sent arrive through [`Answers`].
     pub async fn stream(self, body: impl Into<Bytes> + Send) -> Result<Answers, CallError> {
-        let body = body.into();
-        let rest = rest_of(&body);
-        let open = self.order(Flags::ITEMS_OUT, body)?.open(self.client.handle(), false).await?;
-        if let Some(rest) = rest {
-            // If it has ended, the answers say how.
-            let _ended = open.outflow().last(rest).await;
-        }
+        let spec = self.spec(Flags::ITEMS_OUT, body.into())?;
+        let open = spec.open(&self.client, false).await?;
+        open.send_rest(&spec.body).await;
         Ok(Answers::new(open))
     }
 
     /// Opens a call with a stream in each direction.
     ///
-    /// Resolves when the request has its place in the next write. Waits as [`CallBuilder::send`] does. Dropped early, the call is
-    /// cancelled.
+    /// Waits as [`CallBuilder::send`] does, and returns once the request is queued. Dropping the future cancels the
+    /// call.
     ///
     /// # Errors
-    /// As [`CallBuilder::send`]; how the call itself fails is told by [`Answers`].
+    /// As [`CallBuilder::send`]. Failures after the request was sent arrive through [`Answers`].
     pub async fn open(self) -> Result<(CallSender, Answers), CallError> {
         let flags = Flags::ITEMS_IN.with(Flags::ITEMS_OUT);
-        let open = self.order(flags, Bytes::new())?.open(self.client.handle(), false).await?;
+        let open = self.spec(flags, Bytes::new())?.open(&self.client, false).await?;
         Ok((CallSender::new(Arc::clone(&open)), Answers::new(open)))
     }
 
-    /// Calls with a stream of items for an argument, and waits for the one result. The procedure may answer before the stream
-    /// ends; the rest of it is not asked for then.
+    /// Sends a stream of items and waits for one result. If the procedure answers early, the rest of the stream is not
+    /// read.
     ///
-    /// Waits and is cancelled as [`CallBuilder::send`]. A stream is never sent again.
+    /// Waiting and cancellation are as for [`CallBuilder::send`]. Streaming calls are never resent.
     ///
     /// # Errors
     /// As [`CallBuilder::send`].
@@ -298,12 +262,12 @@ impl CallBuilder {
         S: Stream + Send,
         S::Item: Into<Bytes>,
     {
-        let open = self.order(Flags::ITEMS_IN, Bytes::new())?.open(self.client.handle(), false).await?;
-        let mut sender = open.outflow();
+        let open = self.spec(Flags::ITEMS_IN, Bytes::new())?.open(&self.client, false).await?;
+        let mut sender = open.writer();
         let sending = async {
             let mut items = pin!(items);
             while let Some(item) = items.next().await {
-                match sender.checked_item(item.into()).await {
+                match sender.item(item.into()).await {
                     Err(SendError::TooLarge { actual, limit }) => {
                         return Err(CallError::ItemTooLarge { actual, limit });
                     }
@@ -311,41 +275,38 @@ impl CallBuilder {
                     Ok(()) => {}
                 }
             }
-            // If it has ended, the answer says how.
+            // If the call has ended, its result has the reason.
             let _ended = sender.last(Bytes::new()).await;
-            // Nothing more is to be said: the answer is waited for beside.
+            // Everything is sent. The other branch waits for the result.
             std::future::pending().await
         };
-        let mut intake = open.intake();
         tokio::select! {
             biased;
-            result = open.result(&mut intake) => {
-                result.unwrap_or_else(|written| Err(CallError::Disconnected { maybe_executed: written }))
-            }
-            wrong = sending => wrong,
+            result = open.result() => result,
+            invalid = sending => invalid,
         }
     }
 
-    /// Calls all providers at once ([`Strategy::All`]), and takes their answers in the order in which they come, until
-    /// [so many](CallBuilder::answers) are there, all have answered, or the deadline passes.
+    /// Calls all providers at once ([`Strategy::All`]) and yields their answers as they arrive. The stream ends when
+    /// [enough](CallBuilder::answers) or all have answered, or at the deadline.
     ///
-    /// Waits and is cancelled as [`CallBuilder::stream`].
+    /// Waiting and cancellation are as for [`CallBuilder::stream`].
     ///
     /// # Errors
     /// As [`CallBuilder::stream`].
     pub async fn gather(mut self, body: impl Into<Bytes> + Send) -> Result<Gathered, CallError> {
         self.options.strategy = Strategy::All;
-        self.stream(body).await.map(Gathered::new)
+        self.stream(body).await.map(|answers| Gathered { answers })
     }
 
-    fn order(&self, flags: Flags, body: Bytes) -> Result<Order<'_>, CallError> {
-        if let Some(wrong) = &self.wrong {
-            return Err(wrong.clone());
+    fn spec(&self, flags: Flags, body: Bytes) -> Result<CallSpec<'_>, CallError> {
+        if let Some(invalid) = &self.invalid {
+            return Err(invalid.clone());
         }
         check_procedure(&self.name)?;
         let options = CallOptions { flags: self.options.flags.with(flags), ..self.options };
-        let until = after(options.deadline.unwrap_or(self.client.shared().config.call_deadline));
-        Ok(Order { name: &self.name, key: &self.key, headers: &self.headers, options, body, until })
+        let until = deadline_in(options.deadline.unwrap_or(self.client.shared().config.call_deadline));
+        Ok(CallSpec { name: &self.name, key: &self.key, headers: &self.headers, options, body, until })
     }
 }
 
@@ -358,8 +319,4 @@ fn check_procedure(name: &str) -> Result<(), CallError> {
     if sinew_topic::is_reserved(name) { Err(CallError::Reserved) } else { Ok(()) }
 }
 
-impl fmt::Debug for CallBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CallBuilder").field("name", &self.name).finish_non_exhaustive()
-    }
-}
+debug_fields!(CallBuilder, name);

@@ -1,19 +1,16 @@
-//! Remote calls, from the caller's side; and what both sides have in common.
+//! The caller's side of remote calls, and the parts that it shares with the provider's side.
 
-mod builder;
-mod error;
-mod inflow;
-mod open;
-mod pipe;
-mod reply;
-mod stream;
-mod transfer;
+pub(crate) mod builder;
+pub(crate) mod dispatch;
+pub(crate) mod inflow;
+pub(crate) mod open;
+pub(crate) mod pipe;
+pub(crate) mod reply;
+pub(crate) mod slots;
+pub(crate) mod stream;
+pub(crate) mod table;
+pub(crate) mod transfer;
 
 pub use builder::CallBuilder;
-pub use error::{AppError, CallError, Executed, SendError};
 pub use reply::Reply;
 pub use stream::{Answers, CallSender, Gathered, GatheredAnswer};
-
-pub(crate) use open::{Call, Order, Outcome};
-pub(crate) use pipe::Pipe;
-pub(crate) use transfer::{Intake, Item, Outflow, Over, advance};

@@ -1,4 +1,3 @@
-use std::fmt;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
@@ -6,9 +5,9 @@ use sinew_core::Overrun;
 use tokio::sync::Notify;
 
 use crate::calls::inflow::{Inflow, Taken};
+use crate::clock::wait_for;
 
-/// An open call on one link: between the reader of the link, which fills it, and whoever makes or executes the call. It ends
-/// once, with an `E`.
+/// The state of an open call, shared by the session and the caller or handler. It ends once, with an `E`.
 pub(crate) struct Pipe<E> {
     /// Number of the call on its link.
     pub(crate) call: u64,
@@ -16,62 +15,62 @@ pub(crate) struct Pipe<E> {
     pub(crate) link: u64,
     /// Whether this side has opened the call.
     pub(crate) caller: bool,
-    state: Mutex<State<E>>,
-    /// Wakes everybody else who waits for the end.
-    gone: Notify,
+    state: Mutex<PipeState<E>>,
+    /// Wakes the tasks in [`Pipe::ended`].
+    ended_signal: Notify,
 }
 
-struct State<E> {
+struct PipeState<E> {
     inflow: Inflow,
-    /// The peer has sent all, though the call goes on.
+    /// The peer has finished sending, but the call is still open.
     complete: bool,
     /// Bytes that may be sent.
     credit: u64,
-    /// An item was begun and not ended.
-    cut: bool,
+    /// An item is partly sent.
+    mid_item: bool,
     ended: bool,
-    /// Until it is taken.
+    /// `None` again after [`Pipe::take_end`].
     end: Option<E>,
     wakers: Wakers,
 }
 
-/// At most one task each.
+/// One task at most waits in each role.
 #[derive(Default)]
 struct Wakers {
     /// Waits for parts, or the end.
-    taker: Option<Waker>,
+    reader: Option<Waker>,
     /// Waits for credit, or the end.
     sender: Option<Waker>,
     /// Waits for the end.
     watcher: Option<Waker>,
 }
 
-/// What [`Pipe::poll_part`] finds.
+/// The result of [`Pipe::poll_part`].
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum NextPart {
     Part(Taken),
-    /// All is taken, and the call goes on.
+    /// No parts are left and the peer has finished sending. The call is still open.
     Complete,
-    /// All is taken, and the call has ended: [`Pipe::take_end`].
+    /// No parts are left and the call has ended. See [`Pipe::take_end`].
     Ended,
 }
 
 impl<E> Pipe<E> {
-    /// A call in which the peer may send `window` bytes, and this side `credit`.
+    /// At first the peer may send `window` bytes, and this side may send `credit` bytes.
     pub(crate) fn new(call: u64, link: u64, caller: bool, window: u32, credit: u32) -> Self {
-        let state = State {
+        let state = PipeState {
             inflow: Inflow::new(window),
             complete: false,
             credit: credit.into(),
-            cut: false,
+            mid_item: false,
             ended: false,
             end: None,
             wakers: Wakers::default(),
         };
-        Self { call, link, caller, state: Mutex::new(state), gone: Notify::new() }
+        Self { call, link, caller, state: Mutex::new(state), ended_signal: Notify::new() }
     }
 
-    /// A part came, for the reader of the link. `complete`: the last one.
+    /// Queues a received part. `complete` marks the last one.
     pub(crate) fn receive(&self, bytes: &[u8], ends_item: bool, complete: bool) -> Result<(), Overrun> {
         let mut state = self.state.lock();
         if state.ended || state.complete {
@@ -79,13 +78,13 @@ impl<E> Pipe<E> {
         }
         state.inflow.receive(bytes, ends_item)?;
         state.complete = complete;
-        let waker = state.wakers.taker.take();
+        let waker = state.wakers.reader.take();
         drop(state);
         wake(waker);
         Ok(())
     }
 
-    /// Credit came.
+    /// Adds credit from the peer.
     pub(crate) fn grant(&self, bytes: u32) {
         let mut state = self.state.lock();
         state.credit = state.credit.saturating_add(bytes.into());
@@ -94,53 +93,48 @@ impl<E> Pipe<E> {
         wake(waker);
     }
 
-    /// Ends the call, if it has not ended yet. Returns whether it had not.
-    pub(crate) fn end(&self, end: E) -> bool {
+    /// Ends the call, unless it has ended already.
+    pub(crate) fn end(&self, end: E) {
         let mut state = self.state.lock();
         if state.ended {
-            return false;
+            return;
         }
         state.ended = true;
         state.end = Some(end);
-        let Wakers { taker, sender, watcher } = std::mem::take(&mut state.wakers);
+        let Wakers { reader, sender, watcher } = std::mem::take(&mut state.wakers);
         drop(state);
-        wake(taker);
+        wake(reader);
         wake(sender);
         wake(watcher);
-        self.gone.notify_waiters();
-        true
+        self.ended_signal.notify_waiters();
     }
 
-    /// Waits for the end, in whatever task. Cancel safe.
+    /// Waits for the end. Any number of tasks may call this. Cancel safe.
     pub(crate) async fn ended(&self) {
-        // Made before the state is read: it hears every later `notify_waiters`.
-        let gone = self.gone.notified();
-        if !self.has_ended() {
-            gone.await;
-        }
+        wait_for(&self.ended_signal, || self.has_ended().then_some(())).await;
     }
 
     pub(crate) fn has_ended(&self) -> bool {
         self.state.lock().ended
     }
 
-    /// How it has ended; only for the first who asks.
+    /// Returns how the call ended, once.
     pub(crate) fn take_end(&self) -> Option<E> {
         self.state.lock().end.take()
     }
 
-    pub(crate) fn poll_part(&self, cx: &Context<'_>) -> Poll<Next> {
+    pub(crate) fn poll_part(&self, cx: &Context<'_>) -> Poll<NextPart> {
         let mut state = self.state.lock();
         if let Some(taken) = state.inflow.take() {
-            return Poll::Ready(Next::Part(taken));
+            return Poll::Ready(NextPart::Part(taken));
         }
         if state.ended {
-            return Poll::Ready(Next::Ended);
+            return Poll::Ready(NextPart::Ended);
         }
         if state.complete {
-            return Poll::Ready(Next::Complete);
+            return Poll::Ready(NextPart::Complete);
         }
-        register(&mut state.wakers.taker, cx);
+        register(&mut state.wakers.reader, cx);
         Poll::Pending
     }
 
@@ -175,13 +169,12 @@ impl<E> Pipe<E> {
         Some(spent as usize)
     }
 
-    /// Notes whether an item was begun and not ended.
-    pub(crate) fn set_cut(&self, cut: bool) {
-        self.state.lock().cut = cut;
+    pub(crate) fn set_mid_item(&self, mid_item: bool) {
+        self.state.lock().mid_item = mid_item;
     }
 
-    pub(crate) fn is_cut(&self) -> bool {
-        self.state.lock().cut
+    pub(crate) fn is_mid_item(&self) -> bool {
+        self.state.lock().mid_item
     }
 }
 
@@ -198,8 +191,4 @@ fn register(place: &mut Option<Waker>, cx: &Context<'_>) {
     }
 }
 
-impl<E> fmt::Debug for Pipe<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pipe").field("call", &self.call).field("link", &self.link).finish_non_exhaustive()
-    }
-}
+debug_fields!(Pipe<E>, call, link);

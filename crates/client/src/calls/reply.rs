@@ -1,29 +1,32 @@
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
-use sinew_wire::Headers;
+use std::time::Duration;
 
-use crate::CallError;
+use bytes::{Bytes, BytesMut};
+use serde::de::DeserializeOwned;
+use sinew_wire::call::{Reply as ReplyFrame, Status};
+use sinew_wire::{Headers, MAX_TEXT, Refusal};
+
+use crate::error::calls::CallError;
 
 /// The result of a call.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Reply {
-    /// What the procedure has returned.
+    /// The bytes that the procedure returned.
     pub body: Bytes,
-    /// Encoded, and checked when they came.
+    /// Encoded, and validated on arrival.
     pub(crate) headers: Bytes,
 }
 
 impl Reply {
-    /// What the procedure has returned.
+    /// The bytes that the procedure returned.
     pub fn into_body(self) -> Bytes {
         self.body
     }
 
-    /// The result, which is JSON.
+    /// Parses the result as JSON.
     ///
     /// # Errors
-    /// [`CallError::Decode`]: it is not, or other JSON than expected.
+    /// [`CallError::Decode`] if it is not valid JSON for a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, CallError> {
         serde_json::from_slice(&self.body).map_err(|error| CallError::Decode(error.to_string()))
     }
@@ -44,4 +47,69 @@ impl From<Reply> for Bytes {
     fn from(reply: Reply) -> Self {
         reply.body
     }
+}
+
+/// An owned copy of a reply frame.
+#[derive(Debug)]
+pub(crate) struct RawReply {
+    status: Status,
+    code: u16,
+    retry_after_ms: u32,
+    headers: Bytes,
+    body: Bytes,
+}
+
+impl From<ReplyFrame<'_>> for RawReply {
+    fn from(reply: ReplyFrame<'_>) -> Self {
+        Self {
+            status: reply.status,
+            code: reply.code,
+            retry_after_ms: reply.retry_after_ms,
+            headers: Bytes::copy_from_slice(reply.headers.as_bytes()),
+            body: Bytes::copy_from_slice(reply.body),
+        }
+    }
+}
+
+impl RawReply {
+    /// Converts the reply for the application. `front` is the part of the body that arrived in earlier frames.
+    pub(crate) fn result(mut self, front: Bytes, limit: usize) -> Result<Reply, CallError> {
+        if front.len() + self.body.len() > limit {
+            return Err(CallError::ResultTooLarge { limit });
+        }
+        if !front.is_empty() {
+            let mut body = BytesMut::from(front);
+            body.extend_from_slice(&self.body);
+            self.body = body.freeze();
+        }
+        match self.status {
+            Status::Ok => Ok(Reply { body: self.body, headers: self.headers }),
+            status => Err(failure(status, self.code, self.retry_after_ms, self.body)),
+        }
+    }
+}
+
+/// Converts the status of a failed call to an error.
+pub(crate) fn failure(status: Status, code: u16, retry_after_ms: u32, body: Bytes) -> CallError {
+    match status {
+        Status::Ok | Status::Application => CallError::Application { code, body },
+        Status::NoProvider => CallError::NoProvider,
+        Status::NoPeers => CallError::NoPeers,
+        Status::NotSent => CallError::NotSent(text(&body)),
+        Status::Unknown => CallError::Unknown(text(&body)),
+        Status::Overloaded => CallError::Overloaded { retry_after: Duration::from_millis(retry_after_ms.into()) },
+        Status::TimedOut => CallError::TimedOut { maybe_executed: code != 0 },
+        Status::Cancelled => CallError::Cancelled,
+        Status::Panicked => CallError::Panicked(text(&body)),
+        Status::Refused => {
+            let reply = ReplyFrame { body: &body, ..ReplyFrame::failure(0, status, "") };
+            let unreadable = |_| Refusal::Unavailable("a refusal this client does not know".to_owned());
+            CallError::Refused(reply.refusal().unwrap_or_else(unreadable))
+        }
+    }
+}
+
+/// Decodes an untrusted text and limits its length.
+fn text(body: &[u8]) -> String {
+    String::from_utf8_lossy(&body[..body.len().min(MAX_TEXT)]).into_owned()
 }

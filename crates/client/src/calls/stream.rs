@@ -1,61 +1,43 @@
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use sinew_wire::call::{GatheredItem, Status};
 use sinew_wire::{Headers, PeerId};
 
-use crate::calls::open::{Open, Outcome, failure};
-use crate::calls::{CallError, Intake, Item, Outflow, Over, SendError};
+use crate::calls::open::OpenCall;
+use crate::calls::reply::failure;
+use crate::calls::table::CallEnd;
+use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
+use crate::error::calls::{CallError, SendError};
 
 /// The answers of a call: a [`Stream`] of items that ends with the call. An error is its last item.
 ///
-/// Answers that are not taken wait within the [window](crate::CallBuilder::window); then the provider waits. Dropping it
-/// before the end cancels the call. It keeps the client connected.
+/// The provider is blocked once unread answers fill the [window](crate::CallBuilder::window). Dropping the stream
+/// before its end cancels the call. It keeps the client connected.
 #[must_use = "dropping it cancels the call"]
 pub struct Answers {
-    intake: Intake<Outcome>,
+    reader: ItemReader<CallEnd>,
     /// `None` after the last item.
-    open: Option<Arc<Open>>,
+    open: Option<Arc<OpenCall>>,
     headers: Bytes,
 }
 
 impl Answers {
-    pub(crate) fn new(open: Arc<Open>) -> Self {
-        Self { intake: open.intake(), open: Some(open), headers: Bytes::new() }
+    pub(crate) fn new(open: Arc<OpenCall>) -> Self {
+        Self { reader: open.reader(), open: Some(open), headers: Bytes::new() }
     }
 
-    /// Headers of the end of the call; none before it.
+    /// The headers of the final reply. Empty until the stream has ended.
     pub fn headers(&self) -> Headers<'_> {
         Headers::decode(&self.headers).unwrap_or_default()
     }
 
-    /// The next item; `None` when the call has ended well. Cancel safe: nothing is lost when the future is dropped.
+    /// Returns the next item, or `None` after the call has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, CallError>> {
-        std::future::poll_fn(|cx| self.poll_item(cx)).await
-    }
-
-    fn poll_item(&mut self, cx: &Context<'_>) -> Poll<Option<Result<Bytes, CallError>>> {
-        let Some(open) = &self.open else { return Poll::Ready(None) };
-        let end = match ready!(self.intake.poll_item(cx)) {
-            Item::Whole(item) => return Poll::Ready(Some(Ok(item))),
-            Item::Complete(_) => None,
-            Item::TooLarge => Some(Err(CallError::ResultTooLarge { limit: open.limit() })),
-            Item::Ended(front) => match open.end_of_stream(front) {
-                Ok(reply) => {
-                    self.headers = reply.headers;
-                    (!reply.body.is_empty()).then_some(Ok(reply.body))
-                }
-                Err(error) => Some(Err(error)),
-            },
-        };
-        if let Some(open) = self.open.take() {
-            open.cancel();
-        }
-        Poll::Ready(end)
+        StreamExt::next(self).await
     }
 }
 
@@ -70,52 +52,65 @@ impl Drop for Answers {
 impl Stream for Answers {
     type Item = Result<Bytes, CallError>;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.get_mut().poll_item(cx)
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        let Some(open) = &this.open else { return Poll::Ready(None) };
+        let end = match ready!(this.reader.poll_item(cx)) {
+            NextItem::Whole(item) => return Poll::Ready(Some(Ok(item))),
+            NextItem::Complete(_) => None,
+            NextItem::TooLarge => Some(Err(CallError::ResultTooLarge { limit: open.limit() })),
+            NextItem::Ended(front) => match open.end_of_stream(front) {
+                Ok(reply) => {
+                    this.headers = reply.headers;
+                    (!reply.body.is_empty()).then_some(Ok(reply.body))
+                }
+                Err(error) => Some(Err(error)),
+            },
+        };
+        if let Some(open) = this.open.take() {
+            open.cancel();
+        }
+        Poll::Ready(end)
     }
 }
 
-impl fmt::Debug for Answers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answers").finish_non_exhaustive()
-    }
-}
+debug_fields!(Answers);
 
 /// The sending half of a call with streams: [`CallBuilder::open`](crate::CallBuilder::open).
 ///
-/// Dropping it before [`CallSender::finish`] cancels the call, so that a stream that was cut off is never taken for a whole one.
+/// Dropping it before [`CallSender::finish`] cancels the call, so that the provider never mistakes a truncated stream
+/// for a complete one.
 #[must_use = "dropping it cancels the call"]
 pub struct CallSender {
-    open: Arc<Open>,
-    outflow: Outflow<Outcome>,
+    open: Arc<OpenCall>,
+    writer: ItemWriter<CallEnd>,
     finished: bool,
 }
 
 impl CallSender {
-    pub(crate) fn new(open: Arc<Open>) -> Self {
-        Self { outflow: open.outflow(), open, finished: false }
+    pub(crate) fn new(open: Arc<OpenCall>) -> Self {
+        Self { writer: open.writer(), open, finished: false }
     }
 
-    /// Sends an item. Waits while the provider takes no more (credit), and for room in the next write.
+    /// Sends an item. Waits for credit from the provider and for room in the outgoing queue.
     ///
-    /// Cancel safe: dropped early, either nothing of the item was sent, or the rest of it goes out in front of the next item.
+    /// Cancel safe: either nothing was sent, or the rest of the item is sent before the next one.
     ///
     /// # Errors
-    /// [`SendError::Ended`]: the procedure has answered, or the call has failed; [`Answers`] tell. [`SendError::TooLarge`].
+    /// [`SendError::TooLarge`], or [`SendError::Ended`] if the call is over. [`Answers`] has its outcome.
     pub async fn send(&mut self, item: impl Into<Bytes> + Send) -> Result<(), SendError> {
-        self.outflow.checked_item(item.into()).await
+        self.writer.item(item.into()).await
     }
 
-    /// Ends the stream: the procedure has got all items.
+    /// Marks the end of the stream.
     ///
-    /// Dropped early, the call is cancelled.
+    /// Dropping the future cancels the call.
     ///
     /// # Errors
-    /// [`SendError::Ended`]: the procedure has answered before, or the call has failed; [`Answers`] tell.
+    /// [`SendError::Ended`] if the call is already over. [`Answers`] has its outcome.
     pub async fn finish(mut self) -> Result<(), SendError> {
-        let ended = |Over| SendError::Ended;
-        self.outflow.rest().await.map_err(ended)?;
-        self.outflow.last(Bytes::new()).await.map_err(ended)?;
+        self.writer.rest().await?;
+        self.writer.last(Bytes::new()).await?;
         self.finished = true;
         Ok(())
     }
@@ -129,13 +124,9 @@ impl Drop for CallSender {
     }
 }
 
-impl fmt::Debug for CallSender {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CallSender").finish_non_exhaustive()
-    }
-}
+debug_fields!(CallSender);
 
-/// What one of several providers has answered: an item of [`Gathered`].
+/// One provider's answer: an item of [`Gathered`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GatheredAnswer {
@@ -147,28 +138,20 @@ pub struct GatheredAnswer {
     pub result: Result<Bytes, CallError>,
 }
 
-/// The answers of several providers: a [`Stream`] that ends with the call. An error of the call as a whole is its last item.
+/// The answers of several providers: a [`Stream`] that ends with the call. An error of the call as a whole is its last
+/// item.
 ///
 /// Dropping it before the end cancels what is left of the call.
 #[must_use = "dropping it cancels the call"]
 #[derive(Debug)]
 pub struct Gathered {
-    answers: Answers,
+    pub(crate) answers: Answers,
 }
 
 impl Gathered {
-    pub(crate) const fn new(answers: Answers) -> Self {
-        Self { answers }
-    }
-
-    /// The next answer; `None` when there are no more. Cancel safe: nothing is lost when the future is dropped.
+    /// Returns the next answer, or `None` after the last. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<GatheredAnswer, CallError>> {
-        std::future::poll_fn(|cx| self.poll_answer(cx)).await
-    }
-
-    fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Option<Result<GatheredAnswer, CallError>>> {
-        let item = ready!(self.answers.poll_item(cx));
-        Poll::Ready(item.map(|item| item.and_then(|item| gathered(&item))))
+        StreamExt::next(self).await
     }
 }
 
@@ -183,7 +166,8 @@ fn gathered(item: &Bytes) -> Result<GatheredAnswer, CallError> {
 impl Stream for Gathered {
     type Item = Result<GatheredAnswer, CallError>;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.get_mut().poll_answer(cx)
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let item = ready!(self.answers.poll_next_unpin(cx));
+        Poll::Ready(item.map(|item| item.and_then(|item| gathered(&item))))
     }
 }

@@ -1,166 +1,187 @@
-//! The two directions of an open call, as whoever makes or executes it uses them.
+//! Reads and writes the streams of an open call, for callers and providers alike.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use sinew_wire::call::MAX_CHUNK;
+use sinew_wire::call::{Data, DataFlags, MAX_CHUNK, encode_credit};
 
-use crate::calls::SendError;
 use crate::calls::inflow::Taken;
-use crate::calls::pipe::{Next, Pipe};
-use crate::shared::{Sent, Shared};
+use crate::calls::pipe::{NextPart, Pipe};
+use crate::error::calls::SendError;
+use crate::state::{Shared, State};
 
-/// Puts the parts that come together to items, and gives back credit.
-pub(crate) struct Intake<E> {
+/// Reassembles items from received parts, and returns credit.
+pub(crate) struct ItemReader<E> {
     shared: Arc<Shared>,
     pub(crate) pipe: Arc<Pipe<E>>,
-    /// What came of the item.
+    /// The received part of the current item.
     partial: BytesMut,
-    /// Credit to be given before anything is taken.
+    /// Credit to grant on the first read.
     extra: u32,
 }
 
-/// What [`Intake::poll_item`] finds.
+/// The result of [`ItemReader::poll_item`].
 #[derive(Debug)]
-pub(crate) enum Item {
+pub(crate) enum NextItem {
     Whole(Bytes),
-    /// The peer has sent all, though the call goes on. What came behind the last item is with it.
+    /// The peer has finished sending, but the call is still open. Holds the bytes after the last item.
     Complete(Bytes),
-    /// The call has ended. What came behind the last item is with it.
+    /// The call has ended. Holds the bytes after the last item.
     Ended(Bytes),
-    /// More than is taken, of one item.
+    /// An item exceeds `max_call_bytes`.
     TooLarge,
 }
 
-impl<E> Intake<E> {
+impl<E> ItemReader<E> {
     pub(crate) fn new(shared: Arc<Shared>, pipe: Arc<Pipe<E>>, extra: u32) -> Self {
         Self { shared, pipe, partial: BytesMut::new(), extra }
     }
 
-    pub(crate) fn poll_item(&mut self, cx: &Context<'_>) -> Poll<Item> {
+    pub(crate) fn poll_item(&mut self, cx: &Context<'_>) -> Poll<NextItem> {
         if self.extra > 0 {
-            self.shared.give_credit(&self.pipe, std::mem::take(&mut self.extra));
+            self.give_credit(self.extra);
+            self.extra = 0;
         }
         loop {
             let Taken { bytes, ends_item, credit } = match ready!(self.pipe.poll_part(cx)) {
-                Next::Part(part) => part,
-                Next::Complete => return Poll::Ready(Item::Complete(std::mem::take(&mut self.partial).freeze())),
-                Next::Ended => return Poll::Ready(Item::Ended(std::mem::take(&mut self.partial).freeze())),
+                NextPart::Part(part) => part,
+                NextPart::Complete => {
+                    return Poll::Ready(NextItem::Complete(std::mem::take(&mut self.partial).freeze()));
+                }
+                NextPart::Ended => return Poll::Ready(NextItem::Ended(std::mem::take(&mut self.partial).freeze())),
             };
             if let Some(credit) = credit {
-                self.shared.give_credit(&self.pipe, credit);
+                self.give_credit(credit);
             }
             if self.partial.len() + bytes.len() > self.shared.config.max_call_bytes {
-                return Poll::Ready(Item::TooLarge);
+                return Poll::Ready(NextItem::TooLarge);
             }
             if ends_item && self.partial.is_empty() {
-                return Poll::Ready(Item::Whole(bytes));
+                return Poll::Ready(NextItem::Whole(bytes));
             }
             self.partial.extend_from_slice(&bytes);
             if ends_item {
-                return Poll::Ready(Item::Whole(std::mem::take(&mut self.partial).freeze()));
+                return Poll::Ready(NextItem::Whole(std::mem::take(&mut self.partial).freeze()));
             }
         }
     }
 
-    /// A whole body: `first`, and all that comes before the end, or before the peer has sent all.
-    pub(crate) async fn body(&mut self, first: &[u8]) -> Item {
+    /// Reads a whole body that starts with `first`.
+    pub(crate) async fn body(&mut self, first: &[u8]) -> NextItem {
         self.partial.extend_from_slice(first);
         loop {
             match poll_fn(|cx| self.poll_item(cx)).await {
-                // In a body there are no items.
-                Item::Whole(bytes) => self.partial = bytes.into(),
+                // Item boundaries mean nothing in a body.
+                NextItem::Whole(bytes) => self.partial = bytes.into(),
                 other => return other,
             }
         }
     }
+
+    fn give_credit(&self, bytes: u32) {
+        let pipe = &self.pipe;
+        self.shared.with(|state| {
+            if state.can_write(pipe.link) && !pipe.has_ended() {
+                state.batch.frames(|out| encode_credit(pipe.call, pipe.caller, bytes, out));
+            }
+        });
+    }
 }
 
-/// The call has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Over;
-
-/// Sends items, or parts of a body, under credit.
-pub(crate) struct Outflow<E> {
+/// Sends items, or parts of a body, as credit allows.
+pub(crate) struct ItemWriter<E> {
     shared: Arc<Shared>,
     pipe: Arc<Pipe<E>>,
-    /// What is left of an item of which a part was sent.
+    /// The remainder of a partly sent item.
     rest: Bytes,
 }
 
-impl<E> Outflow<E> {
+impl<E> ItemWriter<E> {
     pub(crate) const fn new(shared: Arc<Shared>, pipe: Arc<Pipe<E>>) -> Self {
         Self { shared, pipe, rest: Bytes::new() }
     }
 
-    /// The same for an item of the application.
-    pub(crate) async fn checked_item(&mut self, item: Bytes) -> Result<(), SendError> {
+    /// Sends an item. If cancelled, either nothing was sent or the remainder is sent before the next item.
+    pub(crate) async fn item(&mut self, mut item: Bytes) -> Result<(), SendError> {
         let limit = self.shared.config.max_call_bytes;
         if item.len() > limit {
             return Err(SendError::TooLarge { actual: item.len(), limit });
         }
-        self.item(item).await.map_err(|Over| SendError::Ended)
-    }
-
-    /// Sends a whole item. Dropped early, nothing was sent, or what is left goes out with the next one.
-    pub(crate) async fn item(&mut self, mut item: Bytes) -> Result<(), Over> {
         self.rest().await?;
-        // Nothing of it is sent before this is ready, and from then on the rest is kept.
-        self.part(&mut item, true).await?;
+        self.part(&mut item, DataFlags::END_ITEM).await?;
+        // Now that the item has begun, its remainder must survive cancellation.
         self.rest = item;
         self.rest().await
     }
 
-    /// Sends what is left of an item.
-    pub(crate) async fn rest(&mut self) -> Result<(), Over> {
+    /// Sends the remainder of a partly sent item.
+    pub(crate) async fn rest(&mut self) -> Result<(), SendError> {
         while !self.rest.is_empty() {
-            // What is sent is taken off in the same moment: dropped early, it is still the rest.
+            // `self.rest` changes only after a part is sent, which makes this cancel safe.
             let mut rest = self.rest.clone();
-            self.part(&mut rest, true).await?;
+            self.part(&mut rest, DataFlags::END_ITEM).await?;
             self.rest = rest;
         }
         Ok(())
     }
 
-    /// Sends parts of a body until no more is left of it than fits into one frame.
-    pub(crate) async fn all_but_last(&self, body: &mut Bytes) -> Result<(), Over> {
+    /// Sends parts of a body until the remainder fits into one frame.
+    pub(crate) async fn all_but_last(&self, body: &mut Bytes) -> Result<(), SendError> {
         while body.len() > MAX_CHUNK {
-            self.part(body, false).await?;
+            self.part(body, DataFlags::default()).await?;
         }
         Ok(())
     }
 
     /// Sends the last part of a caller's body, or the end of its stream.
-    pub(crate) async fn last(&self, mut body: Bytes) -> Result<(), Over> {
+    pub(crate) async fn last(&self, mut body: Bytes) -> Result<(), SendError> {
         loop {
-            let room = self.shared.call_room();
-            match self.shared.send_last(&self.pipe, &mut body) {
-                Sent::Done => return Ok(()),
-                Sent::Part => {}
-                Sent::Over => return Err(Over),
-                Sent::Full => room.await,
-                Sent::Dry => poll_fn(|cx| self.pipe.poll_credit(cx)).await,
+            self.part(&mut body, DataFlags::END).await?;
+            if body.is_empty() {
+                return Ok(());
             }
         }
     }
 
-    /// Sends one part of `bytes`, and advances it. Dropped early, nothing was sent.
-    async fn part(&self, bytes: &mut Bytes, item: bool) -> Result<(), Over> {
+    /// Sends one frame from the front of `bytes`, with the flag `end` if that empties it. Cancel safe.
+    async fn part(&self, bytes: &mut Bytes, end: DataFlags) -> Result<(), SendError> {
         loop {
-            let room = self.shared.call_room();
-            match self.shared.send_part(&self.pipe, bytes, item) {
-                Sent::Done | Sent::Part => return Ok(()),
-                Sent::Over => return Err(Over),
-                Sent::Full => room.await,
-                Sent::Dry => poll_fn(|cx| self.pipe.poll_credit(cx)).await,
+            let room = self.shared.call_room.notified();
+            match self.shared.with(|state| self.try_part(state, bytes, end))? {
+                PartSent::Yes => break,
+                PartSent::NoRoom => room.await,
+                PartSent::NoCredit => poll_fn(|cx| self.pipe.poll_credit(cx)).await,
             }
         }
+        if end.contains(DataFlags::END_ITEM) {
+            self.pipe.set_mid_item(!bytes.is_empty());
+        }
+        Ok(())
+    }
+
+    fn try_part(&self, state: &mut State, bytes: &mut Bytes, end: DataFlags) -> Result<PartSent, SendError> {
+        if !state.can_write(self.pipe.link) {
+            return Err(SendError::Ended);
+        }
+        if !state.has_call_room() {
+            return Ok(PartSent::NoRoom);
+        }
+        let len = self.pipe.spend(bytes.len().min(MAX_CHUNK)).ok_or(SendError::Ended)?;
+        if len == 0 && !bytes.is_empty() {
+            return Ok(PartSent::NoCredit);
+        }
+        let side = if self.pipe.caller { DataFlags::CALLER } else { DataFlags::default() };
+        let flags = if len == bytes.len() { side.with(end) } else { side };
+        state.batch.frames(|out| Data { call: self.pipe.call, flags, body: &bytes[..len] }.encode(out));
+        bytes.advance(len);
+        Ok(PartSent::Yes)
     }
 }
 
-/// Splits off the first bytes.
-pub(crate) fn advance(bytes: &mut Bytes, by: usize) {
-    bytes.advance(by.min(bytes.len()));
+enum PartSent {
+    Yes,
+    NoRoom,
+    NoCredit,
 }

@@ -1,10 +1,13 @@
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
+use sinew_link::{Address, DialError, LinkError};
+use sinew_wire::{DecodeError, Limit, Refusal, RefusedRun};
 
 use super::*;
 
-/// Says with all its causes what it says alone, and no word twice.
+/// Asserts that no source repeats a text from earlier in the error chain.
 fn says_it_once(error: &dyn std::error::Error) {
     let mut text = error.to_string();
     assert!(!text.is_empty(), "{error:?}");

@@ -1,4 +1,3 @@
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,17 +6,22 @@ use serde::de::DeserializeOwned;
 use sinew_wire::{Announce, CachePolicy, Serve};
 
 use crate::client::Client;
-use crate::serve::execute;
-use crate::serve::procedure::{Procedure, Start};
-use crate::serve::{IntoResponse, Request, Response, Serving};
-use crate::shared::Offer;
-use crate::{AnnounceError, AppError, Service};
+use crate::error::calls::AppError;
+use crate::error::services::AnnounceError;
+use crate::serve::execute::spawner;
+use crate::serve::procedure::{Procedure, Spawn};
+use crate::serve::request::Request;
+use crate::serve::response::{IntoResponse, Response};
+use crate::serve::serving::Serving;
+use crate::services::announcement::Service;
+use crate::services::lease::Offer;
 
 /// Calls of a procedure that run at once by default.
 const CONCURRENCY: u32 = 64;
 
 impl Client {
-    /// Begins to serve a procedure: who calls its name, anywhere in the realm, reaches one of those who serve it.
+    /// Returns a builder for serving a procedure. A call from anywhere in the realm reaches one of the providers of its
+    /// name.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::AnnounceError> {
@@ -40,7 +44,7 @@ impl Client {
     }
 }
 
-/// How a procedure is to be served. From [`Client::serve`].
+/// The options of a procedure. Created by [`Client::serve`].
 #[must_use = "does nothing until it has a handler"]
 pub struct ServeBuilder {
     client: Client,
@@ -59,26 +63,26 @@ impl ServeBuilder {
         self
     }
 
-    /// How long the node keeps it without hearing of this client: as [`Service::ttl`].
+    /// The lease's time to live. See [`Service::ttl`].
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.service = self.service.ttl(ttl);
         self
     }
 
-    /// Adds a pair of what callers may want to know: as [`Service::metadata`].
+    /// Adds a key and value that lookups return. See [`Service::metadata`].
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.service = self.service.metadata(key, value);
         self
     }
 
-    /// To execute a call twice does no harm: nodes may try it again although it may have been executed.
+    /// Marks the procedure as safe to execute twice, so that nodes retry a call even if it may have been executed.
     pub const fn idempotent(mut self) -> Self {
         self.procedure.idempotent = true;
         self
     }
 
-    /// Lets the nodes of callers keep results, and has equal calls that are under way at the same time executed once. Of two calls
-    /// with the same argument, and the same values of the headers named, the second one gets the result of the first.
+    /// Lets the callers' nodes cache results, and merge equal calls that run at the same time. Calls are equal if they
+    /// have the same argument and the same values of the headers in `vary`.
     ///
     /// ```
     /// use sinew_client::CachePolicy;
@@ -99,12 +103,12 @@ impl ServeBuilder {
 
     /// Serves calls of one argument and one result.
     ///
-    /// Each call runs in a task of its own. Its future is dropped when the call is cancelled, when its deadline passes, and when
-    /// the connection is lost. A panic is the result of the call, and the procedure goes on. A caller that takes a stream gets
-    /// the result as its only item; one that sends a stream is refused.
+    /// Each call runs in a task. Its future is dropped when the call is cancelled, its deadline passes or the
+    /// connection is lost. A panic fails only that call. A caller that expects a stream gets the result as its only
+    /// item, and a caller that sends a stream is refused.
     ///
-    /// Waits for the node to take it, and while the client is not connected. After a reconnect it is announced anew. Cancel safe:
-    /// dropped early, nothing stays announced.
+    /// Waits for a connection and for the node's confirmation. The procedure is announced again after each reconnect.
+    /// Cancel safe.
     ///
     /// # Errors
     /// As [`Client::announce`].
@@ -114,10 +118,11 @@ impl ServeBuilder {
         Fut: Future<Output = Result<R, AppError>> + Send + 'static,
         R: IntoResponse + 'static,
     {
-        self.serve(false, execute::start(handler)).await
+        let start = spawner(self.client.shared(), handler);
+        self.serve(false, start).await
     }
 
-    /// As [`ServeBuilder::handler`], with something that all calls share: each gets a clone.
+    /// Like [`ServeBuilder::handler`], but passes a clone of `shared` to each call.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::AnnounceError> {
@@ -151,9 +156,9 @@ impl ServeBuilder {
         self.handler(move |request| handler(shared.clone(), request)).await
     }
 
-    /// Serves calls with streams: [`Request::items`] is what the caller sends, [`Request::sender`] what it gets. Callers without
-    /// streams are served too: their argument is [`Request::body`], and their result what the handler returns. For a caller that
-    /// takes a stream, what the handler returns is one more item, unless it is empty.
+    /// Serves streaming calls: read from [`Request::items`] and write to [`Request::sender`]. If the caller expects a
+    /// stream, a non-empty return value becomes its last item. Plain calls work too, with the argument in
+    /// [`Request::body`] and the return value as the result.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::AnnounceError> {
@@ -171,7 +176,7 @@ impl ServeBuilder {
     /// # }
     /// ```
     ///
-    /// All else is as in [`ServeBuilder::handler`].
+    /// Otherwise it behaves like [`ServeBuilder::handler`].
     ///
     /// # Errors
     /// As [`Client::announce`].
@@ -181,10 +186,11 @@ impl ServeBuilder {
         Fut: Future<Output = Result<R, AppError>> + Send + 'static,
         R: IntoResponse + 'static,
     {
-        self.serve(true, execute::start(handler)).await
+        let start = spawner(self.client.shared(), handler);
+        self.serve(true, start).await
     }
 
-    /// As [`ServeBuilder::stream_handler`], with something that all calls share: each gets a clone.
+    /// Like [`ServeBuilder::stream_handler`], but passes a clone of `shared` to each call.
     ///
     /// # Errors
     /// As [`Client::announce`].
@@ -198,10 +204,10 @@ impl ServeBuilder {
         self.stream_handler(move |request| handler(shared.clone(), request)).await
     }
 
-    /// Serves calls that take and give JSON: [`Client::call_typed`]. An argument that is not what was expected is answered by
-    /// application error 400.
+    /// Serves calls with a JSON argument and result, as made by [`Client::call_typed`]. An argument that cannot be
+    /// parsed gets application error 400.
     ///
-    /// All else is as in [`ServeBuilder::handler`].
+    /// Otherwise it behaves like [`ServeBuilder::handler`].
     ///
     /// # Errors
     /// As [`Client::announce`].
@@ -219,7 +225,7 @@ impl ServeBuilder {
         self.handler(handler).await
     }
 
-    /// As [`ServeBuilder::typed_handler`], with something that all calls share: each gets a clone.
+    /// Like [`ServeBuilder::typed_handler`], but passes a clone of `shared` to each call.
     ///
     /// # Errors
     /// As [`Client::announce`].
@@ -234,25 +240,18 @@ impl ServeBuilder {
         self.typed_handler(move |request| handler(shared.clone(), request)).await
     }
 
-    async fn serve(self, streams: bool, start: Start) -> Result<Serving, AnnounceError> {
+    async fn serve(self, streams: bool, start: Spawn) -> Result<Serving, AnnounceError> {
         let Announce { lease, name, ttl_ms, metadata } = self.service.check()?;
         let serve = Serve { lease, name, ttl_ms, metadata, procedure: self.procedure };
         serve.validate().map_err(AnnounceError::Metadata)?;
         let procedure = Arc::new(Procedure::new(serve.procedure.concurrency, streams, start));
         let offer = Offer::Procedure(serve, Arc::clone(&procedure));
         let (lease, answer) = self.client.shared().offer(offer).await?;
-        // From here on dropping it withdraws.
-        let serving = Serving { lease, procedure, handle: Arc::clone(self.client.handle()) };
+        // Created before the wait, so that cancellation withdraws the lease.
+        let serving = Serving { lease, procedure, client: self.client.clone() };
         answer.await.unwrap_or(Err(AnnounceError::Closed))?;
         Ok(serving)
     }
 }
 
-impl fmt::Debug for ServeBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServeBuilder")
-            .field("service", &self.service)
-            .field("procedure", &self.procedure)
-            .finish_non_exhaustive()
-    }
-}
+debug_fields!(ServeBuilder, service, procedure);

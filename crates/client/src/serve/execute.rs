@@ -12,79 +12,83 @@ use futures::FutureExt;
 use sinew_wire::call::{Flags, MAX_CHUNK, Reply, Status, refused_body};
 use sinew_wire::{Headers, Limit, MAX_TEXT, Refusal};
 
-use crate::AppError;
-use crate::calls::{Intake, Item, Outflow, Over};
-use crate::serve::procedure::{Incoming, Procedure, Served, Start, Stop};
+use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
+use crate::clock::wait_for;
+use crate::error::calls::AppError;
+use crate::serve::procedure::{IncomingCall, Procedure, ProviderPipe, ServeEnd, Spawn};
 use crate::serve::request::Request;
-use crate::serve::{IntoResponse, Response};
-use crate::shared::{Sent, Shared};
+use crate::serve::response::{IntoResponse, Response};
+use crate::state::{Shared, State};
 
-/// Code of the application error that answers a call whose result may not be sent. An error of the application says
-/// to callers of every version that the procedure was executed.
+/// The application error code for an oversized result. An application error is used because callers of every version
+/// read it as "executed".
 const TOO_LARGE: u16 = 413;
 
-/// Makes of a handler what starts the tasks that run it.
-pub(crate) fn start<F, Fut, R>(handler: F) -> Start
+/// Returns a function that spawns a worker task for `handler`.
+pub(crate) fn spawner<F, Fut, R>(shared: &Arc<Shared>, handler: F) -> Spawn
 where
     F: Fn(Request) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<R, AppError>> + Send + 'static,
     R: IntoResponse + 'static,
 {
     let handler = Arc::new(handler);
-    Box::new(move |procedure, shared, call| {
+    // Weak, because the shared state owns the procedure.
+    let shared = Arc::downgrade(shared);
+    Box::new(move |procedure, call| {
+        let Some(shared) = shared.upgrade() else { return };
         tokio::spawn(work(Arc::clone(&handler), procedure, shared, call));
     })
 }
 
-/// Executes a call, and those that wait by then.
-async fn work<F, Fut, R>(handler: Arc<F>, procedure: Arc<Procedure>, shared: Arc<Shared>, first: Incoming)
+/// Executes `first`, then queued calls until there are none.
+async fn work<F, Fut, R>(handler: Arc<F>, procedure: Arc<Procedure>, shared: Arc<Shared>, first: IncomingCall)
 where
     F: Fn(Request) -> Fut,
     Fut: Future<Output = Result<R, AppError>>,
     R: IntoResponse + 'static,
 {
-    let mut working = Working { procedure: &procedure, done: false };
+    let mut working = WorkerGuard { procedure: &procedure, done: false };
     let mut next = Some(first);
     while let Some(call) = next {
         let pipe = Arc::clone(&call.pipe);
         let done = execute(&*handler, &shared, call).await;
         answer(&shared, &procedure, &pipe, done).await;
-        pipe.end(Stop::Answered);
-        // Handlers that never wait must not keep the tasks beside this one from their turn.
+        pipe.end(ServeEnd::Answered);
+        // Handlers that never wait must not starve other tasks.
         tokio::task::consume_budget().await;
         next = procedure.next();
     }
     working.done = true;
 }
 
-/// Gives back the place of a task that ends in another way than by its end: a handler may panic where it is dropped.
-struct Working<'a> {
+/// Releases a worker's slot if its task dies, as it does when a handler's destructor panics.
+struct WorkerGuard<'a> {
     procedure: &'a Procedure,
     done: bool,
 }
 
-impl Drop for Working<'_> {
+impl Drop for WorkerGuard<'_> {
     fn drop(&mut self) {
         if !self.done {
-            // A call that waits is lost with the task. Its node ends it at its deadline.
+            // Queued calls are lost with the task. The node ends them at their deadlines.
             while self.procedure.next().is_some() {}
         }
     }
 }
 
-/// What became of a call that was executed.
-enum Done {
+/// The outcome of running a handler.
+enum Execution {
     Result(Response),
     Error(AppError),
     Panicked(String),
     TooLarge,
-    /// The call had ended before the handler had.
+    /// The call ended while the handler was running.
     Stopped,
-    /// The call had ended before the handler had begun.
+    /// The call ended before the handler started.
     NotBegun,
 }
 
-async fn execute<F, Fut, R>(handler: &F, shared: &Arc<Shared>, call: Incoming) -> Done
+async fn execute<F, Fut, R>(handler: &F, shared: &Arc<Shared>, call: IncomingCall) -> Execution
 where
     F: Fn(Request) -> Fut,
     Fut: Future<Output = Result<R, AppError>>,
@@ -92,7 +96,7 @@ where
 {
     let pipe = Arc::clone(&call.pipe);
     if pipe.has_ended() {
-        return Done::NotBegun;
+        return Execution::NotBegun;
     }
     let request = match request(shared, call).await {
         Ok(request) => request,
@@ -103,24 +107,24 @@ where
     poll_fn(|cx| {
         if let Poll::Ready(result) = handling.as_mut().poll(cx) {
             return Poll::Ready(match result {
-                Ok(Ok(response)) => Done::Result(response),
-                Ok(Err(error)) => Done::Error(error),
-                Err(panic) => Done::Panicked(panic_text(&*panic)),
+                Ok(Ok(response)) => Execution::Result(response),
+                Ok(Err(error)) => Execution::Error(error),
+                Err(panic) => Execution::Panicked(panic_text(&*panic)),
             });
         }
-        pipe.poll_ended(cx).map(|()| Done::Stopped)
+        pipe.poll_ended(cx).map(|()| Execution::Stopped)
     })
     .await
 }
 
-/// Takes what is left of the argument.
-async fn request(shared: &Arc<Shared>, mut call: Incoming) -> Result<Request, Done> {
+/// Receives the rest of the argument and builds the request.
+async fn request(shared: &Arc<Shared>, mut call: IncomingCall) -> Result<Request, Execution> {
     if call.flags.contains(Flags::MORE) && !call.flags.contains(Flags::ITEMS_IN) {
-        let mut intake = Intake::new(Arc::clone(shared), Arc::clone(&call.pipe), call.extra_credit);
-        match intake.body(&call.body).await {
-            Item::Complete(body) => call.body = body,
-            Item::TooLarge => return Err(Done::TooLarge),
-            Item::Ended(_) | Item::Whole(_) => return Err(Done::NotBegun),
+        let mut reader = ItemReader::new(Arc::clone(shared), Arc::clone(&call.pipe), call.extra_credit);
+        match reader.body(&call.body).await {
+            NextItem::Complete(body) => call.body = body,
+            NextItem::TooLarge => return Err(Execution::TooLarge),
+            NextItem::Ended(_) | NextItem::Whole(_) => return Err(Execution::NotBegun),
         }
     }
     Ok(Request::new(shared, call))
@@ -129,28 +133,20 @@ async fn request(shared: &Arc<Shared>, mut call: Incoming) -> Result<Request, Do
 fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    let mut text = text.unwrap_or("without a text").to_owned();
-    truncate(&mut text);
-    text
-}
-
-fn truncate(text: &mut String) {
-    let mut end = text.len().min(MAX_TEXT);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.truncate(end);
+    let text = text.unwrap_or("without a text");
+    let end = (0..=MAX_TEXT).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    text[..end].to_owned()
 }
 
 /// A reply that is about to be sent.
-struct Draft {
+struct PendingReply {
     status: Status,
     code: u16,
     headers: Bytes,
     body: Bytes,
 }
 
-impl Draft {
+impl PendingReply {
     fn failure(status: Status, code: u16, body: impl Into<Bytes>) -> Self {
         Self { status, code, headers: Bytes::new(), body: body.into() }
     }
@@ -161,79 +157,86 @@ impl Draft {
         Self::failure(Status::Refused, 0, refused_body(&refusal))
     }
 
-    /// The handler has begun, and something of the call is larger than `limit`.
+    /// A result, error body or item exceeds `limit`, after the handler has started.
     fn too_large(what: &str, limit: usize) -> Self {
         let text = format!("{what}, and its provider allows {limit} (max_call_bytes)");
         Self::failure(Status::Application, TOO_LARGE, text)
     }
 }
 
-/// Tells the caller what became of its call.
-async fn answer(shared: &Arc<Shared>, procedure: &Procedure, pipe: &Arc<Served>, done: Done) {
+/// Sends the reply for an outcome.
+async fn answer(shared: &Arc<Shared>, procedure: &Procedure, pipe: &Arc<ProviderPipe>, done: Execution) {
     let limit = shared.config.max_call_bytes;
-    let mut draft = match done {
-        Done::Result(_) if pipe.is_cut() => {
-            Draft::failure(Status::Unknown, 0, "the handler has ended in the middle of an item")
+    let mut pending = match done {
+        Execution::Result(_) if pipe.is_mid_item() => {
+            PendingReply::failure(Status::Unknown, 0, "the handler has ended in the middle of an item")
         }
-        Done::Result(response) => {
-            Draft { status: Status::Ok, code: 0, headers: response.headers.freeze(), body: response.body }
+        Execution::Result(response) => {
+            PendingReply { status: Status::Ok, code: 0, headers: response.headers.freeze(), body: response.body }
         }
-        Done::Error(error) => Draft::failure(Status::Application, error.code, error.body),
-        Done::Panicked(text) => Draft::failure(Status::Panicked, 0, text),
-        Done::TooLarge => Draft::refused_argument(limit),
-        Done::Stopped => return stopped(shared, procedure, pipe, true).await,
-        Done::NotBegun => return stopped(shared, procedure, pipe, false).await,
+        Execution::Error(error) => PendingReply::failure(Status::Application, error.code, error.body),
+        Execution::Panicked(text) => PendingReply::failure(Status::Panicked, 0, text),
+        Execution::TooLarge => PendingReply::refused_argument(limit),
+        Execution::Stopped => return stopped(shared, procedure, pipe, true).await,
+        Execution::NotBegun => return stopped(shared, procedure, pipe, false).await,
     };
-    if draft.body.len() > limit {
-        let (bytes, code) = (draft.body.len(), draft.code);
-        let what = match draft.status {
+    if pending.body.len() > limit {
+        let (bytes, code) = (pending.body.len(), pending.code);
+        let what = match pending.status {
             Status::Application => format!("application error {code} has {bytes} bytes of details"),
             _ => format!("the result is {bytes} bytes long"),
         };
-        draft = Draft::too_large(&what, limit);
+        pending = PendingReply::too_large(&what, limit);
     }
-    if draft.body.len() > MAX_CHUNK {
-        let outflow = Outflow::new(Arc::clone(shared), Arc::clone(pipe));
-        if outflow.all_but_last(&mut draft.body).await == Err(Over) {
+    if pending.body.len() > MAX_CHUNK {
+        let writer = ItemWriter::new(Arc::clone(shared), Arc::clone(pipe));
+        if writer.all_but_last(&mut pending.body).await.is_err() {
             return stopped(shared, procedure, pipe, true).await;
         }
     }
-    reply(shared, procedure, pipe, &draft).await;
+    reply(shared, procedure, pipe, &pending).await;
 }
 
-/// Tells the caller that its call was stopped, if it does not know.
-async fn stopped(shared: &Shared, procedure: &Procedure, pipe: &Served, begun: bool) {
-    let draft = match pipe.take_end() {
-        Some(Stop::Late) => Draft::failure(Status::TimedOut, begun.into(), ""),
-        Some(Stop::TooLarge) => {
-            Draft::too_large("an item of the caller's stream is longer", shared.config.max_call_bytes)
+/// Replies to a stopped call, if its caller still waits.
+async fn stopped(shared: &Shared, procedure: &Procedure, pipe: &ProviderPipe, begun: bool) {
+    let pending = match pipe.take_end() {
+        Some(ServeEnd::TimedOut) => PendingReply::failure(Status::TimedOut, begun.into(), ""),
+        Some(ServeEnd::TooLarge) => {
+            PendingReply::too_large("an item of the caller's stream is longer", shared.config.max_call_bytes)
         }
-        Some(Stop::Withdrawn) => {
+        Some(ServeEnd::Withdrawn) => {
             let status = if begun { Status::Unknown } else { Status::NotSent };
-            Draft::failure(status, 0, "its provider does not serve it any more")
+            PendingReply::failure(status, 0, "its provider does not serve it any more")
         }
-        Some(Stop::Answered | Stop::Cancelled | Stop::Lost) | None => return,
+        Some(ServeEnd::Answered | ServeEnd::Cancelled | ServeEnd::Lost) | None => return,
     };
-    reply(shared, procedure, pipe, &draft).await;
+    reply(shared, procedure, pipe, &pending).await;
 }
 
-async fn reply(shared: &Shared, procedure: &Procedure, pipe: &Served, draft: &Draft) {
+async fn reply(shared: &Shared, procedure: &Procedure, pipe: &ProviderPipe, pending: &PendingReply) {
     let reply = Reply {
         call: pipe.call,
-        status: draft.status,
-        code: draft.code,
-        // This one does not count any more.
+        status: pending.status,
+        code: pending.code,
+        // Excludes this call.
         load: procedure.open_calls().saturating_sub(1).try_into().unwrap_or(u32::MAX),
         retry_after_ms: 0,
         health: procedure.health(),
-        headers: Headers::decode(&draft.headers).unwrap_or_default(),
-        body: &draft.body,
+        headers: Headers::decode(&pending.headers).unwrap_or_default(),
+        body: &pending.body,
     };
-    loop {
-        let room = shared.call_room();
-        if shared.reply_call(pipe, &reply) != Sent::Full {
-            return;
+    let send = |state: &mut State| {
+        if !state.can_write(pipe.link) {
+            return Some(());
         }
-        room.await;
-    }
+        if !state.has_call_room() {
+            return None;
+        }
+        // The entry is gone if the call was cancelled or has expired.
+        if state.serving.open.remove(&pipe.call).is_some() {
+            state.batch.frames(|out| reply.encode(out));
+        }
+        Some(())
+    };
+    wait_for(&shared.call_room, || shared.with(send)).await;
 }

@@ -1,16 +1,14 @@
 //! Remote calls, from the provider's side.
 
-mod builder;
-mod execute;
-mod procedure;
-mod request;
-mod response;
-mod serving;
+pub(crate) mod builder;
+pub(crate) mod dispatch;
+pub(crate) mod execute;
+pub(crate) mod procedure;
+pub(crate) mod request;
+pub(crate) mod response;
+pub(crate) mod serving;
 
 pub use builder::ServeBuilder;
 pub use request::{ItemSender, Items, Request};
 pub use response::{IntoResponse, Response};
 pub use serving::Serving;
-
-pub(crate) use procedure::{Admitted, Incoming, Procedure, Served, Stop};
-pub(crate) use request::WINDOW;

@@ -1,93 +1,93 @@
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_wire::call::Flags;
-use sinew_wire::{PeerId, ProviderHealth};
+use sinew_wire::{Control, PeerId, ProviderHealth};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::calls::Pipe;
-use crate::shared::Shared;
+use crate::calls::pipe::Pipe;
+use crate::clock::wait_for;
 
 /// A call as its provider sees it.
-pub(crate) type Served = Pipe<Stop>;
+pub(crate) type ProviderPipe = Pipe<ServeEnd>;
 
 /// How a call has ended for its provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum ServeEnd {
     /// It was answered.
     Answered,
-    /// The caller does not want it any more.
+    /// The caller cancelled it.
     Cancelled,
-    /// With the link.
+    /// The link was lost.
     Lost,
-    /// Its time is up.
-    Late,
-    /// The application does not serve it any more.
+    /// Its deadline has passed.
+    TimedOut,
+    /// The application withdrew the procedure.
     Withdrawn,
-    /// An item of its stream is larger than this client takes.
+    /// An item from the caller exceeds `max_call_bytes`.
     TooLarge,
 }
 
 /// A call to be executed.
 #[derive(Debug)]
-pub(crate) struct Incoming {
-    pub(crate) pipe: Arc<Served>,
+pub(crate) struct IncomingCall {
+    pub(crate) pipe: Arc<ProviderPipe>,
     pub(crate) flags: Flags,
     pub(crate) until: Instant,
     pub(crate) caller: PeerId,
-    /// What the caller may send, once somebody takes it, beyond what it may at first.
+    /// Credit beyond the initial window, granted when the handler starts reading.
     pub(crate) extra_credit: u32,
     pub(crate) headers: Bytes,
     /// The argument, or the first part of it.
     pub(crate) body: Bytes,
 }
 
-/// What starts the task that executes a call, and those after it.
-pub(crate) type Start = Box<dyn Fn(Arc<Procedure>, Arc<Shared>, Incoming) + Send + Sync>;
+/// Spawns a worker task with its first call.
+pub(crate) type Spawn = Box<dyn Fn(Arc<Procedure>, IncomingCall) + Send + Sync>;
 
 /// A procedure that is served here, and its calls.
 pub(crate) struct Procedure {
     concurrency: usize,
-    /// Whether its handler knows what to do with a caller's stream.
+    /// Whether the handler accepts a stream from the caller.
     pub(crate) streams: bool,
     health: AtomicU8,
-    calls: Mutex<Calls>,
-    /// Wakes those who wait until it has no calls.
+    calls: Mutex<ActiveCalls>,
+    /// Notified when the last call ends.
     idle: Notify,
-    start: Start,
+    start: Spawn,
 }
 
 #[derive(Debug, Default)]
-struct Calls {
+struct ActiveCalls {
     running: usize,
-    /// As many as may run: more than that, the node has to keep.
-    waiting: VecDeque<Incoming>,
+    /// Holds at most `concurrency` calls. The node queues any more.
+    waiting: VecDeque<IncomingCall>,
 }
 
-impl Calls {
+impl ActiveCalls {
     fn count(&self) -> usize {
         self.running + self.waiting.len()
     }
 }
 
-/// What is to be done with a call that has come.
+/// The result of [`Procedure::admit`].
 #[derive(Debug)]
 pub(crate) enum Admitted {
-    /// [`Procedure::start`] it.
-    Start(Incoming),
-    /// Nothing: it waits.
+    /// Pass the call to [`Procedure::start`].
+    Spawn(IncomingCall),
+    /// The call was queued.
     Waits,
-    /// There are too many.
+    /// The queue is full.
     Overloaded,
 }
 
 impl Procedure {
-    pub(crate) fn new(concurrency: u32, streams: bool, start: Start) -> Self {
+    pub(crate) fn new(concurrency: u32, streams: bool, start: Spawn) -> Self {
         Self {
             concurrency: concurrency as usize,
             streams,
@@ -98,30 +98,30 @@ impl Procedure {
         }
     }
 
-    /// How it is, by the application's word.
+    /// The health that the application has set.
     pub(crate) fn health(&self) -> ProviderHealth {
         ProviderHealth::try_from(self.health.load(Ordering::Relaxed)).unwrap_or_default()
     }
 
-    /// Whether that is something new.
+    /// Returns whether the health changed.
     pub(crate) fn set_health(&self, health: ProviderHealth) -> bool {
         self.health.swap(health as u8, Ordering::Relaxed) != health as u8
     }
 
-    /// Calls that are executed, or wait for it.
+    /// The number of running and queued calls.
     pub(crate) fn open_calls(&self) -> usize {
         self.calls.lock().count()
     }
 
-    /// A call has come.
-    pub(crate) fn admit(&self, call: Incoming) -> Admitted {
+    /// Starts, queues or refuses an incoming call.
+    pub(crate) fn admit(&self, call: IncomingCall) -> Admitted {
         let mut calls = self.calls.lock();
         if calls.running < self.concurrency {
             calls.running += 1;
-            return Admitted::Start(call);
+            return Admitted::Spawn(call);
         }
         if calls.waiting.len() >= self.concurrency {
-            // The node has given their places to others. No task may have come to see that they have ended.
+            // The node has already reused the slots of ended calls, which no worker may have removed yet.
             calls.waiting.retain(|waiting| !waiting.pipe.has_ended());
         }
         if calls.waiting.len() < self.concurrency {
@@ -132,12 +132,12 @@ impl Procedure {
     }
 
     /// Starts the task that executes a call that was admitted.
-    pub(crate) fn start(self: &Arc<Self>, shared: &Arc<Shared>, call: Incoming) {
-        (self.start)(Arc::clone(self), Arc::clone(shared), call);
+    pub(crate) fn start(self: &Arc<Self>, call: IncomingCall) {
+        (self.start)(Arc::clone(self), call);
     }
 
-    /// A task is done with its call: the next one, if there is one. Otherwise the task has to end.
-    pub(crate) fn next(&self) -> Option<Incoming> {
+    /// Returns a worker's next call. After `None` the worker must exit.
+    pub(crate) fn next(&self) -> Option<IncomingCall> {
         let mut calls = self.calls.lock();
         if let Some(next) = calls.waiting.pop_front() {
             return Some(next);
@@ -153,30 +153,49 @@ impl Procedure {
 
     /// Waits until there are no calls. Cancel safe.
     pub(crate) async fn idle(&self) {
-        loop {
-            // Made before the calls are counted: it hears every later `notify_waiters`.
-            let notified = self.idle.notified();
-            if self.open_calls() == 0 {
-                return;
-            }
-            notified.await;
-        }
+        wait_for(&self.idle, || (self.open_calls() == 0).then_some(())).await;
     }
 }
 
-impl fmt::Debug for Procedure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Procedure").field("concurrency", &self.concurrency).finish_non_exhaustive()
+debug_fields!(Procedure, concurrency);
+
+/// The served procedures by lease number, and their open calls by the node's call number.
+#[derive(Debug, Default)]
+pub(crate) struct ServedTable {
+    pub(crate) procedures: HashMap<u32, Arc<Procedure>>,
+    pub(crate) open: HashMap<u64, ServedEntry>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ServedEntry {
+    pub(crate) pipe: Arc<ProviderPipe>,
+    pub(crate) lease: u32,
+    pub(crate) until: Instant,
+}
+
+impl ServedTable {
+    /// The frames that report unhealthy procedures to a new node.
+    pub(crate) fn health_frames(&self) -> impl Iterator<Item = Control> {
+        let healths = self.procedures.iter().map(|(lease, procedure)| (*lease, procedure.health()));
+        healths
+            .filter(|(_, health)| *health != ProviderHealth::Good)
+            .map(|(lease, health)| Control::ServeHealth { lease, health })
+    }
+
+    /// Ends all calls, because the link was lost.
+    pub(crate) fn abandon(&mut self) {
+        for call in self.open.drain().map(|(_, call)| call) {
+            call.pipe.end(ServeEnd::Lost);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::calls::Pipe;
 
-    fn call(number: u64) -> Incoming {
-        Incoming {
+    fn call(number: u64) -> IncomingCall {
+        IncomingCall {
             pipe: Arc::new(Pipe::new(number, 1, false, 0, 0)),
             flags: Flags::default(),
             until: Instant::now(),
@@ -189,16 +208,16 @@ mod tests {
 
     #[test]
     fn what_was_cancelled_while_it_waited_takes_no_place() {
-        let procedure = Procedure::new(2, false, Box::new(|_, _, _| {}));
-        assert!(matches!(procedure.admit(call(0)), Admitted::Start(_)));
-        assert!(matches!(procedure.admit(call(1)), Admitted::Start(_)));
+        let procedure = Procedure::new(2, false, Box::new(|_, _| {}));
+        assert!(matches!(procedure.admit(call(0)), Admitted::Spawn(_)));
+        assert!(matches!(procedure.admit(call(1)), Admitted::Spawn(_)));
         let waiting = [call(2), call(3)];
         let pipes = waiting.each_ref().map(|call| Arc::clone(&call.pipe));
         for call in waiting {
             assert!(matches!(procedure.admit(call), Admitted::Waits));
         }
         assert!(matches!(procedure.admit(call(4)), Admitted::Overloaded));
-        pipes[0].end(Stop::Cancelled);
+        pipes[0].end(ServeEnd::Cancelled);
         assert!(matches!(procedure.admit(call(5)), Admitted::Waits));
         assert!(matches!(procedure.admit(call(6)), Admitted::Overloaded));
         let next = [procedure.next(), procedure.next()].map(|call| call.expect("waits").pipe.call);

@@ -2,9 +2,9 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use sinew_wire::{DecodeError, encode_header};
 
-use crate::AppError;
+use crate::error::calls::AppError;
 
-/// What a handler returns: bytes, with headers if it has any to give.
+/// A handler's result: a body and optional headers.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Response {
@@ -19,15 +19,15 @@ impl Response {
         Self { body: body.into(), headers: BytesMut::new() }
     }
 
-    /// A result that is JSON: see [`Request::json`](crate::Request::json).
+    /// A JSON result. See [`Request::json`](crate::Request::json) for an example.
     ///
     /// # Errors
-    /// The value can't be written as JSON, such as a map whose keys are not texts.
+    /// Serialization failed, as it does for a map with compound keys.
     pub fn json<T: Serialize + ?Sized>(result: &T) -> Result<Self, AppError> {
         Ok(Self::new(serde_json::to_vec(result)?))
     }
 
-    /// Adds a header, of the size of those of calls.
+    /// Adds a header, within the limits of [`CallBuilder::header`](crate::CallBuilder::header).
     ///
     /// # Errors
     /// The key is empty or too long, or the headers are too large together.
@@ -37,9 +37,9 @@ impl Response {
     }
 }
 
-/// What handlers may return in place of a [`Response`].
+/// A type that handlers may return in place of a [`Response`].
 pub trait IntoResponse {
-    /// The response.
+    /// Converts the value.
     fn into_response(self) -> Response;
 }
 
@@ -49,7 +49,7 @@ impl IntoResponse for Response {
     }
 }
 
-/// Nothing: an empty result, or after a stream no further item.
+/// An empty result. After a stream it adds no item.
 impl IntoResponse for () {
     fn into_response(self) -> Response {
         Response::default()

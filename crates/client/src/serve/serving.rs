@@ -1,21 +1,20 @@
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_wire::ProviderHealth;
+use sinew_wire::{Control, ProviderHealth};
 
-use crate::AnnounceError;
-use crate::client::Handle;
-use crate::serve::Procedure;
-use crate::shared::Lease;
+use crate::client::Client;
+use crate::error::services::AnnounceError;
+use crate::serve::procedure::Procedure;
+use crate::services::lease::Lease;
 
-/// A procedure that is served. Dropping it withdraws it at once, and ends the calls that are open; it keeps the client
-/// connected.
+/// A procedure being served. It keeps the client connected. Dropping it withdraws the procedure and ends its open
+/// calls.
 #[must_use = "dropping it withdraws the procedure"]
 pub struct Serving {
     pub(crate) lease: Arc<Lease>,
     pub(crate) procedure: Arc<Procedure>,
-    pub(crate) handle: Arc<Handle>,
+    pub(crate) client: Client,
 }
 
 impl Serving {
@@ -24,45 +23,48 @@ impl Serving {
         self.lease.name()
     }
 
-    /// The time to live that the node has granted, as of the last time it said so.
+    /// The time to live that the node last granted.
     pub fn ttl(&self) -> Duration {
         self.lease.ttl()
     }
 
-    /// Whether the node holds the lease, as far as is known: as
-    /// [`Announcement::is_announced`](crate::Announcement::is_announced).
+    /// Whether the node holds the lease. See [`Announcement::is_announced`](crate::Announcement::is_announced).
     pub fn is_announced(&self) -> bool {
         self.lease.is_active()
     }
 
-    /// Calls that are executed now, or wait for it here.
+    /// The number of calls that are running or queued in this process.
     pub fn open_calls(&self) -> usize {
         self.procedure.open_calls()
     }
 
-    /// Tells the nodes how it is: callers choose others while it is [`ProviderHealth::Degraded`], and don't call it while it is
-    /// [`ProviderHealth::Down`].
+    /// Reports the provider's health. Nodes prefer other providers while it is [`ProviderHealth::Degraded`], and send
+    /// no calls while it is [`ProviderHealth::Down`].
     pub fn health(&self, health: ProviderHealth) {
         if self.procedure.set_health(health) {
-            self.handle.shared().tell_health(self.lease.number(), health);
+            let lease = self.lease.number;
+            self.client.shared().with(|state| {
+                if state.leases.contains_key(&lease) {
+                    state.send_if_up(&Control::ServeHealth { lease, health });
+                }
+            });
         }
     }
 
-    /// Waits until it is announced no longer, and nobody tries: as [`Announcement::ended`](crate::Announcement::ended). Cancel
-    /// safe.
+    /// Waits until the lease has ended permanently. See [`Announcement::ended`](crate::Announcement::ended). Cancel safe.
     pub async fn ended(&self) -> AnnounceError {
         self.lease.wait_ended().await
     }
 
-    /// Withdraws the procedure, and waits until the calls that are open have ended. Calls that were on their way are executed,
-    /// new ones go elsewhere.
+    /// Withdraws the procedure and waits for its open calls to finish. Calls already in transit are executed; new ones
+    /// go to other providers.
     ///
-    /// Dropped early, it is withdrawn all the same, and the calls that are open end.
+    /// Dropping the future still withdraws the procedure, and ends its open calls.
     ///
     /// # Errors
     /// [`AnnounceError::Closed`]: the client was closed before the node had answered.
     pub async fn stop(self) -> Result<(), AnnounceError> {
-        let withdrawn = self.handle.shared().withdraw_and_wait(&self.lease).await;
+        let withdrawn = self.client.shared().withdraw_and_wait(&self.lease).await;
         self.procedure.idle().await;
         withdrawn
     }
@@ -70,13 +72,9 @@ impl Serving {
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        self.handle.shared().withdraw(&self.lease);
-        self.handle.shared().unserve(self.lease.number());
+        self.client.shared().withdraw(&self.lease);
+        self.client.shared().unserve(self.lease.number);
     }
 }
 
-impl fmt::Debug for Serving {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Serving").field("name", &self.name()).finish_non_exhaustive()
-    }
-}
+debug_fields!(Serving, name());

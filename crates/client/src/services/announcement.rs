@@ -5,9 +5,9 @@ use std::time::Duration;
 use sinew_topic::validate_topic;
 use sinew_wire::Announce;
 
-use crate::AnnounceError;
-use crate::client::{Client, Handle};
-use crate::shared::{Lease, Offer};
+use crate::client::Client;
+use crate::error::services::AnnounceError;
+use crate::services::lease::{Lease, Offer};
 
 /// A service to announce: [`Client::announce`].
 ///
@@ -28,23 +28,22 @@ pub struct Service {
 }
 
 impl Service {
-    /// A service of this name: a topic that does not start with `$`.
+    /// The name must be a topic that does not start with `$`.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), ttl: Duration::ZERO, metadata: Vec::new() }
     }
 
-    /// How long the node keeps it without hearing of this client. Default: what the node says, which is a minute unless
-    /// configured. Nodes allow 10 s to 1 h unless configured. Whole milliseconds.
+    /// How long the node keeps the lease without a renewal, in whole milliseconds. By default a node grants 1 min and
+    /// accepts 10 s to 1 h.
     ///
-    /// It is what others wait for when this process is lost in a way that the node does not see; when the connection ends, the
-    /// service is withdrawn at once.
+    /// It matters only if this process fails without the node noticing. When the connection ends, the service is
+    /// withdrawn immediately.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// Adds a pair of what callers may want to know. At most 16 pairs, and 4 KiB of keys and values together; no control
-    /// characters.
+    /// Adds a key and value that lookups return. At most 16 pairs and 4 KiB in total, without control characters.
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.metadata.push((key.into(), value.into()));
         self
@@ -56,7 +55,7 @@ impl Service {
             return Err(AnnounceError::Reserved);
         }
         let ttl_ms = match u64::try_from(self.ttl.as_millis()) {
-            // A fraction of a millisecond is no wish for the default.
+            // Round up, because 0 selects the default.
             Ok(0) if !self.ttl.is_zero() => 1,
             Ok(ms) => ms,
             Err(_) => u64::MAX,
@@ -82,8 +81,8 @@ impl From<String> for Service {
 impl Client {
     /// Announces a service, and keeps it announced until the returned guard is dropped.
     ///
-    /// Waits for the node to take it, and while the client is not connected. The lease is renewed at a third of its time to
-    /// live. After a reconnect it is announced anew, to whatever node that is.
+    /// Waits for a connection and for the node's confirmation. The lease is renewed after a third of its time to live,
+    /// and requested again after each reconnect.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::AnnounceError> {
@@ -96,25 +95,25 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// Cancel safe: dropped early, nothing stays announced.
+    /// Cancel safe.
     ///
     /// # Errors
-    /// Name or metadata are not valid, the node refuses (one of its limits, by name), or the client is closed.
+    /// The name or metadata is invalid, the node refused (the error names the limit), or the client is closed.
     pub async fn announce(&self, service: impl Into<Service> + Send) -> Result<Announcement, AnnounceError> {
         let announce = service.into().check()?;
         let (lease, answer) = self.shared().offer(Offer::Service(announce)).await?;
-        // From here on dropping it withdraws.
-        let announcement = Announcement { lease, handle: Arc::clone(self.handle()) };
+        // Created before the wait, so that cancellation withdraws the lease.
+        let announcement = Announcement { lease, client: self.clone() };
         answer.await.unwrap_or(Err(AnnounceError::Closed))?;
         Ok(announcement)
     }
 }
 
-/// A service that is announced. Dropping it withdraws; it keeps the client connected.
+/// An announced service. It keeps the client connected. Dropping it withdraws the service.
 #[must_use = "dropping it withdraws the service"]
 pub struct Announcement {
     lease: Arc<Lease>,
-    handle: Arc<Handle>,
+    client: Client,
 }
 
 impl Announcement {
@@ -123,44 +122,44 @@ impl Announcement {
         self.lease.name()
     }
 
-    /// The time to live that the node has granted, as of the last time it said so.
+    /// The time to live that the node last granted.
     pub fn ttl(&self) -> Duration {
         self.lease.ttl()
     }
 
-    /// Whether the node holds the lease, as far as is known. Not while the client is not connected, nor while a node that it has
-    /// reconnected to has not taken it yet.
+    /// Whether the node holds the lease. This is `false` from a disconnect until the next node has confirmed it.
     pub fn is_announced(&self) -> bool {
         self.lease.is_active()
     }
 
-    /// Why it is announced no longer; `None` while it is, or while the client still tries.
+    /// Why the lease has ended, or `None` while it is active or being restored.
     pub fn end_reason(&self) -> Option<AnnounceError> {
         self.lease.ended()
     }
 
-    /// Waits until it is announced no longer, and nobody tries: a node that the client has reconnected to has refused it for
-    /// good, or the client is closed. A limit that is reached there is no such reason: the client tries again from time to time.
+    /// Waits until the lease has ended permanently: a node refused it after a reconnect, or the client is closed. A
+    /// refusal because of a limit does not end it; the client retries periodically.
     ///
     /// Cancel safe.
     pub async fn ended(&self) -> AnnounceError {
         self.lease.wait_ended().await
     }
 
-    /// Withdraws the service, and waits until the node has done so. What is lost with the connection is withdrawn too.
+    /// Withdraws the service and waits for the node's confirmation. A lost connection counts as confirmation, since it
+    /// ends the lease too.
     ///
-    /// Dropped early, it is withdrawn all the same.
+    /// Dropping the future still withdraws the service.
     ///
     /// # Errors
     /// [`AnnounceError::Closed`]: the client was closed before the node had answered.
     pub async fn withdraw(self) -> Result<(), AnnounceError> {
-        self.handle.shared().withdraw_and_wait(&self.lease).await
+        self.client.shared().withdraw_and_wait(&self.lease).await
     }
 }
 
 impl Drop for Announcement {
     fn drop(&mut self) {
-        self.handle.shared().withdraw(&self.lease);
+        self.client.shared().withdraw(&self.lease);
     }
 }
 

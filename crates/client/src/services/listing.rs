@@ -1,4 +1,3 @@
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -7,12 +6,12 @@ use futures::Stream;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use sinew_wire::{Control, ServiceSummaryRow};
 
-use crate::ListError;
 use crate::client::Client;
-use crate::shared::{Reply, Shared};
+use crate::error::services::ListError;
+use crate::state::Shared;
 
 impl Client {
-    /// Lists the services of the realm that the node knows of, by name, page by page as they are taken.
+    /// Lists the services of the realm that the node knows, sorted by name.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::ListError> {
@@ -28,9 +27,9 @@ impl Client {
     }
 }
 
-/// The services of a realm in the order of their names: a [`Stream`], and [`Services::next`].
+/// A [`Stream`] of the realm's services, sorted by name.
 ///
-/// A page is asked for when the one before is taken. What is announced or withdrawn meanwhile may be in it or not.
+/// Pages are fetched as the stream is read. Changes during the listing may or may not appear in it.
 pub struct Services {
     rows: BoxStream<'static, Result<ServiceSummaryRow, ListError>>,
     /// It keeps the client connected.
@@ -38,7 +37,7 @@ pub struct Services {
 }
 
 impl Services {
-    /// The next one; `None` after the last. Waits while the client is not connected. Cancel safe.
+    /// Returns the next service, or `None` after the last. Waits while the client is disconnected. Cancel safe.
     ///
     /// # Errors
     /// [`ListError::Closed`].
@@ -46,7 +45,7 @@ impl Services {
         self.rows.next().await.transpose()
     }
 
-    /// All that are left.
+    /// Collects the remaining services.
     ///
     /// # Errors
     /// [`ListError::Closed`].
@@ -63,11 +62,7 @@ impl Stream for Services {
     }
 }
 
-impl fmt::Debug for Services {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Services").finish_non_exhaustive()
-    }
-}
+debug_fields!(Services);
 
 fn pages(shared: Arc<Shared>) -> impl Stream<Item = Result<ServiceSummaryRow, ListError>> + Send {
     let pages = stream::try_unfold(Some(None::<String>), move |after| {
@@ -75,13 +70,15 @@ fn pages(shared: Arc<Shared>) -> impl Stream<Item = Result<ServiceSummaryRow, Li
         async move {
             let Some(after) = after else { return Ok(None) };
             let ask = |request| Control::ListServices { request, after: after.clone() };
-            let read = |reply| if let Reply::Page(rows, more) = reply { Some((rows, more)) } else { None };
-            let (rows, more) = shared.ask(&shared.asking, ask, read).await.map_err(|_closed| ListError::Closed)?;
+            let read = |reply| {
+                if let Control::ServicePage { services: rows, more, .. } = reply { Some((rows, more)) } else { None }
+            };
+            let (rows, more) = shared.query(&shared.lookup_permits, ask, read).await.ok_or(ListError::Closed)?;
             let last = rows.last().map(|row| row.name.clone());
-            // A node that does not come further is at its end.
-            let goes_on = more && last.as_ref().is_some_and(|last| after.as_ref().is_none_or(|after| last > after));
+            // Stop if the page made no progress.
+            let has_more = more && last.as_ref().is_some_and(|last| after.as_ref().is_none_or(|after| last > after));
             let rows = stream::iter(rows.into_iter().map(Ok));
-            Ok(Some((rows, goes_on.then_some(last))))
+            Ok(Some((rows, has_more.then_some(last))))
         }
     });
     pages.try_flatten()

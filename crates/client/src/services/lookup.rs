@@ -4,24 +4,21 @@ use sinew_topic::validate_topic;
 use sinew_wire::{Control, LookupOutcome, Refusal, ServiceInstance};
 use tokio::time::Instant;
 
-use super::after;
-use crate::LookupError;
 use crate::client::Client;
-use crate::shared::Reply;
+use crate::clock::{DEADLINE_GRACE, deadline_in};
+use crate::error::services::LookupError;
 
-/// How long a look-up takes by default.
+/// The default timeout of a lookup.
 const LOOKUP: Duration = Duration::from_secs(5);
 
-/// Time for the node's own answer that a deadline has passed.
-const GRACE: Duration = Duration::from_millis(500);
-
 impl Client {
-    /// Finds who provides a service, within 5 s: [`Client::lookup_within`].
+    /// Calls [`Client::lookup_within`] with a deadline of 5 s.
     pub async fn lookup(&self, name: impl AsRef<str> + Send) -> Result<Vec<ServiceInstance>, LookupError> {
         self.lookup_within(name, LOOKUP).await
     }
 
-    /// Finds who provides a service: at least one, and as many as one answer of the node holds, others of many each time.
+    /// Returns the instances of a service, at least one. If they do not fit into one answer, each lookup returns a
+    /// different subset.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) {
@@ -35,11 +32,10 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// Waits while the client is not connected, and asks again when the connection is lost meanwhile, as long as the deadline
-    /// has not passed. Cancel safe.
+    /// Within the deadline, it waits for a connection and retries after a reconnect. Cancel safe.
     ///
     /// # Errors
-    /// [`LookupError`] tells apart that there is none, that nobody could be asked, and that nothing is known.
+    /// [`LookupError`] distinguishes a missing service from an isolated node and from a timeout.
     pub async fn lookup_within(
         &self,
         name: impl AsRef<str> + Send,
@@ -47,12 +43,13 @@ impl Client {
     ) -> Result<Vec<ServiceInstance>, LookupError> {
         let name = name.as_ref();
         validate_topic(name)?;
-        let until = after(deadline);
+        let until = deadline_in(deadline);
         let ask = |request| Control::Lookup { request, name: name.to_owned(), deadline_ms: left_ms(until).max(1) };
-        let read = |reply| if let Reply::Lookup(outcome) = reply { Some(outcome) } else { None };
+        let read = |reply| if let Control::LookupResult { outcome, .. } = reply { Some(outcome) } else { None };
         let shared = self.shared();
-        let looked = shared.clock.timeout_at(until + GRACE, shared.ask(&shared.asking, ask, read)).await;
-        match looked.map_err(|_| LookupError::TimedOut(deadline))?.map_err(|_closed| LookupError::Closed)? {
+        let looked =
+            shared.clock.timeout_at(until + DEADLINE_GRACE, shared.query(&shared.lookup_permits, ask, read)).await;
+        match looked.map_err(|_| LookupError::TimedOut(deadline))?.ok_or(LookupError::Closed)? {
             LookupOutcome::Found(instances) if !instances.is_empty() => Ok(instances),
             LookupOutcome::Found(_) | LookupOutcome::NotFound => Err(LookupError::NotFound),
             LookupOutcome::NoPeers => Err(LookupError::NoPeers),

@@ -1,26 +1,16 @@
 //! Services: announce, look up, list, watch.
 
-use std::time::Duration;
-
-use tokio::time::Instant;
-
-mod announcement;
-mod error;
-mod listing;
-mod lookup;
-mod settle;
-mod watch;
+pub(crate) mod announcement;
+pub(crate) mod lease;
+pub(crate) mod listing;
+pub(crate) mod lookup;
+pub(crate) mod query;
+pub(crate) mod renewal;
+pub(crate) mod settle;
+pub(crate) mod watch;
+pub(crate) mod watch_queue;
 
 pub use announcement::{Announcement, Service};
-pub use error::{AnnounceError, ListError, LookupError, SettleError, WatchError};
 pub use listing::Services;
 pub use settle::Settled;
 pub use watch::{ServiceEvent, ServiceWatch};
-
-pub(crate) use watch::{Backlog, Seen};
-
-/// A deadline too far away for the clock is a year away.
-pub(crate) fn after(deadline: Duration) -> Instant {
-    const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-    Instant::now() + deadline.min(YEAR)
-}

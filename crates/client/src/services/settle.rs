@@ -3,35 +3,35 @@ use std::time::Duration;
 use sinew_wire::Control;
 use tokio::time::Instant;
 
-use super::after;
-use crate::SettleError;
 use crate::client::Client;
-use crate::shared::{Reply, Shared};
+use crate::clock::deadline_in;
+use crate::error::services::SettleError;
+use crate::state::Shared;
 use crate::subscription::Subscription;
 
-/// Between two questions whether the other nodes know. The node takes its time for an answer that they do not.
+/// The delay between two requests. It can be short, because the node waits before it gives an incomplete answer.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How far the other nodes know of the subscriptions of this client.
+/// How many other nodes know this client's subscriptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settled {
-    /// Other nodes that are up and know.
+    /// Live nodes that have confirmed them.
     pub nodes: u32,
-    /// Other nodes that seem to be up and have not confirmed it.
+    /// Live nodes that have not.
     pub missing: u32,
 }
 
 impl Settled {
-    /// Whether all know.
+    /// Whether all live nodes have confirmed them.
     pub const fn is_complete(&self) -> bool {
         self.missing == 0
     }
 }
 
 impl Client {
-    /// Waits until all other nodes of the realm that are up know of the subscriptions that were made so far: what anybody
-    /// publishes from then on is seen.
+    /// Waits until all live nodes of the realm know the subscriptions made so far. From then on they receive messages
+    /// published at any node.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -45,8 +45,8 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// When the deadline passes with some nodes missing, the answer says so, and is no error. Waits while the client is not
-    /// connected. Cancel safe.
+    /// Nodes that have not confirmed by the deadline are counted in [`Settled::missing`], which is not an error. Waits
+    /// while the client is disconnected. Cancel safe.
     ///
     /// # Errors
     /// [`SettleError::TimedOut`] if the node has not answered at all.
@@ -56,8 +56,7 @@ impl Client {
 }
 
 impl Subscription {
-    /// Waits until all other nodes of the realm that are up know of this subscription, and of those made before it: what
-    /// anybody publishes from then on is seen. [`Client::settle`], for who has only the subscription.
+    /// Waits until all live nodes know this subscription and all earlier ones. The same as [`Client::settle`].
     ///
     /// # Errors
     /// [`SettleError::TimedOut`] if the node has not answered at all.
@@ -67,13 +66,19 @@ impl Subscription {
 }
 
 async fn settle(shared: &Shared, deadline: Duration) -> Result<Settled, SettleError> {
-    let until = after(deadline);
+    let until = deadline_in(deadline);
     let mut last = None;
     let settling = async {
         loop {
             let ask = |request| Control::Settle { nonce: u64::from(request) };
-            let read = |reply| if let Reply::Settled(settled) = reply { Some(settled) } else { None };
-            let settled = shared.ask(&shared.settling, ask, read).await.map_err(|_closed| SettleError::Closed)?;
+            let read = |reply| {
+                if let Control::Settled { nodes, missing, .. } = reply {
+                    Some(Settled { nodes, missing })
+                } else {
+                    None
+                }
+            };
+            let settled = shared.query(&shared.settle_permits, ask, read).await.ok_or(SettleError::Closed)?;
             if settled.is_complete() {
                 return Ok(settled);
             }

@@ -1,40 +1,34 @@
-use std::collections::VecDeque;
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
-use futures::Stream;
-use hashbrown::HashMap;
-use parking_lot::Mutex;
-use sinew_wire::Control;
+use futures::{Stream, StreamExt};
+use sinew_wire::{Control, Limit, Refusal};
 
-use crate::WatchError;
-use crate::client::{Client, Handle};
+use crate::client::Client;
+use crate::error::services::WatchError;
+use crate::services::watch_queue::WatchQueue;
+use crate::standing::{next_number, reason_for_end};
+use crate::state::{LinkPhase, Shared, State};
 
-/// Changed services that wait for an application that does not look. Beyond it, what waits is forgotten, and the watch begins
-/// anew when the application looks.
-const MAX_WAITING: usize = 16_384;
-
-/// What a [`ServiceWatch`] tells.
+/// An item of a [`ServiceWatch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServiceEvent {
-    /// A service has so many instances in the realm now, 0 when it is gone. Changes that come quickly are told as one.
+    /// A service's number of instances has changed. Rapid changes are merged.
     Changed {
         /// The service.
         name: String,
-        /// Its instances.
+        /// Its instances in the realm; 0 if the service is gone.
         instances: u32,
     },
-    /// The client has reconnected, or changes were missed. All services follow anew; whatever of before is not among them is
-    /// gone.
+    /// The client has reconnected or missed changes. Discard the services seen so far: the current ones follow.
     Resync,
 }
 
 impl Client {
-    /// Watches the services whose name begins with a prefix, compared byte by byte; empty for all: first those there are, then
-    /// what changes.
+    /// Watches the services whose names start with `prefix`, compared byte by byte. An empty prefix matches all. The
+    /// stream yields the existing services first, then changes.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::WatchError> {
@@ -53,51 +47,62 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// Resolves when the question has its place in the next write; waits while the client is not connected. A node that refuses
-    /// ends the stream: [`ServiceWatch::end_reason`]. Cancel safe.
+    /// Waits for a connection, and returns once the request is queued. If the node refuses, the stream ends: see
+    /// [`ServiceWatch::end_reason`]. Cancel safe.
     ///
     /// # Errors
     /// The prefix is longer than a name or has control characters; or the client is closed.
     pub async fn watch_services(&self, prefix: impl Into<String> + Send) -> Result<ServiceWatch, WatchError> {
         let prefix = prefix.into();
         Control::WatchServices { request: 0, prefix: prefix.clone() }.validate().map_err(WatchError::Prefix)?;
-        let backlog = self.shared().watch(prefix).await?;
-        Ok(ServiceWatch { backlog, handle: Arc::clone(self.handle()) })
+        let queue = Arc::new(WatchQueue::new(prefix));
+        self.shared().when_room(|state| state.add_watch(&queue, false)).await.ok_or(WatchError::Closed)?;
+        Ok(ServiceWatch { queue, client: self.clone() })
     }
 }
 
-/// Services of a prefix, and how they change: a [`Stream`] of [`ServiceEvent`].
+/// A [`Stream`] of changes to services. Created by [`Client::watch_services`].
 ///
-/// It outlives connections: after a reconnect it goes on with [`ServiceEvent::Resync`]. A watch that is not read costs a bounded
-/// list. Dropping it ends it. It keeps the client connected.
+/// After a reconnect it continues with [`ServiceEvent::Resync`]. Its memory is bounded even if it is not read. It keeps
+/// the client connected; drop it to stop watching.
 pub struct ServiceWatch {
-    backlog: Arc<Backlog>,
-    handle: Arc<Handle>,
+    queue: Arc<WatchQueue>,
+    client: Client,
 }
 
 impl ServiceWatch {
     /// The prefix.
     pub fn prefix(&self) -> &str {
-        self.backlog.prefix()
+        &self.queue.prefix
     }
 
-    /// The next event; `None` when the watch has ended. Cancel safe: nothing is lost when the future is dropped.
+    /// Returns the next event, or `None` after the watch has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<ServiceEvent> {
-        std::future::poll_fn(|cx| self.poll_event(cx)).await
+        StreamExt::next(self).await
     }
 
     /// Why the watch has ended; `None` while it has not.
     pub fn end_reason(&self) -> Option<WatchError> {
-        self.backlog.state.lock().ended.clone()
+        self.queue.state.lock().ended.clone()
     }
+}
 
-    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<ServiceEvent>> {
-        let mut state = self.backlog.state.lock();
+impl Drop for ServiceWatch {
+    fn drop(&mut self) {
+        self.client.shared().with(|state| state.remove_watch(self.queue.request()));
+    }
+}
+
+impl Stream for ServiceWatch {
+    type Item = ServiceEvent;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ServiceEvent>> {
+        let mut state = self.queue.state.lock();
         if state.restart && state.ended.is_none() {
             state.restart = false;
             drop(state);
-            self.handle.shared().watch_again(&self.backlog);
-            state = self.backlog.state.lock();
+            self.client.shared().with(|state| state.restart_watch(&self.queue));
+            state = self.queue.state.lock();
         }
         if std::mem::take(&mut state.resync) {
             return Poll::Ready(Some(ServiceEvent::Resync));
@@ -115,126 +120,47 @@ impl ServiceWatch {
     }
 }
 
-impl Drop for ServiceWatch {
-    fn drop(&mut self) {
-        self.handle.shared().unwatch(&self.backlog);
+debug_fields!(ServiceWatch, prefix());
+
+impl Shared {
+    /// A watched service has changed.
+    pub(crate) fn on_service_changed(&self, request: u32, name: String, instances: u32) {
+        let queue = self.state.lock().watches.get(&request).cloned();
+        if let Some(queue) = queue
+            && !queue.changed(name, instances)
+        {
+            // Further changes are useless until the application polls and the watch restarts.
+            self.with(|state| state.remove_watch(request));
+        }
     }
-}
 
-impl Stream for ServiceWatch {
-    type Item = ServiceEvent;
-
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ServiceEvent>> {
-        self.get_mut().poll_event(cx)
+    /// Handles a watch that the node has ended or refused.
+    pub(crate) fn on_watch_ended(&self, request: u32, refusal: Option<Refusal>) {
+        let Some(queue) = self.state.lock().watches.remove(&request) else { return };
+        match refusal {
+            // The node's queue overflowed because this client reads slowly.
+            Some(Refusal::Unavailable(_) | Refusal::Limit { limit: Limit::ControlQueue, .. }) => queue.overflowed(),
+            refusal => queue.end(WatchError::Refused(reason_for_end(refusal))),
+        }
     }
-}
-
-impl fmt::Debug for ServiceWatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServiceWatch").field("prefix", &self.prefix()).finish_non_exhaustive()
-    }
-}
-
-/// Changes between the reader of the link and the stream of one watch: each name once, with its newest number.
-#[derive(Debug)]
-pub(crate) struct Backlog {
-    prefix: String,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    /// The number of the watch on the link of the moment. Another one each time it begins anew, so that what was on its way is
-    /// known to be of before.
-    request: u32,
-    waiting: HashMap<String, u32>,
-    order: VecDeque<String>,
-    /// To be told before what waits.
-    resync: bool,
-    /// More came than may wait, or the node could not keep up: to begin anew when the application looks.
-    restart: bool,
-    ended: Option<WatchError>,
-    waker: Option<Waker>,
 }
 
 impl State {
-    fn wake(&mut self) {
-        if let Some(waker) = self.waker.take() {
-            waker.wake();
+    fn add_watch(&mut self, queue: &Arc<WatchQueue>, resync: bool) {
+        let request = next_number(&mut self.last_watch, |number| self.watches.contains_key(number));
+        self.watches.insert(request, Arc::clone(queue));
+        // Without a connection, the next one starts the watch.
+        self.send_if_up(&queue.begin(request, resync));
+    }
+
+    fn restart_watch(&mut self, queue: &Arc<WatchQueue>) {
+        self.remove_watch(queue.request());
+        if self.is_closed() { queue.end(WatchError::Closed) } else { self.add_watch(queue, true) }
+    }
+
+    fn remove_watch(&mut self, request: u32) {
+        if self.watches.remove(&request).is_some() && self.phase == LinkPhase::Up {
+            self.batch.control(&Control::Unwatch { request });
         }
-    }
-
-    fn forget(&mut self) {
-        self.waiting = HashMap::new();
-        self.order = VecDeque::new();
-    }
-}
-
-/// What became of a change.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
-    Waits,
-    /// It was one too many: the watch is over until the application looks.
-    TooMany,
-}
-
-impl Backlog {
-    pub(crate) fn new(prefix: String) -> Self {
-        Self { prefix, state: Mutex::default() }
-    }
-
-    pub(crate) fn prefix(&self) -> &str {
-        &self.prefix
-    }
-
-    pub(crate) fn request(&self) -> u32 {
-        self.state.lock().request
-    }
-
-    /// The watch begins under this number, for the first time.
-    pub(crate) fn begin(&self, request: u32) {
-        self.state.lock().request = request;
-    }
-
-    /// It begins anew.
-    pub(crate) fn begin_again(&self, request: u32) {
-        let mut state = self.state.lock();
-        state.request = request;
-        state.forget();
-        state.resync = true;
-        state.restart = false;
-        state.wake();
-    }
-
-    pub(crate) fn changed(&self, name: String, instances: u32) -> Seen {
-        let mut state = self.state.lock();
-        if let Some(waiting) = state.waiting.get_mut(&name) {
-            *waiting = instances;
-            return Seen::Waits;
-        }
-        if state.waiting.len() >= MAX_WAITING {
-            state.forget();
-            state.restart = true;
-            state.wake();
-            return Seen::TooMany;
-        }
-        state.order.push_back(name.clone());
-        state.waiting.insert(name, instances);
-        state.wake();
-        Seen::Waits
-    }
-
-    /// The node could not keep up: to begin anew.
-    pub(crate) fn outpaced(&self) {
-        let mut state = self.state.lock();
-        state.forget();
-        state.restart = true;
-        state.wake();
-    }
-
-    pub(crate) fn end(&self, reason: WatchError) {
-        let mut state = self.state.lock();
-        state.ended.get_or_insert(reason);
-        state.wake();
     }
 }

@@ -4,41 +4,36 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Slots for what may be open at once: as many as the application allows, or as the node does if those are fewer.
+/// Limits open calls to the lower of the application's limit and the node's.
 ///
-/// A node says how many when the link begins; an older one when it has to refuse one too many.
+/// A node announces its limit on connect. An older node only names it when it refuses a call.
 #[derive(Debug)]
-pub(crate) struct Slots {
+pub(crate) struct CallSlots {
     free: Arc<Semaphore>,
-    /// What the application allows.
-    most: usize,
-    /// What there is now.
+    /// The application's limit.
+    pub(crate) max: usize,
+    /// The current limit.
     size: Mutex<usize>,
-    /// Slots that are taken and are to go when they are given back.
+    /// How many slots in use must be discarded on release, because the limit was lowered.
     surplus: AtomicUsize,
 }
 
-/// The right to have one more open. Given back on drop.
+/// A permit for one open call, released on drop.
 #[derive(Debug)]
-pub(crate) struct Slot {
-    slots: Arc<Slots>,
+pub(crate) struct CallSlot {
+    slots: Arc<CallSlots>,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Slots {
-    pub(crate) fn new(most: usize) -> Arc<Self> {
-        let free = Arc::new(Semaphore::new(most));
-        Arc::new(Self { free, most, size: Mutex::new(most), surplus: AtomicUsize::new(0) })
+impl CallSlots {
+    pub(crate) fn new(max: usize) -> Arc<Self> {
+        let free = Arc::new(Semaphore::new(max));
+        Arc::new(Self { free, max, size: Mutex::new(max), surplus: AtomicUsize::new(0) })
     }
 
-    /// What the application allows.
-    pub(crate) const fn most(&self) -> usize {
-        self.most
-    }
-
-    /// The node allows so many.
+    /// Applies the node's limit.
     pub(crate) fn allow(&self, slots: usize) {
-        let slots = slots.clamp(1, self.most);
+        let slots = slots.clamp(1, self.max);
         let mut size = self.size.lock();
         if slots < *size {
             let fewer = *size - slots;
@@ -46,7 +41,7 @@ impl Slots {
             self.surplus.fetch_add(taken, Ordering::Relaxed);
         } else {
             let mut more = slots - *size;
-            while more > 0 && self.keep_one() {
+            while more > 0 && self.take_surplus() {
                 more -= 1;
             }
             self.free.add_permits(more);
@@ -54,28 +49,28 @@ impl Slots {
         *size = slots;
     }
 
-    /// A slot, if there is one at once.
-    pub(crate) fn try_take(self: &Arc<Self>) -> Option<Slot> {
+    /// Takes a slot if one is free.
+    pub(crate) fn try_take(self: &Arc<Self>) -> Option<CallSlot> {
         let permit = Arc::clone(&self.free).try_acquire_owned().ok()?;
-        Some(Slot { slots: Arc::clone(self), permit: Some(permit) })
+        Some(CallSlot { slots: Arc::clone(self), permit: Some(permit) })
     }
 
-    /// A slot, after all who came before. Cancel safe.
-    pub(crate) async fn take(self: &Arc<Self>) -> Slot {
+    /// Waits for a slot, in FIFO order. Cancel safe.
+    pub(crate) async fn take(self: &Arc<Self>) -> CallSlot {
         let permit = Arc::clone(&self.free).acquire_owned().await.expect("is never closed");
-        Slot { slots: Arc::clone(self), permit: Some(permit) }
+        CallSlot { slots: Arc::clone(self), permit: Some(permit) }
     }
 
-    /// Takes one off the surplus, if there is any.
-    fn keep_one(&self) -> bool {
+    /// Decrements the surplus. Returns `false` if it was zero.
+    fn take_surplus(&self) -> bool {
         self.surplus.load(Ordering::Relaxed) > 0
             && self.surplus.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok()
     }
 }
 
-impl Drop for Slot {
+impl Drop for CallSlot {
     fn drop(&mut self) {
-        if self.slots.keep_one()
+        if self.slots.take_surplus()
             && let Some(permit) = self.permit.take()
         {
             permit.forget();
@@ -90,10 +85,10 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Whatever is taken, given back and allowed in between: in the end there are as many slots as were allowed last.
+        /// After any sequence of operations, the number of slots equals the last limit.
         #[test]
         fn there_are_as_many_as_allowed_last(steps in prop::collection::vec((0..3_u8, 0..20_usize), 0..200)) {
-            let slots = Slots::new(12);
+            let slots = CallSlots::new(12);
             let mut taken = Vec::new();
             let mut allowed = 12;
             for (step, n) in steps {

@@ -7,11 +7,7 @@ use serde::de::DeserializeOwned;
 use sinew_topic::NameError;
 use sinew_wire::{DecodeError, Refusal};
 
-use crate::error::from_cause;
-
-from_cause!(CallError::Name(NameError));
-
-/// Whether the procedure of a call that has failed was executed.
+/// Whether a failed call's procedure was executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Executed {
     /// It was, at least in part.
@@ -22,12 +18,12 @@ pub enum Executed {
     Maybe,
 }
 
-/// Why a call has no result. [`CallError::executed`] tells what each says of the procedure.
+/// Why a call failed. [`CallError::executed`] says whether the procedure ran.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The name is not that of a procedure: the rules are those of topics.
-    #[error("invalid name of a procedure: {0}")]
+    /// The procedure name is invalid. It must be a valid topic.
+    #[error("invalid procedure name: {0}")]
     Name(NameError),
     /// Names that start with `$` belong to the system.
     #[error("names that start with $ are reserved for the system")]
@@ -41,7 +37,7 @@ pub enum CallError {
         /// Its length in bytes.
         actual: usize,
     },
-    /// The argument is larger than this client sends.
+    /// The argument exceeds this client's limit.
     #[error("argument is {actual} bytes long, the limit is {limit}")]
     TooLarge {
         /// Its length in bytes.
@@ -49,7 +45,7 @@ pub enum CallError {
         /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
         limit: usize,
     },
-    /// An item of an [upload](crate::CallBuilder::upload) is larger than this client sends. Those before it were sent.
+    /// An item of an [upload](crate::CallBuilder::upload) exceeds this client's limit. Earlier items were sent.
     #[error("item is {actual} bytes long, the limit is {limit}")]
     ItemTooLarge {
         /// Its length in bytes.
@@ -57,42 +53,42 @@ pub enum CallError {
         /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
         limit: usize,
     },
-    /// The result, or an item of a stream, is larger than this client takes.
+    /// The result, or a received stream item, exceeds this client's limit.
     #[error("result is longer than the limit of {limit} bytes")]
     ResultTooLarge {
         /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
         limit: usize,
     },
-    /// Nobody in the realm provides it.
+    /// The realm has no provider of this name.
     #[error("nobody provides it")]
     NoProvider,
     /// The node knows no provider, and is cut off from the other nodes that might.
     #[error("the node knows no provider, and has no peers that might")]
     NoPeers,
-    /// It has reached no provider.
+    /// The call did not reach a provider.
     #[error("not sent: {0}")]
     NotSent(String),
-    /// The provider, or the way to it, was lost before the answer.
-    #[error("not known what became of it: {0}")]
+    /// The provider, or the link to it, was lost before it answered.
+    #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// Who provides it has more to do than it may take.
+    /// The providers' queues are full.
     #[error("overloaded: try again after {retry_after:?}")]
     Overloaded {
-        /// When it may be worth trying again.
+        /// The suggested delay before a retry.
         retry_after: Duration,
     },
     /// The deadline has passed.
     #[error("timed out{}", if *.maybe_executed { ", perhaps executed" } else { ", not executed" })]
     TimedOut {
-        /// Whether it had reached a provider, as far as is known.
+        /// Whether the call may have reached a provider.
         maybe_executed: bool,
     },
-    /// The procedure answers by an error of its own.
+    /// The procedure returned an [`AppError`].
     #[error("application error {code}: {}", String::from_utf8_lossy(body))]
     Application {
-        /// Of the application's choosing.
+        /// The application's error code.
         code: u16,
-        /// Of the application's choosing, often a text for people.
+        /// The application's details, often a text.
         body: Bytes,
     },
     /// The procedure has panicked.
@@ -101,7 +97,8 @@ pub enum CallError {
     /// The node or the provider refused. [`Refusal::Limit`] names the limit.
     #[error("{0}")]
     Refused(Refusal),
-    /// The caller has cancelled it: the sending half of the call was dropped before [`CallSender::finish`].
+    /// The caller has cancelled it: the sending half of the call was dropped before
+    /// [`CallSender::finish`](crate::CallSender::finish).
     ///
     /// [`CallSender::finish`]: crate::CallSender::finish
     #[error("cancelled")]
@@ -113,10 +110,10 @@ pub enum CallError {
         maybe_executed: bool,
     },
     /// The argument can't be written as JSON. From [`Client::call_typed`](crate::Client::call_typed).
-    #[error("argument: {0}")]
+    #[error("cannot encode the argument as JSON: {0}")]
     Encode(String),
-    /// The result is not what was expected. From [`Client::call_typed`](crate::Client::call_typed).
-    #[error("result: {0}")]
+    /// The result is not the expected JSON. From [`Client::call_typed`](crate::Client::call_typed).
+    #[error("cannot decode the result: {0}")]
     Decode(String),
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
@@ -138,8 +135,8 @@ impl CallError {
         }
     }
 
-    /// The procedure's own error, as its provider gave it to [`AppError::json`]. `None` for every other failure, and for an
-    /// application error that is something else.
+    /// Parses the error that the provider passed to [`AppError::json`]. Returns `None` for any other failure, or if the
+    /// body is not a `T`.
     ///
     /// ```
     /// use sinew_client::{AppError, CallError};
@@ -163,9 +160,9 @@ impl CallError {
     }
 }
 
-/// How a procedure answers by an error of its own: a code and bytes of the application's choosing.
+/// The error that a handler returns: a code and a body, both chosen by the application.
 ///
-/// Any error becomes one with `?`, with code 1 and its text.
+/// `?` converts any error to an `AppError` with code 1 and the error's text.
 ///
 /// ```
 /// use sinew_client::AppError;
@@ -181,34 +178,33 @@ impl CallError {
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppError {
-    /// Tells errors apart, for programs.
+    /// Identifies the error for programs.
     pub code: u16,
-    /// Tells more, often a text for people.
+    /// The details, often a text.
     pub body: Bytes,
 }
 
 impl AppError {
-    /// An error of this code. Its body may be as large as a result.
+    /// Creates an error. Its body may be as large as a result.
     ///
-    /// The SDK itself answers with two codes: 400, an argument that is not what a
-    /// [typed handler](crate::ServeBuilder::typed_handler) expects; and 413, something larger than
-    /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes) of the provider: a result, the body of an error, or an
-    /// item of the caller's stream.
+    /// The SDK itself uses two codes. 400 means that a [typed handler](crate::ServeBuilder::typed_handler) could not
+    /// parse the argument. 413 means that a result, an error body or an item from the caller exceeds the provider's
+    /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
     pub fn new(code: u16, body: impl Into<Bytes>) -> Self {
         Self { code, body: body.into() }
     }
 
-    /// An error of this code whose body is JSON, for [`CallError::application`]. If the value can't be written as JSON, the body
-    /// says why.
+    /// Creates an error with a JSON body, which the caller reads with [`CallError::application`]. If serialization
+    /// fails, the body is that failure's text.
     pub fn json<T: Serialize + ?Sized>(code: u16, error: &T) -> Self {
         match serde_json::to_vec(error) {
             Ok(body) => Self::new(code, body),
-            Err(wrong) => Self::new(code, wrong.to_string()),
+            Err(invalid) => Self::new(code, invalid.to_string()),
         }
     }
 
-    /// An error of code 1 with this text, for what `?` does not take, such as the errors of `anyhow`:
-    /// `.map_err(AppError::text)`. Causes are in it where `{:#}` shows them.
+    /// Creates an error with code 1 from a value that `?` cannot convert, such as an `anyhow::Error`:
+    /// `.map_err(AppError::text)`. It is formatted with `{:#}`, which includes anyhow's causes.
     pub fn text(error: impl fmt::Display) -> Self {
         Self::new(1, format!("{error:#}"))
     }
@@ -224,13 +220,13 @@ impl<E: std::error::Error> From<E> for AppError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The call has ended. For a caller, [`Answers`](crate::Answers) tell how.
+    /// The call has ended. A caller finds the outcome in [`Answers`](crate::Answers).
     #[error("the call has ended")]
     Ended,
-    /// The caller of this call takes no stream.
-    #[error("the caller takes no stream")]
+    /// The caller did not ask for a stream.
+    #[error("the caller did not ask for a stream")]
     NotWanted,
-    /// The item is larger than this client sends.
+    /// The item exceeds this client's limit.
     #[error("item is {actual} bytes long, the limit is {limit}")]
     TooLarge {
         /// Its length in bytes.

@@ -1,3 +1,5 @@
+//! Received messages, and the runs that they arrive in.
+
 use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
@@ -8,9 +10,9 @@ use sinew_topic::Topic;
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::{Headers, PeerId};
 
-/// A run as it came from the node: checked, and copied once.
+/// A received run, validated and copied once.
 #[derive(Debug)]
-pub(crate) struct Block {
+pub(crate) struct RunData {
     pub(crate) topic: Topic,
     pub(crate) publisher: PeerId,
     pub(crate) instance: u64,
@@ -19,30 +21,19 @@ pub(crate) struct Block {
     pub(crate) messages: u32,
     /// Validated.
     pub(crate) entries: Bytes,
-    /// Token to confirm it with, or 0.
+    /// The token for acknowledging the run, or 0.
     pub(crate) ack: u64,
     /// Number of the link it came over.
     pub(crate) link: u64,
 }
 
-impl Block {
-    pub(crate) const fn entries(&self) -> &Bytes {
-        &self.entries
-    }
-
-    pub(crate) const fn messages(&self) -> u32 {
-        self.messages
-    }
-}
-
 /// A message that a subscription received.
 ///
-/// Its payload is a slice of the buffer in which it arrived together with its neighbours: nothing is copied. Whoever
-/// keeps a few small messages for long copies them (`payload().to_vec()`), since each keeps that buffer, of up to 256 KiB,
-/// alive.
+/// The payload is a slice of a receive buffer shared with neighbouring messages, and keeps that buffer (up to 256 KiB)
+/// alive. Copy small payloads that you store for long: `payload().to_vec()`.
 #[derive(Clone)]
 pub struct Message {
-    block: Arc<Block>,
+    data: Arc<RunData>,
     payload: Bytes,
     seq: u64,
     /// Where the record's id begins; the headers follow it, and then the payload.
@@ -54,23 +45,23 @@ pub struct Message {
 impl Message {
     /// The topic it was published to.
     pub fn topic(&self) -> &str {
-        self.block.topic.as_str()
+        self.data.topic.as_str()
     }
 
-    /// Its content.
+    /// The payload.
     pub const fn payload(&self) -> &Bytes {
         &self.payload
     }
 
-    /// Its content, which is JSON.
+    /// Parses the payload as JSON.
     ///
     /// # Errors
-    /// It is not, or other JSON than expected.
+    /// The payload is not valid JSON for a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
         serde_json::from_slice(&self.payload)
     }
 
-    /// Its content, without the rest.
+    /// Converts the message to its payload.
     pub fn into_payload(self) -> Bytes {
         self.payload
     }
@@ -78,7 +69,7 @@ impl Message {
     /// Its headers, in the order in which they were written.
     pub fn headers(&self) -> Headers<'_> {
         let at = self.id_at as usize + usize::from(self.id_len);
-        headers(&self.block.entries[at..at + usize::from(self.headers_len)])
+        headers(&self.data.entries[at..at + usize::from(self.headers_len)])
     }
 
     /// The first header with this key.
@@ -89,27 +80,28 @@ impl Message {
     /// The id by which the mesh suppresses duplicates, if its publisher gave one.
     pub fn id(&self) -> Option<&[u8]> {
         let at = self.id_at as usize;
-        some(&self.block.entries[at..at + usize::from(self.id_len)])
+        non_empty(&self.data.entries[at..at + usize::from(self.id_len)])
     }
 
-    /// Who published it: proven to its node, not to you.
+    /// The publisher's identity, as authenticated by its node. The message itself is not signed.
     pub fn publisher(&self) -> PeerId {
-        self.block.publisher
+        self.data.publisher
     }
 
-    /// Which client object of the publisher: it is another one after each start.
+    /// A random number that distinguishes clients with the same identity. It changes when the publisher restarts.
     pub fn instance(&self) -> u64 {
-        self.block.instance
+        self.data.instance
     }
 
-    /// Its number at its publisher and instance: rising over all topics, and of one topic in order.
+    /// The sequence number. Each publisher instance has one counter for all topics, and messages of one topic arrive in
+    /// order.
     pub const fn seq(&self) -> u64 {
         self.seq
     }
 
     /// Whether it was published before this subscription began, and kept as the last value of its topic.
     pub fn is_retained(&self) -> bool {
-        self.block.retained
+        self.data.retained
     }
 }
 
@@ -119,10 +111,10 @@ impl fmt::Debug for Message {
     }
 }
 
-/// A message lent from a [`Run`].
+/// A message borrowed from a [`Run`].
 #[derive(Clone, Copy)]
 pub struct MessageRef<'a> {
-    block: &'a Block,
+    data: &'a RunData,
     entry: Entry<'a>,
     seq: u64,
 }
@@ -130,10 +122,10 @@ pub struct MessageRef<'a> {
 impl<'a> MessageRef<'a> {
     /// The topic it was published to.
     pub fn topic(&self) -> &'a str {
-        self.block.topic.as_str()
+        self.data.topic.as_str()
     }
 
-    /// Its content.
+    /// The payload.
     pub const fn payload(&self) -> &'a [u8] {
         self.entry.payload
     }
@@ -145,10 +137,10 @@ impl<'a> MessageRef<'a> {
 
     /// The id by which the mesh suppresses duplicates, if its publisher gave one.
     pub const fn id(&self) -> Option<&'a [u8]> {
-        some(self.entry.id)
+        non_empty(self.entry.id)
     }
 
-    /// Its number at its publisher: [`Message::seq`].
+    /// See [`Message::seq`].
     pub const fn seq(&self) -> u64 {
         self.seq
     }
@@ -169,11 +161,11 @@ fn debug(f: &mut fmt::Formatter<'_>, name: &str, topic: &str, seq: u64, payload:
 }
 
 fn headers(encoded: &[u8]) -> Headers<'_> {
-    // They were checked when the run came.
+    // The headers were validated when the run arrived.
     Headers::decode(encoded).unwrap_or_default()
 }
 
-const fn some(id: &[u8]) -> Option<&[u8]> {
+const fn non_empty(id: &[u8]) -> Option<&[u8]> {
     if id.is_empty() { None } else { Some(id) }
 }
 
@@ -183,30 +175,21 @@ const fn some(id: &[u8]) -> Option<&[u8]> {
 /// value to keep them ([`Message`]).
 #[derive(Clone)]
 pub struct Run {
-    block: Arc<Block>,
-    /// Where the first message that is left begins.
-    offset: usize,
+    pub(crate) data: Arc<RunData>,
+    /// The offset of the first remaining message.
+    pub(crate) offset: usize,
     left: u32,
 }
 
 impl Run {
-    pub(crate) fn new(block: Arc<Block>) -> Self {
-        let left = block.messages;
-        Self { block, offset: 0, left }
-    }
-
-    pub(crate) const fn block(&self) -> &Arc<Block> {
-        &self.block
-    }
-
-    /// Entry bytes of the messages that are not left in it.
-    pub(crate) const fn taken_bytes(&self) -> u64 {
-        self.offset as u64
+    pub(crate) fn new(data: Arc<RunData>) -> Self {
+        let left = data.messages;
+        Self { data, offset: 0, left }
     }
 
     /// The topic of all its messages.
     pub fn topic(&self) -> &str {
-        self.block.topic.as_str()
+        self.data.topic.as_str()
     }
 
     /// How many messages are left in it.
@@ -219,46 +202,46 @@ impl Run {
         self.left == 0
     }
 
-    /// Number of the first message that is left: [`Message::seq`].
+    /// The [`Message::seq`] of the first remaining message.
     pub fn first_seq(&self) -> u64 {
-        self.block.first_seq + u64::from(self.block.messages - self.left)
+        self.data.first_seq + u64::from(self.data.messages - self.left)
     }
 
-    /// Who published it: [`Message::publisher`].
+    /// See [`Message::publisher`].
     pub fn publisher(&self) -> PeerId {
-        self.block.publisher
+        self.data.publisher
     }
 
-    /// Which client object of the publisher: [`Message::instance`].
+    /// See [`Message::instance`].
     pub fn instance(&self) -> u64 {
-        self.block.instance
+        self.data.instance
     }
 
     /// Whether they are retained values: [`Message::is_retained`].
     pub fn is_retained(&self) -> bool {
-        self.block.retained
+        self.data.retained
     }
 
-    /// Its messages, lent.
+    /// Iterates over the messages by reference.
     pub fn iter(&self) -> RunIter<'_> {
-        let entries = Entries::new(&self.block.entries[self.offset..]);
-        RunIter { block: &self.block, entries, seq: self.first_seq() }
+        let entries = Entries::new(&self.data.entries[self.offset..]);
+        RunIter { data: &self.data, entries, seq: self.first_seq() }
     }
 
     /// The next message.
     #[inline]
     pub(crate) fn take_next(&mut self) -> Option<Message> {
-        let rest = self.block.entries.get(self.offset..)?;
+        let rest = self.data.entries.get(self.offset..)?;
         let (_, entry) = Entries::new(rest).next()?;
         let end = self.offset + entry.encoded_len();
         let start = end - entry.payload.len();
         let message = Message {
-            payload: self.block.entries.slice(start..end),
+            payload: self.data.entries.slice(start..end),
             seq: self.first_seq(),
             id_at: (self.offset + sinew_wire::entry::FIXED_LEN) as u32,
             id_len: entry.id.len() as u8,
             headers_len: entry.headers.len() as u16,
-            block: Arc::clone(&self.block),
+            data: Arc::clone(&self.data),
         };
         self.offset = end;
         self.left = self.left.saturating_sub(1);
@@ -294,10 +277,10 @@ impl IntoIterator for Run {
     }
 }
 
-/// Iterator over the messages of a [`Run`], lent from it.
+/// A borrowing iterator over the messages of a [`Run`].
 #[derive(Debug, Clone)]
 pub struct RunIter<'a> {
-    block: &'a Block,
+    data: &'a RunData,
     entries: Entries<'a>,
     seq: u64,
 }
@@ -310,7 +293,7 @@ impl<'a> Iterator for RunIter<'a> {
         let (_, entry) = self.entries.next()?;
         let seq = self.seq;
         self.seq += 1;
-        Some(MessageRef { block: self.block, entry, seq })
+        Some(MessageRef { data: self.data, entry, seq })
     }
 }
 

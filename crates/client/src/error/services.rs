@@ -3,25 +3,21 @@ use std::time::Duration;
 use sinew_topic::NameError;
 use sinew_wire::{DecodeError, Refusal};
 
-use crate::error::from_cause;
-
-from_cause!(AnnounceError::Name(NameError), LookupError::Name(NameError));
-
-/// Why a service is not announced, or no longer is.
+/// Why announcing a service failed, or why its announcement ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AnnounceError {
-    /// The name is not that of a service: the rules are those of topics.
-    #[error("invalid name of a service: {0}")]
+    /// The service name is invalid. It must be a valid topic.
+    #[error("invalid service name: {0}")]
     Name(NameError),
     /// Names that start with `$` belong to the system.
     #[error("names that start with $ are reserved for the system")]
     Reserved,
-    /// The metadata are too many, too long, or not text for people.
+    /// The metadata has too many pairs, is too long, or contains control characters.
     #[error("{0}")]
     Metadata(DecodeError),
-    /// The node refused. [`Refusal::Limit`] names the limit: [`Limit::LeaseTtl`](crate::Limit::LeaseTtl) for a time to live
-    /// that is too short or too long, [`Limit::ServicesPerClient`](crate::Limit::ServicesPerClient) and others.
+    /// The node refused. [`Refusal::Limit`] names the limit: [`Limit::LeaseTtl`](crate::Limit::LeaseTtl) for a time to
+    /// live that is too short or too long, [`Limit::ServicesPerClient`](crate::Limit::ServicesPerClient) and others.
     #[error("{0}")]
     Refused(Refusal),
     /// The client was closed, or has given up on connecting.
@@ -29,23 +25,23 @@ pub enum AnnounceError {
     Closed,
 }
 
-/// Why a look-up found nothing. Each is another answer.
+/// Why a lookup returned no instance.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LookupError {
-    /// The name is not that of a service: the rules are those of topics.
-    #[error("invalid name of a service: {0}")]
+    /// The service name is invalid. It must be a valid topic.
+    #[error("invalid service name: {0}")]
     Name(NameError),
-    /// Nobody in the realm provides it.
+    /// The realm has no provider of this name.
     #[error("nobody provides it")]
     NotFound,
-    /// The node does not provide it, and there is no other node that it could ask, although there should be.
+    /// The node has no local provider, and is cut off from the other nodes.
     #[error("the node has no peers that it could ask")]
     NoPeers,
-    /// Nobody is known to provide it, and not everybody has answered in time; or the client was not connected for so long.
-    #[error("nothing known within {0:?}")]
+    /// No provider was found before the deadline: some nodes did not answer, or the client was disconnected.
+    #[error("no provider found within {0:?}")]
     TimedOut(Duration),
-    /// The node refused to look, or could not. [`Refusal::Limit`] names the limit.
+    /// The node refused the lookup. [`Refusal::Limit`] names the limit.
     #[error("{0}")]
     Refused(Refusal),
     /// The client was closed, or has given up on connecting.
@@ -62,7 +58,7 @@ pub enum ListError {
     Closed,
 }
 
-/// Why a watch was not begun, or has ended.
+/// Why a watch failed to start, or why it ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchError {
@@ -77,12 +73,12 @@ pub enum WatchError {
     Closed,
 }
 
-/// Why it is not known whether other nodes know of the subscriptions.
+/// Why [`Client::settle`](crate::Client::settle) got no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettleError {
-    /// The node gave no answer in time, or the client was not connected for so long.
-    #[error("not known within {0:?}")]
+    /// The node did not answer in time, or the client was disconnected until the deadline.
+    #[error("the node did not answer within {0:?}")]
     TimedOut(Duration),
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]

@@ -5,57 +5,54 @@ use futures::future::BoxFuture;
 use sinew_link::Dialer;
 use sinew_wire::{Hello, Refusal};
 
-use crate::ConnectError;
-use crate::builder::Config;
-use crate::establish::Established;
+use crate::backoff::Backoff;
+use crate::config::Config;
+use crate::dial::{Connector, Established};
+use crate::error::messages::ConnectError;
 use crate::events::{ConnectionEvent, DisconnectReason};
-use crate::pauses::Pauses;
-use crate::search::{Caller, Servers};
-use crate::session::{self, End, Session};
-use crate::shared::Shared;
+use crate::search::Servers;
+use crate::session::{Session, SessionEnd, start_session};
 use crate::standby::Standby;
+use crate::state::Shared;
 
-/// The task that keeps a client connected: it reads, and when the link is lost, it makes another.
-struct Driver {
+/// The task that runs a client's sessions and reconnects between them.
+struct ConnectionTask {
     shared: Arc<Shared>,
     servers: Servers,
-    caller: Arc<Caller>,
-    /// Whatever ends the driver, a panic and the end of its runtime included: everybody who waits for it is told.
-    _ended: Ended,
+    connector: Arc<Connector>,
 }
 
-struct Ended(Arc<Shared>);
-
-impl Drop for Ended {
+/// Closes the client however the task ends, even by a panic or with its runtime, so that no handle waits forever.
+impl Drop for ConnectionTask {
     fn drop(&mut self) {
-        self.0.end();
+        self.shared.end();
     }
 }
 
-/// Connects, and starts the task that keeps it so. Boxed, so that all this is compiled here and not where it is awaited.
-pub(crate) fn start(
+/// Connects and spawns the [`ConnectionTask`]. The future is boxed so that it is compiled here, not in each user's
+/// crate.
+pub(crate) fn connect_and_spawn(
     mut servers: Servers,
     dialer: Dialer,
     hello: Hello,
     config: Config,
 ) -> BoxFuture<'static, Result<Arc<Shared>, ConnectError>> {
     Box::pin(async move {
-        let caller = Arc::new(Caller { dialer, hello, limit: config.connect_timeout });
-        let established = servers.search(&caller).found().await?;
+        let connector = Arc::new(Connector { dialer, hello, limit: config.connect_timeout });
+        let established = servers.search(&connector).found().await?;
         servers.connected(&established.server);
         let shared = Shared::new(config);
-        let session = session::attach(established, &shared);
-        let ended = Ended(Arc::clone(&shared));
-        let driver = Driver { shared: Arc::clone(&shared), servers, caller, _ended: ended };
+        let session = start_session(established, &shared);
+        let driver = ConnectionTask { shared: Arc::clone(&shared), servers, connector };
         tokio::spawn(driver.run(session));
         Ok(shared)
     })
 }
 
-impl Driver {
+impl ConnectionTask {
     async fn run(mut self, first: Session) {
         let shared = Arc::clone(&self.shared);
-        // What was accepted is still sent when the client is closed, or nobody holds it any more: for so long, and no longer.
+        // A closed or dropped client keeps sending queued messages until the close timeout.
         let over = async {
             shared.closing.cancelled().await;
             let _either = tokio::time::timeout(shared.config.close_timeout, shared.stopped.cancelled()).await;
@@ -67,44 +64,44 @@ impl Driver {
         }
     }
 
-    /// Returns with the last event.
+    /// Returns the client's final event.
     async fn keep_connected(&mut self, first: Session) -> ConnectionEvent {
         let mut session = first;
-        let mut pauses = Pauses::new(self.shared.config.reconnect);
+        let mut backoff = Backoff::new(self.shared.config.reconnect);
         loop {
             let since = Instant::now();
-            let standby = pauses.allow_any().then(|| Standby::new(&self.servers, &self.caller));
+            let standby = backoff.allow_any().then(|| Standby::new(&self.servers, &self.connector));
             let end = session.run(standby).await;
             let unconfirmed = self.shared.detach();
             let (reason, next) = match end {
-                End::Closed => return ConnectionEvent::Closed,
-                End::Lost(reason) => (reason, None),
-                End::Moved(reason, next) => (reason, Some(next)),
+                SessionEnd::Closed => return ConnectionEvent::Closed,
+                SessionEnd::Lost(reason) => (reason, None),
+                SessionEnd::Moved(reason, next) => (reason, Some(next)),
             };
-            pauses.connected(since.elapsed());
+            backoff.connected(since.elapsed());
             self.servers.lost();
-            let hurry = says_nothing_of_others(&reason);
+            let at_once = is_node_failure(&reason);
             self.shared.emit(ConnectionEvent::Disconnected { reason, unconfirmed });
             if let Some(established) = next {
                 self.servers.connected(&established.server);
-                session = session::attach(*established, &self.shared);
+                session = start_session(*established, &self.shared);
                 continue;
             }
             let shared = Arc::clone(&self.shared);
             session = tokio::select! {
                 biased;
                 () = shared.closing.cancelled() => return ConnectionEvent::Closed,
-                reconnected = self.reconnect(&mut pauses, hurry) => match reconnected {
-                    Ok(established) => session::attach(established, &self.shared),
+                reconnected = self.reconnect(&mut backoff, at_once) => match reconnected {
+                    Ok(established) => start_session(established, &self.shared),
                     Err(error) => return ConnectionEvent::Lost { error: Arc::new(error) },
                 },
             };
         }
     }
 
-    /// Tries all servers, again and again, with pauses in front.
-    async fn reconnect(&mut self, pauses: &mut Pauses, hurry: bool) -> Result<Established, ConnectError> {
-        let mut pause = if hurry { pauses.none(self.servers.others()) } else { pauses.after(None) };
+    /// Tries all servers repeatedly, with a delay before each round.
+    async fn reconnect(&mut self, backoff: &mut Backoff, at_once: bool) -> Result<Established, ConnectError> {
+        let mut pause = if at_once { backoff.immediate(self.servers.others()) } else { backoff.after(None) };
         let mut failed = None;
         loop {
             let Some((attempt, delay)) = pause else {
@@ -112,14 +109,14 @@ impl Driver {
             };
             self.shared.emit(ConnectionEvent::Reconnecting { attempt, delay });
             tokio::time::sleep(delay).await;
-            match self.servers.search(&self.caller).found().await {
+            match self.servers.search(&self.connector).found().await {
                 Ok(established) => {
                     self.servers.connected(&established.server);
                     return Ok(established);
                 }
                 Err(error) if error.is_final() => return Err(error),
                 Err(error) => {
-                    pause = pauses.after(Some(&error));
+                    pause = backoff.after(Some(&error));
                     failed = Some(error);
                 }
             }
@@ -127,8 +124,8 @@ impl Driver {
     }
 }
 
-/// Whether the end of a connection was the matter of its node alone, so that another one may be tried at once.
-const fn says_nothing_of_others(reason: &DisconnectReason) -> bool {
+/// Whether the disconnect concerns only that node, so that another may be tried immediately.
+const fn is_node_failure(reason: &DisconnectReason) -> bool {
     match reason {
         DisconnectReason::Goodbye(refusal) => matches!(refusal, Refusal::Draining),
         DisconnectReason::Broken(_) | DisconnectReason::Silent(_) => true,

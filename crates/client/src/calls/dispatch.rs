@@ -1,0 +1,95 @@
+//! Passes incoming call frames to the open calls, and enforces their deadlines.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sinew_wire::call::{CallFrame, Data, DataFlags, Reply, Status, encode_cancel};
+use sinew_wire::{Limit, Refusal, encode_control};
+use tokio::time::Instant;
+
+use crate::calls::table::{CallEnd, CallEntry, CallerPipe};
+use crate::clock::DEADLINE_GRACE;
+use crate::state::{LinkPhase, Shared, State};
+
+impl Shared {
+    /// Handles a call frame. The error describes a protocol violation.
+    pub(crate) fn on_call_frame(&self, link: u64, frame: &CallFrame<'_>) -> Result<(), String> {
+        match frame {
+            CallFrame::Request(request) => self.on_request(link, request)?,
+            CallFrame::Reply(reply) => self.on_reply(*reply),
+            CallFrame::Data(data) => self.data(data)?,
+            CallFrame::Credit { call, caller: true, bytes } => {
+                if let Some(pipe) = self.served(*call) {
+                    pipe.grant(*bytes);
+                }
+            }
+            CallFrame::Credit { call, caller: false, bytes } => {
+                if let Some(pipe) = self.called(*call) {
+                    pipe.grant(*bytes);
+                }
+            }
+            CallFrame::Cancel { call } => self.cancelled(*call),
+        }
+        Ok(())
+    }
+
+    /// Applies a limit that the node has announced, or has named in a refusal.
+    pub(crate) fn on_limit(&self, limit: Limit, allowed: u64) {
+        if limit == Limit::CallsPerClient {
+            self.call_slots.allow(allowed.try_into().unwrap_or(usize::MAX));
+        }
+    }
+
+    fn on_reply(&self, reply: Reply<'_>) {
+        // A call that was already answered or cancelled is no longer in the table.
+        let call = self.state.lock().calls.open.remove(&reply.call);
+        if let Some(call) = call {
+            if reply.status == Status::Refused
+                && let Ok(Refusal::Limit { limit, allowed }) = reply.refusal()
+            {
+                self.on_limit(limit, allowed);
+            }
+            call.pipe.end(CallEnd::RawReply(reply.into()));
+        }
+    }
+
+    fn data(&self, data: &Data<'_>) -> Result<(), String> {
+        let ends_item = data.flags.contains(DataFlags::END_ITEM);
+        let complete = data.flags.contains(DataFlags::END);
+        let received = if data.flags.contains(DataFlags::CALLER) {
+            self.served(data.call).map(|pipe| pipe.receive(data.body, ends_item, complete))
+        } else {
+            self.called(data.call).map(|pipe| pipe.receive(data.body, ends_item, false))
+        };
+        received.unwrap_or(Ok(())).map_err(|overrun| format!("window of a call exceeded: {overrun}"))
+    }
+
+    fn called(&self, call: u64) -> Option<Arc<CallerPipe>> {
+        self.state.lock().calls.open.get(&call).map(|call| Arc::clone(&call.pipe))
+    }
+
+    /// Ends expired calls and returns the credit of queue group members. Returns whether any call is still open.
+    pub(crate) fn tick(&self, now: Instant) -> bool {
+        let mut late = Vec::new();
+        let more = self.with(|state| {
+            let over = |call: &mut CallEntry| now.saturating_duration_since(call.until) >= DEADLINE_GRACE;
+            let State { calls, batch, .. } = state;
+            for (number, call) in calls.open.extract_if(|_, call| over(call)) {
+                batch.frames(|out| encode_cancel(number, out));
+                late.push(call.pipe);
+            }
+            state.expire_served(now);
+            if self.credit_due.swap(false, Ordering::Relaxed) && state.phase == LinkPhase::Up {
+                for credit in state.inboxes.values().filter_map(|inbox| inbox.flush_credit()) {
+                    encode_control(&credit, &mut state.urgent);
+                }
+            }
+            state.calls.ticking = !state.calls.open.is_empty() || !state.serving.open.is_empty();
+            state.calls.ticking
+        });
+        for pipe in late {
+            pipe.end(CallEnd::TimedOut);
+        }
+        more
+    }
+}

@@ -1,0 +1,45 @@
+//! The settings that a client keeps after it has connected.
+
+use std::time::Duration;
+
+use sinew_wire::FrameLimits;
+
+/// See [`Builder`](crate::Builder) for the meaning of each field.
+#[derive(Debug, Clone)]
+pub(crate) struct Config {
+    pub(crate) compression: bool,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) close_timeout: Duration,
+    pub(crate) reconnect: Reconnect,
+    pub(crate) max_in_flight: usize,
+    pub(crate) max_calls: usize,
+    pub(crate) max_call_bytes: usize,
+    pub(crate) call_deadline: Duration,
+    pub(crate) frame_limits: FrameLimits,
+    pub(crate) max_payload: usize,
+}
+
+/// The backoff after a lost connection. Other servers are tried immediately. After that each delay is 1.5 times the
+/// previous one, with 50 % jitter so that the clients of a restarting node do not return together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Reconnect {
+    /// The first delay. Default 100 ms.
+    pub min_delay: Duration,
+    /// The longest delay. Default 5 s.
+    pub max_delay: Duration,
+    /// How many times to try all servers before giving up. `None`, the default, is unlimited; 0 disables reconnecting.
+    pub max_attempts: Option<u32>,
+}
+
+impl Default for Reconnect {
+    fn default() -> Self {
+        Self { min_delay: Duration::from_millis(100), max_delay: Duration::from_secs(5), max_attempts: None }
+    }
+}
+
+impl Reconnect {
+    /// Disables reconnecting.
+    pub const fn never() -> Self {
+        Self { min_delay: Duration::ZERO, max_delay: Duration::ZERO, max_attempts: Some(0) }
+    }
+}

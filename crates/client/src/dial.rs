@@ -1,0 +1,96 @@
+//! Opens a link to one server and exchanges the greeting; closes a link.
+
+use std::time::{Duration, Instant};
+
+use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler};
+use sinew_link::{Address, Dialer, LinkError, LinkReader, LinkWriter};
+use sinew_wire::{Control, Frame, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Refusal, Welcome, encode_control};
+
+use crate::error::messages::ConnectError;
+
+/// Everything needed to connect to a server.
+#[derive(Debug)]
+pub(crate) struct Connector {
+    pub(crate) dialer: Dialer,
+    pub(crate) hello: Hello,
+    /// The timeout for one server.
+    pub(crate) limit: Duration,
+}
+
+/// A link on which the node has sent its welcome.
+#[derive(Debug)]
+pub(crate) struct Established {
+    pub(crate) server: Address,
+    pub(crate) reader: LinkReader,
+    pub(crate) writer: LinkWriter,
+    pub(crate) welcome: Welcome,
+}
+
+/// Dials a server and exchanges the greeting, within the connect timeout.
+pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result<Established, ConnectError> {
+    let timed_out = |_| ConnectError::Timeout { server: server.clone(), limit: connector.limit };
+    tokio::time::timeout(connector.limit, greet(connector, server.clone())).await.map_err(timed_out)?
+}
+
+async fn greet(connector: &Connector, server: Address) -> Result<Established, ConnectError> {
+    let Connector { dialer, hello, limit } = connector;
+    let protocol = |problem: &str| ConnectError::Protocol { server: server.clone(), problem: problem.to_owned() };
+    let mut greeting = Greeting::new(dialer.dial(&server).await?, *limit);
+    let sent = greeting.send(|out| encode_control(&Control::Hello(hello.clone()), out)).await;
+    // A full node may refuse and hang up before it reads the hello. Its reason is more useful than our write error.
+    let frame = match (greeting.read_frame().await, sent) {
+        (Ok(frame), _) => frame.ok_or_else(|| protocol("it ended the link without an answer"))?,
+        (Err(LinkError::Frame(error)), _) => return Err(protocol(&error.to_string())),
+        (Err(_), Err(End::Broken(source))) | (Err(source), _) => return Err(ConnectError::Link { server, source }),
+    };
+    let welcome = match (frame.kind == FrameKind::Control).then(|| Control::decode(frame.body)) {
+        Some(Ok(Control::Welcome(welcome))) => welcome,
+        Some(Ok(Control::Goodbye(goodbye))) => return Err(ConnectError::Refused { server, refusal: goodbye.reason }),
+        Some(Err(error)) => return Err(protocol(&error.to_string())),
+        _ => return Err(protocol("its first frame is no answer to the hello")),
+    };
+    check(&welcome, greeting.peer, hello).map_err(protocol)?;
+    let (reader, writer) = greeting.finish();
+    Ok(Established { server, reader, writer, welcome })
+}
+
+/// Rejects a welcome that is inconsistent or unusable.
+fn check(welcome: &Welcome, peer: PeerId, hello: &Hello) -> Result<(), &'static str> {
+    if welcome.version == 0 || welcome.version > PROTOCOL_VERSION {
+        return Err("it chose a protocol version that was not offered");
+    }
+    if welcome.node != peer {
+        return Err("it calls itself by another peer id than it has proven");
+    }
+    if !hello.features.contains(welcome.features) {
+        return Err("it chose features that were not offered");
+    }
+    if welcome.publish_window == 0 || welcome.max_open_acks == 0 || welcome.max_message_bytes == 0 {
+        return Err("it lets nothing be published");
+    }
+    if welcome.keep_alive_ms == 0 || welcome.idle_timeout_ms == 0 {
+        return Err("it gives no time between signs of life");
+    }
+    Ok(())
+}
+
+/// Converts the result of a writing task for its [`sinew_connection::Connection`].
+pub(crate) fn writer_end(written: Result<(), LinkError>) -> End {
+    written.map_or_else(End::Broken, |()| End::Closed(Refusal::Closed))
+}
+
+/// Lets the writer finish and discards incoming frames meanwhile: closing a link with unread data can lose the last
+/// write.
+pub(crate) async fn hang_up(connection: &mut sinew_connection::Connection) {
+    let begun = Instant::now();
+    connection.read_to_end(&mut Discard, CLOSE_TIMEOUT).await;
+    connection.close(CLOSE_TIMEOUT.saturating_sub(begun.elapsed())).await;
+}
+
+struct Discard;
+
+impl Handler for Discard {
+    fn frame(&mut self, _: Frame<'_>, _: Instant) -> Result<(), End> {
+        Ok(())
+    }
+}

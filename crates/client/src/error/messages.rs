@@ -1,0 +1,186 @@
+use std::time::Duration;
+
+use sinew_link::{Address, AddressError, DialError, LinkError};
+use sinew_topic::NameError;
+use sinew_wire::{DecodeError, Limit, Refusal, RefusedRun};
+
+/// Why connecting failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// The builder was given no server.
+    #[error("no server to connect to")]
+    NoServer,
+    /// A server address is invalid.
+    #[error("not a server address: {0}")]
+    Address(AddressError),
+    /// The realm or the client's name is invalid.
+    #[error("{0}")]
+    Options(DecodeError),
+    /// Dialling or the transport's handshake failed.
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    /// The node did not answer in time.
+    #[error("{server}: not connected within {limit:?}")]
+    Timeout {
+        /// The server that was dialled.
+        server: Address,
+        /// [`Builder::connect_timeout`](crate::Builder::connect_timeout).
+        limit: Duration,
+    },
+    /// The node refused this client. [`Refusal::Limit`] names the limit.
+    #[error("{server} refused: {refusal}")]
+    Refused {
+        /// The server that was dialled.
+        server: Address,
+        /// The node's reason.
+        refusal: Refusal,
+    },
+    /// The link broke before the node had answered.
+    #[error("{server}: {source}")]
+    Link {
+        /// The server that was dialled.
+        server: Address,
+        /// The transport's error.
+        r#source: LinkError,
+    },
+    /// The node's answer violates the protocol.
+    #[error("{server} answered against the protocol: {problem}")]
+    Protocol {
+        /// The server that was dialled.
+        server: Address,
+        /// A description of the violation.
+        problem: String,
+    },
+    /// The connection was lost, and [`Reconnect`](crate::Reconnect) allows no further attempt.
+    #[error("the connection is not to be tried again")]
+    GivenUp,
+}
+
+impl ConnectError {
+    /// Whether the error is permanent, so that a retry cannot help.
+    ///
+    /// A wrong realm, an unsupported protocol version, a denied permission and invalid options are permanent. A full,
+    /// draining or unreachable node is not.
+    pub const fn is_final(&self) -> bool {
+        match self {
+            Self::NoServer | Self::Address(_) | Self::Options(_) | Self::GivenUp => true,
+            Self::Refused { refusal, .. } => {
+                matches!(refusal, Refusal::Realm(_) | Refusal::Version { .. } | Refusal::Denied(_))
+            }
+            _ => false,
+        }
+    }
+
+    /// The node's reason, if the error is a refusal.
+    pub const fn refusal(&self) -> Option<&Refusal> {
+        match self {
+            Self::Refused { refusal, .. } => Some(refusal),
+            _ => None,
+        }
+    }
+}
+
+/// Why a message was not published, or why its outcome is unknown.
+///
+/// After [`PublishError::Disconnected`] and [`PublishError::Unanswered`] the message may have been delivered. After all
+/// others it has not.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PublishError {
+    /// The topic is not a valid name.
+    #[error("invalid topic: {0}")]
+    Topic(NameError),
+    /// Topics that start with `$` belong to the system.
+    #[error("topics that start with $ are reserved for the system")]
+    Reserved,
+    /// The message is larger than the node accepts.
+    #[error("too large: {}, and {limit} is {}", .limit.with_unit(*.actual as u64), .limit.with_unit(*.allowed as u64))]
+    TooLarge {
+        /// The limit that was exceeded.
+        limit: Limit,
+        /// The size in bytes. For [`Limit::RunMessages`], the number of messages.
+        actual: usize,
+        /// The value of the limit.
+        allowed: usize,
+    },
+    /// The id of the message is too long.
+    #[error("message id is {actual} bytes long, the limit is 255")]
+    IdTooLong {
+        /// Its length in bytes.
+        actual: usize,
+    },
+    /// A header can't be encoded.
+    #[error("{0}")]
+    Header(DecodeError),
+    /// The content can't be written as JSON. From [`Draft::json`](crate::Draft::json).
+    #[error("cannot encode the payload as JSON: {0}")]
+    Encode(String),
+    /// Publishing would have to wait: the node is behind, or the client is disconnected. Only `try_publish` returns
+    /// this.
+    #[error("cannot publish without waiting: the outgoing queue is full or the client is disconnected")]
+    Full,
+    /// The node received the message and refused to deliver it.
+    #[error("refused: {}", refused(*.0))]
+    Refused(RefusedRun),
+    /// The deadline passed before the message could be sent.
+    #[error("not sent within {0:?}")]
+    NotSent(Duration),
+    /// The connection was lost after the message was queued. It may have been delivered.
+    #[error("disconnected before the result was known")]
+    Disconnected,
+    /// The node sent no result, even well after the deadline. The message may have been delivered.
+    #[error("no result within {0:?}")]
+    Unanswered(Duration),
+    /// The client was closed, or has given up on connecting.
+    #[error("the client is closed")]
+    Closed,
+}
+
+const fn refused(run: RefusedRun) -> &'static str {
+    match run {
+        RefusedRun::NoSubscribers => "nobody subscribes to the topic",
+        RefusedRun::QueueMemory => "limit queue_memory of the node reached",
+        RefusedRun::OpenAcks => "limit max_open_acks of the node reached",
+        RefusedRun::Draining => "the node is shutting down",
+        _ => "for a reason this client does not know",
+    }
+}
+
+/// Why subscribing failed, or why a subscription ended.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SubscribeError {
+    /// The pattern is not valid.
+    #[error("invalid pattern: {0}")]
+    Pattern(NameError),
+    /// The queue group's name is invalid.
+    #[error("{0}")]
+    Group(DecodeError),
+    /// The node refused, or ended it. [`Refusal::Limit`] names the limit.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// The client was closed, or has given up on connecting.
+    #[error("the client is closed")]
+    Closed,
+}
+
+/// Why a flush could not confirm that all published messages reached the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FlushError {
+    /// A connection was lost since the last flush, and messages may have been lost with it.
+    ///
+    /// This is reported once. The next flush covers only later messages.
+    #[error("disconnected: up to {unconfirmed} messages may not have arrived")]
+    Disconnected {
+        /// An upper bound on the lost messages. It excludes publishes that await their own result.
+        unconfirmed: u64,
+    },
+    /// The node did not confirm everything within [`Builder::close_timeout`](crate::Builder::close_timeout).
+    #[error("not confirmed within {0:?}")]
+    Timeout(Duration),
+    /// The client was closed, or has given up on connecting.
+    #[error("the client is closed")]
+    Closed,
+}

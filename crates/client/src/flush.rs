@@ -1,0 +1,140 @@
+//! Flushing and closing: a ping follows the published messages, and its pong confirms them.
+
+use sinew_wire::Control;
+
+use crate::client::Client;
+use crate::clock::wait_for;
+use crate::error::messages::FlushError;
+use crate::state::{LinkPhase, Shared, State};
+
+/// A ping that awaits its pong.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ping {
+    nonce: u64,
+    link: u64,
+    /// The number of messages published before it.
+    messages: u64,
+}
+
+impl Client {
+    /// Waits until the node has processed everything that was published before.
+    ///
+    /// Waits while the client is disconnected. Cancel safe.
+    ///
+    /// # Errors
+    /// [`FlushError::Disconnected`] if a connection was lost with unconfirmed messages since the last flush.
+    pub async fn flush(&self) -> Result<(), FlushError> {
+        let ping = self.shared().in_turn(State::flush_ping).await?;
+        self.shared().wait_for_pong(ping).await
+    }
+
+    /// Flushes, sends a goodbye and closes the connection for all clones, within [`Builder::close_timeout`](crate::Builder::close_timeout). Later
+    /// operations fail, and streams end once their buffered items are read. Open calls end, including those being
+    /// served: call [`Serving::stop`](crate::Serving::stop) first to let them finish.
+    ///
+    /// Not cancel safe: the client refuses new work, but the connection may stay open.
+    ///
+    /// # Errors
+    /// The same as for [`Client::flush`], and [`FlushError::Timeout`]. The connection has ended in any case.
+    pub async fn close(&self) -> Result<(), FlushError> {
+        let shared = self.shared();
+        let limit = shared.config.close_timeout;
+        let deadline = tokio::time::Instant::now() + limit;
+        let flushed = shared.clock.timeout_at(deadline, shared.close()).await;
+        shared.leave();
+        if shared.clock.timeout_at(deadline, shared.done.cancelled()).await.is_err() {
+            shared.stopped.cancel();
+            shared.done.cancelled().await;
+        }
+        flushed.unwrap_or(Err(FlushError::Timeout(limit)))
+    }
+}
+
+impl Shared {
+    /// Refuses new work from now on, and flushes. A second call fails.
+    pub(crate) async fn close(&self) -> Result<(), FlushError> {
+        let ping = self.with(State::begin_close);
+        // Blocked senders must see that the client is closed.
+        self.wake_senders();
+        match ping? {
+            Some(ping) => self.wait_for_pong(ping).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Records a pong, which confirms the messages before its ping.
+    pub(crate) fn on_pong(&self, nonce: u64) {
+        let mut state = self.state.lock();
+        if nonce <= state.last_pong || nonce > state.last_ping {
+            return;
+        }
+        state.last_pong = nonce;
+        if nonce == state.last_ping {
+            let messages = state.pinged;
+            state.confirmations.confirm(messages);
+        }
+        drop(state);
+        self.pong.notify_waiters();
+    }
+
+    /// Sends a ping if messages are still unconfirmed. Called when the link is idle.
+    pub(crate) fn ask_to_confirm(&self) {
+        self.with(|state| {
+            if state.has_room() && state.confirmations.unconfirmed() > 0 {
+                state.ping();
+            }
+        });
+    }
+
+    async fn wait_for_pong(&self, ping: Ping) -> Result<(), FlushError> {
+        wait_for(&self.pong, || self.with(|state| state.outcome(ping))).await
+    }
+}
+
+impl State {
+    fn flush_ping(&mut self) -> Result<Option<Ping>, FlushError> {
+        if let Some(unconfirmed) = self.lost.take() {
+            return Err(FlushError::Disconnected { unconfirmed });
+        }
+        match self.phase {
+            LinkPhase::Closing | LinkPhase::Closed => Err(FlushError::Closed),
+            _ if self.has_room() => Ok(Some(self.ping())),
+            _ => Ok(None),
+        }
+    }
+
+    fn begin_close(&mut self) -> Result<Option<Ping>, FlushError> {
+        let lost = self.lost.take();
+        match self.phase {
+            LinkPhase::Closing | LinkPhase::Closed => return Err(FlushError::Closed),
+            LinkPhase::Down => self.phase = LinkPhase::Closed,
+            LinkPhase::Up => {
+                self.phase = LinkPhase::Closing;
+                if lost.is_none() {
+                    return Ok(Some(self.ping()));
+                }
+            }
+        }
+        lost.map_or(Ok(None), |unconfirmed| Err(FlushError::Disconnected { unconfirmed }))
+    }
+
+    pub(crate) fn ping(&mut self) -> Ping {
+        self.last_ping += 1;
+        self.pinged = self.confirmations.messages();
+        let nonce = self.last_ping;
+        self.batch.control(&Control::Ping { nonce });
+        Ping { nonce, link: self.link, messages: self.pinged }
+    }
+
+    fn outcome(&mut self, ping: Ping) -> Option<Result<(), FlushError>> {
+        if self.link != ping.link {
+            let unconfirmed = self.lost.take().unwrap_or(0);
+            return Some(Err(FlushError::Disconnected { unconfirmed }));
+        }
+        if self.last_pong < ping.nonce {
+            return None;
+        }
+        self.confirmations.confirm(ping.messages);
+        Some(Ok(()))
+    }
+}

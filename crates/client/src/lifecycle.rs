@@ -1,0 +1,164 @@
+//! Updates the shared state when a link starts or ends, and when the client closes.
+
+use std::sync::atomic::Ordering;
+
+use bytes::BytesMut;
+use sinew_core::SendWindow;
+use sinew_wire::entry::EntryLimits;
+use sinew_wire::{Control, Features, Goodbye, Refusal, Welcome};
+
+use crate::error::messages::SubscribeError;
+use crate::error::services::{AnnounceError, WatchError};
+use crate::events::Connection;
+use crate::standing::Phase;
+use crate::state::{LinkPhase, Shared};
+
+impl Shared {
+    /// Switches to a new link: resends the standing requests and wakes blocked senders. Returns the link's number.
+    pub(crate) fn attach(&self, connection: Connection, welcome: &Welcome) -> u64 {
+        let number = self.with(|state| {
+            state.link += 1;
+            state.limits = EntryLimits { payload: connection.max_message_bytes, headers: connection.max_header_bytes };
+            state.results.begin_link(connection.max_in_flight);
+            state.connection = Some(connection);
+            state.window = SendWindow::new(welcome.publish_window);
+            // The application may have closed the client while this link was made.
+            state.finish = state.phase == LinkPhase::Closed;
+            // The new writer starts by collecting, so it needs no wake-up.
+            state.writer_waits = false;
+            state.max_frame = self.config.frame_limits.run;
+            state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);
+            let window = state.link_window();
+            let mut resuming = 0;
+            for inbox in state.inboxes.values() {
+                resuming += usize::from(inbox.begin_link(window) == Phase::Resuming);
+                state.batch.control(&inbox.request());
+            }
+            for lease in state.leases.values() {
+                state.batch.control(&lease.offer.control());
+            }
+            for health in state.serving.health_frames() {
+                state.batch.control(&health);
+            }
+            for (request, queue) in &state.watches {
+                state.batch.control(&queue.begin(*request, true));
+            }
+            state.resubscribing = resuming;
+            state.resubscribed = resuming;
+            if state.phase == LinkPhase::Down {
+                state.phase = LinkPhase::Up;
+            }
+            state.link
+        });
+        // Another node may allow more than the last one did.
+        self.call_slots.allow(usize::MAX);
+        self.wake_senders();
+        number
+    }
+
+    /// Fails everything that awaited an answer on the lost link. Returns the number of unconfirmed messages.
+    pub(crate) fn detach(&self) -> u64 {
+        let unconfirmed = self.with(|state| {
+            if state.phase != LinkPhase::Closed {
+                state.phase = if state.phase == LinkPhase::Closing { LinkPhase::Closed } else { LinkPhase::Down };
+            }
+            state.link += 1;
+            // Pings of this link are not answered any more.
+            state.last_pong = state.last_ping;
+            state.connection = None;
+            state.finish = false;
+            state.blocked = false;
+            state.writer = None;
+            state.writer_waits = false;
+            state.batch.clear();
+            state.urgent = BytesMut::new();
+            state.results.open.clear();
+            state.queries.clear();
+            state.withdrawals.clear();
+            state.calls.abandon();
+            state.serving.abandon();
+            state.leases.values().for_each(|lease| lease.end_link());
+            let unconfirmed = std::mem::take(&mut state.confirmations).unconfirmed();
+            if unconfirmed > 0 {
+                *state.lost.get_or_insert(0) += unconfirmed;
+            }
+            unconfirmed
+        });
+        // Credit does not carry over to the next link.
+        self.credit_due.store(false, Ordering::Relaxed);
+        self.wake_senders();
+        self.pong.notify_waiters();
+        unconfirmed
+    }
+
+    /// Closes the client after its last handle was dropped. Writes immediately as far as possible, because the runtime
+    /// may be about to shut down, as when `main` returns.
+    pub(crate) fn abandon(&self) {
+        self.leave();
+        let writer = self.state.lock().writer.clone();
+        if let Some(writer) = writer
+            && self.clock.is_current()
+        {
+            writer.run();
+        }
+    }
+
+    /// Stops reconnecting, and ends the link after the batch and a goodbye.
+    pub(crate) fn leave(&self) {
+        self.closing.cancel();
+        self.with(|state| match state.phase {
+            LinkPhase::Up => state.phase = LinkPhase::Closing,
+            // If a link is being established, `attach` sees this and ends it.
+            LinkPhase::Down => state.phase = LinkPhase::Closed,
+            LinkPhase::Closing | LinkPhase::Closed => {}
+        });
+        self.finish(Some(Refusal::Closed));
+    }
+
+    /// Makes the writer end the link after the batch, with a goodbye if there is a `reason`.
+    pub(crate) fn finish(&self, reason: Option<Refusal>) {
+        self.with(|state| {
+            if state.finish {
+                return;
+            }
+            if let Some(reason) = reason {
+                state.batch.control(&Control::Goodbye(Goodbye { reason }));
+            }
+            state.finish = true;
+            if state.phase == LinkPhase::Up {
+                state.phase = LinkPhase::Down;
+            }
+        });
+    }
+
+    /// Closes the client permanently: fails all waiting operations and ends all streams.
+    pub(crate) fn end(&self) {
+        self.detach();
+        let (inboxes, leases, watches) = {
+            let mut state = self.state.lock();
+            state.phase = LinkPhase::Closed;
+            state.events = None;
+            let inboxes = std::mem::take(&mut state.inboxes);
+            (inboxes, std::mem::take(&mut state.leases), std::mem::take(&mut state.watches))
+        };
+        for inbox in inboxes.into_values() {
+            inbox.end(SubscribeError::Closed);
+        }
+        for lease in leases.into_values() {
+            lease.end(AnnounceError::Closed);
+        }
+        for watch in watches.into_values() {
+            watch.end(WatchError::Closed);
+        }
+        self.wake_senders();
+        self.done.cancel();
+    }
+
+    /// Blocks new publishes and calls while the node is silent, or unblocks them.
+    pub(crate) fn set_blocked(&self, blocked: bool) {
+        let was = std::mem::replace(&mut self.state.lock().blocked, blocked);
+        if was && !blocked {
+            self.wake_senders();
+        }
+    }
+}

@@ -1,0 +1,43 @@
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use sinew_wire::PublishResult;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// Published runs that await their result.
+#[derive(Debug)]
+pub(crate) struct PendingResults {
+    /// Keyed by first sequence number. The permit is held even if the publisher cancels, because the run stays open at
+    /// the node.
+    pub(crate) open: HashMap<u64, (oneshot::Sender<PublishResult>, OwnedSemaphorePermit)>,
+    /// The limit on open runs.
+    max: usize,
+    /// One permit per open run. Closed and replaced when the limit changes.
+    pub(crate) permits: Arc<Semaphore>,
+}
+
+impl PendingResults {
+    pub(crate) fn new(max: usize) -> Self {
+        Self { open: HashMap::new(), max, permits: Arc::new(Semaphore::new(max)) }
+    }
+
+    /// Applies the limit of a new link.
+    pub(crate) fn begin_link(&mut self, max: usize) {
+        if max != self.max {
+            self.permits.close();
+            *self = Self::new(max);
+        }
+    }
+
+    pub(crate) fn expect(&mut self, first_seq: u64, permit: OwnedSemaphorePermit) -> oneshot::Receiver<PublishResult> {
+        let (answer, result) = oneshot::channel();
+        self.open.insert(first_seq, (answer, permit));
+        result
+    }
+}
+
+impl Default for PendingResults {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}

@@ -1,0 +1,141 @@
+//! Admits incoming calls to the procedures that this client serves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sinew_wire::call::{Flags, INITIAL_WINDOW, Reply, Request, Status, refused_body};
+use sinew_wire::{Headers, Refusal};
+use tokio::time::Instant;
+
+use crate::calls::pipe::Pipe;
+use crate::clock::DEADLINE_GRACE;
+use crate::serve::procedure::{Admitted, IncomingCall, Procedure, ProviderPipe, ServeEnd, ServedEntry};
+use crate::serve::request::WINDOW;
+use crate::state::{MAX_BATCH_BYTES, Shared, State};
+
+/// How far refusals may grow the batch beyond its limit while the node does not read.
+const MAX_UNREAD_BYTES: usize = 1 << 20;
+
+/// The retry delay to suggest when the node sends more calls than the procedure accepts.
+const RETRY_AFTER_MS: u32 = 100;
+
+/// The deadline of a request that has none.
+const MAX_DEADLINE: Duration = Duration::from_secs(24 * 60 * 60);
+
+impl Shared {
+    /// Starts, queues or refuses an incoming call.
+    pub(crate) fn on_request(&self, link: u64, request: &Request<'_>) -> Result<(), String> {
+        let now = Instant::now();
+        // Copied before the lock is taken.
+        let headers = Bytes::copy_from_slice(request.headers.as_bytes());
+        let body = Bytes::copy_from_slice(request.body);
+        let started = self.with(|state| {
+            let started = state.on_request(link, request, headers, body, now);
+            started.map(|started| started.inspect(|_| self.start_ticking(state)))
+        })?;
+        if let Some((procedure, call)) = started {
+            procedure.start(call);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn served(&self, call: u64) -> Option<Arc<ProviderPipe>> {
+        self.state.lock().serving.open.get(&call).map(|call| Arc::clone(&call.pipe))
+    }
+
+    /// Ends a call that its caller has cancelled.
+    pub(crate) fn cancelled(&self, call: u64) {
+        let call = self.state.lock().serving.open.remove(&call);
+        if let Some(call) = call {
+            call.pipe.end(ServeEnd::Cancelled);
+        }
+    }
+
+    /// Removes a procedure and ends its calls. Does not withdraw its lease.
+    pub(crate) fn unserve(&self, lease: u32) {
+        let ended: Vec<_> = {
+            let mut state = self.state.lock();
+            state.serving.procedures.remove(&lease);
+            let of_lease = state.serving.open.values().filter(|call| call.lease == lease);
+            of_lease.map(|call| Arc::clone(&call.pipe)).collect()
+        };
+        for pipe in ended {
+            pipe.end(ServeEnd::Withdrawn);
+        }
+    }
+}
+
+type Started = Option<(Arc<Procedure>, IncomingCall)>;
+
+impl State {
+    fn on_request(
+        &mut self,
+        link: u64,
+        request: &Request<'_>,
+        headers: Bytes,
+        body: Bytes,
+        now: Instant,
+    ) -> Result<Started, String> {
+        if self.serving.open.contains_key(&request.call) {
+            return Err("a call has the number of another that is open".to_owned());
+        }
+        let lease = u32::try_from(request.target).unwrap_or(u32::MAX);
+        let Some(procedure) = self.serving.procedures.get(&lease).cloned() else {
+            return self.refuse(link, &Reply::failure(request.call, Status::NotSent, "it is not served any more"));
+        };
+        if request.flags.contains(Flags::ITEMS_IN) && !procedure.streams {
+            let refusal = refused_body(&Refusal::Unavailable("this procedure takes no stream".to_owned()));
+            let reply = Reply::failure(request.call, Status::Refused, "");
+            return self.refuse(link, &Reply { body: &refusal, ..reply });
+        }
+        let time = Duration::from_millis(request.deadline_ms.into());
+        let until = now + if time.is_zero() { MAX_DEADLINE } else { time };
+        let more = request.flags.contains(Flags::MORE);
+        let window = if more { request.window.clamp(INITIAL_WINDOW, WINDOW) } else { 0 };
+        let pipe = Arc::new(Pipe::new(request.call, link, false, window, request.window));
+        let call = IncomingCall {
+            pipe: Arc::clone(&pipe),
+            flags: request.flags,
+            until,
+            caller: request.caller,
+            extra_credit: window.saturating_sub(INITIAL_WINDOW),
+            headers,
+            body,
+        };
+        let started = match procedure.admit(call) {
+            Admitted::Spawn(call) => Some((procedure, call)),
+            Admitted::Waits => None,
+            Admitted::Overloaded => {
+                let reply = Reply::failure(request.call, Status::Overloaded, "");
+                let load = procedure.open_calls().try_into().unwrap_or(u32::MAX);
+                return self.refuse(link, &Reply { retry_after_ms: RETRY_AFTER_MS, load, ..reply });
+            }
+        };
+        self.serving.open.insert(request.call, ServedEntry { pipe, lease, until });
+        Ok(started)
+    }
+
+    /// Replies without running the handler.
+    fn refuse(&mut self, link: u64, reply: &Reply<'_>) -> Result<Started, String> {
+        if self.batch.len() > MAX_BATCH_BYTES + MAX_UNREAD_BYTES {
+            return Err("it does not read the answers to its calls".to_owned());
+        }
+        let reply = Reply { headers: Headers::default(), ..*reply };
+        if self.can_write(link) {
+            self.batch.frames(|out| reply.encode(out));
+        }
+        Ok(None)
+    }
+
+    /// Stops expired calls. Normally a call's task then replies and removes the entry. If a handler's destructor has
+    /// panicked and killed the task, the entry is removed here after a grace period.
+    pub(crate) fn expire_served(&mut self, now: Instant) {
+        self.serving.open.retain(|_, call| {
+            if call.until <= now {
+                call.pipe.end(ServeEnd::TimedOut);
+            }
+            now.saturating_duration_since(call.until) < DEADLINE_GRACE
+        });
+    }
+}

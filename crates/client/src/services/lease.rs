@@ -1,0 +1,155 @@
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sinew_wire::{Announce, Control, Refusal, Serve};
+use tokio::sync::{Notify, oneshot};
+
+use crate::clock::wait_for;
+use crate::error::services::AnnounceError;
+use crate::serve::procedure::Procedure;
+use crate::standing::{Phase, Standing};
+
+/// The range to which a granted time to live is clamped.
+const TTL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(24 * 60 * 60));
+
+/// The shortest delay before retrying a temporarily refused lease.
+const MIN_RETRY: Duration = Duration::from_secs(1);
+
+/// The subject of a lease.
+#[derive(Debug, Clone)]
+pub(crate) enum Offer {
+    Service(Announce),
+    Procedure(Serve, Arc<Procedure>),
+}
+
+impl Offer {
+    pub(crate) fn control(&self) -> Control {
+        match self {
+            Self::Service(announce) => Control::Announce(announce.clone()),
+            Self::Procedure(serve, _) => Control::Serve(serve.clone()),
+        }
+    }
+}
+
+/// The client's record of a lease at the node.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    pub(crate) number: u32,
+    pub(crate) offer: Offer,
+    state: Mutex<LeaseState>,
+    /// Notified when the lease ends.
+    ended: Notify,
+}
+
+#[derive(Debug)]
+struct LeaseState {
+    standing: Standing<AnnounceError>,
+    ttl: Duration,
+    /// When to renew it, or to ask for it again.
+    due: Option<Instant>,
+}
+
+/// The next step after the node has ended or refused a lease.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum AfterRefusal {
+    /// Fail the application's initial request.
+    Refused,
+    /// The node has forgotten the lease.
+    RetryNow,
+    /// The refusal is temporary.
+    RetryLater,
+    /// End a lease that was active, and emit an event.
+    Lost,
+}
+
+impl Lease {
+    pub(crate) fn new(number: u32, mut offer: Offer, answer: oneshot::Sender<Result<(), AnnounceError>>) -> Self {
+        let (Offer::Service(Announce { lease, .. }) | Offer::Procedure(Serve { lease, .. }, _)) = &mut offer;
+        *lease = number;
+        let state = Mutex::new(LeaseState { standing: Standing::new(answer), ttl: TTL.0, due: None });
+        Self { number, offer, state, ended: Notify::new() }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        match &self.offer {
+            Offer::Service(Announce { name, .. }) | Offer::Procedure(Serve { name, .. }, _) => name,
+        }
+    }
+
+    pub(crate) fn ttl(&self) -> Duration {
+        self.state.lock().ttl
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.state.lock().standing.phase == Phase::Active
+    }
+
+    pub(crate) fn ended(&self) -> Option<AnnounceError> {
+        self.state.lock().standing.end_reason.clone()
+    }
+
+    pub(crate) async fn wait_ended(&self) -> AnnounceError {
+        wait_for(&self.ended, || self.ended()).await
+    }
+
+    /// Suspends the lease until the next link.
+    pub(crate) fn end_link(&self) {
+        let mut state = self.state.lock();
+        state.due = None;
+        state.standing.suspend();
+    }
+
+    /// Records a grant or a renewal, and schedules the next renewal.
+    pub(crate) fn granted(&self, ttl: Duration, now: Instant) {
+        let mut state = self.state.lock();
+        if state.standing.resolve(Ok(())) != Phase::Ended {
+            state.ttl = ttl.clamp(TTL.0, TTL.1);
+            state.due = Some(now + state.ttl / 3);
+        }
+    }
+
+    /// Classifies a refusal, and schedules a retry if it is temporary.
+    pub(crate) fn refused(&self, refusal: &Refusal, now: Instant) -> AfterRefusal {
+        let mut state = self.state.lock();
+        let retry_at = now + (state.ttl / 3).max(MIN_RETRY);
+        let temporary = matches!(refusal, Refusal::Limit { .. } | Refusal::Draining | Refusal::Unavailable(_));
+        let (outcome, due) = match state.standing.phase {
+            Phase::Active if matches!(refusal, Refusal::Lease(..)) => (AfterRefusal::RetryNow, None),
+            Phase::Active | Phase::Resuming if temporary => (AfterRefusal::RetryLater, Some(retry_at)),
+            Phase::Asked => return AfterRefusal::Refused,
+            _ => return AfterRefusal::Lost,
+        };
+        state.due = due;
+        state.standing.suspend();
+        outcome
+    }
+
+    pub(crate) fn end(&self, reason: AnnounceError) {
+        self.state.lock().standing.resolve(Err(reason));
+        self.ended.notify_waiters();
+    }
+
+    /// Returns the frame that renews or requests the lease, if one is due.
+    pub(crate) fn frame_if_due(&self, now: Instant) -> Option<Control> {
+        let mut state = self.state.lock();
+        if state.due.is_none_or(|due| due > now) {
+            return None;
+        }
+        let lease = self.number;
+        // Repeat the frame if the node does not answer.
+        state.due = Some(now + (state.ttl / 3).max(TTL.0 / 3));
+        match state.standing.phase {
+            Phase::Active => Some(Control::Renew { lease }),
+            Phase::Resuming => Some(self.offer.control()),
+            Phase::Asked | Phase::Ended => {
+                state.due = None;
+                None
+            }
+        }
+    }
+
+    pub(crate) fn due(&self) -> Option<Instant> {
+        self.state.lock().due
+    }
+}

@@ -1,0 +1,114 @@
+//! Requests, renews and withdraws leases.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sinew_wire::{Control, Refusal};
+use tokio::sync::oneshot;
+
+use crate::error::services::AnnounceError;
+use crate::events::ConnectionEvent;
+use crate::services::lease::{AfterRefusal, Lease, Offer};
+use crate::standing::{next_number, reason_for_end};
+use crate::state::{LinkPhase, Shared, State};
+
+type Granted = oneshot::Receiver<Result<(), AnnounceError>>;
+
+impl Shared {
+    /// Requests a lease as soon as there is room. The receiver yields the node's answer. Cancel safe.
+    pub(crate) async fn offer(&self, offer: Offer) -> Result<(Arc<Lease>, Granted), AnnounceError> {
+        let (answer, granted) = oneshot::channel();
+        let register = |state: &mut State| {
+            let State { last_lease, leases, withdrawals, serving, batch, .. } = state;
+            // A withdrawn procedure keeps its number while it has open calls.
+            let number = next_number(last_lease, |n| {
+                leases.contains_key(n) || withdrawals.contains_key(n) || serving.procedures.contains_key(n)
+            });
+            let lease = Arc::new(Lease::new(number, offer, answer));
+            batch.control(&lease.offer.control());
+            if let Offer::Procedure(_, procedure) = &lease.offer {
+                serving.procedures.insert(number, Arc::clone(procedure));
+            }
+            leases.insert(number, Arc::clone(&lease));
+            (lease, granted)
+        };
+        self.when_room(register).await.ok_or(AnnounceError::Closed)
+    }
+
+    /// Handles a grant or a renewal.
+    pub(crate) fn on_announced(&self, number: u32, ttl_ms: u64) {
+        let lease = self.state.lock().leases.get(&number).cloned();
+        if let Some(lease) = lease {
+            lease.granted(Duration::from_millis(ttl_ms), Instant::now());
+        }
+    }
+
+    /// Handles a lease that the node has ended or refused.
+    pub(crate) fn on_lease_ended(&self, number: u32, refusal: Option<Refusal>) {
+        let outcome = self.with(|state| {
+            // Completes `withdraw_and_wait`, if this frame answers one.
+            state.withdrawals.remove(&number);
+            let lease = Arc::clone(state.leases.get(&number)?);
+            let refusal = reason_for_end(refusal);
+            match lease.refused(&refusal, Instant::now()) {
+                AfterRefusal::RetryNow => state.send_if_up(&lease.offer.control()),
+                AfterRefusal::RetryLater => {}
+                outcome @ (AfterRefusal::Refused | AfterRefusal::Lost) => {
+                    lease.end(AnnounceError::Refused(refusal.clone()));
+                    state.leases.remove(&number);
+                    return (outcome == AfterRefusal::Lost).then_some((lease, refusal));
+                }
+            }
+            None
+        });
+        if let Some((lease, reason)) = outcome {
+            self.emit(ConnectionEvent::ServiceLost { name: lease.name().to_owned(), reason });
+        }
+    }
+
+    /// Sends the renewals that are due. Returns the time of the next one.
+    pub(crate) fn renew_leases(&self, now: Instant) -> Option<Instant> {
+        self.with(|state| {
+            if state.phase == LinkPhase::Up {
+                for lease in state.leases.values() {
+                    if let Some(control) = lease.frame_if_due(now) {
+                        state.batch.control(&control);
+                    }
+                }
+            }
+            state.leases.values().filter_map(|lease| lease.due()).min()
+        })
+    }
+
+    pub(crate) fn withdraw(&self, lease: &Lease) {
+        let number = lease.number;
+        self.with(|state| {
+            if state.leases.remove(&number).is_some() && state.phase == LinkPhase::Up {
+                state.batch.control(&Control::Withdraw { lease: number });
+            }
+        });
+    }
+
+    /// Withdraws a lease and waits for the node's confirmation.
+    pub(crate) async fn withdraw_and_wait(&self, lease: &Lease) -> Result<(), AnnounceError> {
+        let number = lease.number;
+        let done = self.with(|state| {
+            state.leases.remove(&number)?;
+            if state.phase != LinkPhase::Up {
+                return None;
+            }
+            state.batch.control(&Control::Withdraw { lease: number });
+            let (answer, done) = oneshot::channel::<()>();
+            state.withdrawals.insert(number, answer);
+            Some(done)
+        });
+        if let Some(done) = done {
+            // The sender is dropped when the node answers or the link is lost. Both end the lease.
+            let _ended = done.await;
+        }
+        match lease.ended() {
+            Some(AnnounceError::Closed) => Err(AnnounceError::Closed),
+            _ => Ok(()),
+        }
+    }
+}
