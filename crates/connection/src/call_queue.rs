@@ -1,46 +1,59 @@
+mod backlog;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use sinew_wire::call::CallFrame;
+use sinew_core::Budget;
+use sinew_wire::call::{CallFrame, Data, Reply, Request, encode_credit};
 use sinew_wire::{FrameHeader, FrameLimits, HEADER_LEN};
 use tokio::sync::Notify;
 
-/// Bodies up to this size are copied behind their head: the transports would copy them anyway, and a chunk of its own
+use backlog::{Backlog, CallKey};
+
+/// Bodies up to this size are copied next to their header. The transports would copy them anyway, and a separate chunk
 /// costs more.
 const INLINE: usize = 2 << 10;
 
-/// Small frames stand side by side in blocks of about this size.
+/// Small frames are packed into blocks of about this size.
 const BLOCK: usize = 16 << 10;
 
-/// Room that a block should have left for one more small frame.
+/// Free space that a block needs to accept another small frame.
 const ROOM: usize = INLINE + 1024;
 
-/// What [`CallQueue::push_always`] may add above the bound.
+/// How far [`CallQueue::push_always`] may exceed the limit.
 const MARGIN: usize = 1 << 20;
 
-/// Frames of calls that wait to be written to one link, in order. Filled by anybody, emptied by the link's writer.
+/// The call frames waiting to be written to one connection. Any task may add frames, and the connection's writer takes
+/// them.
 ///
-/// Bounded in bytes: what does not fit is given back to whoever brings it, before a byte of it is queued.
+/// The queue is bounded in bytes. Data and credit may fill only a quarter of it, which leaves the rest for short calls.
+/// The `send_*` methods put a frame that does not fit into a per-call backlog. Each time the writer makes room, the
+/// calls in the backlog take turns to refill the queue.
 #[derive(Debug)]
 pub struct CallQueue {
     max: usize,
     state: Mutex<State>,
+    /// Saves [`CallQueue::discard`], which runs for every call, from taking the lock.
+    has_backlog: AtomicBool,
     wake: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     chunks: VecDeque<Chunk>,
-    /// Small frames, not yet a chunk. Between two pushes it ends with the end of a frame.
+    /// Small frames that are not a chunk yet. Always ends on a frame boundary.
     block: BytesMut,
-    /// Of the chunks and of the block.
+    /// Total size of `chunks` and `block`.
     bytes: usize,
     stuck: bool,
     closed: bool,
     guard: Option<Guard>,
+    /// Empty unless the queue is more than a quarter full, so the writer needs no extra wake-up for it.
+    backlog: Backlog,
 }
 
 /// See [`CallQueue::guard`].
@@ -54,33 +67,20 @@ struct Guard {
 #[derive(Debug)]
 struct Chunk {
     bytes: Bytes,
-    /// Whether a frame ends with it: others may write behind it.
+    /// Whether it ends on a frame boundary, where the writer may insert other frames.
     whole: bool,
 }
 
 /// Body of a frame that is pushed into a [`CallQueue`].
 #[derive(Debug, Clone)]
 pub enum Body<'a> {
-    /// Is copied.
+    /// Always copied.
     Lent(&'a [u8]),
-    /// Is copied if it is small, and else shared.
+    /// Copied if small, otherwise shared.
     Shared(Bytes),
 }
 
 impl Body<'_> {
-    /// Bytes of it.
-    pub const fn len(&self) -> usize {
-        match self {
-            Self::Lent(bytes) => bytes.len(),
-            Self::Shared(bytes) => bytes.len(),
-        }
-    }
-
-    /// Whether it has none.
-    pub const fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     fn as_slice(&self) -> &[u8] {
         match self {
             Self::Lent(bytes) => bytes,
@@ -108,49 +108,118 @@ impl From<Bytes> for Body<'_> {
     }
 }
 
-/// Why a frame was not queued. Nothing of it was.
+/// Why a frame was not queued. No part of the frame is queued after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CallQueueError {
-    /// As many bytes wait as may.
-    #[error("the link has as many bytes to write as may wait")]
+    /// The queue is at its limit.
+    #[error("the call queue is full")]
     Full,
-    /// The link is gone, or is given up.
+    /// The connection has ended or is about to be closed.
     #[error("the link is closed")]
     Closed,
 }
 
 impl CallQueue {
-    /// For at most `max` bytes; a frame is taken as long as fewer wait, so that any frame fits into an empty lane.
+    /// A queue that accepts frames while it holds fewer than `max` bytes, so any frame fits when it is empty.
     pub fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, state: Mutex::default(), wake: Notify::new() })
+        Arc::new(Self { max, state: Mutex::default(), has_backlog: false.into(), wake: Notify::new() })
     }
 
-    /// Most bytes that wait.
+    /// The limit, in bytes.
     pub const fn max(&self) -> usize {
         self.max
     }
 
-    /// Queues a frame: `head` appends all that stands in front of the body.
+    /// Allows a backlog of up to `max` bytes, charged to `budget`.
+    pub fn allow_backlog(&self, budget: Arc<Budget>, max: usize) {
+        self.state.lock().backlog.limit = Some((budget, max));
+    }
+
+    /// Queues a frame without using the backlog. `head` appends everything that precedes the body.
     ///
     /// # Errors
-    /// [`CallQueueError`]; `head` was not called then.
+    /// The queue is full or closed, and `head` was not called.
     pub fn push<'a>(&self, head: impl FnOnce(&mut BytesMut), body: impl Into<Body<'a>>) -> Result<(), CallQueueError> {
+        self.send(None, self.max, head, body.into())
+    }
+
+    /// Sends a request, with `body` in place of its own. Fails like [`CallQueue::send_data`].
+    pub fn send_request(&self, request: &Request<'_>, body: Body<'_>) -> Result<(), CallQueueError> {
+        let len = body.as_slice().len();
+        self.send(Some((request.call, true)), self.max, |out| request.encode_head(len, out), body)
+    }
+
+    /// Sends a reply, after any data of the same call. Fails like [`CallQueue::send_data`].
+    pub fn send_reply(&self, reply: &Reply<'_>) -> Result<(), CallQueueError> {
+        let head = |out: &mut BytesMut| reply.encode_head(reply.body.len(), out);
+        self.send(Some((reply.call, false)), self.max, head, reply.body.into())
+    }
+
+    /// Sends a data frame, with `body` in place of its own. `ours` says whether this side opened the call.
+    ///
+    /// # Errors
+    /// The queue is closed, or neither the queue nor the backlog has room.
+    pub fn send_data(&self, data: &Data<'_>, body: Body<'_>, ours: bool) -> Result<(), CallQueueError> {
+        let len = body.as_slice().len();
+        self.send(Some((data.call, ours)), self.data_limit(), |out| data.encode_head(len, out), body)
+    }
+
+    /// Sends credit. While there is no room, all credit of a call is added up into one frame.
+    pub fn send_credit(&self, call: CallKey, bytes: u32) {
+        let mut state = self.state.lock();
+        if bytes == 0 || state.closed || state.stuck {
+            return;
+        }
+        if state.bytes >= self.data_limit() {
+            self.has_backlog.store(true, Ordering::Release);
+            return state.backlog.add_credit(call, bytes);
+        }
+        let first = state.append(|out| encode_credit(call.0, call.1, bytes, out), Body::Lent(&[]));
+        drop(state);
+        self.wake_if(first);
+    }
+
+    fn send(
+        &self,
+        call: Option<CallKey>,
+        limit: usize,
+        head: impl FnOnce(&mut BytesMut),
+        body: Body<'_>,
+    ) -> Result<(), CallQueueError> {
         let mut state = self.state.lock();
         if state.closed || state.stuck {
             return Err(CallQueueError::Closed);
         }
-        if state.bytes >= self.max {
-            return Err(CallQueueError::Full);
+        if state.bytes >= limit || call.is_some_and(|call| state.backlog.has_frames(call)) {
+            let is_kept = call.is_some_and(|call| state.backlog.push(call, head, body.into_bytes()));
+            self.has_backlog.store(!state.backlog.is_empty(), Ordering::Release);
+            return if is_kept { Ok(()) } else { Err(CallQueueError::Full) };
         }
-        let first = state.append(head, body.into());
+        let first = state.append(head, body);
         drop(state);
         self.wake_if(first);
         Ok(())
     }
 
-    /// Queues a whole frame of a few bytes that has to come through: a cancel, a reply that tells a failure. There are
-    /// 1 MiB for them above the bound; what comes beyond that is thrown away, and the lane is [stuck](CallQueue::stuck). So
-    /// nobody may be able to make as many of them as he likes for somebody else.
+    const fn data_limit(&self) -> usize {
+        self.max / 4 + 1
+    }
+
+    /// Drops the backlog of a call that has ended. Returns whether it held more than credit.
+    pub fn discard(&self, call: CallKey) -> bool {
+        self.has_backlog.load(Ordering::Acquire) && self.state.lock().backlog.remove(call)
+    }
+
+    /// Drops the whole backlog when the connection ends. Returns the sorted numbers of the requests in it, which were
+    /// never sent.
+    pub fn discard_backlog(&self) -> Vec<u64> {
+        let backlog = std::mem::take(&mut self.state.lock().backlog);
+        backlog.first_heads().flat_map(|head| requests(std::iter::once(head))).collect()
+    }
+
+    /// Queues a small frame that must get through, such as a cancel or a failure reply. These may exceed the limit by 1
+    /// MiB. Beyond that the frame is dropped and the queue is [stuck](CallQueue::stuck), so one peer must not be able
+    /// to cause unlimited such frames for another.
     pub fn push_always(&self, frame: impl FnOnce(&mut BytesMut)) {
         let mut state = self.state.lock();
         if state.closed || state.stuck {
@@ -162,19 +231,20 @@ impl CallQueue {
         self.wake_if(first);
     }
 
-    /// Whether the peer has left so much unread that the link has to be closed: frames were thrown away.
+    /// Whether frames were dropped because the peer does not read. The connection must then be closed.
     pub fn stuck(&self) -> bool {
         self.state.lock().stuck
     }
 
-    /// From now on nothing is collected when the peer was not [heard](CallQueue::heard) for so long, until it is: it may be
-    /// dead, and what was not written was certainly not executed.
+    /// Holds frames back whenever the peer has been silent for longer than `after`, until it is
+    /// [heard](CallQueue::heard) again. If the peer is dead, the unwritten requests are then known not to have been
+    /// executed.
     pub fn guard(&self, after: Duration) {
         let guard = Guard { after, heard: Instant::now(), held: false };
         self.state.lock().guard = Some(guard);
     }
 
-    /// The peer has said something. Of use with a [guard](CallQueue::guard).
+    /// Records that the peer sent something, and releases frames that the [guard](CallQueue::guard) held back.
     pub fn heard(&self, now: Instant) {
         let mut state = self.state.lock();
         let Some(guard) = &mut state.guard else { return };
@@ -186,13 +256,13 @@ impl CallQueue {
         }
     }
 
-    /// Whether something waits until the peer is heard: it is to be asked for a word.
+    /// Whether the guard is holding frames back. The owner should then ping the peer.
     pub fn is_held(&self) -> bool {
         self.state.lock().guard.as_ref().is_some_and(|guard| guard.held)
     }
 
-    /// Moves whole frames to `chunks`, until they are at least `max_bytes` together or there are no more. Gives the
-    /// bytes.
+    /// Moves whole frames to `chunks` until they reach `max_bytes` or the queue is empty, then refills the queue from
+    /// the backlog. Returns the bytes moved to `chunks`.
     pub fn collect(&self, chunks: &mut Vec<Bytes>, max_bytes: usize) -> usize {
         let mut state = self.state.lock();
         if state.is_held() {
@@ -213,25 +283,39 @@ impl CallQueue {
             chunks.push(block);
         }
         state.bytes -= taken;
+        while state.bytes < self.data_limit()
+            && !state.closed
+            && let Some((call, frame, credit)) = state.backlog.pop()
+        {
+            if let Some(frame) = frame {
+                state.append(|out| out.extend_from_slice(&frame.head), Body::Shared(frame.body));
+            }
+            // After the frame, which may be the request that the credit refers to.
+            if credit > 0 {
+                state.append(|out| encode_credit(call.0, call.1, credit, out), Body::Lent(&[]));
+            }
+        }
+        self.has_backlog.store(!state.backlog.is_empty(), Ordering::Release);
         taken
     }
 
-    /// Waits until there may be something to [`CallQueue::collect`], or the lane is stuck. Whoever waits has collected until
-    /// there was nothing. Cancel safe.
+    /// Waits until there may be frames, or the queue is stuck. Call it only after [`CallQueue::collect`] has returned
+    /// 0. Cancel safe.
     pub async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// Bytes that wait.
+    /// The queued bytes, without the backlog.
     pub fn bytes(&self) -> usize {
         self.state.lock().bytes
     }
 
-    /// Throws away what waits, and takes nothing more. Gives the numbers of the calls whose requests were among it:
-    /// nothing of them has gone out.
+    /// Drops the queued frames and accepts no more. Returns the numbers of the dropped requests, which were never sent.
+    /// The backlog is left for [`CallQueue::discard_backlog`].
     pub fn close(&self) -> Vec<u64> {
         let mut state = self.state.lock();
-        let closed = State { closed: true, stuck: state.stuck, ..State::default() };
+        let backlog = std::mem::take(&mut state.backlog);
+        let closed = State { closed: true, stuck: state.stuck, backlog, ..State::default() };
         let mut thrown = std::mem::replace(&mut *state, closed);
         drop(state);
         self.wake.notify_one();
@@ -239,7 +323,7 @@ impl CallQueue {
         requests(thrown.chunks.iter().map(|chunk| &*chunk.bytes))
     }
 
-    /// Gives memory back if nothing waits. For a session to call once in a while.
+    /// Frees the buffers if the queue is empty. Call it periodically.
     pub fn shrink(&self) {
         let mut state = self.state.lock();
         if state.bytes == 0 {
@@ -248,7 +332,7 @@ impl CallQueue {
         }
     }
 
-    /// Who finds nothing when it collects is told of the first frame only: it will find the others with it.
+    /// Only the first frame in an empty queue wakes the writer, which then collects the later ones too.
     fn wake_if(&self, first: bool) {
         if first {
             self.wake.notify_one();
@@ -257,7 +341,7 @@ impl CallQueue {
 }
 
 impl State {
-    /// Whether what waits has to wait on.
+    /// Whether the guard holds the queued frames back.
     fn is_held(&mut self) -> bool {
         match &mut self.guard {
             Some(guard) if self.bytes > 0 => {
@@ -268,7 +352,7 @@ impl State {
         }
     }
 
-    /// Returns whether nothing waited before.
+    /// Returns whether the queue was empty.
     fn append(&mut self, head: impl FnOnce(&mut BytesMut), body: Body<'_>) -> bool {
         let first = self.bytes == 0;
         if self.block.len() >= BLOCK || self.block.capacity() - self.block.len() < ROOM {
@@ -277,8 +361,8 @@ impl State {
         }
         let before = self.block.len();
         head(&mut self.block);
-        self.bytes += self.block.len() - before + body.len();
-        if body.len() <= INLINE {
+        self.bytes += self.block.len() - before + body.as_slice().len();
+        if body.as_slice().len() <= INLINE {
             self.block.extend_from_slice(body.as_slice());
         } else {
             self.seal(false);
@@ -294,7 +378,7 @@ impl State {
     }
 }
 
-/// Numbers of the calls that are opened by these frames. A head stands in one chunk; a body may follow in others.
+/// The call numbers of the requests among these frames. A header never spans chunks, but a body may.
 fn requests<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<u64> {
     let mut calls = Vec::new();
     let mut skip = 0;
@@ -304,7 +388,7 @@ fn requests<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<u64> {
             chunk = &chunk[skipped..];
             skip -= skipped;
             let Some((header, rest)) = chunk.split_first_chunk::<HEADER_LEN>() else { break };
-            // As it was written here, and within all limits.
+            // This side encoded the frame, so no limit needs checking.
             let Ok(header) = FrameHeader::decode(*header, &UNLIMITED) else { return calls };
             let body = &rest[..header.len.min(rest.len())];
             if let Ok(CallFrame::Request(request)) = CallFrame::decode(body) {
@@ -321,16 +405,16 @@ const UNLIMITED: FrameLimits = FrameLimits { control: usize::MAX, run: usize::MA
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use sinew_wire::call::{Data, DataFlags, Flags, Request, Strategy as Choice};
+    use sinew_wire::call::{DataFlags, Flags, Strategy as Choice};
     use sinew_wire::{Headers, PeerId};
 
     use super::*;
 
-    fn push(lane: &CallQueue, call: u64, len: usize, shared: bool) -> Result<(), CallQueueError> {
+    fn push(queue: &CallQueue, call: u64, len: usize, shared: bool) -> Result<(), CallQueueError> {
         let content = vec![call as u8; len];
         let data = Data { call, flags: DataFlags::default(), body: &[] };
         let body = if shared { Body::Shared(content.clone().into()) } else { Body::Lent(&content) };
-        lane.push(|out| data.encode_head(len, out), body)
+        queue.push(|out| data.encode_head(len, out), body)
     }
 
     /// Takes whole frames off what was collected, as (call, body length).
@@ -355,19 +439,19 @@ mod tests {
             max in 1..100_000_usize,
             every in 1..20_usize,
         ) {
-            let lane = CallQueue::new(usize::MAX);
+            let queue = CallQueue::new(usize::MAX);
             let (mut pushed, mut collected) = (Vec::new(), Vec::new());
             let collect = |collected: &mut Vec<_>| {
                 let mut chunks = Vec::new();
-                let taken = lane.collect(&mut chunks, max);
+                let taken = queue.collect(&mut chunks, max);
                 let bytes = chunks.concat();
                 assert_eq!(bytes.len(), taken);
-                // Not only all of it, each part on its own: others write in between.
+                // Each batch must hold whole frames, because the writer puts other frames between batches.
                 collected.extend(frames(&bytes));
                 taken
             };
             for (n, (len, shared)) in lens.into_iter().enumerate() {
-                push(&lane, n as u64, len, shared).expect("has room");
+                push(&queue, n as u64, len, shared).expect("has room");
                 pushed.push((n as u64, len));
                 if n % every == 0 {
                     collect(&mut collected);
@@ -375,11 +459,11 @@ mod tests {
             }
             while collect(&mut collected) > 0 {}
             prop_assert_eq!(collected, pushed);
-            prop_assert_eq!(lane.bytes(), 0);
+            prop_assert_eq!(queue.bytes(), 0);
         }
     }
 
-    fn ask(lane: &CallQueue, call: u64, len: usize) {
+    fn ask(queue: &CallQueue, call: u64, len: usize) {
         let request = Request {
             call,
             flags: Flags::default(),
@@ -395,69 +479,88 @@ mod tests {
             headers: Headers::default(),
             body: &[],
         };
-        lane.push(|out| request.encode_head(len, out), Body::Shared(vec![1; len].into())).expect("has room");
+        queue.push(|out| request.encode_head(len, out), Body::Shared(vec![1; len].into())).expect("has room");
     }
 
     #[test]
-    fn what_was_not_written_is_told_at_the_end() {
-        let lane = CallQueue::new(usize::MAX);
+    fn closing_returns_the_unwritten_requests() {
+        let queue = CallQueue::new(usize::MAX);
         for (call, len) in [(1, 10), (2, 50_000)] {
-            ask(&lane, call, len);
+            ask(&queue, call, len);
         }
-        assert!(lane.collect(&mut Vec::new(), usize::MAX) > 0);
+        assert!(queue.collect(&mut Vec::new(), usize::MAX) > 0);
         for (call, len) in [(3, 10), (4, 50_000), (5, 2_048), (6, 2_049), (7, 0)] {
-            ask(&lane, call, len);
-            push(&lane, 100 + call, len, true).expect("has room");
+            ask(&queue, call, len);
+            push(&queue, 100 + call, len, true).expect("has room");
         }
-        lane.guard(Duration::ZERO);
+        queue.guard(Duration::ZERO);
         std::thread::sleep(Duration::from_millis(1));
-        assert!(!lane.is_held(), "nobody wanted it");
-        assert_eq!(lane.collect(&mut Vec::new(), usize::MAX), 0);
-        assert!(lane.is_held());
-        lane.heard(Instant::now() + Duration::from_secs(60));
-        assert!(!lane.is_held());
-        assert!(lane.collect(&mut Vec::new(), 1) > 0);
-        assert_eq!(lane.close(), [5, 6, 7], "those before stood in one block with the first");
-        assert_eq!(lane.close(), []);
+        assert!(!queue.is_held(), "nobody wanted it");
+        assert_eq!(queue.collect(&mut Vec::new(), usize::MAX), 0);
+        assert!(queue.is_held());
+        queue.heard(Instant::now() + Duration::from_secs(60));
+        assert!(!queue.is_held());
+        assert!(queue.collect(&mut Vec::new(), 1) > 0);
+        assert_eq!(queue.close(), [5, 6, 7], "those before stood in one block with the first");
+        assert_eq!(queue.close(), []);
     }
 
     #[test]
-    fn a_full_lane_gives_back_what_it_cannot_hold() {
-        let lane = CallQueue::new(10_000);
-        push(&lane, 1, 50_000, true).expect("any frame fits into an empty lane");
-        assert_eq!(push(&lane, 2, 0, false), Err(CallQueueError::Full));
-        lane.push_always(|out| sinew_wire::call::encode_cancel(2, out));
+    fn a_full_queue_gives_back_what_it_cannot_hold() {
+        let queue = CallQueue::new(10_000);
+        push(&queue, 1, 50_000, true).expect("any frame fits into an empty queue");
+        assert_eq!(push(&queue, 2, 0, false), Err(CallQueueError::Full));
+        queue.push_always(|out| sinew_wire::call::encode_cancel(2, out));
         let mut chunks = Vec::new();
-        assert!(lane.collect(&mut chunks, usize::MAX) > 50_000);
-        assert_eq!(push(&lane, 3, 0, false), Ok(()));
-        assert!(!lane.stuck());
+        assert!(queue.collect(&mut chunks, usize::MAX) > 50_000);
+        assert_eq!(push(&queue, 3, 0, false), Ok(()));
+        assert!(!queue.stuck());
+    }
+
+    #[test]
+    fn calls_in_the_backlog_take_turns_as_the_writer_makes_room() {
+        let (queue, budget) = (CallQueue::new(4_000), Arc::new(Budget::new(1 << 20)));
+        queue.allow_backlog(Arc::clone(&budget), 28_000);
+        let send = |call| {
+            let data = Data { call, flags: DataFlags::default(), body: &[] };
+            queue.send_data(&data, Body::Lent(&[call as u8; 5_000]), false)
+        };
+        for call in [1, 1, 1, 2, 2, 3] {
+            assert_eq!(send(call), Ok(()));
+        }
+        assert_eq!(send(4), Err(CallQueueError::Full));
+        assert!(queue.discard((3, false)));
+        let mut chunks = Vec::new();
+        while queue.collect(&mut chunks, usize::MAX) > 0 {}
+        assert_eq!(frames(&chunks.concat()), [1, 1, 2, 1, 2].map(|call| (call, 5_000)));
+        assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test]
-    async fn who_reads_nothing_is_stuck() {
-        let lane = CallQueue::new(100);
+    async fn a_queue_that_is_never_read_gets_stuck() {
+        let queue = CallQueue::new(100);
         for _ in 0..200_000 {
-            lane.push_always(|out| sinew_wire::call::encode_cancel(2, out));
+            queue.push_always(|out| sinew_wire::call::encode_cancel(2, out));
         }
-        assert!(lane.stuck() && lane.bytes() < (1 << 20) + 200);
-        assert_eq!(push(&lane, 1, 0, false), Err(CallQueueError::Closed));
-        lane.woken().await;
-        lane.close();
-        assert!(lane.stuck() && lane.bytes() == 0);
-        assert_eq!(lane.collect(&mut Vec::new(), 100), 0);
+        assert!(queue.stuck() && queue.bytes() < (1 << 20) + 200);
+        assert_eq!(push(&queue, 1, 0, false), Err(CallQueueError::Closed));
+        queue.woken().await;
+        queue.close();
+        assert!(queue.stuck() && queue.bytes() == 0);
+        assert_eq!(queue.collect(&mut Vec::new(), 100), 0);
     }
 
     #[tokio::test]
     async fn the_writer_is_woken_by_the_first_frame() {
-        let lane = CallQueue::new(1 << 20);
+        let queue = CallQueue::new(1 << 20);
         let writer = tokio::spawn({
-            let lane = Arc::clone(&lane);
+            let queue = Arc::clone(&queue);
             async move {
                 let mut got = Vec::new();
                 while got.len() < 100 {
                     let mut chunks = Vec::new();
-                    if lane.collect(&mut chunks, 64) == 0 {
-                        lane.woken().await;
+                    if queue.collect(&mut chunks, 64) == 0 {
+                        queue.woken().await;
                     }
                     got.extend(frames(&chunks.concat()));
                 }
@@ -465,10 +568,10 @@ mod tests {
             }
         });
         for call in 0..100 {
-            push(&lane, call, 10, false).expect("has room");
+            push(&queue, call, 10, false).expect("has room");
             tokio::task::yield_now().await;
         }
         assert_eq!(writer.await.expect("ran"), 100);
-        lane.shrink();
+        queue.shrink();
     }
 }

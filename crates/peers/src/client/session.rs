@@ -13,7 +13,7 @@ use sinew_core::ReceiveWindow;
 use sinew_link::LinkError;
 use sinew_observe::CloseReason;
 use sinew_pubsub::{Block, ClientState, Origin, Publisher, Submission, Wants};
-use sinew_services::calls::Port;
+use sinew_services::calls::CallEndpoint;
 use sinew_services::find::Owner;
 use sinew_wire::publish::{Flags, PublishHeader};
 use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, Welcome};
@@ -48,7 +48,7 @@ struct Session {
     credit: ReceiveWindow,
     subscriptions: Subscriptions,
     requests: Requests,
-    port: Port,
+    endpoint: CallEndpoint,
     provider: ProviderCheck,
     monitor: Registration,
     /// When the last frame arrived.
@@ -121,7 +121,7 @@ impl Session {
                 in_groups: 0,
             },
             requests: Requests::new(context, &outgoing, owner),
-            port: context.calls.client(owner, Arc::clone(&calls)),
+            endpoint: context.calls.client(owner, Arc::clone(&calls)),
             provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),
             monitor: context.monitor.register(Arc::clone(&outgoing), reader.signs()),
             heard: Instant::now(),
@@ -257,7 +257,7 @@ impl Session {
     }
 
     fn check_provider(&mut self) -> Result<(), End> {
-        match self.provider.check(|| self.port.open(), self.heard, Instant::now()) {
+        match self.provider.check(|| self.endpoint.open(), self.heard, Instant::now()) {
             Verdict::Fine => {}
             Verdict::Ping => self.outgoing.control(&Control::Ping { nonce: 0 }),
             Verdict::Silent(reason) => return Err(reason.into()),
@@ -329,13 +329,13 @@ impl Session {
     /// Releases everything that the session holds, and sends the goodbye.
     async fn end(self, end: &End, close: CloseReason, connection: &mut Connection) {
         let may_resume = self.may_resume(end);
-        let Self { context, client, outgoing, calls, publisher, mut subscriptions, requests, mut port, .. } = self;
+        let Self { context, client, outgoing, calls, publisher, mut subscriptions, requests, mut endpoint, .. } = self;
         debug!(session = client.session, ?end, "session ends");
         let unwritten = calls.close();
         // Its leases end first, so that the retries of these calls choose another provider.
         drop(requests);
-        not_sent(unwritten, |frame| _ = port.frame(frame, Instant::now()));
-        drop(port);
+        not_sent(unwritten, |frame| _ = endpoint.frame(frame, Instant::now()));
+        drop(endpoint);
         if close == CloseReason::Lost {
             // Passes its unconfirmed messages to the other members of its queue groups.
             context.pubsub.set_silent(&subscriptions.state, true);
@@ -355,7 +355,7 @@ impl Handler for Session {
         match frame.kind {
             FrameKind::Publish => Ok(self.publish(frame.body, now)?),
             FrameKind::Control => self.control(Control::decode(frame.body)?, now),
-            FrameKind::Call => Ok(self.port.frame(frame.body, now)?),
+            FrameKind::Call => Ok(self.endpoint.frame(frame.body, now)?),
             FrameKind::Deliver => Err(End::violation("a client does not send deliver frames")),
             FrameKind::Forward | FrameKind::Mesh => Err(End::violation("a client does not send frames between nodes")),
         }

@@ -11,7 +11,7 @@ use sinew_connection::{
 };
 use sinew_link::Signs;
 use sinew_pubsub::Inbound;
-use sinew_services::calls::Port;
+use sinew_services::calls::CallEndpoint;
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, MeshControl, Refusal};
 use tokio::sync::Notify;
@@ -137,7 +137,7 @@ async fn serve(
         inbound,
         outgoing: &outgoing,
         calls: &calls,
-        port: context.calls.node(member.peer, Arc::clone(&calls)),
+        endpoint: context.calls.node(member.peer, Arc::clone(&calls)),
         liveness: Liveness::default(),
         heard: now,
         signs: reader.signs(),
@@ -167,7 +167,7 @@ async fn serve(
     let mut connection = Connection::new(reader, writer);
     let Err(end) = session.run(&mut connection, &calls_held, close).await;
 
-    not_sent(calls.close(), |frame| _ = session.port.frame(frame, Instant::now()));
+    not_sent(calls.close(), |frame| _ = session.endpoint.frame(frame, Instant::now()));
     drop(session);
     outgoing.close(end.goodbye(), false);
     let hurry = matches!(end, End::Closed(Refusal::Replaced) | End::Broken(_) | End::Silent(_));
@@ -182,7 +182,7 @@ struct Session<'a> {
     inbound: &'a mut Inbound,
     outgoing: &'a Outgoing,
     calls: &'a CallQueue,
-    port: Port,
+    endpoint: CallEndpoint,
     liveness: Liveness,
     /// When the last frame arrived.
     heard: Instant,
@@ -274,7 +274,7 @@ impl Session<'_> {
         if std::mem::replace(&mut self.forwarded, forwarded) != forwarded {
             self.member.activity.touch(now);
         }
-        let (silence, has_calls) = (now.saturating_duration_since(self.heard), self.port.open() > 0);
+        let (silence, has_calls) = (now.saturating_duration_since(self.heard), self.endpoint.open() > 0);
         let (ping_after, ping_timeout) = if has_calls {
             (config.call_ping_after, config.call_dead_after.saturating_sub(config.call_ping_after))
         } else if self.member.is_busy() {
@@ -325,7 +325,7 @@ impl Handler for Session<'_> {
             FrameKind::Mesh => self.inbound.control(MeshControl::decode(frame.body)?, now)?,
             FrameKind::Call => {
                 self.member.activity.touch(now);
-                self.port.frame(frame.body, now)?;
+                self.endpoint.frame(frame.body, now)?;
             }
             FrameKind::Control => match Control::decode(frame.body)? {
                 Control::Ping { nonce } => self.outgoing.control(&Control::Pong { nonce }),

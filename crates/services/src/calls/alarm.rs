@@ -1,4 +1,4 @@
-//! Wakes the task that sees to deadlines.
+//! Wakes the timer task.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -7,8 +7,8 @@ use tokio::sync::Notify;
 
 const NEVER: u64 = u64::MAX;
 
-/// When the task has to look next. Whoever has something due earlier wakes it; nearly always it is later, and costs a
-/// comparison.
+/// The next wake-up time of the timer task. Setting an earlier time wakes the task. Setting a later one, the usual
+/// case, costs one comparison.
 #[derive(Debug)]
 pub(crate) struct Alarm {
     since: Instant,
@@ -22,7 +22,7 @@ impl Alarm {
         Self { since: now, at: AtomicU64::new(NEVER), wake: Notify::new() }
     }
 
-    /// Something is due then.
+    /// Makes the task wake up no later than `at`.
     pub(crate) fn set(&self, at: Instant) {
         let at = self.micros(at);
         if at < self.at.load(Ordering::Acquire) {
@@ -31,12 +31,13 @@ impl Alarm {
         }
     }
 
-    /// From now on whatever is set wakes the task again: called before it looks for what is due.
+    /// Clears the alarm. The task calls this before it scans the timers, so that it notices a timer set during the
+    /// scan.
     pub(crate) fn begin(&self) {
         self.at.store(NEVER, Ordering::Release);
     }
 
-    /// Waits for what it has found to be due next, or what was set since it began.
+    /// Sleeps until `next`, or until an earlier time that was set since [`Alarm::begin`].
     pub(crate) async fn wait(&self, next: Option<Instant>) {
         if let Some(next) = next {
             self.at.fetch_min(self.micros(next), Ordering::AcqRel);

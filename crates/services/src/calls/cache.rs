@@ -1,10 +1,10 @@
-//! Results that are kept, and which calls they answer.
+//! The cache of call results.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use moka::Expiry;
 use moka::sync::Cache;
 use parking_lot::Mutex;
@@ -12,25 +12,24 @@ use sinew_observe::CacheCounters;
 use sinew_wire::call::{Reply, Request, Status};
 use sinew_wire::{CachePolicy, Headers, ProviderHealth};
 
-use crate::calls::CacheConfig;
-use crate::calls::table::CallId;
+use crate::calls::config::CacheConfig;
+use crate::calls::id::Attempt;
 
-/// What a result takes beside its bytes and those of its key, about.
-const AROUND: usize = 256;
+/// Estimated memory of a cache entry, not counting its key and its result.
+const OVERHEAD: usize = 256;
 
-/// What tells calls apart that may have different results.
+/// Calls with equal keys share a result.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Key {
-    /// Of those who may have given it. It is another one once one of them is gone, so that nothing outlives its provider.
+pub(crate) struct CacheKey {
+    /// Changes whenever a provider leaves, so that no result outlives the provider that computed it.
     results: u64,
     name: Arc<str>,
-    /// The values of the headers that count, and the argument.
+    /// The values of the policy's `vary` headers, followed by the request body.
     argument: Bytes,
 }
 
-/// A result.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct CachedResult {
     status: Status,
     code: u16,
     headers: Bytes,
@@ -39,27 +38,27 @@ pub(crate) struct Kept {
     until: Instant,
 }
 
-/// Results of this node's calls.
+/// Cached results of the calls that this node's clients made.
 #[derive(Debug)]
-pub(crate) struct Results {
-    kept: Cache<Arc<Key>, Arc<Kept>>,
-    /// Calls under way whose results are to be kept, and which others wait for them, at which attempt.
-    flights: Mutex<HashMap<Arc<Key>, HashMap<CallId, u8>>>,
+pub(crate) struct ResultCache {
+    cached: Cache<Arc<CacheKey>, Arc<CachedResult>>,
+    /// For each cacheable call in progress, the identical calls that wait for its result.
+    in_progress: Mutex<HashMap<Arc<CacheKey>, HashSet<Attempt>>>,
     max_ttl: Duration,
     pub(crate) counters: CacheCounters,
 }
 
-/// How a call that may be answered by a result that is kept goes on.
+/// The result of a cache lookup.
 #[derive(Debug)]
-pub(crate) enum Found {
-    Result(Arc<Kept>),
-    /// An equal one is under way: it waits for that.
+pub(crate) enum CacheLookup {
+    Hit(Arc<CachedResult>),
+    /// An identical call is in progress, and this one now waits for its result.
     Joined,
-    /// It is the one for which others wait.
+    /// This call must be executed. Identical calls will wait for it.
     Leads,
 }
 
-impl Key {
+impl CacheKey {
     pub(crate) fn new(name: &Arc<str>, results: u64, request: &Request<'_>, policy: &CachePolicy) -> Self {
         let mut argument = BytesMut::with_capacity(request.body.len());
         for header in &policy.vary {
@@ -77,8 +76,7 @@ impl Key {
     }
 }
 
-impl Kept {
-    /// As a reply to a call.
+impl CachedResult {
     pub(crate) fn reply(&self) -> Reply<'_> {
         Reply {
             call: 0,
@@ -93,61 +91,60 @@ impl Kept {
     }
 }
 
-impl Results {
+impl ResultCache {
     pub(crate) fn new(config: &CacheConfig, counters: CacheCounters) -> Self {
-        let weight = |key: &Arc<Key>, kept: &Arc<Kept>| {
-            let bytes = AROUND + key.argument.len() + key.name.len() + kept.headers.len() + kept.body.len();
+        let weight = |key: &Arc<CacheKey>, cached: &Arc<CachedResult>| {
+            let bytes = OVERHEAD + key.argument.len() + key.name.len() + cached.headers.len() + cached.body.len();
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
-        let kept = Cache::builder().max_capacity(config.max_bytes).weigher(weight).expire_after(Lifetime).build();
-        Self { kept, flights: Mutex::default(), max_ttl: config.max_ttl, counters }
+        let cached = Cache::builder().max_capacity(config.max_bytes).weigher(weight).expire_after(Lifetime).build();
+        Self { cached, in_progress: Mutex::default(), max_ttl: config.max_ttl, counters }
     }
 
-    /// What there is for a call. Joined, it stands with those that wait; if it does not wait for that, it
-    /// [leaves](Self::leave).
-    pub(crate) fn find(&self, key: &Arc<Key>, id: CallId, attempt: u8, now: Instant) -> Found {
-        if let Some(kept) = self.get(key, now) {
-            return Found::Result(kept);
+    /// Looks up a result. A call that gets [`CacheLookup::Joined`] must call [`Self::leave`] if it ends early.
+    pub(crate) fn find(&self, key: &Arc<CacheKey>, attempt: Attempt, now: Instant) -> CacheLookup {
+        if let Some(cached) = self.get(key, now) {
+            return CacheLookup::Hit(cached);
         }
-        let mut flights = self.flights.lock();
-        if let Some(waiting) = flights.get_mut(key) {
-            waiting.insert(id, attempt);
-            return Found::Joined;
+        let mut in_progress = self.in_progress.lock();
+        if let Some(waiting) = in_progress.get_mut(key) {
+            waiting.insert(attempt);
+            return CacheLookup::Joined;
         }
-        // It may have landed just now.
-        if let Some(kept) = self.get(key, now) {
-            return Found::Result(kept);
+        // The result may have arrived since the first check.
+        if let Some(cached) = self.get(key, now) {
+            return CacheLookup::Hit(cached);
         }
-        flights.insert(Arc::clone(key), HashMap::new());
-        Found::Leads
+        in_progress.insert(Arc::clone(key), HashSet::new());
+        CacheLookup::Leads
     }
 
-    fn get(&self, key: &Arc<Key>, now: Instant) -> Option<Arc<Kept>> {
-        self.kept.get(key).filter(|kept| now < kept.until)
+    fn get(&self, key: &Arc<CacheKey>, now: Instant) -> Option<Arc<CachedResult>> {
+        self.cached.get(key).filter(|cached| now < cached.until)
     }
 
-    /// A call does not wait any more for an equal one.
-    pub(crate) fn leave(&self, key: &Key, id: CallId) {
-        if let Some(waiting) = self.flights.lock().get_mut(key) {
-            waiting.remove(&id);
+    /// Removes a call from those that wait for an identical one.
+    pub(crate) fn leave(&self, key: &CacheKey, attempt: Attempt) {
+        if let Some(waiting) = self.in_progress.lock().get_mut(key) {
+            waiting.remove(&attempt);
         }
     }
 
-    /// The call for which others wait has ended. Its result is kept if there is one that may be. Gives those that wait.
-    pub(crate) fn landed(
+    /// Ends the call in progress for `key`, caches its reply if the policy allows, and returns the waiting calls.
+    pub(crate) fn share_result(
         &self,
-        key: &Arc<Key>,
+        key: &Arc<CacheKey>,
         policy: &CachePolicy,
         whole: Option<&Reply<'_>>,
         now: Instant,
-    ) -> HashMap<CallId, u8> {
-        if let Some(kept) = whole.and_then(|reply| self.keep(reply, policy, now)) {
-            self.kept.insert(Arc::clone(key), Arc::new(kept));
+    ) -> HashSet<Attempt> {
+        if let Some(cached) = whole.and_then(|reply| self.cacheable(reply, policy, now)) {
+            self.cached.insert(Arc::clone(key), Arc::new(cached));
         }
-        self.flights.lock().remove(key).unwrap_or_default()
+        self.in_progress.lock().remove(key).unwrap_or_default()
     }
 
-    fn keep(&self, reply: &Reply<'_>, policy: &CachePolicy, now: Instant) -> Option<Kept> {
+    fn cacheable(&self, reply: &Reply<'_>, policy: &CachePolicy, now: Instant) -> Option<CachedResult> {
         let ttl_ms = match reply.status {
             Status::Ok => policy.ttl_ms,
             Status::Application => policy.negative_ttl_ms,
@@ -157,7 +154,7 @@ impl Results {
         if ttl.is_zero() || reply.body.len() > policy.max_bytes as usize {
             return None;
         }
-        Some(Kept {
+        Some(CachedResult {
             status: reply.status,
             code: reply.code,
             headers: Bytes::copy_from_slice(reply.headers.as_bytes()),
@@ -167,21 +164,27 @@ impl Results {
         })
     }
 
-    /// Bytes of what is kept, about.
+    /// Estimated size of the cache.
     pub(crate) fn bytes(&self) -> u64 {
-        self.kept.weighted_size()
+        self.cached.weighted_size()
     }
 }
 
-/// Each result has a time of its own.
+/// Expires each result after its own time to live.
 struct Lifetime;
 
-impl Expiry<Arc<Key>, Arc<Kept>> for Lifetime {
-    fn expire_after_create(&self, _: &Arc<Key>, kept: &Arc<Kept>, _: Instant) -> Option<Duration> {
-        Some(kept.ttl)
+impl Expiry<Arc<CacheKey>, Arc<CachedResult>> for Lifetime {
+    fn expire_after_create(&self, _: &Arc<CacheKey>, cached: &Arc<CachedResult>, _: Instant) -> Option<Duration> {
+        Some(cached.ttl)
     }
 
-    fn expire_after_update(&self, _: &Arc<Key>, kept: &Arc<Kept>, _: Instant, _: Option<Duration>) -> Option<Duration> {
-        Some(kept.ttl)
+    fn expire_after_update(
+        &self,
+        _: &Arc<CacheKey>,
+        cached: &Arc<CachedResult>,
+        _: Instant,
+        _: Option<Duration>,
+    ) -> Option<Duration> {
+        Some(cached.ttl)
     }
 }

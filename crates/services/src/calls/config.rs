@@ -2,73 +2,72 @@ use std::time::Duration;
 
 use crate::choice::{BalanceConfig, RetryConfig};
 
-/// Bounds of the calls of a node. The defaults are those of the contract.
+/// Limits and settings for the calls of a node.
 #[derive(Debug, Clone)]
 pub struct CallsConfig {
-    /// Calls of the node that are open at once: those of its clients, and those of other nodes to its providers.
+    /// Maximum open calls, counting those of local clients and those of other nodes to local providers.
     pub max_calls: usize,
-    /// Calls of one client that are open at once.
+    /// Maximum open calls of one client.
     pub max_calls_per_client: usize,
-    /// Deadline of a call whose caller names none.
+    /// Deadline of a call whose caller sets none.
     pub default_deadline: Duration,
-    /// Longest deadline that a caller may name.
+    /// Longest deadline that a caller may set.
     pub max_deadline: Duration,
-    /// Calls that a provider gets at once if it names no number.
+    /// Concurrent calls per provider, if the provider sets no limit.
     pub default_concurrency: u32,
-    /// Calls that a provider gets at once whatever it names.
+    /// Upper bound on the concurrency that a provider may ask for.
     pub max_concurrency: u32,
-    /// Calls that wait in order for one provider.
+    /// Length of each provider's first-in, first-out queue.
     pub queue: usize,
-    /// Calls that wait beyond that; of these the lowest priority is given up first, then the oldest.
+    /// Calls that may wait when that queue is full. Beyond this, the oldest call of the lowest priority is rejected.
     pub overflow: usize,
-    /// Largest window of a call, in bytes of data frames; what callers ask for is cut to it, what is granted beyond it
-    /// is a violation. Bounds what the node holds of a stream.
+    /// Largest window of a call, in bytes. It bounds how much of a stream the node buffers. A larger window in a
+    /// request is reduced to it, and a client that grants more credit is disconnected.
     pub max_window: u32,
-    /// Calls that wait for a link to one other node.
+    /// Maximum calls that wait for a link to one other node.
     pub waiting_per_node: usize,
-    /// How long a call waits for a link before it goes to another provider to which there is one; and in the queue of a provider
-    /// before it is looked whether its turn can come in time.
-    pub link_patience: Duration,
+    /// How long a call waits before the first check on it. If it waits for a link, it then moves to a reachable
+    /// provider. If it waits in a provider's queue, it is rejected if it cannot meet its deadline.
+    pub first_check: Duration,
     /// How many providers one call may try.
     pub attempts: AttemptsConfig,
-    /// How many second attempts there may be, for each procedure.
+    /// The retry budget of each procedure.
     pub retry: RetryConfig,
-    /// When a second provider is asked at the same time.
+    /// When a slow call is also sent to a second provider.
     pub hedge: HedgeConfig,
     /// How providers are chosen.
     pub balance: BalanceConfig,
-    /// Memory of results.
+    /// The result cache.
     pub cache: CacheConfig,
-    /// Procedures whose providers are remembered; those that are not called go first.
+    /// Maximum procedures with routing state. The least recently called are evicted first.
     pub procedures: usize,
-    /// Stripes of the table of calls.
+    /// Number of lock stripes in the call table.
     pub stripes: usize,
 }
 
-/// How many providers one call tries one after the other, at most; hedges not counted. Only those count that have got it: who
-/// goes before that, or can't be reached, is passed over.
+/// How many providers one call may try in sequence. Hedged calls don't count, nor do providers that never received the
+/// request.
 #[derive(Debug, Clone, Copy)]
 pub struct AttemptsConfig {
-    /// That have refused it because they had too much to do.
+    /// Maximum providers that reject the call as overloaded.
     pub refused: u8,
-    /// That were lost with it, if it may be executed twice. Ends what kills whoever executes it.
+    /// Maximum providers lost while executing an idempotent call. This stops a request that crashes every provider.
     pub lost: u8,
 }
 
-/// When a call that asks for it is sent to a second provider as well: after the time within which 95 of 100 answers
-/// come.
+/// A hedged call also goes to a second provider once it has taken longer than the procedure's 95th percentile.
 #[derive(Debug, Clone, Copy)]
 pub struct HedgeConfig {
-    /// Never sooner than this.
+    /// Minimum delay before the second request.
     pub at_least: Duration,
 }
 
-/// Memory of results.
+/// Limits of the result cache.
 #[derive(Debug, Clone, Copy)]
 pub struct CacheConfig {
-    /// Bytes of all results together, with what they answer.
+    /// Total size of cached results and their keys.
     pub max_bytes: u64,
-    /// Longest time that a result is kept, whatever its provider says.
+    /// Upper bound on the time to live that a provider may ask for.
     pub max_ttl: Duration,
 }
 
@@ -85,7 +84,7 @@ impl Default for CallsConfig {
             overflow: 10_000,
             max_window: 1 << 20,
             waiting_per_node: 11_000,
-            link_patience: Duration::from_millis(50),
+            first_check: Duration::from_millis(50),
             attempts: AttemptsConfig { refused: 3, lost: 8 },
             retry: RetryConfig::default(),
             hedge: HedgeConfig { at_least: Duration::from_millis(1) },

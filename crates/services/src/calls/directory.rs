@@ -2,13 +2,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::find::{AnnounceSpec, Discovery, Grant, Owner, Providers, ProvidersError};
 use sinew_wire::{ProviderHealth, Refusal};
 
-/// A future of a [`Directory`].
-pub type Looking<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+use crate::find::{AnnounceSpec, Discovery, Grant, Owner, Providers, ProvidersError};
 
-/// Who provides what. That of a node is [`Discovery`], whose methods these are.
+/// The boxed future that a [`Directory`] returns.
+pub type DirectoryFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The part of [`Discovery`] that calls use. Tests substitute their own.
 pub trait Directory: Send + Sync + 'static {
     /// See [`Discovery::announce`].
     fn announce(&self, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal>;
@@ -21,7 +22,7 @@ pub trait Directory: Send + Sync + 'static {
         &'a self,
         name: &'a str,
         deadline: Duration,
-    ) -> Looking<'a, Result<Arc<Providers>, ProvidersError>>;
+    ) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>>;
     /// See [`Discovery::providers_now`].
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>>;
     /// See [`Discovery::revision`].
@@ -31,7 +32,7 @@ pub trait Directory: Send + Sync + 'static {
     /// See [`Discovery::returns_until`].
     fn returns_until(&self, name: &str) -> Option<Instant>;
     /// See [`Discovery::ended`].
-    fn ended(&self) -> Looking<'_, Vec<u64>>;
+    fn ended(&self) -> DirectoryFuture<'_, Vec<u64>>;
 }
 
 impl Directory for Discovery {
@@ -51,7 +52,7 @@ impl Directory for Discovery {
         &'a self,
         name: &'a str,
         deadline: Duration,
-    ) -> Looking<'a, Result<Arc<Providers>, ProvidersError>> {
+    ) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>> {
         Box::pin(Self::providers(self, name, deadline))
     }
 
@@ -71,7 +72,7 @@ impl Directory for Discovery {
         Self::returns_until(self, name)
     }
 
-    fn ended(&self) -> Looking<'_, Vec<u64>> {
+    fn ended(&self) -> DirectoryFuture<'_, Vec<u64>> {
         Box::pin(Self::ended(self))
     }
 }

@@ -1,161 +1,157 @@
 //! One open call.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crate::choice::{InstanceId, Pick};
 use bytes::Bytes;
 use sinew_core::Reservation;
-use sinew_wire::call::{Flags, Reply, Status, Strategy};
+use sinew_wire::call::{Flags, INITIAL_WINDOW, Reply, Status, Strategy};
 use sinew_wire::{CachePolicy, PeerId};
 
-use crate::calls::AttemptsConfig;
-use crate::calls::cache::Key;
-use crate::calls::gather::Gather;
-use crate::calls::instance::Instance;
-use crate::calls::link::Link;
-use crate::calls::pending::Pending;
+use crate::calls::answers::Gather;
+use crate::calls::cache::CacheKey;
+use crate::calls::config::AttemptsConfig;
+use crate::calls::early_data::EarlyData;
+use crate::calls::id::CallId;
+use crate::calls::link::CallLink;
 use crate::calls::procedure::Procedure;
+use crate::calls::provider::LocalProvider;
 use crate::calls::span::CallSpan;
-use crate::calls::table::CallId;
+use crate::choice::{InstanceId, Pick};
 
-/// A call, from its request to its end. On the node of its caller it has a [`Route`]; on the node of its provider it
-/// has none, unless the two are one.
+/// The state of a call on one node, from its request to its end.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    pub(crate) up: Up,
+pub(crate) struct CallEntry {
+    pub(crate) reply_to: ReplyTo,
     pub(crate) caller: PeerId,
     pub(crate) flags: Flags,
     pub(crate) priority: u8,
-    /// Counts the attempts at it: what comes of an earlier one is of no interest any more.
+    /// Index of the current attempt. Frames and events of earlier attempts are ignored.
     pub(crate) attempt: u8,
-    pub(crate) place: Place,
-    /// Where it has to be decided again if an attempt fails.
-    pub(crate) route: Option<Box<Route>>,
+    pub(crate) stage: Stage,
+    /// Set only on the caller's node, which chooses the provider and retries.
+    pub(crate) route: Option<Box<CallRoute>>,
     /// The body of the request's frame.
     pub(crate) request: Bytes,
-    /// What its caller's trace is told of it.
+    /// Set if the caller is tracing the call.
     pub(crate) span: Option<Box<CallSpan>>,
-    /// For the request.
+    /// Charges the request to the memory budget.
     pub(crate) _memory: Option<Reservation>,
     pub(crate) opened: Instant,
     pub(crate) deadline: Instant,
-    /// When something is due: the deadline, or something before it.
+    /// When the timer task next looks at this call, at the deadline or before.
     pub(crate) timer: Instant,
-    /// When this attempt was handed over.
+    /// When the current attempt was dispatched.
     pub(crate) sent: Instant,
-    /// Whether another attempt than this one may have been executed: one before, or that of a second provider.
-    pub(crate) maybe: bool,
-    /// It has waited for its turn at a provider, here or on the provider's node: it is not given up while it may still be served.
-    pub(crate) waited: bool,
-    /// The request is being handed over; data frames of the caller wait until it is.
-    pub(crate) opening: bool,
-    /// Whether data of the provider went to the caller: there is no other attempt then.
-    pub(crate) passed: bool,
-    /// Whether the caller sends no more data frames.
+    /// Whether an earlier attempt or a hedge may have been executed.
+    pub(crate) maybe_executed: bool,
+    /// Whether it has been in a provider's queue, on any node. If that provider leaves, it waits for another.
+    pub(crate) was_queued: bool,
+    /// Whether the request is being queued on a link right now. Data from the caller is buffered until that is done.
+    pub(crate) dispatching: bool,
+    /// Whether data from the provider has been forwarded to the caller, which rules out a retry.
+    pub(crate) has_streamed: bool,
+    /// Whether the caller has sent its last data frame.
     pub(crate) in_ended: bool,
     /// Bytes of data frames that the caller may send.
     pub(crate) in_credit: u32,
     /// Bytes of data frames that the provider may send.
     pub(crate) out_credit: u32,
-    /// Data of the caller that can't be handed over yet.
-    pub(crate) pending: Option<Box<Pending>>,
-    /// The answers of the providers that were asked for it.
+    /// Data that the caller sent before the request was dispatched.
+    pub(crate) early_data: Option<Box<EarlyData>>,
+    /// Set for a call to all providers.
     pub(crate) gather: Option<Box<Gather>>,
 }
 
-/// Who is to be answered.
+/// Where the reply goes.
 #[derive(Debug, Clone)]
-pub(crate) enum Up {
-    /// The peer of a link, by its number for the call.
-    Link { link: Arc<Link>, number: u64 },
-    /// A call that asks several providers: the one of this number.
+pub(crate) enum ReplyTo {
+    /// To a peer, under that peer's number for the call.
+    Peer { link: Arc<CallLink>, number: u64 },
+    /// To a call to all providers, as its answer number `index`.
     Gather { parent: CallId, index: usize },
-    /// A call whose answer takes longer than usual.
+    /// To the slow call that this one hedges.
     Hedge { parent: CallId },
 }
 
-/// Where an attempt is.
+/// The stage that the current attempt has reached.
 #[derive(Debug, Clone)]
-pub(crate) enum Place {
-    /// Somebody decides about it just now.
+pub(crate) enum Stage {
+    /// A task is choosing its next stage right now.
     Routing,
-    /// Who provides it is being looked for.
+    /// Waiting for a lookup of the providers.
     Resolving,
-    /// There is no link to the provider's node yet; the request is aimed at this instance.
-    Waiting { node: PeerId, target: u64 },
-    /// In the queue of a provider of this node, under this ticket.
-    Queued { instance: Arc<Instance>, ticket: u64 },
-    /// At a provider of this node.
-    Provider(Arc<Instance>),
-    /// At another node.
-    Node(Arc<Link>),
-    /// It waits for calls that were made for it, or for an equal one.
+    /// Waiting for a link to `node`, which has the instance `target`.
+    AwaitingLink { node: PeerId, target: u64 },
+    /// In the queue of a local provider.
+    Queued { instance: Arc<LocalProvider>, ticket: u64 },
+    /// Dispatched to a local provider.
+    AtProvider(Arc<LocalProvider>),
+    /// Dispatched to another node.
+    AtNode(Arc<CallLink>),
+    /// Waiting for its child calls, or for the result of an identical call.
     Parent,
-    /// Those who provide it have gone, or can't be reached: it waits for one until its timer. If none comes, its caller hears
-    /// `status`.
-    Orphaned { ticket: u64, status: Status },
+    /// Waiting for a provider to appear or become reachable. Fails with `status` when its timer fires.
+    AwaitingProvider { ticket: u64, status: Status },
 }
 
-/// What the node of the caller has to know for another attempt.
+/// The state that the caller's node needs to choose a provider and to retry.
 #[derive(Debug)]
-pub(crate) struct Route {
+pub(crate) struct CallRoute {
     pub(crate) procedure: Arc<Procedure>,
     pub(crate) strategy: Strategy,
     /// The instance of this attempt.
     pub(crate) pick: Option<Pick>,
-    /// By the word of the caller or of the provider.
+    /// Whether the caller or the provider declared the call idempotent.
     pub(crate) idempotent: bool,
-    /// Providers that have refused it because they had too much to do.
+    /// How many providers rejected it as overloaded.
     pub(crate) refusals: u8,
-    /// Providers that were lost with it.
+    /// How many providers were lost while they had it.
     pub(crate) losses: u8,
-    /// Instances that have had it, or were not there.
+    /// Instances that were already tried.
     pub(crate) excluded: Vec<InstanceId>,
-    /// How the attempt before this one ended.
-    pub(crate) last: Option<Last>,
-    /// Whether it was made sure that there is no other provider.
+    /// How the previous attempt failed.
+    pub(crate) last: Option<LastFailure>,
+    /// Whether a fresh lookup has already checked for further providers.
     pub(crate) resolved: bool,
-    /// The call that asks a second provider for it.
+    /// The child call to a second provider.
     pub(crate) hedge: Option<CallId>,
-    /// How it has to do with results that are kept.
-    pub(crate) keeping: Keeping,
+    pub(crate) caching: Caching,
 }
 
-/// How a call has to do with results that are kept.
+/// How a call uses the result cache.
 #[derive(Debug, Clone)]
-pub(crate) enum Keeping {
-    /// It may be answered by one, if its procedure has it so.
-    Maybe,
-    /// It may not.
+pub(crate) enum Caching {
+    /// It may use the cache, if the procedure has a cache policy.
+    Allowed,
+    /// It bypasses the cache.
     Never,
-    /// It waits for the result of an equal one.
-    Waits(Arc<Key>),
-    /// Its result is to be kept, and is what others wait for.
-    Leads(Arc<Key>, Arc<CachePolicy>),
+    /// It waits for the result of an identical call.
+    Waits(Arc<CacheKey>),
+    /// It is being executed, and identical calls wait for its result.
+    Leads(Arc<CacheKey>, Arc<CachePolicy>),
 }
 
 /// How an attempt ended.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Last {
+pub(crate) struct LastFailure {
     pub(crate) status: Status,
     pub(crate) code: u16,
     pub(crate) retry_after_ms: u32,
 }
 
-/// An attempt that has failed, of a call that goes on.
+/// What remains to be cleaned up after a failed attempt, before the call is retried.
 #[derive(Debug)]
-pub(crate) struct Left {
-    pub(crate) place: Place,
-    pub(crate) opening: bool,
+pub(crate) struct FailedAttempt {
+    pub(crate) stage: Stage,
+    pub(crate) dispatching: bool,
     pub(crate) sent: Instant,
     pub(crate) pick: Option<Pick>,
     pub(crate) procedure: Arc<Procedure>,
-    pub(crate) attempt: u8,
     pub(crate) hedge: Option<CallId>,
 }
 
-impl Route {
+impl CallRoute {
     pub(crate) fn new(procedure: Arc<Procedure>, strategy: Strategy) -> Self {
         Self {
             procedure,
@@ -168,106 +164,172 @@ impl Route {
             last: None,
             resolved: false,
             hedge: None,
-            keeping: Keeping::Never,
+            caching: Caching::Never,
         }
     }
 
-    /// The node of the instance that has it, or had it last.
+    /// The node of the current or most recent provider.
     pub(crate) fn provider(&self) -> Option<PeerId> {
         self.pick.as_ref().map(|pick| pick.id).or_else(|| self.excluded.last().copied()).map(|id| id.node)
     }
 }
 
-impl Entry {
-    /// Whether another provider may be tried after this one has answered so. What says that it was not executed may be
-    /// tried by all, the rest by those that can be executed twice. What no provider has got was no attempt.
+impl CallEntry {
+    /// A call that has not been routed yet.
+    pub(crate) fn new(
+        reply_to: ReplyTo,
+        caller: PeerId,
+        flags: Flags,
+        priority: u8,
+        request: Bytes,
+        deadline: Instant,
+        now: Instant,
+    ) -> Self {
+        Self {
+            reply_to,
+            caller,
+            flags,
+            priority,
+            attempt: 0,
+            stage: Stage::Routing,
+            route: None,
+            request,
+            span: None,
+            _memory: None,
+            opened: now,
+            deadline,
+            timer: deadline,
+            sent: now,
+            maybe_executed: false,
+            was_queued: false,
+            dispatching: false,
+            has_streamed: false,
+            in_ended: !flags.contains(Flags::MORE),
+            in_credit: INITIAL_WINDOW,
+            out_credit: 0,
+            early_data: None,
+            gather: None,
+        }
+    }
+
+    /// A child call with the same request and deadline.
+    pub(crate) fn child(
+        &self,
+        reply_to: ReplyTo,
+        route: CallRoute,
+        flags: Flags,
+        window: u32,
+        now: Instant,
+    ) -> Box<Self> {
+        let child = Self::new(reply_to, self.caller, flags, self.priority, self.request.clone(), self.deadline, now);
+        Box::new(Self { route: Some(Box::new(route)), in_credit: 0, out_credit: window, ..child })
+    }
+
+    /// Schedules the next check for when the call is twice as old. A check scans a whole queue or all providers, so
+    /// checks must become rarer.
+    pub(crate) fn schedule_check(&mut self, soonest: Duration, now: Instant) {
+        let age = now.saturating_duration_since(self.opened);
+        self.timer = self.timer.min(now + age.max(soonest));
+    }
+
+    /// Whether to try another provider after an attempt ended with `status`. Any call may be retried if it was not
+    /// executed, but only an idempotent one if it may have been. `NotSent` does not count towards the limits.
     pub(crate) fn may_retry(&self, status: Status, attempts: AttemptsConfig, now: Instant) -> bool {
         let Some(route) = &self.route else { return false };
-        // What was handed over can't be handed over again unless all of it is here.
-        let is_here = self.flags.contains(Flags::MORE) && self.place.is_handed();
+        // The node keeps no copy of forwarded data frames, so it cannot send them again.
+        let has_uploaded = self.flags.contains(Flags::MORE) && self.stage.is_dispatched();
         let fits = match status {
             Status::NotSent => true,
             Status::Overloaded => route.refusals + 1 < attempts.refused,
             Status::Unknown => route.idempotent && route.losses + 1 < attempts.lost,
             _ => false,
         };
-        fits && !is_here
-            && !self.passed
+        fits && !has_uploaded
+            && !self.has_streamed
             && now < self.deadline
             && self.attempt < u8::MAX
-            && matches!(self.up, Up::Link { .. })
+            && matches!(self.reply_to, ReplyTo::Peer { .. })
     }
 
-    /// Goes on to the next attempt.
-    pub(crate) fn fail(&mut self, reply: &Reply<'_>) -> Option<Left> {
+    /// Records a failure and starts the next attempt.
+    pub(crate) fn fail(&mut self, reply: &Reply<'_>) -> Option<FailedAttempt> {
         let route = self.route.as_mut()?;
         let pick = route.pick.take();
         route.excluded.extend(pick.map(|pick| pick.id));
-        route.last = Some(Last { status: reply.status, code: reply.code, retry_after_ms: reply.retry_after_ms });
+        route.last = Some(LastFailure { status: reply.status, code: reply.code, retry_after_ms: reply.retry_after_ms });
         route.refusals += u8::from(reply.status == Status::Overloaded);
         route.losses += u8::from(reply.status == Status::Unknown);
-        self.waited |= reply.status == Status::NotSent && reply.code == HAS_WAITED;
+        self.was_queued |= reply.status == Status::NotSent && reply.code == WAS_QUEUED;
         let hedge = route.hedge.take();
-        self.maybe |= reply.status == Status::Unknown || hedge.is_some();
-        let place = std::mem::replace(&mut self.place, Place::Routing);
-        let opening = std::mem::take(&mut self.opening);
+        self.maybe_executed |= reply.status == Status::Unknown || hedge.is_some();
+        let stage = std::mem::replace(&mut self.stage, Stage::Routing);
+        let dispatching = std::mem::take(&mut self.dispatching);
         self.attempt = self.attempt.wrapping_add(1);
-        let (sent, attempt, procedure) = (self.sent, self.attempt, Arc::clone(&route.procedure));
-        Some(Left { place, opening, sent, pick, procedure, attempt, hedge })
+        Some(FailedAttempt {
+            stage,
+            dispatching,
+            sent: self.sent,
+            pick,
+            procedure: Arc::clone(&route.procedure),
+            hedge,
+        })
     }
 
-    /// How the call ends when the last attempt has ended so: another one may have been executed.
+    /// Turns the last attempt's reply into the call's reply, allowing for other attempts that may have been executed.
     pub(crate) fn end<'a>(&self, reply: &Reply<'a>) -> Reply<'a> {
         match reply.status {
-            status if self.maybe && was_not_executed(status) => {
+            status if self.maybe_executed && was_not_executed(status) => {
                 Reply { body: reply.body, ..Reply::failure(0, Status::Unknown, "") }
             }
-            Status::TimedOut if self.maybe => Reply { code: 1, ..*reply },
-            Status::NotSent if self.waited => Reply { code: HAS_WAITED, ..*reply },
+            Status::TimedOut if self.maybe_executed => Reply { code: 1, ..*reply },
+            Status::NotSent if self.was_queued => Reply { code: WAS_QUEUED, ..*reply },
             _ => *reply,
         }
     }
 
-    /// Whether a second provider is to be asked if this one takes long.
+    /// Whether to ask a second provider if the first is slow.
     pub(crate) fn wants_hedge(&self) -> bool {
         let is_idempotent = self.route.as_ref().is_some_and(|route| route.idempotent);
-        is_idempotent && self.flags.contains(Flags::HEDGE) && matches!(self.up, Up::Link { .. }) && self.is_unary()
+        is_idempotent
+            && self.flags.contains(Flags::HEDGE)
+            && matches!(self.reply_to, ReplyTo::Peer { .. })
+            && self.is_unary()
     }
 
-    /// Whether all of its request stands in one frame, and it has one result.
+    /// Whether the request fits one frame and expects a single result.
     pub(crate) const fn is_unary(&self) -> bool {
         !self.flags.contains(Flags::MORE) && !self.flags.contains(Flags::ITEMS_OUT)
     }
 
-    /// Whether the link is the one whose peer asks.
-    pub(crate) fn is_asked_by(&self, asking: &Link) -> bool {
-        matches!(&self.up, Up::Link { link, .. } if link.id == asking.id)
+    /// Whether the request came over this link.
+    pub(crate) fn came_from(&self, asking: &CallLink) -> bool {
+        matches!(&self.reply_to, ReplyTo::Peer { link, .. } if link.id == asking.id)
     }
 }
 
-/// Code of a reply that says [`Status::NotSent`] of a call that had waited for its turn at the provider.
-const HAS_WAITED: u16 = 1;
+/// Code of a [`Status::NotSent`] reply for a call that had been in a provider's queue.
+const WAS_QUEUED: u16 = 1;
 
-/// Whether it says that the call was certainly not executed.
+/// Whether the status guarantees that the call was not executed.
 pub(crate) const fn was_not_executed(status: Status) -> bool {
     matches!(status, Status::NotSent | Status::Overloaded | Status::NoProvider | Status::NoPeers)
 }
 
-impl Place {
-    /// The link to whoever has it at hand.
-    pub(crate) fn link(&self) -> Option<&Arc<Link>> {
+impl Stage {
+    /// The link that the attempt was dispatched on.
+    pub(crate) fn link(&self) -> Option<&Arc<CallLink>> {
         match self {
-            Self::Provider(instance) => Some(&instance.link),
-            Self::Node(link) => Some(link),
+            Self::AtProvider(instance) => Some(&instance.link),
+            Self::AtNode(link) => Some(link),
             _ => None,
         }
     }
 
-    pub(crate) fn is_at(&self, link: &Link) -> bool {
+    pub(crate) fn is_at(&self, link: &CallLink) -> bool {
         self.link().is_some_and(|at| at.id == link.id)
     }
 
-    pub(crate) const fn is_handed(&self) -> bool {
-        matches!(self, Self::Provider(_) | Self::Node(_))
+    pub(crate) const fn is_dispatched(&self) -> bool {
+        matches!(self, Self::AtProvider(_) | Self::AtNode(_))
     }
 }

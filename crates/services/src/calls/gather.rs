@@ -1,92 +1,31 @@
-//! Calls that ask all who provide a procedure.
+//! Calls to all providers of a procedure.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::choice::Pick;
-use bytes::{Buf, Bytes, BytesMut};
-use sinew_core::Reservation;
+use bytes::{Buf, BytesMut};
 use sinew_wire::PeerId;
-use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, GatheredItem, MAX_CHUNK, Reply, Status, Strategy};
+use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, MAX_CHUNK, Reply, Status, Strategy};
 
-use crate::calls::accept::BUSY_MS;
-use crate::calls::entry::{Entry, Place, Route, Up};
+use crate::calls::answers::{Child, Gather};
+use crate::calls::entry::{CallEntry, CallRoute, ReplyTo, Stage};
+use crate::calls::finish::Cause;
+use crate::calls::id::{Attempt, CallId};
 use crate::calls::procedure::Procedure;
-use crate::calls::service::Service;
-use crate::calls::settle::Cause;
-use crate::calls::table::{CallId, Step, Stepped};
+use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded};
+use crate::calls::router::Router;
+use crate::calls::table::{Step, Stepped};
+use crate::choice::Pick;
 
-/// How long answers wait that found no memory on the way to the caller.
-const NO_MEMORY: Duration = Duration::from_millis(10);
+/// Delay before answers are sent again after the caller's link had no memory for them.
+const MEMORY_RETRY: Duration = Duration::from_millis(10);
 
-/// The answers of all who were asked for one call.
-#[derive(Debug)]
-pub(crate) struct Gather {
-    asked: Vec<Asked>,
-    /// So many have not answered yet.
-    left: usize,
-    /// So many results are enough; 0 for all.
-    enough: usize,
-    results: usize,
-    /// Answers for which the caller has no room yet.
-    items: VecDeque<Bytes>,
-    /// For what is kept here.
-    memory: Reservation,
-}
-
-/// One of those who were asked.
-#[derive(Debug)]
-struct Asked {
-    /// The call made for it; `None` once it has ended.
-    call: Option<CallId>,
-    node: PeerId,
-    provider: PeerId,
-    /// What has come of its answer before the last part.
-    parts: BytesMut,
-}
-
-impl Gather {
-    /// The calls under way.
-    pub(crate) fn children(&self) -> impl Iterator<Item = CallId> {
-        self.asked.iter().filter_map(|asked| asked.call)
-    }
-
-    fn is_done(&self) -> bool {
-        self.items.is_empty() && (self.left == 0 || (self.enough > 0 && self.results >= self.enough))
-    }
-
-    /// Adds an answer to what the caller gets; without its body if there is no memory for that.
-    fn add(&mut self, index: usize, reply: &Reply<'_>) {
-        let Some(asked) = self.asked.get_mut(index) else { return };
-        asked.call = None;
-        self.left = self.left.saturating_sub(1);
-        let mut parts = std::mem::take(&mut asked.parts);
-        let held = self.memory.bytes().saturating_sub(parts.len());
-        let is_result = matches!(reply.status, Status::Ok | Status::Application);
-        if !is_result {
-            parts.clear();
-        }
-        let bytes = GatheredItem::HEAD_LEN + parts.len() + reply.body.len();
-        self.memory.resize(held);
-        let fits = self.memory.resize(held + bytes);
-        let (status, code) = if fits { (reply.status, reply.code) } else { (Status::Unknown, 0) };
-        self.results += usize::from(is_result && fits);
-        let mut item = BytesMut::with_capacity(bytes);
-        GatheredItem { node: asked.node, provider: asked.provider, status, code, body: &[] }.encode(&mut item);
-        if fits {
-            item.extend_from_slice(&parts);
-            item.extend_from_slice(reply.body);
-        }
-        self.items.push_back(item.freeze());
-    }
-}
-
-/// Sends the caller as much of what was gathered for a call as it has room for. Whether that was all there will be.
+/// Sends as many buffered answers as the caller has credit for. Returns whether the call is complete.
 ///
-/// Called with the call locked: two who send parts of the same answers must not get in each other's way.
-fn send_on(entry: &mut Entry, now: Instant) -> bool {
-    let (Some(gather), Up::Link { link, number }) = (&mut entry.gather, &entry.up) else { return false };
+/// Runs with the call locked, so that two tasks cannot interleave parts of an answer.
+fn send_answers(entry: &mut CallEntry, now: Instant) -> bool {
+    let (Some(gather), ReplyTo::Peer { link, number }) = (&mut entry.gather, &entry.reply_to) else { return false };
     while let Some(item) = gather.items.front_mut() {
         let len = item.len().min(MAX_CHUNK).min(entry.out_credit as usize);
         if len == 0 {
@@ -94,13 +33,13 @@ fn send_on(entry: &mut Entry, now: Instant) -> bool {
         }
         let flags = if len == item.len() { DataFlags::END_ITEM } else { DataFlags::default() };
         let data = Data { call: *number, flags, body: &[] };
-        if link.send_data(&data, item.slice(..len).into(), false).is_err() {
-            entry.timer = entry.deadline.min(now + NO_MEMORY);
+        if link.queue.send_data(&data, item.slice(..len).into(), false).is_err() {
+            entry.timer = entry.deadline.min(now + MEMORY_RETRY);
             break;
         }
         item.advance(len);
         entry.out_credit -= len as u32;
-        entry.passed = true;
+        entry.has_streamed = true;
         let freed = gather.memory.bytes().saturating_sub(len);
         gather.memory.resize(freed);
         if item.is_empty() {
@@ -110,84 +49,73 @@ fn send_on(entry: &mut Entry, now: Instant) -> bool {
     gather.is_done()
 }
 
-impl Service {
-    /// Asks all who provide a procedure.
-    pub(crate) fn gather(self: &Arc<Self>, id: CallId, attempt: u8, procedure: &Arc<Procedure>, now: Instant) {
-        let Some(picks) = procedure.choose_all(self.view_of_realm(), now) else {
-            return self.resolve(id, attempt, procedure);
+impl Router {
+    /// Sends a child call to every available provider.
+    pub(crate) fn gather(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>, now: Instant) {
+        let Some(picks) = procedure.choose_all(self.node_and_directory(), now) else {
+            return self.resolve(attempt, procedure);
         };
         if picks.is_empty() {
-            return self.give_up(id, attempt, procedure, procedure.nobody(now), now);
+            return self.none_available(attempt, procedure, procedure.unavailable(now), now);
         }
-        let Some(calls) = self.make_calls(id, attempt, procedure, &picks, now) else {
+        let Some(calls) = self.open_child_calls(attempt, procedure, &picks, now) else {
             picks.iter().for_each(|(pick, _)| procedure.not_used(pick, now));
-            let text = "the node is at its memory budget";
-            let reply = Reply { retry_after_ms: BUSY_MS, ..Reply::failure(0, Status::Overloaded, text) };
-            return self.end_here(id, attempt, &reply, now);
+            return self.end_call(attempt, &overloaded(BUSY_MS, OUT_OF_MEMORY), now);
         };
         for (index, (pick, _)) in picks.into_iter().enumerate() {
             match calls.get(index) {
-                Some(Some(call)) => self.send(*call, 0, procedure, (pick, false), now),
-                // The table is full; or the call has ended meanwhile.
+                Some(Some(call)) => self.send(call.attempt(0), procedure, (pick, false), now),
+                // The table is full, or the parent has ended.
                 _ => {
                     procedure.not_used(&pick, now);
-                    let text = "the node has as many calls as it may";
-                    self.gathered(id, index, &Reply::failure(0, Status::Overloaded, text), now);
+                    self.gathered(attempt.call, index, &overloaded(0, TABLE_FULL), now);
                 }
             }
         }
     }
 
-    /// A call for each who is asked, noted at the one that asks. `None` for those that find no room.
-    fn make_calls(
+    /// Opens one child call per pick and records them in the parent. A child is `None` if the table had no room.
+    fn open_child_calls(
         self: &Arc<Self>,
-        id: CallId,
-        attempt: u8,
+        attempt: Attempt,
         procedure: &Arc<Procedure>,
         picks: &[(Pick, PeerId)],
         now: Instant,
     ) -> Option<Vec<Option<CallId>>> {
         let memory = self.budget.try_reserve(0)?;
         let call = |index| {
-            let made = self.table.with(id, attempt, |entry| self.one_of_many(entry, (id, index), procedure, now));
-            made.and_then(|made| self.table.insert_made(made))
+            let child = self.table.with(attempt, |entry| {
+                let route = CallRoute { resolved: true, ..CallRoute::new(Arc::clone(procedure), Strategy::Balanced) };
+                let flags = entry.flags.without(Flags::ITEMS_OUT).without(Flags::HEDGE);
+                entry.child(ReplyTo::Gather { parent: attempt.call, index }, route, flags, self.config.max_window, now)
+            });
+            self.table.insert_child(child?)
         };
         let calls: Vec<Option<CallId>> = (0..picks.len()).map(call).collect();
-        let asked = picks.iter().zip(&calls).map(|((pick, provider), call)| Asked {
+        let children = picks.iter().zip(&calls).map(|((pick, provider), call)| Child {
             call: *call,
             node: pick.id.node,
             provider: *provider,
             parts: BytesMut::new(),
         });
-        let asked: Vec<Asked> = asked.collect();
-        let left = asked.len();
-        let noted = self.table.with(id, attempt, |entry| {
+        let children: Vec<Child> = children.collect();
+        let unanswered = children.len();
+        let updated = self.table.with(attempt, |entry| {
             let enough = match CallFrame::decode(&entry.request) {
                 Ok(CallFrame::Request(request)) => request.answers.into(),
                 _ => 0,
             };
-            entry.place = Place::Parent;
-            entry.gather = Some(Box::new(Gather { asked, left, enough, results: 0, items: VecDeque::new(), memory }));
+            entry.stage = Stage::Parent;
+            entry.gather =
+                Some(Box::new(Gather { children, unanswered, enough, results: 0, items: VecDeque::new(), memory }));
         });
-        if noted.is_none() {
+        if updated.is_none() {
             calls.iter().flatten().for_each(|call| self.cancel_call(*call, now));
         }
         Some(calls)
     }
 
-    fn one_of_many(
-        &self,
-        entry: &Entry,
-        (parent, index): (CallId, usize),
-        procedure: &Arc<Procedure>,
-        now: Instant,
-    ) -> Box<Entry> {
-        let route = Route { resolved: true, ..Route::new(Arc::clone(procedure), Strategy::Balanced) };
-        let flags = entry.flags.without(Flags::ITEMS_OUT).without(Flags::HEDGE);
-        entry.made_for_it(Up::Gather { parent, index }, route, flags, self.config.max_window, now)
-    }
-
-    /// One who was asked has answered, or will not.
+    /// Records the reply of a child call.
     pub(crate) fn gathered(self: &Arc<Self>, parent: CallId, index: usize, reply: &Reply<'_>, now: Instant) {
         self.table.step(parent, |entry| {
             if let Some(gather) = &mut entry.gather {
@@ -198,22 +126,22 @@ impl Service {
         self.send_gathered(parent, now);
     }
 
-    /// Sends the caller of a call that asks all what it has room for, and ends the call if that was all there will be.
+    /// Sends buffered answers, and ends the call after the last one.
     pub(crate) fn send_gathered(self: &Arc<Self>, id: CallId, now: Instant) {
-        let stepped = self.table.step(id, |entry| if send_on(entry, now) { Step::Take } else { Step::Keep(()) });
+        let stepped = self.table.step(id, |entry| if send_answers(entry, now) { Step::Take } else { Step::Keep(()) });
         if let Stepped::Taken(entry) = stepped {
-            self.settle(id, entry, Cause::Replied, &Reply::failure(0, Status::Ok, ""), now);
+            self.finish(id, entry, Cause::Replied, &Reply::failure(0, Status::Ok, ""), now);
         }
     }
 
-    /// A part of an answer. Whether there is memory for it.
+    /// Buffers a data frame of a child call. Returns `false` if there is no memory for it.
     pub(crate) fn gather_part(&self, parent: CallId, index: usize, body: &[u8]) -> bool {
         let stepped = self.table.step(parent, |entry| {
-            let Some(gather) = &mut entry.gather else { return Step::Leave };
-            let Some(asked) = gather.asked.get_mut(index) else { return Step::Leave };
+            let Some(gather) = &mut entry.gather else { return Step::Ignore };
+            let Some(children) = gather.children.get_mut(index) else { return Step::Ignore };
             let fits = gather.memory.resize(gather.memory.bytes() + body.len());
             if fits {
-                asked.parts.extend_from_slice(body);
+                children.parts.extend_from_slice(body);
             }
             Step::Keep(fits)
         });

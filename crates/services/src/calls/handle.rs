@@ -1,194 +1,166 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::find::{Discovery, Owner};
 use sinew_connection::CallQueue;
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_wire::call::{Reply, Status};
 use sinew_wire::{PeerId, ProviderHealth, Refusal, Serve};
-use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
-use crate::calls::alarm::Alarm;
-use crate::calls::deadlines;
+use crate::calls::config::CallsConfig;
 use crate::calls::directory::Directory;
-use crate::calls::link::Kind;
-use crate::calls::service::Service;
-use crate::calls::settle::Cause;
-use crate::calls::{CallsConfig, CallsView, Port};
+use crate::calls::endpoint::CallEndpoint;
+use crate::calls::finish::Cause;
+use crate::calls::link::PeerKind;
+use crate::calls::router::Router;
+use crate::calls::timers::run_timers;
+use crate::calls::view::CallsView;
+use crate::find::Owner;
 
-/// The calls of one node. A handle: cloning it shares the service. Its tasks end when the last clone is dropped.
+/// A cloneable handle to the calls of one node. Dropping the last clone stops the background task.
 #[derive(Debug, Clone)]
 pub struct Calls(Arc<Handle>);
 
 #[derive(Debug)]
 struct Handle {
-    service: Arc<Service>,
-    /// Dropped, it stops the tasks.
-    _stop: watch::Sender<()>,
+    router: Arc<Router>,
+    task: JoinHandle<()>,
     pulse: Pulse,
 }
 
-impl Calls {
-    /// Starts the service and its tasks, for deadlines and for instances that end. Must be called in a tokio runtime.
-    pub fn start(
-        config: CallsConfig,
-        node: PeerId,
-        discovery: Discovery,
-        budget: Arc<Budget>,
-        metrics: Metrics,
-    ) -> Self {
-        Self::start_with(config, node, discovery, budget, metrics)
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.task.abort();
     }
+}
 
-    /// As [`Calls::start`], by any directory of who provides what.
-    pub fn start_with(
+impl Calls {
+    /// Starts the background task, which handles timers and ended leases. Must be called in a tokio runtime.
+    pub fn start(
         config: CallsConfig,
         node: PeerId,
         directory: impl Directory,
         budget: Arc<Budget>,
         metrics: Metrics,
     ) -> Self {
-        let alarm = Arc::new(Alarm::new(Instant::now()));
-        let service = Service::new(config, node, Box::new(directory), budget, metrics, Arc::clone(&alarm));
-        let service = Arc::new(service);
-        let (stop, stopped) = watch::channel(());
+        let router = Arc::new(Router::new(config, node, Box::new(directory), budget, metrics));
         let pulse = Pulse::new();
-        tokio::spawn(until(stopped.clone(), deadlines::watch(Arc::clone(&service), alarm, pulse.beats())));
-        tokio::spawn(until(stopped, follow_leases(Arc::clone(&service))));
-        Self(Arc::new(Handle { service, _stop: stop, pulse }))
+        let (shared, beats) = (Arc::clone(&router), pulse.beats());
+        let task = tokio::spawn(async move {
+            tokio::join!(run_timers(&shared, beats), shared.remove_ended_providers());
+        });
+        Self(Arc::new(Handle { router, task, pulse }))
     }
 
-    /// Calls that one client may have open.
+    /// Maximum open calls of one client.
     pub fn max_per_client(&self) -> usize {
-        self.service().config.max_calls_per_client
+        self.router().config.max_calls_per_client
     }
 
-    /// The session of a client has begun. Frames of calls for it go to `lane`.
-    pub fn client(&self, owner: Owner, lane: Arc<CallQueue>) -> Port {
-        let service = self.service();
-        let link = service.link(owner.peer, Kind::Client { session: owner.session }, lane);
-        service.sessions.write().insert(owner.session, Arc::clone(&link));
-        Port::new(Arc::clone(service), link)
+    /// Registers a client's connection. Call frames for the client go to `queue`.
+    pub fn client(&self, owner: Owner, queue: Arc<CallQueue>) -> CallEndpoint {
+        let router = self.router();
+        let link = router.link(owner.peer, PeerKind::Client { session: owner.session }, queue);
+        router.sessions.write().insert(owner.session, Arc::clone(&link));
+        CallEndpoint::new(Arc::clone(router), link)
     }
 
-    /// A link to another node is up. Frames of calls for it go to `lane`. If there was one to the same node, calls that
-    /// are under way on that one stay there until its port is dropped.
-    pub fn node(&self, peer: PeerId, lane: Arc<CallQueue>) -> Port {
-        let service = self.service();
-        let link = service.link(peer, Kind::Node, lane);
+    /// Registers a connection to another node. Call frames for that node go to `queue`. Calls on an older connection to
+    /// the same node stay there until its endpoint is dropped.
+    pub fn node(&self, peer: PeerId, queue: Arc<CallQueue>) -> CallEndpoint {
+        let router = self.router();
+        let link = router.link(peer, PeerKind::Node, queue);
         let now = Instant::now();
-        service.procedures.all().iter().for_each(|procedure| procedure.reached(&peer));
-        for (id, attempt) in service.peers.up(&link) {
-            service.hand_to_node(id, attempt, &link, now);
+        router.procedures.all().iter().for_each(|procedure| procedure.reached(&peer));
+        for attempt in router.nodes.link_up(&link) {
+            router.dispatch_to_node(attempt, &link, now);
         }
-        Port::new(Arc::clone(service), link)
+        CallEndpoint::new(Arc::clone(router), link)
     }
 
-    /// Waits for a node to which calls wait for a link. Given again if more come to wait for it after it was
-    /// [unreachable](Self::unreachable), or after those that waited have ended. Cancel safe. For one task.
+    /// Waits until calls need a link to a node, and returns that node. A node is returned each time its list of waiting
+    /// calls stops being empty. Cancel safe. Only one task may call this.
     pub async fn wanted(&self) -> PeerId {
-        self.service().peers.wanted().await
+        self.router().nodes.wanted().await
     }
 
-    /// There will be no link to this node for now: calls that wait for one go elsewhere.
+    /// Reports that dialling `peer` failed. Calls that wait for a link to it try other providers.
     pub fn unreachable(&self, peer: PeerId) {
-        let service = self.service();
+        let router = self.router();
         let reply = Reply::failure(0, Status::NotSent, "the provider's node can't be reached");
         let now = Instant::now();
-        for (id, attempt) in service.peers.unreachable(&peer) {
-            service.ended(id, attempt, None, Cause::Unreachable, &reply, now);
+        for attempt in router.nodes.unreachable(&peer) {
+            router.end_attempt(attempt, None, Cause::Unreachable, &reply, now);
         }
     }
 
     /// Whether calls to or from this node are under way, or wait for a link to it.
     pub fn busy_with(&self, peer: &PeerId) -> bool {
-        self.service().peers.is_busy(peer)
+        self.router().nodes.is_busy(peer)
     }
 
-    /// Announces a procedure through discovery, and takes calls for it from now on. Gives the time to live of the
-    /// lease.
+    /// Announces a procedure and starts accepting calls for it. Returns the lease's time to live.
     ///
-    /// Announced again under the same number and name, its concurrency is changed. The lease is renewed as that of any
-    /// service; when it ends, for whatever reason, the calls that the provider has at hand go on, and no others come.
+    /// Announcing the same lease and name again updates the concurrency. The lease is renewed like any other. When it
+    /// ends, the provider may finish its running calls but gets no new ones.
     ///
     /// # Errors
-    /// Those of [`Discovery::announce`]; [`Refusal::Protocol`] for a procedure whose policy is none;
-    /// [`Refusal::Unavailable`] if the session's port was dropped.
+    /// Those of [`Directory::announce`]; [`Refusal::Protocol`] for an invalid cache policy; [`Refusal::Unavailable`] if
+    /// the client's endpoint was dropped.
     pub fn serve(&self, owner: Owner, serve: Serve) -> Result<Duration, Refusal> {
-        self.service().serve(owner, serve)
+        self.router().serve(owner, serve)
     }
 
-    /// Withdraws a lease through discovery, whether it is of a procedure or of any service. Calls that the provider has
-    /// at hand come to their end, those that wait for it go elsewhere, and there are no new ones.
+    /// Withdraws the lease of any service. A provider may finish its running calls, and its queued calls go elsewhere.
     ///
     /// # Errors
-    /// Those of [`Discovery::withdraw`].
+    /// Those of [`Directory::withdraw`].
     pub fn withdraw(&self, session: u64, lease: u32) -> Result<(), Refusal> {
-        self.service().withdraw(session, lease)
+        self.router().withdraw(session, lease)
     }
 
-    /// How a provider is, by its own word.
+    /// Records the health that a provider reports.
     ///
     /// # Errors
-    /// Those of [`Discovery::set_health`]: it may just have ended.
+    /// Those of [`Directory::set_health`]. The lease may just have ended.
     pub fn health(&self, session: u64, lease: u32, health: ProviderHealth) -> Result<(), Refusal> {
-        self.service().set_health(session, lease, health)
+        self.router().set_health(session, lease, health)
     }
 
-    /// No new calls from now on: clients are refused ([`Refusal::Draining`]), other nodes try elsewhere. Open calls go
-    /// on.
+    /// Stops accepting calls. Clients get [`Refusal::Draining`], and other nodes try elsewhere. Open calls continue.
     pub fn drain(&self) {
-        self.service().drain();
+        self.router().drain();
     }
 
-    /// Calls that are open.
+    /// The number of open calls.
     pub fn open(&self) -> usize {
-        self.service().table.open()
+        self.router().table.open()
     }
 
-    /// What there is at this moment, for listings. Takes time in proportion to it.
+    /// A snapshot for the admin API. Takes time proportional to the number of procedures and providers.
     pub fn view(&self) -> CallsView {
-        CallsView::of(self.service(), Instant::now())
+        CallsView::of(self.router(), Instant::now())
     }
 
-    /// Whether the task of the deadlines comes round.
+    /// The heartbeat of the timer task, for health checks.
     pub fn pulse(&self) -> Pulse {
         self.0.pulse.clone()
     }
 
-    /// Adds the numbers of the service to the metrics.
+    /// Registers the metrics of calls.
     pub fn export(&self, readings: &Readings) {
-        let service = Arc::downgrade(self.service());
-        let counters = service.clone();
+        let router = Arc::downgrade(self.router());
+        let counters = router.clone();
         readings.counters("calls_work", "What calls have made the node do, by kind", move || {
-            counters.upgrade().map_or_else(Vec::new, |service| service.counts.all())
+            counters.upgrade().map_or_else(Vec::new, |router| router.counts.all())
         });
         readings.gauges("calls_now", "Calls of this moment, by where they are", move || {
-            service.upgrade().map_or_else(Vec::new, |service| CallsView::gauges(&service))
+            router.upgrade().map_or_else(Vec::new, |router| CallsView::gauges(&router))
         });
     }
 
-    fn service(&self) -> &Arc<Service> {
-        &self.0.service
-    }
-}
-
-/// Runs a task until the service stops.
-async fn until(mut stopped: watch::Receiver<()>, task: impl Future<Output = ()> + Send) {
-    tokio::select! {
-        _ = stopped.changed() => {}
-        () = task => {}
-    }
-}
-
-/// Takes instances away whose leases have ended.
-async fn follow_leases(service: Arc<Service>) {
-    loop {
-        let ended = service.directory.ended().await;
-        let now = Instant::now();
-        for id in ended {
-            service.instance_ended(id, now);
-        }
+    fn router(&self) -> &Arc<Router> {
+        &self.0.router
     }
 }

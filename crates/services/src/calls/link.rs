@@ -1,4 +1,4 @@
-//! A link as the calls see it.
+//! The call state of one connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -6,95 +6,81 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_connection::CallQueue;
-use sinew_core::Budget;
 use sinew_wire::PeerId;
 
-use crate::calls::spill::Spill;
-use crate::calls::table::CallId;
+use crate::calls::id::CallId;
 
-/// One link, for as long as it is up.
+/// Lives as long as the connection to a client or another node.
 #[derive(Debug)]
-pub(crate) struct Link {
-    /// Never used twice.
+pub(crate) struct CallLink {
+    /// Unique within this process.
     pub(crate) id: u64,
     pub(crate) peer: PeerId,
-    pub(crate) kind: Kind,
-    pub(crate) lane: Arc<CallQueue>,
+    pub(crate) kind: PeerKind,
+    pub(crate) queue: Arc<CallQueue>,
     /// Calls that the peer has opened.
-    pub(crate) asked: Mutex<Asked>,
-    /// Data that wait for room in the lane, and whether there may be some.
-    pub(crate) spill: Mutex<Spill>,
-    pub(crate) spilling: AtomicBool,
-    /// For what waits.
-    pub(crate) budget: Arc<Budget>,
-    /// Calls that were handed to the peer and have not ended.
-    at_hand: AtomicUsize,
+    pub(crate) incoming: Mutex<Incoming>,
+    /// Open calls that were dispatched to the peer.
+    in_flight: AtomicUsize,
     closed: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum PeerKind {
     Client { session: u64 },
     Node,
 }
 
-/// Open calls of one peer, by its numbers.
+/// The calls that a peer has opened, by its numbers for them.
 #[derive(Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct Incoming {
     pub(crate) calls: HashMap<u64, CallId>,
     pub(crate) closed: bool,
 }
 
-impl Link {
-    pub(crate) fn new(id: u64, peer: PeerId, kind: Kind, lane: Arc<CallQueue>, budget: Arc<Budget>) -> Arc<Self> {
-        Arc::new(Self {
-            id,
-            peer,
-            kind,
-            lane,
-            asked: Mutex::default(),
-            spill: Mutex::default(),
-            spilling: AtomicBool::new(false),
-            budget,
-            at_hand: AtomicUsize::new(0),
-            closed: AtomicBool::new(false),
-        })
+impl CallLink {
+    pub(crate) fn new(id: u64, peer: PeerId, kind: PeerKind, queue: Arc<CallQueue>) -> Self {
+        Self { id, peer, kind, queue, incoming: Mutex::default(), in_flight: 0.into(), closed: false.into() }
+    }
+
+    pub(crate) fn is_client(&self) -> bool {
+        self.kind != PeerKind::Node
     }
 
     /// The call of this number, if it is open.
     pub(crate) fn call(&self, number: u64) -> Option<CallId> {
-        self.asked.lock().calls.get(&number).copied()
+        self.incoming.lock().calls.get(&number).copied()
     }
 
-    /// A call of the peer has ended. Whether it was open: only then there is somebody to answer.
+    /// Removes a call of the peer. Returns whether the peer still expects a reply.
     pub(crate) fn forget(&self, number: u64, id: CallId) -> bool {
-        let mut asked = self.asked.lock();
-        let is_open = asked.calls.get(&number) == Some(&id);
+        let mut incoming = self.incoming.lock();
+        let is_open = incoming.calls.get(&number) == Some(&id);
         if is_open {
-            asked.calls.remove(&number);
+            incoming.calls.remove(&number);
         }
         is_open
     }
 
-    /// Whether calls are under way over this link, in one direction or the other.
+    /// Whether calls are open in either direction.
     pub(crate) fn is_busy(&self) -> bool {
-        self.at_hand() > 0 || !self.asked.lock().calls.is_empty()
+        self.in_flight() > 0 || !self.incoming.lock().calls.is_empty()
     }
 
-    pub(crate) fn at_hand(&self) -> usize {
-        self.at_hand.load(Ordering::Relaxed)
+    pub(crate) fn in_flight(&self) -> usize {
+        self.in_flight.load(Ordering::Relaxed)
     }
 
     pub(crate) fn begun(&self) {
-        self.at_hand.fetch_add(1, Ordering::Relaxed);
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn done(&self) {
-        self.at_hand.fetch_sub(1, Ordering::Relaxed);
+        self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// The link is gone. Whoever finds this unset after it has noted a call as handed to the link is found by whoever
-    /// sets it.
+    /// Marks the link as closed, before its calls are cleaned up. A dispatching task registers its call first and then
+    /// checks this flag, so at least one of the two notices the call.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
     }

@@ -1,75 +1,74 @@
-//! Remote calls of one node: choice of providers, failover, limits, streams, memory of results.
+//! Remote calls: routing, queueing, failover, streams and cached results.
 //!
 //! ```text
-//!  caller ──► node A: takes the decisions ──link──► node B: guards its providers ──► provider
-//!             cache, single flight, choice,         concurrency, queue,
-//!             breaker, retry, hedge                 overload
+//!  caller ──► node A: routes the call ──link──► node B: protects its providers ──► provider
+//!             cache, choice of provider,        concurrency limit, queue,
+//!             retry, hedge                      overload
 //! ```
 //!
-//! If A is B the same code runs without a link between. Frames are those of [`sinew_wire::call`], the same on every
-//! link; nodes translate the numbers of calls. A [`Port`] is one link's part in it: the task that reads the link hands
-//! it each frame, and all work is done there; what has to be written goes to the [`CallQueue`](sinew_connection::CallQueue) of the link
-//! it is for. One task sees to what is due: deadlines, and second providers.
+//! A and B may be the same node. Every link carries the frames of [`sinew_wire::call`], and nodes translate the call
+//! numbers. The task that reads a connection passes each frame to the connection's [`CallEndpoint`], which does all the
+//! work in that task. Outgoing frames go to the [`CallQueue`](sinew_connection::CallQueue) of their connection.
 //!
 //! ```text
-//!  Port ──request──► accept ──► route ──► hand ──► CallQueue of a provider, or of its node
-//!                       │         ▲ │       ▲
-//!                       │   retry │ └─queue─┘ (instance)
-//!  Port ──reply──────► settle ────┘──► CallQueue of the caller
-//!  Port ──data, credit──► stream ──► (spill, while there is no room) ──► CallQueue of the other side
+//!  request ───────► accept ──► route ──► (provider's queue) ──► dispatch ──► to the provider or its node
+//!                                ▲ retry
+//!  reply ─────────► finish ──────┴─────────────────────────────────────────► to the caller
+//!  data, credit ──► stream ────────────────────────────────────────────────► to the other end
 //! ```
 //!
-//! **One entry per call** and node, in a table of stripes. It says where the call is: being routed, waiting for its
-//! providers, for a link, in a queue, or at hand somewhere. Whoever takes the entry out of the table ends the call: so
-//! each ends once. An attempt is numbered, and what comes of an earlier one finds another number. Hedges, and the parts
-//! of a call that asks all, are calls of their own whose answer goes to the one they were made for.
+//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider` and `serve`, add methods to one `Router`.
+//! The other files define the state that it holds.
 //!
-//! **What an end says is true**: *not sent*, *overloaded* and *no provider* are certain not to have been executed, by
-//! any attempt. What may have been is *unknown*, and was tried again only if that does no harm.
+//! **Each call ends once.** A call has one entry in the call table, and the task that removes the entry ends the call.
+//! Attempts are numbered, so a late reply to an earlier attempt is ignored. A hedge, or one part of a call to all
+//! providers, is a child call with an entry of its own.
 //!
-//! **What is bounded**: calls of a client and of the node; deadlines; calls that wait for a provider, and for a link to
-//! a node; windows, and with them what is held of a stream; attempts, and retries by a budget; results by bytes and
-//! time; procedures and their providers that are remembered. Requests, data that wait, and gathered answers are charged
-//! to the memory budget of the node.
+//! **Statuses are reliable.** `NotSent`, `Overloaded` and `NoProvider` guarantee that no attempt was executed. A call
+//! that may have been executed ends as `Unknown`, and is retried only if it is idempotent.
 //!
-//! Locks are held for moments and never over an await, and nearly always one at a time. Where there are two, their
-//! order is: calls without a provider, calls of a link, stripe of the table, what waits for a link, lane.
+//! **Everything is bounded** by [`CallsConfig`]. Requests, buffered data and gathered answers are also charged to the
+//! node's memory budget.
+//!
+//! Locks are held briefly and never across an await. Nested locks are taken in this order: a procedure's calls without
+//! a provider, a link's incoming calls, a stripe of the call table, a call queue.
 
 mod accept;
 mod alarm;
+mod answers;
 mod cache;
+mod coalesce;
 mod config;
-mod deadlines;
 mod directory;
+mod dispatch;
+mod early_data;
+mod endpoint;
 mod entry;
+mod finish;
 mod gather;
-mod hand;
 mod handle;
 mod hedge;
-mod instance;
+mod id;
 mod link;
-mod orphans;
-mod pace;
-mod patience;
-mod peers;
-mod pending;
-mod port;
+mod no_provider;
+mod node_links;
 mod procedure;
-mod providing;
+mod provider;
+mod replies;
 mod route;
-mod service;
-mod settle;
-mod single;
+mod router;
+mod serve;
+mod service_time;
 mod span;
-mod spill;
 mod stream;
 mod table;
+mod timers;
 mod view;
 
 pub use crate::choice::{BalanceConfig, BreakerConfig, BreakerState, InstanceView, RetryConfig};
 pub use crate::find::Owner;
 pub use config::{AttemptsConfig, CacheConfig, CallsConfig, HedgeConfig};
-pub use directory::{Directory, Looking};
+pub use directory::{Directory, DirectoryFuture};
+pub use endpoint::CallEndpoint;
 pub use handle::Calls;
-pub use port::Port;
 pub use view::{CallsView, ProcedureView, ProviderView};

@@ -1,38 +1,54 @@
-//! What the node of callers knows of a procedure.
+//! The routing state of each procedure, on the caller's node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::choice::{
-    BalanceConfig, Balancer, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, RetryBudget, RetryConfig,
-};
-use crate::find::{Provider, Providers};
-use hashbrown::{DefaultHashBuilder, HashMap};
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 use parking_lot::{Mutex, RwLock};
 use sinew_wire::call::Status;
 use sinew_wire::{CachePolicy, PeerId};
 
 use crate::calls::directory::Directory;
-use crate::calls::orphans::Orphans;
-use crate::calls::table::CallId;
+use crate::calls::id::Attempt;
+use crate::choice::{
+    BalanceConfig, Balancer, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, RetryBudget, RetryConfig,
+};
+use crate::find::{Provider, Providers};
 
-/// How long a set of providers is used without asking discovery for it, if nothing has changed. Asking is what keeps it
-/// fresh.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// How often an unchanged provider set is read from discovery again. Discovery refreshes only the sets that are read.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long an answer may take while it is not known what is usual.
-const PERHAPS_USUAL: Duration = Duration::from_secs(1);
+/// The latency assumed until the procedure's 95th percentile is known.
+const ASSUMED_P95: Duration = Duration::from_secs(1);
 
 /// A procedure that clients of this node call.
 #[derive(Debug)]
 pub(crate) struct Procedure {
     pub(crate) name: Arc<str>,
-    /// Milliseconds since the start of the node.
+    /// Time of the last call, in milliseconds since the node started.
     used: AtomicU64,
     state: Mutex<State>,
-    /// Calls for which there is no provider now.
-    pub(crate) orphans: Mutex<Orphans>,
+    pub(crate) waiters: Mutex<ProviderWaiters>,
+}
+
+/// The calls to one procedure that wait for a provider, in arrival order.
+#[derive(Debug, Default)]
+pub(crate) struct ProviderWaiters {
+    pub(crate) calls: BTreeMap<u64, Attempt>,
+    /// The most recent key of `calls`.
+    pub(crate) tickets: u64,
+    /// Whether a task is looking for providers.
+    pub(crate) polling: bool,
+}
+
+impl ProviderWaiters {
+    /// Whether calls still wait. If not, the task that looks for providers must stop.
+    pub(crate) fn keep_polling(&mut self) -> bool {
+        self.polling = !self.calls.is_empty();
+        self.polling
+    }
 }
 
 #[derive(Debug)]
@@ -40,47 +56,47 @@ struct State {
     balancer: Balancer,
     retries: RetryBudget,
     set: Option<Arc<Providers>>,
-    /// What discovery had counted when the set was looked at.
+    /// Discovery's revision when `set` was read.
     seen: u64,
-    looked: Instant,
-    traits: Traits,
-    /// The last set there was, whose results are kept under the number in the traits.
-    answering: Option<Arc<Providers>>,
-    /// Calls that wait until it is known who provides it.
-    waiting: HashMap<CallId, u8>,
+    refreshed: Instant,
+    properties: Properties,
+    /// The most recent set, kept even when `set` is cleared. Cached results came from these providers.
+    last_set: Option<Arc<Providers>>,
+    /// Calls that wait for a lookup of the providers.
+    waiting: HashSet<Attempt>,
     resolving: bool,
 }
 
-/// What all who provide it say of it.
+/// The properties that all providers of a procedure agree on.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Traits {
+pub(crate) struct Properties {
     pub(crate) idempotent: bool,
     pub(crate) cache: Option<Arc<CachePolicy>>,
-    /// What results are kept under: another one as soon as somebody is gone who may have given some.
+    /// Part of each cache key. Changes when a provider leaves, which invalidates the cached results.
     pub(crate) results: u64,
 }
 
-/// What a choice among the providers has come to.
+/// The result of choosing a provider.
 #[derive(Debug)]
 pub(crate) enum Chosen {
-    /// This one: noted as started. Whether calls may be executed twice.
+    /// The provider, already counted as started, and whether the procedure is idempotent.
     One(Pick, bool),
-    /// None yet: results are kept in this way, and there may be one.
-    Kept(Traits),
-    /// Who provides it has to be looked for.
+    /// Results are cacheable, so check the cache first.
+    Cacheable(Properties),
+    /// The providers must be looked up first.
     Unknown,
-    /// None that may be called now.
-    Nobody(Nobody),
+    /// No provider is available now.
+    Unavailable(Unavailable),
 }
 
-/// Why none of the providers may be called now.
+/// Why no provider is available.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Nobody {
-    /// How many there are.
-    pub(crate) of: usize,
-    /// How long until one may be tried.
+pub(crate) struct Unavailable {
+    /// The number of known providers.
+    pub(crate) providers: usize,
+    /// Time until a circuit breaker allows a probe.
     pub(crate) next: Option<Duration>,
-    /// At least one was left out because it could not be reached, not because of how it answered.
+    /// Whether a breaker is open because its provider was unreachable.
     pub(crate) unreachable: bool,
 }
 
@@ -89,36 +105,36 @@ impl Procedure {
         Self {
             name,
             used: AtomicU64::new(0),
-            orphans: Mutex::default(),
+            waiters: Mutex::default(),
             state: Mutex::new(State {
                 balancer: Balancer::new(balance, seed),
                 retries: RetryBudget::new(retry, now),
                 set: None,
                 seen: 0,
-                looked: now,
-                traits: Traits::default(),
-                answering: None,
-                waiting: HashMap::new(),
+                refreshed: now,
+                properties: Properties::default(),
+                last_set: None,
+                waiting: HashSet::new(),
                 resolving: false,
             }),
         }
     }
 
-    /// Chooses who gets a call.
+    /// Chooses the provider for a call.
     pub(crate) fn choose(
         &self,
         (node, directory): (PeerId, &dyn Directory),
         how: Choice<'_>,
         exclude: &[InstanceId],
-        may_be_kept: bool,
+        may_use_cache: bool,
         now: Instant,
     ) -> Chosen {
         let mut state = self.state.lock();
-        if !state.is_known(&self.name, node, directory, now) {
+        if !state.refresh(&self.name, node, directory, now) {
             return Chosen::Unknown;
         }
-        if may_be_kept && state.traits.cache.is_some() {
-            return Chosen::Kept(state.traits.clone());
+        if may_use_cache && state.properties.cache.is_some() {
+            return Chosen::Cacheable(state.properties.clone());
         }
         match state.balancer.choose(how, exclude, now) {
             Some(pick) => {
@@ -126,94 +142,94 @@ impl Procedure {
                 if exclude.is_empty() {
                     state.retries.called();
                 }
-                Chosen::One(pick, state.traits.idempotent)
+                Chosen::One(pick, state.properties.idempotent)
             }
-            None => Chosen::Nobody(state.nobody(now)),
+            None => Chosen::Unavailable(state.unavailable(now)),
         }
     }
 
-    /// Chooses all that may be called; each is noted as started. `None` if it has to be looked for.
+    /// Chooses all available providers and counts each as started. Returns `None` if a lookup is needed.
     pub(crate) fn choose_all(
         &self,
         (node, directory): (PeerId, &dyn Directory),
         now: Instant,
     ) -> Option<Vec<(Pick, PeerId)>> {
         let mut state = self.state.lock();
-        if !state.is_known(&self.name, node, directory, now) {
+        if !state.refresh(&self.name, node, directory, now) {
             return None;
         }
         let picks: Vec<Pick> = state.balancer.choose_all(now).collect();
         let set = state.set.clone()?;
-        let of: HashMap<InstanceId, PeerId> = set.instances.iter().map(|one| (id_of(one), one.provider)).collect();
+        let providers: HashMap<InstanceId, PeerId> =
+            set.instances.iter().map(|one| (id_of(one), one.provider)).collect();
         picks.iter().for_each(|pick| state.balancer.started(pick, now));
-        Some(picks.into_iter().map(|pick| (pick, of.get(&pick.id).copied().unwrap_or(pick.id.node))).collect())
+        Some(picks.into_iter().map(|pick| (pick, providers.get(&pick.id).copied().unwrap_or(pick.id.node))).collect())
     }
 
-    /// Why [`Self::choose_all`] gave none.
-    pub(crate) fn nobody(&self, now: Instant) -> Nobody {
-        self.state.lock().nobody(now)
+    /// Why [`Self::choose_all`] returned an empty list.
+    pub(crate) fn unavailable(&self, now: Instant) -> Unavailable {
+        self.state.lock().unavailable(now)
     }
 
-    /// Whether one may be called now that `fits`.
-    pub(crate) fn has_one(
+    /// Whether any available provider satisfies `fits`.
+    pub(crate) fn any_available(
         &self,
         (node, directory): (PeerId, &dyn Directory),
         fits: impl Fn(&InstanceId) -> bool,
         now: Instant,
     ) -> bool {
         let mut state = self.state.lock();
-        state.is_known(&self.name, node, directory, now) && state.balancer.choose_all(now).any(|pick| fits(&pick.id))
+        state.refresh(&self.name, node, directory, now) && state.balancer.choose_all(now).any(|pick| fits(&pick.id))
     }
 
-    /// An attempt has ended after so long.
+    /// Records the outcome of an attempt.
     pub(crate) fn finished(&self, pick: &Pick, outcome: Outcome, took: Duration, now: Instant) {
         let mut state = self.state.lock();
-        // A caller that waits for less than is usual says nothing of who was to answer.
-        let was_hasty = outcome == Outcome::Timeout && took < state.balancer.p95().unwrap_or(PERHAPS_USUAL);
-        let outcome = if was_hasty { Outcome::NotCounted } else { outcome };
+        // A deadline shorter than the usual latency is not the provider's fault.
+        let was_too_short = outcome == Outcome::Timeout && took < state.balancer.p95().unwrap_or(ASSUMED_P95);
+        let outcome = if was_too_short { Outcome::NotCounted } else { outcome };
         state.balancer.finished(pick, outcome, now);
     }
 
-    /// There is a link to this node again.
+    /// Reports that a link to `node` is up again.
     pub(crate) fn reached(&self, node: &PeerId) {
         self.state.lock().balancer.reached(node);
     }
 
-    /// A choice was of no use: the call has ended before.
+    /// Releases a pick whose call ended before it was dispatched.
     pub(crate) fn not_used(&self, pick: &Pick, now: Instant) {
         self.state.lock().balancer.finished(pick, Outcome::NotCounted, now);
     }
 
-    /// Whether there may be another attempt after one that ended so. The budget is there for overload: who was lost with a call
-    /// has no more work by it.
+    /// Whether the retry budget allows another attempt. Only retries after overload are charged, since only they add to
+    /// an overload.
     pub(crate) fn may_retry(&self, status: Status, now: Instant) -> bool {
         status != Status::Overloaded || self.state.lock().retries.take(now)
     }
 
-    /// Whether a second provider may be asked while the first one works.
+    /// Charges a hedge to the retry budget. Returns `false` if the budget is used up.
     pub(crate) fn may_hedge(&self, now: Instant) -> bool {
         self.state.lock().retries.take(now)
     }
 
-    /// How long 95 of 100 answers take.
+    /// The 95th percentile of the latency.
     pub(crate) fn p95(&self) -> Option<Duration> {
         self.state.lock().balancer.p95()
     }
 
-    /// A call waits until it is known who provides it. Whether somebody has to look for that.
-    pub(crate) fn wait(&self, id: CallId, attempt: u8) -> bool {
+    /// Adds a call to those that wait for a lookup. Returns `true` if no lookup is running yet.
+    pub(crate) fn wait(&self, attempt: Attempt) -> bool {
         let mut state = self.state.lock();
-        state.waiting.insert(id, attempt);
+        state.waiting.insert(attempt);
         !std::mem::replace(&mut state.resolving, true)
     }
 
-    /// A call does not wait any more.
-    pub(crate) fn unwait(&self, id: CallId) {
-        self.state.lock().waiting.remove(&id);
+    pub(crate) fn remove_waiting(&self, attempt: Attempt) {
+        self.state.lock().waiting.remove(&attempt);
     }
 
-    /// It was looked for who provides it. Gives the calls that have waited.
-    pub(crate) fn resolved(&self, set: Option<&Arc<Providers>>, node: PeerId, now: Instant) -> Vec<(CallId, u8)> {
+    /// Stores the result of a lookup and returns the calls that waited for it.
+    pub(crate) fn resolved(&self, set: Option<&Arc<Providers>>, node: PeerId, now: Instant) -> Vec<Attempt> {
         let mut state = self.state.lock();
         match set {
             Some(set) => state.apply(set, node, now),
@@ -234,16 +250,23 @@ impl Procedure {
 }
 
 impl State {
-    fn nobody(&self, now: Instant) -> Nobody {
+    fn unavailable(&self, now: Instant) -> Unavailable {
         let Self { balancer, .. } = self;
-        Nobody { of: balancer.len(), next: balancer.next_probe(now), unreachable: balancer.is_any_unreachable() }
+        Unavailable {
+            providers: balancer.len(),
+            next: balancer.next_probe(now),
+            unreachable: balancer.is_any_unreachable(),
+        }
     }
 
-    /// Whether the set is what discovery knows now.
-    fn is_known(&mut self, name: &str, node: PeerId, directory: &dyn Directory, now: Instant) -> bool {
-        // Read before the set is: what changes meanwhile makes another look.
+    /// Updates the provider set from discovery. Returns `false` if a lookup is needed.
+    fn refresh(&mut self, name: &str, node: PeerId, directory: &dyn Directory, now: Instant) -> bool {
+        // Read the revision first, so that a concurrent change causes another update.
         let revision = directory.revision();
-        if self.set.is_some() && self.seen == revision && now.saturating_duration_since(self.looked) < LOOK_AGAIN {
+        if self.set.is_some()
+            && self.seen == revision
+            && now.saturating_duration_since(self.refreshed) < REFRESH_INTERVAL
+        {
             return true;
         }
         let Some(set) = directory.providers_now(name) else {
@@ -251,7 +274,7 @@ impl State {
             return false;
         };
         self.apply(&set, node, now);
-        (self.seen, self.looked) = (revision, now);
+        (self.seen, self.refreshed) = (revision, now);
         true
     }
 
@@ -261,11 +284,11 @@ impl State {
         }
         let candidates: Vec<Candidate> = set.instances.iter().map(|provider| candidate(provider, node)).collect();
         self.balancer.set(&candidates, now);
-        let results = match self.answering.replace(Arc::clone(set)) {
-            Some(before) if all_remain(&before, set) => self.traits.results,
+        let results = match self.last_set.replace(Arc::clone(set)) {
+            Some(before) if all_remain(&before, set) => self.properties.results,
             _ => set.revision,
         };
-        self.traits = Traits { results, ..traits_of(set) };
+        self.properties = Properties { results, ..properties_of(set) };
         self.set = Some(Arc::clone(set));
     }
 }
@@ -283,20 +306,20 @@ fn candidate(provider: &Provider, node: PeerId) -> Candidate {
     }
 }
 
-/// Only what all say of it holds: a call may go to any of them.
-fn traits_of(set: &Providers) -> Traits {
-    let mut of = set.instances.iter().map(|provider| &provider.procedure);
-    let Some(first) = of.next() else { return Traits::default() };
-    let agree = of.all(|other| other.cache == first.cache);
-    Traits {
+/// A call may go to any provider, so a property applies only if all of them declare it.
+fn properties_of(set: &Providers) -> Properties {
+    let mut providers = set.instances.iter().map(|provider| &provider.procedure);
+    let Some(first) = providers.next() else { return Properties::default() };
+    let agree = providers.all(|other| other.cache == first.cache);
+    Properties {
         idempotent: set.instances.iter().all(|provider| provider.procedure.idempotent),
         cache: first.cache.clone().filter(|_| agree).map(Arc::new),
         results: set.revision,
     }
 }
 
-/// Whether all who could answer can do so now, in the same way: then what they have answered holds. Others may have come, their
-/// health may be another one, and what the DHT has told of them may have given way to what they have themselves.
+/// Whether every earlier provider is still present with the same settings, so that cached results remain valid. New
+/// providers, changes of health and the way a provider was discovered make no difference.
 fn all_remain(before: &Providers, now: &Providers) -> bool {
     let now: HashMap<InstanceId, &Provider> = now.instances.iter().map(|one| (id_of(one), one)).collect();
     before.instances.iter().all(|one| {
@@ -306,7 +329,7 @@ fn all_remain(before: &Providers, now: &Providers) -> bool {
     })
 }
 
-/// All procedures that were called lately.
+/// The procedures that were called recently.
 #[derive(Debug)]
 pub(crate) struct Procedures {
     by_name: RwLock<HashMap<Arc<str>, Arc<Procedure>>>,
@@ -323,14 +346,13 @@ impl Procedures {
         Self { by_name, max: max.max(1), balance, retry, since: now, hasher: DefaultHashBuilder::default() }
     }
 
-    /// The procedure of this name, if it was called lately.
     pub(crate) fn get(&self, name: &str, now: Instant) -> Option<Arc<Procedure>> {
         let procedure = self.by_name.read().get(name).map(Arc::clone)?;
         procedure.used.store(self.millis(now), Ordering::Relaxed);
         Some(procedure)
     }
 
-    /// The procedure of this name, which was checked to be one.
+    /// `name` must already be validated.
     pub(crate) fn get_or_insert(&self, name: &str, now: Instant) -> Arc<Procedure> {
         let mut by_name = self.by_name.write();
         if let Some(known) = by_name.get(name) {
@@ -348,7 +370,7 @@ impl Procedures {
         procedure
     }
 
-    /// Forgets an eighth of them, those that were used longest ago first, and none that has calls.
+    /// Evicts up to an eighth of the procedures, least recently used first. Those with open calls stay.
     fn make_room(by_name: &mut HashMap<Arc<str>, Arc<Procedure>>, max: usize) {
         let idle = |procedure: &Arc<Procedure>| Arc::strong_count(procedure) == 1 && procedure.is_idle();
         let mut idle: Vec<_> = by_name

@@ -1,220 +1,196 @@
-//! From a call to a provider: on the node of the caller.
+//! Chooses a provider for a call, and queues the call for that provider or for its node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::choice::{Choice, InstanceId, Pick};
-use crate::find::ProvidersError;
-use bytes::Bytes;
 use sinew_wire::call::{CallFrame, Reply, Status, Strategy};
 
-use crate::calls::accept::BUSY_MS;
-use crate::calls::entry::{Keeping, Last, Place};
-use crate::calls::instance::{Admission, Instance};
-use crate::calls::peers::Way;
-use crate::calls::procedure::{Chosen, Nobody, Procedure};
-use crate::calls::service::{Counts, Service};
-use crate::calls::settle::Cause;
-use crate::calls::table::CallId;
+use crate::calls::entry::{Caching, LastFailure, Stage};
+use crate::calls::finish::Cause;
+use crate::calls::id::Attempt;
+use crate::calls::node_links::LinkLookup;
+use crate::calls::procedure::{Chosen, Procedure, Unavailable};
+use crate::calls::provider::{Admission, LocalProvider};
+use crate::calls::replies::{BUSY_MS, overloaded};
+use crate::calls::router::Router;
+use crate::choice::{Choice, InstanceId, Pick};
+use crate::find::ProvidersError;
 
-/// Calls that are given up before other tasks have their turn.
+/// Queued calls rejected before the task yields.
 const BATCH: usize = 256;
 
-/// What a choice goes by.
-struct Plan {
-    procedure: Arc<Procedure>,
-    strategy: Strategy,
-    /// For its key.
-    request: Option<Bytes>,
-    excluded: Vec<InstanceId>,
-    may_be_kept: bool,
-}
-
-impl Service {
-    /// Chooses a provider for an attempt that is being routed, and sends it there.
-    pub(crate) fn route(self: &Arc<Self>, id: CallId, attempt: u8, now: Instant) {
-        let plan = self.table.with(id, attempt, |entry| {
-            entry.place = Place::Routing;
+impl Router {
+    /// Chooses a provider for an attempt and sends the attempt there.
+    pub(crate) fn route(self: &Arc<Self>, attempt: Attempt, now: Instant) {
+        let inputs = self.table.with(attempt, |entry| {
+            entry.stage = Stage::Routing;
             let route = entry.route.as_ref()?;
-            Some(Plan {
-                procedure: Arc::clone(&route.procedure),
-                strategy: route.strategy,
-                request: (route.strategy == Strategy::Sticky).then(|| entry.request.clone()),
-                excluded: route.excluded.clone(),
-                may_be_kept: matches!(route.keeping, Keeping::Maybe) && entry.is_unary(),
-            })
+            // A sticky call needs the key in its request.
+            let request = (route.strategy == Strategy::Sticky).then(|| entry.request.clone());
+            let may_use_cache = matches!(route.caching, Caching::Allowed) && entry.is_unary();
+            Some((Arc::clone(&route.procedure), route.strategy, request, route.excluded.clone(), may_use_cache))
         });
-        let Some(Some(plan)) = plan else { return };
-        if plan.strategy == Strategy::All {
-            return self.gather(id, attempt, &plan.procedure, now);
+        let Some(Some((procedure, strategy, request, excluded, may_use_cache))) = inputs else { return };
+        if strategy == Strategy::All {
+            return self.gather(attempt, &procedure, now);
         }
-        let key = match plan.request.as_deref().map(CallFrame::decode) {
+        let key = match request.as_deref().map(CallFrame::decode) {
             Some(Ok(CallFrame::Request(request))) => request.key,
             _ => &[],
         };
-        let how = Choice { strategy: plan.strategy, key };
-        match plan.procedure.choose(self.view_of_realm(), how, &plan.excluded, plan.may_be_kept, now) {
-            Chosen::One(pick, idempotent) => self.send(id, attempt, &plan.procedure, (pick, idempotent), now),
-            Chosen::Kept(traits) => self.answer_kept(id, attempt, &traits, now),
-            Chosen::Unknown => self.resolve(id, attempt, &plan.procedure),
-            Chosen::Nobody(nobody) => self.give_up(id, attempt, &plan.procedure, nobody, now),
+        match procedure.choose(self.node_and_directory(), Choice { strategy, key }, &excluded, may_use_cache, now) {
+            Chosen::One(pick, idempotent) => self.send(attempt, &procedure, (pick, idempotent), now),
+            Chosen::Cacheable(properties) => self.answer_from_cache(attempt, &properties, now),
+            Chosen::Unknown => self.resolve(attempt, &procedure),
+            Chosen::Unavailable(unavailable) => self.none_available(attempt, &procedure, unavailable, now),
         }
     }
 
     /// Sends a call to the instance that was chosen.
     pub(crate) fn send(
         self: &Arc<Self>,
-        id: CallId,
-        attempt: u8,
+        attempt: Attempt,
         procedure: &Procedure,
         (pick, idempotent): (Pick, bool),
         now: Instant,
     ) {
-        let noted = self.table.with(id, attempt, |entry| {
+        let updated = self.table.with(attempt, |entry| {
             let Some(route) = &mut entry.route else { return None };
             route.pick = Some(pick);
             route.idempotent |= idempotent;
             if pick.id.node != self.node {
-                entry.place = Place::Waiting { node: pick.id.node, target: pick.id.id };
+                entry.stage = Stage::AwaitingLink { node: pick.id.node, target: pick.id.id };
             }
             Some((entry.priority, entry.deadline, entry.wants_hedge()))
         });
         // Cancelled meanwhile.
-        let Some(Some((priority, deadline, wants_hedge))) = noted else {
+        let Some(Some((priority, deadline, wants_hedge))) = updated else {
             return procedure.not_used(&pick, now);
         };
         if wants_hedge {
-            self.hedge_later(id, attempt, procedure, now);
+            self.hedge_later(attempt, procedure, now);
         }
-        Counts::count(&self.counts.dispatched);
+        self.counts.dispatched.inc();
         if pick.id.node == self.node {
             match self.instance(pick.id.id) {
-                Some(instance) => self.admit(id, attempt, &instance, priority, deadline, now),
-                None => self.not_there(id, attempt, now),
+                Some(instance) => self.admit(attempt, &instance, priority, deadline, now),
+                None => self.provider_gone(attempt, now),
             }
         } else {
-            self.send_to_node(id, attempt, pick.id, now);
+            self.send_to_node(attempt, pick.id, now);
         }
     }
 
-    fn send_to_node(self: &Arc<Self>, id: CallId, attempt: u8, target: InstanceId, now: Instant) {
-        let way = match self.peers.link(&target.node) {
-            Some(link) => Way::Link(link),
-            None => self.peers.link_or_wait(target.node, id, attempt),
+    fn send_to_node(self: &Arc<Self>, attempt: Attempt, target: InstanceId, now: Instant) {
+        let lookup = match self.nodes.link(&target.node) {
+            Some(link) => LinkLookup::Ready(link),
+            None => self.nodes.link_or_wait(target.node, attempt),
         };
-        match way {
-            Way::Link(link) => {
-                self.hand_to_node(id, attempt, &link, now);
+        match lookup {
+            LinkLookup::Ready(link) => {
+                self.dispatch_to_node(attempt, &link, now);
             }
-            Way::Waits => {
-                // It may have ended before it was entered.
-                if !self.wait_for_link(id, attempt, now) {
-                    self.peers.unwait(&target.node, id);
+            LinkLookup::Waits => {
+                // The call may have ended before it was added to the list.
+                if !self.wait_for_link(attempt, now) {
+                    self.nodes.remove_waiting(&target.node, attempt);
                 }
             }
-            Way::Full => self.overloaded(id, attempt, BUSY_MS, "too many calls wait for a link to that node", now),
+            LinkLookup::Full => self.overloaded(attempt, BUSY_MS, "too many calls wait for a link to that node", now),
         }
     }
 
-    /// A call comes to a provider of this node.
+    /// Starts, queues or rejects a call to a local provider.
     pub(crate) fn admit(
         self: &Arc<Self>,
-        id: CallId,
-        attempt: u8,
-        instance: &Arc<Instance>,
+        attempt: Attempt,
+        instance: &Arc<LocalProvider>,
         priority: u8,
         deadline: Instant,
         now: Instant,
     ) {
-        match instance.admit((id, attempt), priority, deadline, now) {
-            Admission::Start => self.start(instance, (id, attempt), now),
-            Admission::Queued { ticket, given_up } => {
-                Counts::count(&self.counts.queued);
-                self.queued(id, attempt, instance, ticket, now);
-                self.give_up_waiting(instance, given_up.into_iter().collect(), "given up for others");
+        match instance.admit(attempt, priority, deadline, now) {
+            Admission::Start => self.start(instance, attempt, now),
+            Admission::Queued { ticket, evicted } => {
+                self.counts.queued.inc();
+                self.queued(attempt, instance, ticket, now);
+                self.reject_queued(instance, evicted.into_iter().collect(), "evicted from the provider's full queue");
             }
             Admission::Overloaded => {
-                self.overloaded(id, attempt, instance.retry_after_ms(now), "the provider has too much to do", now);
+                self.overloaded(attempt, instance.retry_after_ms(now), "the provider's queue is too long", now);
             }
-            Admission::Closed => self.not_there(id, attempt, now),
+            Admission::Closed => self.provider_gone(attempt, now),
         }
     }
 
-    /// Notes where a call waits. Somebody may have taken it up already, or it may have ended.
-    fn queued(&self, id: CallId, attempt: u8, instance: &Arc<Instance>, ticket: u64, now: Instant) {
-        let noted = self.table.with(id, attempt, |entry| match &entry.place {
-            Place::Routing => {
-                entry.place = Place::Queued { instance: Arc::clone(instance), ticket };
-                entry.waited = true;
-                // Else its time is that of the second provider.
+    /// Records that a call is queued, unless it has already been dispatched or has ended.
+    fn queued(&self, attempt: Attempt, instance: &Arc<LocalProvider>, ticket: u64, now: Instant) {
+        let updated = self.table.with(attempt, |entry| match &entry.stage {
+            Stage::Routing => {
+                entry.stage = Stage::Queued { instance: Arc::clone(instance), ticket };
+                entry.was_queued = true;
+                // A hedged call needs its timer for the hedge.
                 if !entry.wants_hedge() {
-                    entry.look_again(self.config.link_patience, now);
+                    entry.schedule_check(self.config.first_check, now);
                 }
             }
             _taken_up => {}
         });
-        if noted.is_none() {
+        if updated.is_none() {
             instance.unqueue(ticket);
         }
     }
 
-    /// Calls that have waited for a provider of this node, and don't any more, go elsewhere or end.
-    pub(crate) fn give_up_waiting(
+    /// Fails attempts that were removed from a local provider's queue as overloaded.
+    pub(crate) fn reject_queued(
         self: &Arc<Self>,
-        instance: &Arc<Instance>,
-        calls: Vec<(CallId, u8)>,
+        instance: &Arc<LocalProvider>,
+        calls: Vec<Attempt>,
         text: &'static str,
     ) {
         if calls.is_empty() {
             return;
         }
-        let (service, after_ms) = (Arc::clone(self), instance.retry_after_ms(Instant::now()));
-        // Not from here: elsewhere others may be given up for them, and so on.
+        let (router, after_ms) = (Arc::clone(self), instance.retry_after_ms(Instant::now()));
+        // A new task avoids recursion, since each retry may evict calls from another queue.
         tokio::spawn(async move {
             for batch in calls.chunks(BATCH) {
                 let now = Instant::now();
-                batch.iter().for_each(|(id, attempt)| service.overloaded(*id, *attempt, after_ms, text, now));
+                batch.iter().for_each(|attempt| router.overloaded(*attempt, after_ms, text, now));
                 tokio::task::yield_now().await;
             }
         });
     }
 
-    /// Looks for who provides a procedure; the call goes on from there.
-    pub(crate) fn resolve(self: &Arc<Self>, id: CallId, attempt: u8, procedure: &Arc<Procedure>) {
-        if self.table.with(id, attempt, |entry| entry.place = Place::Resolving).is_none() {
+    /// Looks up the providers of a procedure, then routes the call again.
+    pub(crate) fn resolve(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>) {
+        if self.table.with(attempt, |entry| entry.stage = Stage::Resolving).is_none() {
             return;
         }
-        if procedure.wait(id, attempt) {
-            let (service, procedure) = (Arc::clone(self), Arc::clone(procedure));
+        if procedure.wait(attempt) {
+            let (router, procedure) = (Arc::clone(self), Arc::clone(procedure));
             tokio::spawn(async move {
-                let found = service.directory.providers(&procedure.name, Duration::ZERO).await;
+                let found = router.directory.providers(&procedure.name, Duration::ZERO).await;
                 let now = Instant::now();
-                let waiting = procedure.resolved(found.as_ref().ok(), service.node, now);
-                for (id, attempt) in waiting {
+                let waiting = procedure.resolved(found.as_ref().ok(), router.node, now);
+                for attempt in waiting {
                     match &found {
-                        Ok(_) => service.resume(id, attempt, now),
-                        Err(error) => service.not_found(id, attempt, &procedure, error, now),
+                        Ok(_) => router.resume(attempt, now),
+                        Err(error) => router.not_found(attempt, &procedure, error, now),
                     }
                 }
             });
         }
     }
 
-    /// Goes on with a call that has waited for its providers.
-    fn resume(self: &Arc<Self>, id: CallId, attempt: u8, now: Instant) {
-        if self.table.with(id, attempt, |entry| matches!(entry.place, Place::Resolving)) == Some(true) {
-            self.route(id, attempt, now);
+    /// Routes a call that waited for a lookup.
+    fn resume(self: &Arc<Self>, attempt: Attempt, now: Instant) {
+        if self.table.with(attempt, |entry| matches!(entry.stage, Stage::Resolving)) == Some(true) {
+            self.route(attempt, now);
         }
     }
 
-    fn not_found(
-        self: &Arc<Self>,
-        id: CallId,
-        attempt: u8,
-        procedure: &Arc<Procedure>,
-        error: &ProvidersError,
-        now: Instant,
-    ) {
+    fn not_found(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>, error: &ProvidersError, now: Instant) {
         let status = match error {
             ProvidersError::NotFound => Status::NoProvider,
             ProvidersError::NoPeers => Status::NoPeers,
@@ -222,61 +198,58 @@ impl Service {
         };
         let returns = self.directory.returns_until(&procedure.name);
         if let Some(Some((status, until))) =
-            self.table.with(id, attempt, |entry| entry.outlives_providers(status, returns, now))
+            self.table.with(attempt, |entry| entry.wait_after_lookup(status, returns, now))
         {
-            return self.wait_for_provider(id, attempt, procedure, status, until);
+            return self.wait_for_provider(attempt, procedure, status, until);
         }
         let text = error.to_string();
-        self.end_here(id, attempt, &Reply::failure(0, status, &text), now);
+        self.end_call(attempt, &Reply::failure(0, status, &text), now);
     }
 
-    /// Nobody of those who provide it may be called, or called again.
-    pub(crate) fn give_up(
+    /// Handles a call for which every known provider is unavailable or was already tried.
+    pub(crate) fn none_available(
         self: &Arc<Self>,
-        id: CallId,
-        attempt: u8,
+        attempt: Attempt,
         procedure: &Arc<Procedure>,
-        Nobody { of, next, unreachable }: Nobody,
+        Unavailable { providers, next, unreachable }: Unavailable,
         now: Instant,
     ) {
-        // Who was not there may not be the only one that was not known to be gone, or to have come.
-        let look_again = self.table.with(id, attempt, |entry| {
+        // A missing provider suggests that the set is stale, so look it up again, once.
+        let is_stale = self.table.with(attempt, |entry| {
             let route = entry.route.as_mut()?;
             let missed = route.last.is_some_and(|last| last.status == Status::NotSent);
             let first = !std::mem::replace(&mut route.resolved, true);
             let last = route.last;
             Some((missed && first, last, entry.waits_for_provider(unreachable).then_some(entry.deadline)))
         });
-        let Some(Some((look_again, last, waits))) = look_again else { return };
-        if look_again {
+        let Some(Some((is_stale, last, waits))) = is_stale else { return };
+        if is_stale {
             self.directory.forget(&procedure.name);
-            return self.resolve(id, attempt, procedure);
+            return self.resolve(attempt, procedure);
         }
         if let Some(deadline) = waits {
-            return self.wait_for_provider(id, attempt, procedure, Status::NotSent, deadline);
+            return self.wait_for_provider(attempt, procedure, Status::NotSent, deadline);
         }
         let reply = match last {
-            Some(Last { status, code, retry_after_ms }) => {
-                Reply { code, retry_after_ms, ..Reply::failure(0, status, "and there is no other provider") }
+            Some(LastFailure { status, code, retry_after_ms }) => {
+                Reply { code, retry_after_ms, ..Reply::failure(0, status, "no other provider is available") }
             }
-            None if of == 0 => Reply::failure(0, Status::NoProvider, "nobody provides it"),
+            None if providers == 0 => Reply::failure(0, Status::NoProvider, "nobody provides it"),
             None => {
                 let next = next.map_or(BUSY_MS, |next| u32::try_from(next.as_millis()).unwrap_or(u32::MAX).max(1));
-                let text = "all who provide it have failed lately";
-                Reply { retry_after_ms: next, ..Reply::failure(0, Status::Overloaded, text) }
+                overloaded(next, "all providers have failed recently")
             }
         };
-        self.end_here(id, attempt, &reply, now);
+        self.end_call(attempt, &reply, now);
     }
 
-    fn not_there(self: &Arc<Self>, id: CallId, attempt: u8, now: Instant) {
+    fn provider_gone(self: &Arc<Self>, attempt: Attempt, now: Instant) {
         let reply = Reply::failure(0, Status::NotSent, "there is no such provider any more");
-        self.ended(id, attempt, None, Cause::Gone, &reply, now);
+        self.end_attempt(attempt, None, Cause::Gone, &reply, now);
     }
 
-    pub(crate) fn overloaded(self: &Arc<Self>, id: CallId, attempt: u8, after_ms: u32, text: &str, now: Instant) {
-        Counts::count(&self.counts.overloaded);
-        let reply = Reply { retry_after_ms: after_ms, ..Reply::failure(0, Status::Overloaded, text) };
-        self.ended(id, attempt, None, Cause::Replied, &reply, now);
+    pub(crate) fn overloaded(self: &Arc<Self>, attempt: Attempt, after_ms: u32, text: &str, now: Instant) {
+        self.counts.overloaded.inc();
+        self.end_attempt(attempt, None, Cause::Replied, &overloaded(after_ms, text), now);
     }
 }

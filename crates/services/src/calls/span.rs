@@ -1,4 +1,4 @@
-//! The part of this node in traces that callers record: see [`sinew_observe::Spans`].
+//! Trace spans of calls. See [`sinew_observe::Spans`].
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -8,7 +8,7 @@ use sinew_observe::{Span, SpanId, SpanKind, Spans, new_span_id};
 use sinew_wire::call::{Request, Status};
 use sinew_wire::{PeerId, TraceContext};
 
-/// A call as a span of this node: on its caller's node and on its provider's.
+/// The span of one call. The caller's node and the provider's node each record one.
 #[derive(Debug)]
 pub(crate) struct CallSpan {
     parent: TraceContext,
@@ -18,8 +18,8 @@ pub(crate) struct CallSpan {
 }
 
 impl CallSpan {
-    /// Begins one, if spans are exported and the caller records its trace, and copies the body of the request's frame.
-    /// Whoever gets that next is told that this span has caused it.
+    /// Starts a span if spans are exported and the request is sampled. Also returns a copy of `frame`, in which the new
+    /// span is the trace parent.
     pub(crate) fn begin(
         spans: &Spans,
         kind: SpanKind,
@@ -34,7 +34,7 @@ impl CallSpan {
         (Some(Box::new(Self { parent, id, kind, name: request.name.into() })), Bytes::from(frame))
     }
 
-    /// The call has ended. `provider` is the node that was to answer last, where that is known.
+    /// Emits the span. `provider` is the node of the last attempt, if known.
     pub(crate) fn end(&self, spans: &Spans, provider: Option<PeerId>, status: Status, took: Duration) {
         spans.emit(|| Span {
             parent: self.parent,

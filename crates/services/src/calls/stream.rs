@@ -1,168 +1,167 @@
-//! Data and credit of open calls: passed on, and nobody sends beyond its credit.
+//! Forwards the data and credit frames of open calls, and checks that senders stay within their credit.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_connection::CallQueueError;
-use sinew_wire::call::{Data, DataFlags, INITIAL_WINDOW, Reply, Status, refused_body};
+use sinew_wire::call::{Data, DataFlags, INITIAL_WINDOW, refused_body};
 use sinew_wire::{Limit, Refusal};
 
-use crate::calls::accept::BUSY_MS;
-use crate::calls::entry::{Entry, Up};
-use crate::calls::link::{Kind, Link};
-use crate::calls::pending::Pending;
-use crate::calls::service::Service;
-use crate::calls::settle::Cause;
-use crate::calls::table::{CallId, Step, Stepped};
+use crate::calls::early_data::EarlyData;
+use crate::calls::entry::{CallEntry, ReplyTo};
+use crate::calls::finish::Cause;
+use crate::calls::id::{Attempt, CallId};
+use crate::calls::link::CallLink;
+use crate::calls::replies::{BUSY_MS, CONGESTED, OUT_OF_MEMORY, overloaded, refused};
+use crate::calls::router::Router;
+use crate::calls::table::{Step, Stepped};
 
-/// What becomes of a frame for an open call.
-enum Fate {
-    /// It goes on over this link, under this number.
-    Pass(Arc<Link>, u64),
-    /// It goes to the call that this one was made for, as a part of this answer. Whether it may send more.
+/// What to do with a data frame.
+enum Action {
+    /// Forward it on this link, under this call number.
+    Forward(Arc<CallLink>, u64),
+    /// Add it to a gathered answer: the parent call, the answer's index, and whether the provider has credit left.
     Gathered(CallId, usize, bool),
-    /// It was taken.
-    Taken,
-    /// It breaks the rules.
+    /// Nothing: it was buffered or ignored.
+    Done,
+    /// Close the sender's connection.
     Violation(Refusal),
-    /// There is no room for it.
+    /// Fail the call, because there is no memory to buffer the frame.
     NoRoom,
 }
 
-impl Service {
-    /// Data of a caller.
+impl Router {
     pub(crate) fn data_from_caller(
         self: &Arc<Self>,
-        link: &Arc<Link>,
+        link: &Arc<CallLink>,
         data: &Data<'_>,
         now: Instant,
     ) -> Result<(), Refusal> {
         let Some(id) = link.call(data.call) else { return Ok(()) };
-        let stepped = self.table.step(id, |entry| match entry.is_asked_by(link) {
-            true => Step::Keep((self.take_in(id, entry, data), entry.attempt, entry.place.is_handed())),
-            false => Step::Leave,
+        let stepped = self.table.step(id, |entry| match entry.came_from(link) {
+            true => Step::Keep((
+                self.check_caller_data(id, entry, data),
+                id.attempt(entry.attempt),
+                entry.stage.is_dispatched(),
+            )),
+            false => Step::Ignore,
         });
-        let Stepped::Kept((fate, attempt, was_handed)) = stepped else { return Ok(()) };
-        match fate {
-            Fate::Pass(to, number) => {
-                let onward = Data { call: number, ..*data };
-                match to.send_data(&onward, data.body.into(), true) {
-                    Ok(()) | Err(CallQueueError::Closed) => {}
-                    Err(CallQueueError::Full) => self.lost(id, attempt, "the link to the provider is congested", now),
+        let Stepped::Kept((action, attempt, was_dispatched)) = stepped else { return Ok(()) };
+        match action {
+            Action::Forward(to, number) => {
+                if to.queue.send_data(&Data { call: number, ..*data }, data.body.into(), true)
+                    == Err(CallQueueError::Full)
+                {
+                    self.lost(attempt, CONGESTED, now);
                 }
             }
-            Fate::Violation(refusal) => return Err(refusal),
-            Fate::NoRoom if was_handed => self.lost(id, attempt, "the node is at its memory budget", now),
-            Fate::NoRoom => {
-                let text = "the node is at its memory budget";
-                let reply = Reply { retry_after_ms: BUSY_MS, ..Reply::failure(0, Status::Overloaded, text) };
-                self.end_here(id, attempt, &reply, now);
-            }
-            Fate::Gathered(..) | Fate::Taken => {}
+            Action::Violation(refusal) => return Err(refusal),
+            Action::NoRoom if was_dispatched => self.lost(attempt, OUT_OF_MEMORY, now),
+            Action::NoRoom => self.end_call(attempt, &overloaded(BUSY_MS, OUT_OF_MEMORY), now),
+            Action::Gathered(..) | Action::Done => {}
         }
         Ok(())
     }
 
-    fn take_in(&self, id: CallId, entry: &mut Entry, data: &Data<'_>) -> Fate {
+    fn check_caller_data(&self, id: CallId, entry: &mut CallEntry, data: &Data<'_>) -> Action {
         if entry.in_ended {
-            return Fate::Violation(Refusal::Protocol("data of a call behind its end".to_owned()));
+            return Action::Violation(Refusal::Protocol("a data frame after the end of its stream".to_owned()));
         }
         let Some(credit) = u32::try_from(data.body.len()).ok().and_then(|bytes| entry.in_credit.checked_sub(bytes))
         else {
-            return Fate::Violation(self.beyond_credit());
+            return Action::Violation(self.beyond_credit());
         };
         entry.in_credit = credit;
         entry.in_ended = data.flags.contains(DataFlags::END);
-        if let Some(link) = entry.place.link()
-            && !entry.opening
+        if let Some(link) = entry.stage.link()
+            && !entry.dispatching
         {
-            return Fate::Pass(Arc::clone(link), id.number(entry.attempt));
+            return Action::Forward(Arc::clone(link), id.attempt(entry.attempt).number());
         }
-        let pending = match &mut entry.pending {
-            Some(pending) => pending,
+        let early_data = match &mut entry.early_data {
+            Some(early_data) => early_data,
             none => {
-                let Some(memory) = self.budget.try_reserve(0) else { return Fate::NoRoom };
-                none.insert(Box::new(Pending::new(memory)))
+                let Some(memory) = self.budget.try_reserve(0) else { return Action::NoRoom };
+                none.insert(Box::new(EarlyData::new(memory)))
             }
         };
-        if pending.push(data.flags, data.body) { Fate::Taken } else { Fate::NoRoom }
+        if early_data.push(data.flags, data.body) { Action::Done } else { Action::NoRoom }
     }
 
-    /// Data of a provider, or of its node.
+    /// Handles a data frame from a provider or from its node.
     pub(crate) fn data_from_provider(
         self: &Arc<Self>,
-        link: &Arc<Link>,
+        link: &Arc<CallLink>,
         data: &Data<'_>,
         now: Instant,
     ) -> Result<(), Refusal> {
-        let (id, attempt) = CallId::of_number(data.call);
-        let stepped = self.table.step(id, |entry| match entry.attempt == attempt && entry.place.is_at(link) {
-            true => {
-                let hedge = entry.route.as_mut().and_then(|route| route.hedge.take());
-                Step::Keep((self.take_out(entry, data), hedge))
-            }
-            false => Step::Leave,
+        let attempt = Attempt::of_number(data.call);
+        let checked = self.table.with(attempt, |entry| {
+            let is_sender = entry.stage.is_at(link);
+            is_sender.then(|| {
+                (self.check_provider_data(entry, data), entry.route.as_mut().and_then(|route| route.hedge.take()))
+            })
         });
-        let Stepped::Kept((fate, hedge)) = stepped else { return Ok(()) };
+        let Some(Some((action, hedge))) = checked else { return Ok(()) };
         if let Some(hedge) = hedge {
             self.cancel_call(hedge, now);
         }
-        match fate {
-            Fate::Pass(to, number) => {
-                let onward = Data { call: number, ..*data };
-                match to.send_data(&onward, data.body.into(), false) {
-                    Ok(()) | Err(CallQueueError::Closed) => {}
-                    Err(CallQueueError::Full) => self.lost(id, attempt, "the link to the caller is congested", now),
+        match action {
+            Action::Forward(to, number) => {
+                if to.queue.send_data(&Data { call: number, ..*data }, data.body.into(), false)
+                    == Err(CallQueueError::Full)
+                {
+                    self.lost(attempt, "the link to the caller is congested", now);
                 }
             }
-            Fate::Violation(refusal) => {
-                self.end_refused(id, attempt, &refusal, now);
+            Action::Violation(refusal) => {
+                self.end_refused(attempt, &refusal, now);
                 return Err(refusal);
             }
-            Fate::Gathered(parent, index, more) => {
+            Action::Gathered(parent, index, more) => {
                 if !self.gather_part(parent, index, data.body) || !more {
-                    self.lost(id, attempt, "the answer is longer than can be gathered", now);
+                    self.lost(attempt, "the answer is too large for a call to all providers", now);
                 }
             }
-            Fate::Taken | Fate::NoRoom => {}
+            Action::Done | Action::NoRoom => {}
         }
         Ok(())
     }
 
-    fn take_out(&self, entry: &mut Entry, data: &Data<'_>) -> Fate {
+    fn check_provider_data(&self, entry: &mut CallEntry, data: &Data<'_>) -> Action {
         let Some(credit) = u32::try_from(data.body.len()).ok().and_then(|bytes| entry.out_credit.checked_sub(bytes))
         else {
-            return Fate::Violation(self.beyond_credit());
+            return Action::Violation(self.beyond_credit());
         };
         entry.out_credit = credit;
-        entry.passed = true;
-        match &entry.up {
-            Up::Link { link, number } => Fate::Pass(Arc::clone(link), *number),
-            Up::Gather { parent, index } => Fate::Gathered(*parent, *index, credit > 0),
-            // It has no window.
-            Up::Hedge { .. } => Fate::Taken,
+        entry.has_streamed = true;
+        match &entry.reply_to {
+            ReplyTo::Peer { link, number } => Action::Forward(Arc::clone(link), *number),
+            ReplyTo::Gather { parent, index } => Action::Gathered(*parent, *index, credit > 0),
+            // A hedge has no window, so the frame is empty.
+            ReplyTo::Hedge { .. } => Action::Done,
         }
     }
 
-    /// A caller takes more.
+    /// Forwards a caller's credit to the provider.
     pub(crate) fn credit_from_caller(
         self: &Arc<Self>,
-        link: &Arc<Link>,
+        link: &Arc<CallLink>,
         number: u64,
         bytes: u32,
         now: Instant,
     ) -> Result<(), Refusal> {
         let Some(id) = link.call(number) else { return Ok(()) };
         let stepped = self.table.step(id, |entry| {
-            if !entry.is_asked_by(link) {
-                return Step::Leave;
+            if !entry.came_from(link) {
+                return Step::Ignore;
             }
             let Some(granted) = grant(&mut entry.out_credit, bytes, self.config.max_window, link) else {
                 return Step::Keep(Err(self.beyond_credit()));
             };
-            // Before it was handed over it goes with the request.
-            if let Some(to) = entry.place.link() {
-                to.send_credit((id.number(entry.attempt), true), granted);
+            // Credit that arrives before dispatch becomes part of the request's window.
+            if let Some(to) = entry.stage.link() {
+                to.queue.send_credit((id.attempt(entry.attempt).number(), true), granted);
             }
             Step::Keep(Ok(()))
         });
@@ -172,30 +171,30 @@ impl Service {
         Ok(())
     }
 
-    /// A provider takes more.
+    /// Forwards a provider's credit to the caller.
     pub(crate) fn credit_from_provider(
         self: &Arc<Self>,
-        link: &Arc<Link>,
+        link: &Arc<CallLink>,
         number: u64,
         bytes: u32,
         now: Instant,
     ) -> Result<(), Refusal> {
-        let (id, attempt) = CallId::of_number(number);
+        let attempt = Attempt::of_number(number);
         let most = self.config.max_window.max(INITIAL_WINDOW);
-        let stepped = self.table.step(id, |entry| {
-            if entry.attempt != attempt || !entry.place.is_at(link) {
-                return Step::Leave;
+        let stepped = self.table.step(attempt.call, |entry| {
+            if entry.attempt != attempt.index || !entry.stage.is_at(link) {
+                return Step::Ignore;
             }
             let Some(granted) = grant(&mut entry.in_credit, bytes, most, link) else {
                 return Step::Keep(Err(self.beyond_credit()));
             };
-            if let Up::Link { link, number } = &entry.up {
-                link.send_credit((*number, false), granted);
+            if let ReplyTo::Peer { link, number } = &entry.reply_to {
+                link.queue.send_credit((*number, false), granted);
             }
             Step::Keep(Ok(()))
         });
         let Stepped::Kept(Err(refusal)) = stepped else { return Ok(()) };
-        self.end_refused(id, attempt, &refusal, now);
+        self.end_refused(attempt, &refusal, now);
         Err(refusal)
     }
 
@@ -203,19 +202,17 @@ impl Service {
         Refusal::Limit { limit: Limit::CallCredit, allowed: self.config.max_window.into() }
     }
 
-    /// Who was to answer a call has broken the rules.
-    fn end_refused(self: &Arc<Self>, id: CallId, attempt: u8, refusal: &Refusal, now: Instant) {
-        let body = refused_body(refusal);
-        let reply = Reply { body: &body, ..Reply::failure(0, Status::Refused, "") };
-        self.ended(id, attempt, None, Cause::Lost, &reply, now);
+    /// Ends a call whose provider broke the protocol.
+    fn end_refused(self: &Arc<Self>, attempt: Attempt, refusal: &Refusal, now: Instant) {
+        self.end_attempt(attempt, None, Cause::Lost, &refused(&refused_body(refusal)), now);
     }
 }
 
-/// Adds credit that was given over a link, and says how much of it counts. `None` if that is beyond what may be; another
-/// node, which may allow its clients more, is not to blame for them, and has it cut.
-fn grant(credit: &mut u32, bytes: u32, most: u32, link: &Link) -> Option<u32> {
+/// Adds `bytes` to `credit`, up to `most`, and returns the amount added. Returns `None` if a client grants too much.
+/// Another node may have a higher limit, so its excess is only ignored.
+fn grant(credit: &mut u32, bytes: u32, most: u32, link: &CallLink) -> Option<u32> {
     let room = most.saturating_sub(*credit);
-    if bytes > room && link.kind != Kind::Node {
+    if bytes > room && link.is_client() {
         return None;
     }
     let granted = bytes.min(room);

@@ -1,121 +1,84 @@
-//! Every open call of the node, by number, and when something is due for it.
+//! The table of open calls and their timers.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
 use crate::calls::alarm::Alarm;
-use crate::calls::entry::Entry;
+use crate::calls::entry::CallEntry;
+use crate::calls::id::{Attempt, CallId, MAX_STRIPES, SLOT_BITS};
 
-const STRIPE_BITS: u32 = 8;
-const SLOT_BITS: u32 = 20;
-const GENERATION_BITS: u32 = 28;
-
-/// Most stripes of a table.
-const MAX_STRIPES: usize = 1 << STRIPE_BITS;
-
-/// A call of this node. Never used twice, but after a place in the table was taken and left 2^28 times.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct CallId(u64);
-
-impl CallId {
-    const fn new(generation: u32, slot: u32, stripe: usize) -> Self {
-        let generation = (generation as u64) & ((1 << GENERATION_BITS) - 1);
-        Self(generation << (SLOT_BITS + STRIPE_BITS) | (slot as u64) << STRIPE_BITS | stripe as u64)
-    }
-
-    /// The number under which an attempt at the call stands on the link to who is to answer it.
-    pub(crate) const fn number(self, attempt: u8) -> u64 {
-        self.0 << 8 | attempt as u64
-    }
-
-    /// What [`CallId::number`] was made of.
-    pub(crate) const fn of_number(number: u64) -> (Self, u8) {
-        (Self(number >> 8), number as u8)
-    }
-
-    const fn stripe(self) -> usize {
-        (self.0 & ((1 << STRIPE_BITS) - 1)) as usize
-    }
-
-    const fn slot(self) -> u32 {
-        (self.0 >> STRIPE_BITS & ((1 << SLOT_BITS) - 1)) as u32
-    }
-}
-
-/// What becomes of a call that was looked at.
+/// What the closure of [`Table::step`] decides.
 pub(crate) enum Step<R> {
-    /// It was not the one that was meant.
-    Leave,
-    /// It stays.
+    /// The event does not apply to this call.
+    Ignore,
+    /// Keep the call in the table.
     Keep(R),
-    /// It leaves the table: whoever gets it ends it.
+    /// Remove the call. The task that receives it must finish it.
     Take,
 }
 
-/// What became of it.
+/// The result of [`Table::step`].
 pub(crate) enum Stepped<R> {
-    /// It is not there, or was not the one that was meant.
+    /// The call does not exist, or the event did not apply.
     Nothing,
     Kept(R),
-    Taken(Box<Entry>),
+    Taken(Box<CallEntry>),
 }
 
-/// Lock-striped; a stripe is locked for moments, and one at a time.
+/// Split into stripes with a lock each. A task holds at most one stripe's lock.
 #[derive(Debug)]
 pub(crate) struct Table {
     stripes: Box<[Mutex<Stripe>]>,
     next: AtomicUsize,
     open: AtomicUsize,
     max: usize,
-    alarm: Arc<Alarm>,
+    pub(crate) alarm: Alarm,
 }
 
 #[derive(Debug, Default)]
 struct Stripe {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    /// When something is due, and for which slot.
+    /// The timer of each occupied slot, earliest first.
     timers: BTreeSet<(Instant, u32)>,
 }
 
 #[derive(Debug)]
 struct Slot {
     generation: u32,
-    entry: Option<Box<Entry>>,
+    entry: Option<Box<CallEntry>>,
 }
 
 impl Table {
     /// For at most `max` calls.
-    pub(crate) fn new(stripes: usize, max: usize, alarm: Arc<Alarm>) -> Self {
+    pub(crate) fn new(stripes: usize, max: usize, now: Instant) -> Self {
         let stripes = stripes.clamp(1, MAX_STRIPES);
         Self {
             stripes: (0..stripes).map(|_| Mutex::default()).collect(),
             next: AtomicUsize::new(0),
             open: AtomicUsize::new(0),
             max: max.min(stripes << SLOT_BITS),
-            alarm,
+            alarm: Alarm::new(now),
         }
     }
 
-    /// Calls in the table.
+    /// The number of calls in the table.
     pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Most calls in the table.
     pub(crate) const fn max(&self) -> usize {
         self.max
     }
 
-    /// Adds a call; gives it back when there are as many as may be.
-    pub(crate) fn insert(&self, entry: Box<Entry>) -> Result<CallId, Box<Entry>> {
+    /// Adds a call. Returns `None` if the table is full.
+    pub(crate) fn insert(&self, entry: Box<CallEntry>) -> Option<CallId> {
         if self.open.fetch_add(1, Ordering::Relaxed) >= self.max {
             self.open.fetch_sub(1, Ordering::Relaxed);
-            return Err(entry);
+            return None;
         }
         let at = entry.timer;
         let number = self.next.fetch_add(1, Ordering::Relaxed) % self.stripes.len();
@@ -125,26 +88,23 @@ impl Table {
             slots.push(Slot { generation: 0, entry: None });
             (slots.len() - 1) as u32
         });
-        let place = &mut slots[slot as usize];
-        place.entry = Some(entry);
-        let id = CallId::new(place.generation, slot, number);
+        let vacant = &mut slots[slot as usize];
+        vacant.entry = Some(entry);
+        let id = CallId::new(vacant.generation, slot, number);
         timers.insert((at, slot));
         drop(stripe);
         self.alarm.set(at);
-        Ok(id)
+        Some(id)
     }
 
-    /// Adds a call that is made for another one, unless half of the places are taken: a call may need thousands of them,
-    /// and is not to leave others without any.
-    pub(crate) fn insert_made(&self, entry: Box<Entry>) -> Option<CallId> {
-        if self.open() >= self.max / 2 {
-            return None;
-        }
-        self.insert(entry).ok()
+    /// Adds a child call unless the table is half full. One call may have thousands of children, which must not crowd
+    /// out other callers.
+    pub(crate) fn insert_child(&self, entry: Box<CallEntry>) -> Option<CallId> {
+        if self.open() < self.max / 2 { self.insert(entry) } else { None }
     }
 
-    /// Looks at a call, which may change it or end it.
-    pub(crate) fn step<R>(&self, id: CallId, look: impl FnOnce(&mut Entry) -> Step<R>) -> Stepped<R> {
+    /// Runs a closure on a call under its stripe's lock. The closure may change the call or have it removed.
+    pub(crate) fn step<R>(&self, id: CallId, update: impl FnOnce(&mut CallEntry) -> Step<R>) -> Stepped<R> {
         let Some(stripe) = self.stripes.get(id.stripe()) else { return Stepped::Nothing };
         let mut stripe = stripe.lock();
         let Stripe { slots, free, timers } = &mut *stripe;
@@ -154,8 +114,8 @@ impl Table {
         };
         let Some(entry) = &mut slot.entry else { return Stepped::Nothing };
         let timer = entry.timer;
-        match look(entry) {
-            Step::Leave => Stepped::Nothing,
+        match update(entry) {
+            Step::Ignore => Stepped::Nothing,
             Step::Keep(result) => {
                 let at = entry.timer;
                 if at != timer {
@@ -178,11 +138,11 @@ impl Table {
         }
     }
 
-    /// Looks at a call if it is there, and at this attempt.
-    pub(crate) fn with<R>(&self, id: CallId, attempt: u8, look: impl FnOnce(&mut Entry) -> R) -> Option<R> {
-        let stepped = self.step(id, |entry| match entry.attempt == attempt {
-            true => Step::Keep(look(entry)),
-            false => Step::Leave,
+    /// Runs a closure on a call, if `attempt` is still its current attempt.
+    pub(crate) fn with<R>(&self, attempt: Attempt, update: impl FnOnce(&mut CallEntry) -> R) -> Option<R> {
+        let stepped = self.step(attempt.call, |entry| match entry.attempt == attempt.index {
+            true => Step::Keep(update(entry)),
+            false => Step::Ignore,
         });
         match stepped {
             Stepped::Kept(result) => Some(result),
@@ -190,15 +150,15 @@ impl Table {
         }
     }
 
-    /// Takes a call out if it is there and `is_meant`.
-    pub(crate) fn take_if(&self, id: CallId, is_meant: impl FnOnce(&Entry) -> bool) -> Option<Box<Entry>> {
-        match self.step::<()>(id, |entry| if is_meant(entry) { Step::Take } else { Step::Leave }) {
+    /// Removes a call if it satisfies the predicate.
+    pub(crate) fn take_if(&self, id: CallId, matches: impl FnOnce(&CallEntry) -> bool) -> Option<Box<CallEntry>> {
+        match self.step::<()>(id, |entry| if matches(entry) { Step::Take } else { Step::Ignore }) {
             Stepped::Taken(entry) => Some(entry),
             Stepped::Nothing | Stepped::Kept(()) => None,
         }
     }
 
-    /// Up to `max` calls of one stripe for which something is due, the earliest first.
+    /// Appends up to `max` calls of one stripe whose timers have fired, earliest first.
     pub(crate) fn due(&self, stripe: usize, now: Instant, max: usize, due: &mut Vec<CallId>) {
         let Some(locked) = self.stripes.get(stripe) else { return };
         let locked = locked.lock();
@@ -209,7 +169,7 @@ impl Table {
         }));
     }
 
-    /// When the next thing is due.
+    /// The earliest timer of any call.
     pub(crate) fn earliest(&self) -> Option<Instant> {
         self.stripes.iter().filter_map(|stripe| stripe.lock().timers.first().map(|(at, _)| *at)).min()
     }
@@ -218,37 +178,17 @@ impl Table {
         self.stripes.len()
     }
 
-    /// All calls for which `is_meant`, with the attempt at which they are. Takes time in proportion to the calls of the
-    /// node.
-    pub(crate) fn find(&self, is_meant: impl Fn(&Entry) -> bool) -> Vec<(CallId, u8)> {
+    /// The current attempts of all calls that satisfy the predicate. Scans the whole table.
+    pub(crate) fn find(&self, matches: impl Fn(&CallEntry) -> bool) -> Vec<Attempt> {
         let mut found = Vec::new();
         for (number, stripe) in self.stripes.iter().enumerate() {
             let stripe = stripe.lock();
-            for (slot, place) in stripe.slots.iter().enumerate() {
-                if let Some(entry) = place.entry.as_ref().filter(|entry| is_meant(entry)) {
-                    found.push((CallId::new(place.generation, slot as u32, number), entry.attempt));
+            for (index, slot) in stripe.slots.iter().enumerate() {
+                if let Some(entry) = slot.entry.as_ref().filter(|entry| matches(entry)) {
+                    found.push(CallId::new(slot.generation, index as u32, number).attempt(entry.attempt));
                 }
             }
         }
         found
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn numbers_say_which_call_and_which_attempt(
-            generation in 0..1_u32 << GENERATION_BITS, slot in 0..1_u32 << SLOT_BITS, stripe in 0..MAX_STRIPES,
-            attempt: u8,
-        ) {
-            let id = CallId::new(generation, slot, stripe);
-            prop_assert_eq!((id.slot(), id.stripe()), (slot, stripe));
-            prop_assert_eq!(CallId::of_number(id.number(attempt)), (id, attempt));
-        }
     }
 }

@@ -1,29 +1,29 @@
 use std::time::Instant;
 
-use crate::choice::InstanceView;
 use sinew_wire::ProviderHealth;
 
-use crate::calls::service::Service;
+use crate::calls::router::Router;
+use crate::choice::InstanceView;
 
-/// The calls of a node, as of one moment.
+/// A snapshot of a node's calls.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct CallsView {
     /// Calls that are open.
     pub open: usize,
     /// Calls that wait for a provider of this node.
     pub queued: usize,
-    /// Procedures that clients of this node have called lately.
+    /// Procedures that local clients called recently.
     pub procedures: Vec<ProcedureView>,
     /// Providers among the clients of this node.
     pub providers: Vec<ProviderView>,
 }
 
-/// A procedure that clients of this node have called lately.
+/// A procedure that local clients called recently.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ProcedureView {
     /// Its name.
     pub name: String,
-    /// What is known here of those who provide it.
+    /// This node's statistics on each provider.
     pub instances: Vec<InstanceView>,
 }
 
@@ -36,47 +36,47 @@ pub struct ProviderView {
     pub instance: u64,
     /// Session of the client.
     pub session: u64,
-    /// Calls that it has at hand.
+    /// Calls that it is executing.
     pub running: usize,
     /// Calls that wait for it.
     pub queued: usize,
-    /// Calls that it gets at once.
+    /// Maximum calls that it executes at once.
     pub concurrency: usize,
-    /// How it is, by its own word.
+    /// The health that it reports.
     pub health: ProviderHealth,
 }
 
 impl CallsView {
-    pub(crate) fn of(service: &Service, now: Instant) -> Self {
-        let providers: Vec<ProviderView> = providers(service);
-        let procedures = service
+    pub(crate) fn of(router: &Router, now: Instant) -> Self {
+        let providers: Vec<ProviderView> = providers(router);
+        let procedures = router
             .procedures
             .all()
             .into_iter()
             .map(|procedure| ProcedureView { name: procedure.name.to_string(), instances: procedure.view(now) });
         let queued = providers.iter().map(|provider| provider.queued).sum();
-        Self { open: service.table.open(), queued, procedures: procedures.collect(), providers }
+        Self { open: router.table.open(), queued, procedures: procedures.collect(), providers }
     }
 
-    /// Numbers that rise and fall, for metrics.
-    pub(crate) fn gauges(service: &Service) -> Vec<(&'static str, u64)> {
-        let providers = providers(service);
-        let orphans: usize = service.procedures.all().iter().map(|procedure| procedure.orphans.lock().len()).sum();
+    /// The values of the `calls_now` metric.
+    pub(crate) fn gauges(router: &Router) -> Vec<(&'static str, u64)> {
+        let providers = providers(router);
+        let waiters: usize = router.procedures.all().iter().map(|procedure| procedure.waiters.lock().calls.len()).sum();
         let sum = |of: fn(&ProviderView) -> usize| providers.iter().map(of).sum::<usize>() as u64;
         vec![
-            ("open", service.table.open() as u64),
+            ("open", router.table.open() as u64),
             ("running", sum(|provider| provider.running)),
             ("queued", sum(|provider| provider.queued)),
-            ("waiting_for_links", service.peers.waiting() as u64),
-            ("waiting_for_providers", orphans as u64),
+            ("waiting_for_links", router.nodes.waiting() as u64),
+            ("waiting_for_providers", waiters as u64),
             ("providers", providers.len() as u64),
-            ("kept_bytes", service.results.bytes()),
+            ("kept_bytes", router.results.bytes()),
         ]
     }
 }
 
-fn providers(service: &Service) -> Vec<ProviderView> {
-    let instances = service.instances.read();
+fn providers(router: &Router) -> Vec<ProviderView> {
+    let instances = router.instances.read();
     let view = instances.by_id.values().map(|instance| {
         let load = instance.load();
         ProviderView {

@@ -2,14 +2,14 @@ use std::time::{Duration, Instant};
 
 use crate::choice::{BreakerConfig, BreakerState};
 
-/// What a breaker takes an ended call for.
+/// How a finished call counts for the breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Success,
     Failure,
     NetworkFailure,
     Timeout,
-    /// The instance is there, and has not done it.
+    /// The instance is reachable but rejected the call as overloaded.
     Declined,
     Nothing,
 }
@@ -21,16 +21,16 @@ pub(crate) enum State {
     HalfOpen { passed: u32, probing: bool },
 }
 
-/// Keeps calls from an instance that fails.
+/// A circuit breaker: stops calls to an instance that keeps failing.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Breaker {
     pub(crate) state: State,
     failures: u32,
     network: u32,
     timeouts: u32,
-    /// How often it has opened since it was closed.
+    /// How often it has opened since it was last closed. Each time doubles the wait.
     opened: u32,
-    /// It has opened because the instance could not be reached, not because of how it answered.
+    /// Whether a network failure opened it.
     pub(crate) unreachable: bool,
 }
 
@@ -39,24 +39,24 @@ impl Breaker {
         Self { state: State::Closed, failures: 0, network: 0, timeouts: 0, opened: 0, unreachable: false }
     }
 
-    /// Its time is over: probes may pass.
+    /// Starts allowing probes.
     pub(crate) const fn half_open(&mut self) {
         self.state = State::HalfOpen { passed: 0, probing: false };
     }
 
-    /// A probe is under way.
+    /// Records that a probe was sent.
     pub(crate) const fn probe(&mut self) {
         if let State::HalfOpen { probing, .. } = &mut self.state {
             *probing = true;
         }
     }
 
-    /// Takes an ended call in.
+    /// Records a finished call.
     pub(crate) fn ended(&mut self, verdict: Verdict, was_probe: bool, config: &BreakerConfig, now: Instant) {
         match self.state {
             State::Closed => self.ended_closed(verdict, config, now),
             State::HalfOpen { passed, .. } if was_probe => self.ended_probe(verdict, passed, config, now),
-            // It was sent before the breaker opened, and says what is known already.
+            // The call was sent before the breaker opened, so it adds no information.
             State::Open { .. } | State::HalfOpen { .. } => {}
         }
     }
@@ -96,7 +96,7 @@ impl Breaker {
     fn open(&mut self, verdict: Verdict, config: &BreakerConfig, now: Instant) {
         let factor = 1_u32.checked_shl(self.opened).unwrap_or(u32::MAX);
         let wait = config.open.saturating_mul(factor).min(config.max_open);
-        // A time that can't be told is as good as never.
+        // Fall back to an hour on overflow.
         let until = now.checked_add(wait).unwrap_or_else(|| now + Duration::from_secs(3_600));
         let opened = self.opened.saturating_add(1);
         let unreachable = verdict == Verdict::NetworkFailure;
@@ -111,19 +111,19 @@ impl Breaker {
         }
     }
 
-    /// Whether a call may be sent now, as a probe or not.
-    pub(crate) fn lets(&self, now: Instant) -> Option<Lets> {
+    /// The kind of call that may be sent now, if any.
+    pub(crate) fn permit(&self, now: Instant) -> Option<Permit> {
         match self.state {
-            State::Closed => Some(Lets::Call),
-            State::Open { until } => (until <= now).then_some(Lets::Probe),
-            State::HalfOpen { probing, .. } => (!probing).then_some(Lets::Probe),
+            State::Closed => Some(Permit::Call),
+            State::Open { until } => (until <= now).then_some(Permit::Probe),
+            State::HalfOpen { probing, .. } => (!probing).then_some(Permit::Probe),
         }
     }
 }
 
 /// What a breaker lets through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lets {
+pub(crate) enum Permit {
     Call,
     Probe,
 }

@@ -3,30 +3,31 @@ use std::time::Duration;
 use sinew_wire::call::Strategy;
 use sinew_wire::{PeerId, ProviderHealth};
 
-/// Which instance: its node, and its number there, which the node never uses twice.
+/// Identifies an instance within the realm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct InstanceId {
-    /// The node at which it provides.
+    /// The node that the provider is connected to.
     pub node: PeerId,
-    /// Its number there.
+    /// That node's number for the instance. Never reused.
     pub id: u64,
 }
 
 /// An instance that could be chosen, as discovery knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
-    /// Which one.
+    /// The instance.
     pub id: InstanceId,
-    /// It is on the calling node.
+    /// Whether it is on the calling node.
     pub local: bool,
-    /// How it is, by its own word.
+    /// The health that it reports.
     pub health: ProviderHealth,
-    /// Calls it takes at once; 0 for [`BalanceConfig::default_concurrency`](crate::choice::BalanceConfig::default_concurrency).
+    /// Maximum concurrent calls, or 0 for
+    /// [`BalanceConfig::default_concurrency`](crate::choice::BalanceConfig::default_concurrency).
     pub concurrency: u32,
 }
 
 impl Candidate {
-    /// A remote one that is well and states no concurrency.
+    /// A healthy remote instance with the default concurrency.
     pub const fn new(id: InstanceId) -> Self {
         Self { id, local: false, health: ProviderHealth::Good, concurrency: 0 }
     }
@@ -35,61 +36,61 @@ impl Candidate {
 /// How to choose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Choice<'a> {
-    /// By what. One call of [`Strategy::All`] takes [`Balancer::choose_all`](crate::choice::Balancer::choose_all); here it
-    /// counts as [`Strategy::Balanced`].
+    /// The strategy. [`Strategy::All`] is treated as [`Strategy::Balanced`]: use
+    /// [`Balancer::choose_all`](crate::choice::Balancer::choose_all) for it.
     pub strategy: Strategy,
-    /// With [`Strategy::Sticky`]: equal keys go to the same instance while it is there.
+    /// With [`Strategy::Sticky`], equal keys go to the same instance as long as it is available.
     pub key: &'a [u8],
 }
 
-/// An instance that was chosen. To be handed to [`Balancer::started`](crate::choice::Balancer::started), and to
-/// [`Balancer::finished`](crate::choice::Balancer::finished) once for each time it was started.
+/// A chosen instance. Pass it to [`Balancer::started`](crate::choice::Balancer::started), and then once to
+/// [`Balancer::finished`](crate::choice::Balancer::finished).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pick {
-    /// Which one.
+    /// The instance.
     pub id: InstanceId,
-    /// It has failed before, and this call shows whether it is back: the only one that it gets meanwhile.
+    /// Whether this call tests if a failed instance has recovered. The instance gets no other call meanwhile.
     pub probe: bool,
     pub(crate) slot: u32,
-    /// Tells it from others that had the slot before or after it.
+    /// Distinguishes it from other instances that use the same slot earlier or later.
     pub(crate) serial: u64,
 }
 
-/// How a call ended, as far as it says something about who was to answer it.
+/// How a call ended, for the statistics of its provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It answered; an error of the application is an answer too.
+    /// The provider answered, with a result or an application error.
     Success {
         /// From the dispatch to the answer.
         latency: Duration,
-        /// Calls that the instance had at hand and in its queue, this one included, by its own count.
+        /// The running and queued calls that the instance reports, including this one.
         load: u32,
-        /// How it is, by its own word.
+        /// The health that it reports.
         health: ProviderHealth,
     },
-    /// It failed at the call.
+    /// The provider's handler failed.
     Failure,
-    /// The way to it was lost, or there was none.
+    /// The provider was unreachable, or the link was lost.
     NetworkFailure,
     /// It didn't answer before the deadline.
     Timeout,
-    /// It has more to do than it may take. Does not count as a failure: others are preferred for the time named.
+    /// The provider rejected the call. This is no failure, but other instances are preferred for `retry_after`.
     Overloaded {
-        /// When to try again, by its own word; bounded by [`MAX_REST`](crate::choice::Balancer::MAX_REST).
+        /// The delay that the provider suggests. At most 5 s of it count.
         retry_after: Duration,
     },
-    /// It says nothing: the caller lost interest, or another one was quicker.
+    /// The end was not the provider's doing, as with a cancelled call.
     NotCounted,
 }
 
-/// What the breaker of an instance lets through.
+/// The state of an instance's circuit breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BreakerState {
-    /// Calls.
+    /// All calls pass.
     Closed,
-    /// Nothing, for so long.
+    /// No call passes.
     Open {
-        /// Until the first probe.
+        /// Time until the first probe.
         left: Duration,
     },
     /// One probe at a time.
@@ -107,25 +108,25 @@ impl BreakerState {
     }
 }
 
-/// What is known of an instance, for listings.
+/// The statistics of an instance, for listings.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct InstanceView {
-    /// Which one.
+    /// The instance.
     pub id: InstanceId,
-    /// It is on this node.
+    /// Whether it is on this node.
     pub local: bool,
-    /// How it is, by its own word.
+    /// The health that it reports.
     pub health: ProviderHealth,
-    /// What its breaker lets through.
+    /// The state of its circuit breaker.
     pub breaker: BreakerState,
     /// Smoothed latency; `None` before the first answer.
     pub latency: Option<Duration>,
-    /// Calls of this node that it has at hand.
+    /// This node's unanswered calls to it.
     pub in_flight: u32,
-    /// Calls of others that it had at hand when it answered last.
+    /// Other nodes' calls to it, estimated from its last answer.
     pub foreign: u32,
-    /// Calls that were started there.
+    /// Calls that this node has sent to it.
     pub started: u64,
-    /// Those of them that failed, ran out of time, or were lost.
+    /// How many of those failed, timed out or were lost.
     pub failed: u64,
 }

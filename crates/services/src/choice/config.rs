@@ -3,31 +3,29 @@ use std::time::Duration;
 /// How providers are chosen.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BalanceConfig {
-    /// When an instance gets no calls.
+    /// Settings of each instance's circuit breaker.
     pub breaker: BreakerConfig,
-    /// A newcomer among others gets a share that grows from nearly none to a full one over this time; zero for a full
-    /// one at once.
+    /// The time over which a new instance's share of calls grows from almost nothing to full. Zero disables slow start.
     pub slow_start: Duration,
-    /// Two latencies count as equal when the greater is less than so many times the other: then the load decides. One
-    /// that is slower than that gets calls when the other one's concurrency is used up. At least 1.
+    /// Latencies within this factor count as equal, and the load decides. A slower instance gets calls when the faster
+    /// one is at its concurrency limit. At least 1.
     pub alike: f64,
-    /// An instance of the caller's node is left for another one when it takes so many times as long, or when its
-    /// concurrency is used up and the other one costs less. At least 1.
+    /// A local instance loses its preference when it is slower than a remote one by this factor, or is at its
+    /// concurrency limit. At least 1.
     pub local_bias: f64,
-    /// How far a slower answer moves an instance's latency, as a part of the way on a logarithmic scale: above 0, at
-    /// most 1.
+    /// Weight of a slower answer in the latency average, which uses a logarithmic scale. Above 0, at most 1.
     pub rise: f64,
-    /// How far a quicker answer moves it.
+    /// Weight of a faster answer.
     pub fall: f64,
-    /// Answers that come close together tell of one event: in less than this time none moves a latency all the way that
-    /// `rise` and `fall` allow.
+    /// An answer's weight is at most the time since the previous answer divided by this. A burst of late answers then
+    /// counts as one event.
     pub smoothing: Duration,
-    /// An instance that answers nothing for this long has forgotten two thirds of what it was slower than the others.
+    /// After this long without an answer, a slow instance's estimate has moved two thirds of the way back to the
+    /// average.
     pub forget: Duration,
-    /// One choice in so many is made without looking at the costs, so that one that was slow once is seen to have
-    /// recovered. 0 for none.
+    /// One in this many choices ignores cost, to notice when a slow instance recovers. 0 disables this.
     pub explore: u32,
-    /// Concurrency that is assumed of an instance that states none.
+    /// Concurrency assumed for an instance that declares none.
     pub default_concurrency: u32,
 }
 
@@ -48,20 +46,20 @@ impl Default for BalanceConfig {
     }
 }
 
-/// When an instance gets no calls, and when it gets them again.
+/// When a circuit breaker opens and closes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BreakerConfig {
-    /// Opens after so many failures of any kind in a row, at least 1.
+    /// Opens after this many consecutive failures of any kind. At least 1.
     pub failures: u32,
-    /// Opens after so many network failures without a success between, at least 1.
+    /// Opens after this many network failures without a success in between. At least 1.
     pub network_failures: u32,
-    /// Opens after so many timeouts without a success between, at least 1.
+    /// Opens after this many timeouts without a success in between. At least 1.
     pub timeouts: u32,
     /// How long it is open the first time.
     pub open: Duration,
     /// Each time a probe fails it stays open twice as long, but never longer than this.
     pub max_open: Duration,
-    /// So many probes have to succeed, one after the other, before it gets calls as before. At least 1.
+    /// Closes after this many consecutive successful probes. At least 1.
     pub probes: u32,
 }
 

@@ -2,16 +2,16 @@ use std::time::{Duration, Instant};
 
 use crate::choice::BalanceConfig;
 
-/// What an instance is thought to take that has not answered yet, when no other one has either.
+/// The latency assumed until any instance has answered.
 const UNKNOWN_MICROS: f32 = 1_000.0;
 
-/// Answers that [`Typical::p95`] looks at.
+/// The number of recent answers that [`ProcedureLatency::p95`] is based on.
 const WINDOW: usize = 128;
 
-/// Fewer answers say nothing about their slowest twentieth.
-const ENOUGH: usize = 20;
+/// Minimum answers for a meaningful 95th percentile.
+const MIN_SAMPLES: usize = 20;
 
-/// So many answers between two looks at the window.
+/// The percentile is recomputed after this many answers.
 const EVERY: usize = 32;
 
 /// Latency on a logarithmic scale: the natural logarithm of microseconds.
@@ -25,8 +25,8 @@ fn unscaled(scaled: f32) -> Duration {
 
 /// Smoothed latency of one instance.
 ///
-/// It follows slower answers faster than quick ones, so that trouble is seen soon; and it does so by ratios, so that
-/// one answer that took a hundred times as long counts as little more than three times, as it should.
+/// It rises faster than it falls, so that trouble shows early. It averages logarithms, so one answer that is a hundred
+/// times slower raises it only about threefold.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Latency {
     scaled: Option<f32>,
@@ -38,7 +38,7 @@ impl Latency {
         Self { scaled: None, at: now }
     }
 
-    /// Takes an answer in. `typical` is that of the procedure, as in [`Latency::now`].
+    /// Adds a sample. `typical` is the procedure's mean, on the logarithmic scale.
     pub(crate) fn observe(&mut self, latency: Duration, typical: f32, config: &BalanceConfig, now: Instant) {
         let sample = scaled(latency);
         let before = self.scaled.map_or(sample, |_| self.now(typical, config, now));
@@ -49,12 +49,12 @@ impl Latency {
         self.at = self.at.max(now);
     }
 
-    /// On the logarithmic scale, that of the procedure if it has not answered yet. What it was slower than the others
-    /// is forgotten while it answers nothing: or it would never be asked again.
+    /// The current estimate on the logarithmic scale, or `typical` before the first answer. A slow estimate decays
+    /// towards `typical` while the instance is idle. Otherwise the instance would never be called again.
     pub(crate) fn now(&self, typical: f32, config: &BalanceConfig, now: Instant) -> f32 {
         let Some(scaled) = self.scaled else { return typical };
         let idle = now.saturating_duration_since(self.at);
-        // The logarithm is only worth its time when something is to be forgotten.
+        // Skip the exponential when the decay is negligible.
         if scaled <= typical || idle < config.forget / 16 {
             return scaled;
         }
@@ -65,22 +65,22 @@ impl Latency {
         self.scaled.is_some()
     }
 
-    /// As it was measured, for listings.
+    /// The estimate without decay, for listings.
     pub(crate) fn measured(&self) -> Option<Duration> {
         self.scaled.map(unscaled)
     }
 }
 
-/// The latency of a procedure, whoever answers.
+/// The latency of a procedure over all its instances.
 #[derive(Debug, Clone)]
-pub(crate) struct Typical {
+pub(crate) struct ProcedureLatency {
     mean: Option<f32>,
     window: [f32; WINDOW],
     seen: usize,
     p95: Option<f32>,
 }
 
-impl Typical {
+impl ProcedureLatency {
     pub(crate) const fn new() -> Self {
         Self { mean: None, window: [0.0; WINDOW], seen: 0, p95: None }
     }
@@ -89,12 +89,12 @@ impl Typical {
         let sample = scaled(latency);
         let mean = self.mean.get_or_insert(sample);
         *mean += (sample - *mean) / EVERY as f32;
-        if let Some(place) = self.window.get_mut(self.seen % WINDOW) {
-            *place = sample;
+        if let Some(position) = self.window.get_mut(self.seen % WINDOW) {
+            *position = sample;
         }
         self.seen = self.seen.wrapping_add(1);
-        if self.seen == ENOUGH || self.seen.is_multiple_of(EVERY) && self.seen > ENOUGH {
-            self.look();
+        if self.seen == MIN_SAMPLES || self.seen.is_multiple_of(EVERY) && self.seen > MIN_SAMPLES {
+            self.update_p95();
         }
     }
 
@@ -107,7 +107,7 @@ impl Typical {
         self.p95.map(unscaled)
     }
 
-    fn look(&mut self) {
+    fn update_p95(&mut self) {
         let mut sorted = self.window;
         let Some(seen) = sorted.get_mut(..self.seen.min(WINDOW)) else { return };
         let rank = seen.len() * 95 / 100;

@@ -1,19 +1,17 @@
-//! Choice among the providers of a procedure: latency, load, breakers, retry budget, without I/O.
+//! Chooses among the providers of a procedure, by latency, load and failures.
 //!
-//! A [`Balancer`] knows the instances that provide one procedure, as one calling node sees them. It is told of each
-//! call that begins and ends, and says which instance takes the next one:
+//! The calling node has one [`Balancer`] per procedure. The node reports the start and end of each call, and the
+//! balancer picks the instance for the next one:
 //!
-//! - *Balanced*, the better of two taken at random: the one that answers sooner, counting the calls under way.
-//!   Latencies within a factor of each other ([`BalanceConfig::alike`]) count as equal, so that equals share evenly.
-//!   Instances on the caller's own node come first while they have room.
-//! - *Breakers*: an instance that fails several times in a row gets no calls for a while, then one at a time until it
-//!   has answered.
-//! - *Slow start*: a newcomer among others begins with a small share.
-//! - [`RetryBudget`] bounds the second attempts to a part of the first ones, so that retries can't multiply an
-//!   overload.
+//! - *Balanced* samples two instances at random and takes the one expected to answer sooner. Similar latencies
+//!   ([`BalanceConfig::alike`]) count as equal, so equal providers get equal shares. Local instances are preferred
+//!   while they have a free slot.
+//! - *Circuit breakers*: an instance that fails repeatedly gets no calls for a while, then one probe at a time.
+//! - *Slow start*: a new instance begins with a small share of the calls.
+//! - [`RetryBudget`] limits retries to a fraction of the calls, so that they cannot multiply an overload.
 //!
-//! A choice takes constant time and allocates nothing, however many instances there are. This crate is pure: time comes
-//! in as an argument, chance from the seed.
+//! A choice takes constant time and allocates nothing. This module does no I/O and reads no clock. The current time and
+//! the random seed are passed in.
 //!
 //! ```
 //! use std::time::{Duration, Instant};
@@ -39,12 +37,12 @@ mod balancer;
 mod breaker;
 mod budget;
 mod candidate;
-mod chance;
 mod config;
 mod latency;
-mod member;
 mod pool;
 mod ring;
+mod rng;
+mod stats;
 
 pub use balancer::Balancer;
 pub use budget::{RetryBudget, RetryConfig};

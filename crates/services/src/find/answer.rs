@@ -1,7 +1,8 @@
+//! Answers other nodes' questions about local services.
+
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::leases::Instance;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use sinew_overlay::Ask;
@@ -9,14 +10,19 @@ use sinew_wire::PeerId;
 use tokio::sync::{mpsc, watch};
 
 use crate::find::protocol::{Answer, Callable, Detail, MAX_ANSWER, MAX_INSTANCES, Question};
-use crate::find::shared::{Counts, Shared, left_ms};
+use crate::find::state::{DiscoveryState, left_ms};
+use crate::leases::Instance;
 
-/// Nodes whose questions are counted; more than that do not ask within a second.
+/// Maximum nodes that the rate limiter tracks. Further nodes within the same second are refused.
 const MAX_ASKERS: usize = 4_096;
 
 /// Answers the questions of other nodes, from the snapshot of the leases.
-pub(crate) async fn answer_all(shared: Arc<Shared>, mut asks: mpsc::Receiver<Ask>, mut stop: watch::Receiver<bool>) {
-    let mut rates = Rates::new(f64::from(shared.config.asks_per_second));
+pub(crate) async fn answer_all(
+    shared: Arc<DiscoveryState>,
+    mut asks: mpsc::Receiver<Ask>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut rates = RateLimiter::new(f64::from(shared.config.asks_per_second));
     loop {
         let ask = tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
@@ -27,26 +33,26 @@ pub(crate) async fn answer_all(shared: Arc<Shared>, mut asks: mpsc::Receiver<Ask
         let answer = if rates.allow(ask.from, now) { shared.answer(&ask.body, now) } else { None };
         match answer {
             Some(answer) => {
-                Counts::count(&shared.counts.asks_answered);
+                shared.counts.asks_answered.inc();
                 ask.reply(answer);
             }
-            // Dropped, it is refused.
-            None => Counts::count(&shared.counts.asks_refused),
+            // Dropping the request refuses it.
+            None => shared.counts.asks_refused.inc(),
         }
     }
 }
 
-impl Shared {
-    /// `None` for what is no question.
+impl DiscoveryState {
+    /// Returns `None` if `body` is not a valid question.
     pub(crate) fn answer(&self, body: &[u8], now: Instant) -> Option<Bytes> {
         let Question::Instances { name, start, max } = Question::decode(body)?;
         let max = (max as usize).min(MAX_INSTANCES);
         let mut answer = (Vec::new(), false);
         if let Some(service) = self.snapshot.load().get(&name) {
-            // A place behind the last one is no place: `live_from` would begin anew there.
+            // Stop at the last instance, because `live_from` wraps around.
             let start = start as usize;
             let rest = service.len().saturating_sub(start);
-            let mut left = MAX_ANSWER - AROUND - name.len() - self.config.region.len();
+            let mut left = MAX_ANSWER - OVERHEAD - name.len() - self.config.region.len();
             for instance in service.live_from(start, now).take(rest) {
                 let detail = Detail {
                     provider: instance.owner.peer,
@@ -69,10 +75,10 @@ impl Shared {
     }
 }
 
-/// More than what an answer has around its texts and instances.
-const AROUND: usize = 64;
+/// Upper bound on the size of an answer without its strings and instances.
+const OVERHEAD: usize = 64;
 
-/// More than what an instance takes in an answer.
+/// Upper bound on the encoded size of an instance.
 fn bytes_of(detail: &Detail) -> usize {
     let cache = detail.callable.as_ref().and_then(|callable| callable.procedure.cache.as_ref());
     let vary = cache.map_or(0, |cache| cache.vary.iter().map(|header| 8 + header.len()).sum());
@@ -84,13 +90,13 @@ fn callable_of(instance: &Instance) -> Option<Callable> {
     Some(Callable { id: instance.number, procedure, health: instance.health })
 }
 
-/// How much each node may ask: so many times in a second, half of them at once.
-struct Rates {
+/// A token bucket per node. The burst is half a second's worth of questions.
+struct RateLimiter {
     per_second: f64,
     askers: HashMap<PeerId, (f64, Instant)>,
 }
 
-impl Rates {
+impl RateLimiter {
     fn new(per_second: f64) -> Self {
         Self { per_second, askers: HashMap::new() }
     }
@@ -98,7 +104,7 @@ impl Rates {
     fn allow(&mut self, node: PeerId, now: Instant) -> bool {
         let burst = (self.per_second / 2.0).max(1.0);
         if self.askers.len() >= MAX_ASKERS && !self.askers.contains_key(&node) {
-            // Who has been silent for so long has all of its burst again.
+            // After a second of silence a bucket is full, so it can be dropped.
             self.askers.retain(|_, (_, last)| now.saturating_duration_since(*last).as_secs() < 1);
             if self.askers.len() >= MAX_ASKERS {
                 return false;
@@ -129,9 +135,9 @@ mod tests {
 
     #[test]
     fn each_node_has_a_rate_of_its_own() {
-        let mut rates = Rates::new(100.0);
+        let mut rates = RateLimiter::new(100.0);
         let now = Instant::now();
-        let allowed = |rates: &mut Rates, of, now| (0..1_000).filter(|_| rates.allow(of, now)).count();
+        let allowed = |rates: &mut RateLimiter, of, now| (0..1_000).filter(|_| rates.allow(of, now)).count();
         assert_eq!(allowed(&mut rates, node(1), now), 50);
         assert_eq!(allowed(&mut rates, node(2), now), 50);
         assert_eq!(allowed(&mut rates, node(1), now + Duration::from_millis(100)), 10);
@@ -140,7 +146,7 @@ mod tests {
 
     #[test]
     fn askers_are_bounded() {
-        let mut rates = Rates::new(100.0);
+        let mut rates = RateLimiter::new(100.0);
         let now = Instant::now();
         let allowed = (0..10_000).filter(|n| rates.allow(node(*n), now)).count();
         assert_eq!((allowed, rates.askers.len()), (MAX_ASKERS, MAX_ASKERS));

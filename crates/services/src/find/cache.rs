@@ -1,54 +1,45 @@
+//! What this node caches about the instances on other nodes.
+
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use moka::sync::Cache;
-use sinew_wire::ServiceInstance;
+use sinew_wire::{PeerId, Refusal, ServiceInstance};
 
-use crate::find::Provider;
+use crate::find::provider::{Provider, Providers};
 
-/// What is known of a service at other nodes, until a change or time says otherwise.
+/// The instances of one service on other nodes.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    instances: Vec<Kept>,
-    /// Whether the DHT would be worth asking: nobody in the directory has it, and the DHT was not asked because this
-    /// node has.
-    pub(crate) here_only: bool,
-    until: Instant,
+pub(crate) struct RemoteInstances {
+    instances: Vec<RemoteInstance>,
+    /// The instances' `ttl_ms` count from this time.
+    fetched: Instant,
+    /// Whether the DHT was skipped because this node has an instance. Such an entry is valid only while it has one.
+    pub(crate) local_only: bool,
+    pub(crate) until: Instant,
 }
 
 /// An instance of another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteInstance {
     pub(crate) instance: ServiceInstance,
-    /// How it is called, if it can be.
+    /// Set if the instance accepts calls.
     pub(crate) callable: Option<Provider>,
 }
 
-#[derive(Debug)]
-struct Kept {
-    remote: Remote,
-    expires: Instant,
-}
-
-impl Entry {
-    /// Instances fetched just now.
-    pub(crate) fn fetched(instances: Vec<Remote>, now: Instant, ttl: Duration) -> Self {
-        let after = |ttl| now.checked_add(ttl).unwrap_or(now);
-        let with_end = |remote: Remote| {
-            let expires = after(Duration::from_millis(remote.instance.ttl_ms));
-            Kept { remote, expires }
-        };
-        let instances: Vec<_> = instances.into_iter().map(with_end).collect();
-        let until = instances.iter().map(|kept| kept.expires).fold(after(ttl), Instant::min);
-        Self { instances, here_only: false, until }
+impl RemoteInstances {
+    /// An entry that is valid for `ttl`, or until the first of its leases would expire.
+    pub(crate) fn fetched(instances: Vec<RemoteInstance>, now: Instant, ttl: Duration) -> Self {
+        let ttl = instances.iter().map(|remote| Duration::from_millis(remote.instance.ttl_ms)).fold(ttl, Duration::min);
+        Self { instances, fetched: now, local_only: false, until: now.checked_add(ttl).unwrap_or(now) }
     }
 
-    /// No other node has it, as far as the directory says.
-    pub(crate) fn here_only(now: Instant, ttl: Duration) -> Self {
-        Self { here_only: true, ..Self::fetched(Vec::new(), now, ttl) }
+    /// An entry for a local service that no other node in the directory has.
+    pub(crate) fn local_only(now: Instant, ttl: Duration) -> Self {
+        Self { local_only: true, ..Self::fetched(Vec::new(), now, ttl) }
     }
 
-    pub(crate) fn holds(&self, now: Instant) -> bool {
+    pub(crate) fn is_fresh(&self, now: Instant) -> bool {
         now < self.until
     }
 
@@ -56,39 +47,54 @@ impl Entry {
         self.instances.is_empty()
     }
 
-    /// The instances, with the time that is left to them now.
+    /// The unexpired instances, with their remaining time to live.
     pub(crate) fn instances(&self, now: Instant) -> impl Iterator<Item = ServiceInstance> {
-        self.instances.iter().filter(move |kept| kept.expires > now).map(move |Kept { remote, expires }| {
-            let left = expires.saturating_duration_since(now).as_millis();
-            ServiceInstance { ttl_ms: u64::try_from(left).unwrap_or(u64::MAX), ..remote.instance.clone() }
+        let age = now.saturating_duration_since(self.fetched);
+        self.instances.iter().filter_map(move |RemoteInstance { instance, .. }| {
+            let left = Duration::from_millis(instance.ttl_ms).saturating_sub(age);
+            (!left.is_zero()).then(|| ServiceInstance { ttl_ms: left.as_millis() as u64, ..instance.clone() })
         })
     }
 
-    /// When it no longer holds.
-    pub(crate) const fn until(&self) -> Instant {
-        self.until
-    }
-
-    /// The instances that can be called. Leases are renewed without anybody telling, so their ends are not looked at:
-    /// while the entry is used, whoever withdraws is told of, or says so when it is called.
+    /// The instances that accept calls. Expiry is ignored, because renewals are not reported to other nodes. A provider
+    /// that leaves shows up as a directory change or as a failed call.
     pub(crate) fn providers(&self) -> impl Iterator<Item = &Provider> {
-        self.instances.iter().filter_map(|kept| kept.remote.callable.as_ref())
+        self.instances.iter().filter_map(|remote| remote.callable.as_ref())
     }
 
     pub(crate) fn any_callable(&self) -> bool {
         self.providers().next().is_some()
     }
 
-    pub(crate) fn is_of(&self, node: sinew_wire::PeerId) -> bool {
-        self.instances.iter().any(|kept| kept.remote.instance.node == node)
+    pub(crate) fn includes_node(&self, node: PeerId) -> bool {
+        self.instances.iter().any(|remote| remote.instance.node == node)
     }
 }
 
-/// The cache of entries, by name.
-pub(crate) type Entries = Cache<Arc<str>, Arc<Entry>>;
+/// The result of fetching a service from other nodes.
+#[derive(Debug, Clone)]
+pub(crate) enum FetchOutcome {
+    /// The instances found. Empty if the nodes have none.
+    Known(Arc<RemoteInstances>),
+    /// There was no node to ask.
+    NoPeers,
+    TimedOut,
+    /// The nodes could not be asked, or this node has too many lookups.
+    Refused(Refusal),
+}
 
-/// Bounded by names; no entry outlives the longest of the two times, counted from when it was written.
-pub(crate) fn entries(names: usize, longest: Duration) -> Entries {
-    let names = u64::try_from(names).unwrap_or(u64::MAX);
-    Cache::builder().max_capacity(names).time_to_live(longest.max(Duration::from_millis(1))).build()
+/// The local and remote providers of one procedure.
+pub(crate) struct CachedSet {
+    pub(crate) providers: Arc<Providers>,
+    /// After this time, using the set starts a background refresh.
+    pub(crate) fresh_until: Instant,
+    /// After this time, the set is not used.
+    pub(crate) until: Instant,
+    pub(crate) refreshing: AtomicBool,
+}
+
+impl CachedSet {
+    pub(crate) fn includes_node(&self, node: PeerId) -> bool {
+        self.providers.instances.iter().any(|provider| provider.node == node)
+    }
 }

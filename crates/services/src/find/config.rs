@@ -2,54 +2,51 @@ use std::time::Duration;
 
 use crate::leases::Limits;
 
-/// What a node's discovery goes by. Defaults are for a realm of a few hundred nodes.
+/// Settings of a node's discovery. The defaults suit a realm of a few hundred nodes.
 #[derive(Debug, Clone)]
 pub struct DiscoveryConfig {
-    /// The realm: keys of the DHT are hashes of it and a name. Default `default`.
+    /// The realm's name, which is hashed into every DHT key. Default `default`.
     pub realm: String,
-    /// Region label of this node, given with its instances. Default empty.
+    /// Region label of this node, reported with its instances. Default empty.
     pub region: String,
-    /// Whether there should be other nodes: the node is told of some, or looks for them in its network. It decides what a
-    /// node without peers says of a service that it has not: see [`Discovery::lookup`](crate::find::Discovery::lookup).
-    /// Default false.
+    /// Whether bootstrap addresses or local discovery are configured. If so, a node without peers answers `NoPeers`
+    /// rather than `NotFound`: see [`Discovery::lookup`](crate::find::Discovery::lookup). Default false.
     pub expects_peers: bool,
     /// Bounds of the leases of this node.
     pub limits: Limits,
-    /// Most pairs of a name and another node that the directory holds. What is beyond it is left to the DHT, and counted.
+    /// Maximum (name, remote node) pairs in the directory. Further pairs are counted, and found only through the DHT.
     /// Default 200,000.
     pub directory_entries: usize,
-    /// Most names kept in the DHT. Those beyond it wait until one of these is gone. Default 1,000.
+    /// Maximum local names published in the DHT. Further names wait until one is removed. Default 1,000.
     pub dht_names: usize,
-    /// Most publications to the DHT under way at once. Default 8.
+    /// Maximum concurrent DHT publications. Default 8.
     pub dht_publications: usize,
-    /// Most queries of the DHT under way at once; others wait in line, for as long as their look-up may take. Default 32.
+    /// Maximum concurrent DHT queries. Further queries wait until their lookup times out. Default 32.
     pub dht_queries: usize,
-    /// Most names of which details are fetched at once. 16 times as many wait for their turn, within their deadlines; a look-up
-    /// beyond that is refused. Default 1,024.
+    /// Maximum names fetched concurrently. 16 times as many may wait, and further lookups are refused. Default 1,024.
     pub fetches: usize,
-    /// Most nodes asked for the details of one name: others of many each time. Default 16.
+    /// Maximum nodes asked in one fetch. If more have the service, the selection rotates. Default 16.
     pub nodes_asked: usize,
-    /// Most instances taken from one node. Default 64, which is as many as an answer to a client usually holds.
+    /// Maximum instances fetched from one node. Default 64, about as many as fit into an answer to a client.
     pub instances_taken: usize,
-    /// Most names whose details are cached, absent ones included. Default 10,000.
+    /// Maximum cached names, including names that were not found. Default 10,000.
     pub cache_names: usize,
-    /// How long details of other nodes are used, counted from when they were fetched, if nothing says before that they have
-    /// changed. At most as long as the shortest of their leases. Default 10 s.
+    /// How long fetched instances are cached. A directory change or the shortest lease ends this sooner. Default 10 s.
     pub cache_ttl: Duration,
-    /// How long it is remembered that nobody has a service, if nothing says before that somebody has. Default 2 s.
+    /// How long "not found" is cached, unless the directory changes. Default 2 s.
     pub absent_ttl: Duration,
-    /// How long a name whose last instance has ended is expected to be provided again, as after a restart. Default 3 s.
+    /// How long a restart is expected after a service loses its last instance. Default 3 s.
     pub return_time: Duration,
-    /// How long a look-up takes whose caller names no deadline. Default 5 s.
+    /// Timeout of a lookup whose caller sets none. Default 5 s.
     pub lookup_timeout: Duration,
-    /// How long a node may take for its details, or the DHT for its answer. Longest deadline of a look-up. Default 10 s.
+    /// Timeout for a node's answer and for a DHT query. Also the longest timeout of a lookup. Default 10 s.
     pub fetch_timeout: Duration,
-    /// Most watchers. Default 10,000.
+    /// Maximum watchers. Default 10,000.
     pub watchers: usize,
-    /// Most changed names that wait for one watcher. Beyond it the watcher begins anew. Default 1,024.
+    /// Maximum changed names queued for one watcher. On overflow the watcher gets the full list again. Default 1,024.
     pub watch_backlog: usize,
-    /// Questions of one node answered in a second; and as many at once as half of it. Who is refused asks again,
-    /// as long as the look-up may take. Default 2,000.
+    /// Questions answered per second and node, with bursts of half as many. A refused node retries until its lookup
+    /// times out. Default 2,000.
     pub asks_per_second: u32,
 }
 

@@ -3,16 +3,16 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 
-/// Which names of this node the DHT is told of: a bounded number, while others wait for a place.
+/// Tracks which local names are published in the DHT. At most `max` are, and the others wait.
 #[derive(Debug, Default)]
 pub(crate) struct DhtNames {
     max: usize,
     /// Published, or about to be.
     provided: HashSet<Arc<str>>,
     waiting: BTreeSet<Arc<str>>,
-    /// Published in vain: the overlay goes on trying by itself, though they wait again here.
+    /// Names whose publication failed. The overlay keeps retrying them, so they must be unpublished too.
     tried: HashSet<Arc<str>>,
-    /// Published, and to be taken back. They hold their place until then.
+    /// Names to unpublish. They count towards `max` until then.
     stopping: HashSet<Arc<str>>,
 }
 
@@ -21,7 +21,7 @@ impl DhtNames {
         Self { max, ..Self::default() }
     }
 
-    /// A name has instances, or none any more.
+    /// Records whether a name has local instances.
     pub(crate) fn set(&mut self, name: &Arc<str>, present: bool) {
         if !present {
             self.waiting.remove(name);
@@ -35,7 +35,7 @@ impl DhtNames {
         }
     }
 
-    /// The next name to publish, if there is a place for it.
+    /// The next name to publish, if the limit allows.
     pub(crate) fn next(&mut self) -> Option<Arc<str>> {
         if self.provided.len() + self.stopping.len() >= self.max {
             return None;
@@ -45,12 +45,12 @@ impl DhtNames {
         Some(name)
     }
 
-    /// Names to take back now.
+    /// Takes the names to unpublish.
     pub(crate) fn stops(&mut self) -> impl Iterator<Item = Arc<str>> {
         self.stopping.drain()
     }
 
-    /// A publication has failed: the name waits again, if it is still wanted.
+    /// Requeues a name whose publication failed, if it still has instances.
     pub(crate) fn failed(&mut self, name: &Arc<str>) {
         if self.provided.remove(name) {
             self.waiting.insert(Arc::clone(name));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_published_in_vain_is_taken_back_too() {
+    fn a_failed_publication_is_withdrawn_too() {
         let mut names = DhtNames::new(1);
         let name: Arc<str> = "a".into();
         names.set(&name, true);

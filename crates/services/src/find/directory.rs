@@ -5,13 +5,13 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use sinew_wire::{PeerId, ServiceSummaryRow};
 
-/// All services of the realm that this node was told of, its own included: names, nodes, numbers. No details.
+/// How many instances of each service every node has, including this one. Holds no details of the instances.
 #[derive(Debug)]
 pub(crate) struct Directory {
     rows: BTreeMap<Arc<str>, Row>,
     /// Names of each other node.
     nodes: HashMap<PeerId, HashSet<Arc<str>>>,
-    /// Pairs of a name and another node.
+    /// The number of (name, remote node) pairs.
     entries: usize,
     max_entries: usize,
 }
@@ -20,7 +20,7 @@ pub(crate) struct Directory {
 struct Row {
     /// Instances of this node.
     local: u32,
-    /// Instances of others, sorted by node. None is 0.
+    /// Instance counts of other nodes, sorted by node. Every count is positive.
     remote: Vec<(PeerId, u32)>,
 }
 
@@ -39,7 +39,7 @@ impl Row {
     }
 }
 
-/// The directory holds as much as it may.
+/// The directory is at its limit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
@@ -57,7 +57,7 @@ impl Directory {
         }
     }
 
-    /// Gives the name, shared, if that changes anything.
+    /// Sets a node's instance count. Returns the name if the count changed.
     pub(crate) fn set_remote(&mut self, node: PeerId, name: &str, instances: u32) -> Result<Option<Arc<str>>, Full> {
         if instances == 0 {
             return Ok(self.remove_remote(node, name));
@@ -104,7 +104,7 @@ impl Directory {
         }
     }
 
-    /// Removes up to `max` names of a node, and gives them. Fewer than `max` were the last ones.
+    /// Removes and returns up to `max` names of a node. A shorter result means that none is left.
     pub(crate) fn remove_node(&mut self, node: PeerId, max: usize) -> Vec<Arc<str>> {
         let names: Vec<_> =
             self.nodes.get(&node).map_or_else(Vec::new, |names| names.iter().take(max).cloned().collect());
@@ -125,7 +125,7 @@ impl Directory {
         self.entries
     }
 
-    /// Up to `max` other nodes that have a service, beginning with any.
+    /// Up to `max` other nodes that have a service, from index `start` on and wrapping around.
     pub(crate) fn nodes_of(&self, name: &str, start: usize, max: usize) -> Vec<PeerId> {
         let remote = self.rows.get(name).map_or(&[][..], |row| &row.remote);
         let start = start.checked_rem(remote.len()).unwrap_or(0);
@@ -138,7 +138,7 @@ impl Directory {
         self.rows.get(name).map_or(0, Row::instances)
     }
 
-    /// Up to `max` rows in the order of names, behind `after`, and whether there are more.
+    /// Up to `max` rows whose names sort after `after`, and whether more follow.
     pub(crate) fn list(&self, after: Option<&str>, max: usize) -> (Vec<ServiceSummaryRow>, bool) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut behind = self.rows.range::<str, _>((from, Bound::Unbounded));
@@ -146,7 +146,7 @@ impl Directory {
         (rows, behind.next().is_some())
     }
 
-    /// Up to `max` names with a prefix and their instances, behind `after`.
+    /// Up to `max` names that have `prefix` and sort after `after`, with their instance counts.
     pub(crate) fn list_prefix(&self, prefix: &str, after: Option<&str>, max: usize) -> Vec<(Arc<str>, u32)> {
         let from = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
@@ -187,7 +187,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn says_what_it_was_told(steps in prop::collection::vec(step(), 1..60)) {
+        fn matches_a_simple_model(steps in prop::collection::vec(step(), 1..60)) {
             const MAX: usize = 8;
             let mut directory = Directory::new(MAX);
             let mut local: BTreeMap<&str, u32> = BTreeMap::new();

@@ -1,32 +1,35 @@
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, check_name};
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
 use sinew_wire::{Limit, LookupOutcome, PeerId, Procedure, ProviderHealth, Refusal, ServiceSummaryRow};
 use tokio::sync::{mpsc, watch};
 
 use crate::find::answer::answer_all;
-use crate::find::keeper::keep;
+use crate::find::config::DiscoveryConfig;
+use crate::find::local::LocalChanges;
+use crate::find::maintenance::maintain;
+use crate::find::provider::{Providers, ProvidersError};
 use crate::find::refusal::refusal_of;
-use crate::find::shared::{Counts, Shared};
-use crate::find::{DiscoveryConfig, LocalChanges, Providers, ProvidersError, Watch};
+use crate::find::state::DiscoveryState;
+use crate::find::watch::Watch;
+use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, check_name};
 
-/// Most rows that [`Discovery::list`] gives at once.
+/// Maximum rows that [`Discovery::list`] returns.
 const MAX_ROWS: usize = 10_000;
 
-/// The services of a realm, as one node knows them. A handle: cloning it shares the service.
+/// A cloneable handle to one node's view of the realm's services.
 ///
 /// Its tasks end when the last clone is dropped, or at [`Discovery::shutdown`].
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct Discovery(Arc<Handle>);
 
+#[derive(Debug)]
 struct Handle {
-    shared: Arc<Shared>,
-    /// Dropped, it stops the tasks as well.
+    shared: Arc<DiscoveryState>,
+    /// Dropping it also stops the tasks.
     stop: watch::Sender<bool>,
     pulse: Pulse,
 }
@@ -40,9 +43,9 @@ pub struct AnnounceSpec {
     pub name: String,
     /// Time to live without a renewal; zero for the node's default.
     pub ttl: Duration,
-    /// What the instance says about itself.
+    /// Key-value pairs that describe the instance.
     pub metadata: Vec<(String, String)>,
-    /// How it wants to be called, if it can be.
+    /// Call settings, if the instance accepts calls.
     pub procedure: Option<Procedure>,
 }
 
@@ -55,7 +58,7 @@ pub struct Grant {
     pub id: u64,
 }
 
-/// Numbers of one moment, for metrics and people.
+/// A snapshot of discovery's gauges and counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Stats {
@@ -65,32 +68,32 @@ pub struct Stats {
     pub expired: u64,
     /// Names in the realm.
     pub names: usize,
-    /// Pairs of a name and another node in the directory.
+    /// The number of (name, remote node) pairs in the directory.
     pub directory_entries: usize,
-    /// Entries of other nodes not taken, since the start: the directory was full, or the name was none.
+    /// Remote entries dropped since the start, because the directory was full or the name invalid.
     pub directory_refused: u64,
-    /// Names of which details of other nodes are cached.
+    /// Names whose remote instances are cached.
     pub cached: u64,
     /// Names for which details are being fetched.
     pub fetching: usize,
     /// Names of this node in the DHT.
     pub dht_provided: usize,
-    /// Names of this node that wait for a place in the DHT.
+    /// Local names not published in the DHT yet.
     pub dht_left_out: usize,
     /// Publications to the DHT that failed and were, or will be, tried again, since the start.
     pub dht_failed: u64,
     /// Questions of other nodes answered, since the start.
     pub asks_answered: u64,
-    /// Questions of other nodes refused, since the start: none, or too many.
+    /// Questions of other nodes refused since the start, as invalid or over the rate limit.
     pub asks_refused: u64,
-    /// Answers of other nodes refused, since the start: none, or not to what was asked.
+    /// Answers of other nodes rejected as invalid since the start.
     pub answers_refused: u64,
     /// Watchers.
     pub watchers: usize,
 }
 
 impl Stats {
-    /// What rises and falls, by name, for metrics.
+    /// The gauges, by metric label.
     pub fn gauges(&self) -> [(&'static str, u64); 8] {
         [
             ("leases", self.leases as u64),
@@ -104,7 +107,7 @@ impl Stats {
         ]
     }
 
-    /// What only rises, by name, for metrics.
+    /// The counters, by metric label.
     pub const fn counters(&self) -> [(&'static str, u64); 6] {
         [
             ("expired", self.expired),
@@ -120,8 +123,8 @@ impl Stats {
 impl Discovery {
     /// Starts the tasks of discovery. Must be called in a tokio runtime.
     ///
-    /// `overlay` and `asks` are those of [`sinew_overlay::Started`]; without them the node has only its own services,
-    /// and what it is told by [`Discovery::remote_changed`] without their details.
+    /// `overlay` and `asks` come from [`sinew_overlay::Started`]. Without them, remote services can be listed but not
+    /// looked up.
     pub fn start(
         config: DiscoveryConfig,
         node: PeerId,
@@ -129,50 +132,44 @@ impl Discovery {
         asks: Option<mpsc::Receiver<Ask>>,
         metrics: Metrics,
     ) -> (Self, LocalChanges) {
-        let shared = Arc::new(Shared::new(config, node, overlay, metrics));
+        let shared = Arc::new(DiscoveryState::new(config, node, overlay, metrics));
         let (stop, stopped) = watch::channel(false);
         let pulse = Pulse::new();
-        tokio::spawn(keep(Arc::clone(&shared), stopped.clone(), pulse.beats()));
+        tokio::spawn(maintain(Arc::clone(&shared), stopped.clone(), pulse.beats()));
         if let Some(asks) = asks {
             tokio::spawn(answer_all(Arc::clone(&shared), asks, stopped));
         }
-        let changes = LocalChanges::new(Arc::clone(&shared));
+        let changes = LocalChanges { shared: Arc::clone(&shared) };
         (Self(Arc::new(Handle { shared, stop, pulse })), changes)
     }
 
-    /// Whether the task comes round that ends leases and tells the DHT.
+    /// The heartbeat of the maintenance task, for health checks.
     pub fn pulse(&self) -> Pulse {
         self.0.pulse.clone()
     }
 
-    /// Grants a lease for a service. The client renews it well before that has passed.
+    /// Grants a lease for a service. The client must renew it within its time to live.
     ///
-    /// The number of a lease that the session holds, announced again for the same name, renews the lease and replaces
-    /// the metadata. A client that has reconnected takes the lease along from its session before.
+    /// Announcing the same lease number and name again renews the lease and replaces its metadata. After a reconnect,
+    /// it moves the lease to the client's new session.
     ///
     /// # Errors
-    /// [`Refusal::InvalidName`] and [`Refusal::Reserved`]; [`Refusal::Limit`] with [`Limit::LeaseTtl`] (the bound that
-    /// was passed, in milliseconds), [`Limit::MetadataBytes`], [`Limit::ServicesPerClient`] or [`Limit::Services`];
-    /// [`Refusal::Lease`] if the session holds that number for another name. Whoever tells the client counts it.
+    /// [`Refusal::InvalidName`] or [`Refusal::Reserved`]; [`Refusal::Limit`] with [`Limit::LeaseTtl`] (the violated
+    /// bound in milliseconds), [`Limit::MetadataBytes`], [`Limit::ServicesPerClient`] or [`Limit::Services`];
+    /// [`Refusal::Lease`] if the session uses that number for another name. The caller counts refusals in the metrics.
     pub fn announce(&self, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
         let AnnounceSpec { lease, name, ttl, metadata, procedure } = spec;
         let shared = self.shared();
         let mut state = shared.state.lock();
         let offer = Offer { lease, name: &name, ttl, metadata, procedure };
-        let announced = match state.registry.announce(owner, offer, Instant::now()) {
-            Ok(announced) => announced,
-            Err(error) => {
-                drop(state);
-                return Err(refusal_of(error, lease));
-            }
-        };
+        let announced = state.registry.announce(owner, offer, Instant::now()).map_err(|why| refusal_of(why, lease))?;
         shared.note_ended(&mut state, announced.ended.iter().map(|ended| ended.number));
         let ended = announced.ended.iter().map(|ended| (&ended.name, ended.instances));
         shared.local_changed(&mut state, ended.chain([(&announced.name, announced.instances)]));
         Ok(Grant { ttl: announced.ttl, id: announced.number })
     }
 
-    /// Begins the time to live of a lease anew, and gives it.
+    /// Restarts a lease's time to live and returns it.
     ///
     /// # Errors
     /// [`Refusal::Lease`]: the session holds no such lease, or it has expired.
@@ -184,8 +181,8 @@ impl Discovery {
         Ok(ttl)
     }
 
-    /// How an instance is, by its own word. Callers on this node see it in the next set of providers; those on others
-    /// when they ask again, or by the reply to a call.
+    /// Records the health that an instance reports. Local callers see it at once. Other nodes see it in their next
+    /// fetch or in the reply to a call.
     ///
     /// # Errors
     /// [`Refusal::Lease`]: the session holds no such lease, or it has expired.
@@ -196,7 +193,7 @@ impl Discovery {
         if let Some(name) = changed {
             shared.snapshot.store(Arc::new(state.registry.snapshot()));
             shared.sets.invalidate(&*name);
-            shared.changed_something();
+            shared.next_revision();
         }
         Ok(())
     }
@@ -221,32 +218,29 @@ impl Discovery {
         shared.ended(&mut state, &ended);
     }
 
-    /// Looks for the instances of a service, within `deadline`; zero for [`DiscoveryConfig::lookup_timeout`]. Longer
-    /// ones than [`DiscoveryConfig::fetch_timeout`] are cut.
+    /// Looks up the instances of a service within `deadline`. Zero means [`DiscoveryConfig::lookup_timeout`], and the
+    /// maximum is [`DiscoveryConfig::fetch_timeout`].
     ///
-    /// Instances of this node come first. Those of the nodes that have it by the directory are fetched from them, and
-    /// cached. If neither this node nor the directory has it, the DHT is asked for nodes. What is found when the
-    /// deadline passes, or when a node does not answer, is the answer; only if nothing is found it makes a difference
-    /// why:
+    /// Local instances come first. Remote ones are fetched from the nodes that the directory lists, and cached. If
+    /// there is no local instance and no such node, the DHT is queried. A partial result counts as found. If no
+    /// instance is found, the outcome says why:
     ///
     /// | answer | means |
     /// |---|---|
-    /// | [`LookupOutcome::NotFound`] | every node that could have it was asked. Also of a node that has no peer, was told of none, and never had one: it is all of its realm |
-    /// | [`LookupOutcome::NoPeers`] | this node has no peer now, and there were or [should be](DiscoveryConfig::expects_peers) some |
-    /// | [`LookupOutcome::TimedOut`] | who has it, or the DHT, did not answer in time |
-    /// | [`LookupOutcome::Refused`] | the name is not one; too many look-ups; or who has it could not be asked |
+    /// | [`LookupOutcome::NotFound`] | all nodes that could have it were asked, or this node is standalone |
+    /// | [`LookupOutcome::NoPeers`] | this node has no peers, but had or [expects](DiscoveryConfig::expects_peers) some |
+    /// | [`LookupOutcome::TimedOut`] | the nodes or the DHT did not answer in time |
+    /// | [`LookupOutcome::Refused`] | the name is invalid, there are too many lookups, or the nodes could not be asked |
     ///
-    /// Cancel safe: dropped early, what is being fetched comes to those who ask later.
+    /// Cancel safe. A fetch that has started completes and serves later lookups.
     pub async fn lookup(&self, name: &str, deadline: Duration) -> LookupOutcome {
         self.shared().lookup(name, deadline).await
     }
 
-    /// Who can be called by a name, looked for within `deadline` if this node does not know: as [`Discovery::lookup`]
-    /// does, zero for [`DiscoveryConfig::lookup_timeout`]. As long as this node has an instance itself, nobody is
-    /// waited for.
+    /// Returns the providers of a procedure, fetching them like [`Discovery::lookup`] if necessary. Never waits for
+    /// other nodes if there is a local provider.
     ///
-    /// Only what was announced with a [`Procedure`] can be called. At most 4,096 instances of this node, and as many of
-    /// others as a look-up gives.
+    /// Includes only instances announced with a [`Procedure`]: up to 4,096 local ones, and the remote ones of a lookup.
     ///
     /// # Errors
     /// [`ProvidersError`]. Cancel safe.
@@ -254,30 +248,30 @@ impl Discovery {
         self.shared().callable(name, deadline).await
     }
 
-    /// Who can be called by a name, if this node knows it without asking. For every call: it costs a look-up in a
-    /// table, and a set that grows old is fetched anew while it is used on. Must be called in a tokio runtime.
+    /// Returns the providers of a procedure if they are known without a fetch. Costs one table lookup. A stale set is
+    /// returned and refreshed in the background. Must be called in a tokio runtime.
     pub fn providers_now(&self, name: &str) -> Option<Arc<Providers>> {
         self.shared().callable_now(name)
     }
 
-    /// Rises with everything that may change what can be called. Cheap.
+    /// A number that increases whenever any provider set may have changed. Takes no lock.
     pub fn revision(&self) -> u64 {
         self.shared().revision.load(Ordering::Acquire)
     }
 
-    /// Somebody was not there who should have been: what is known of a name at other nodes is asked anew the next time.
+    /// Drops the cached instances of a name, for example because one of them turned out to be gone.
     pub fn forget(&self, name: &str) {
-        self.shared().forget_name(name);
+        self.shared().invalidate(&mut self.shared().state.lock(), name);
     }
 
-    /// Until when somebody is expected to provide a name again whose last instance has ended a moment ago
+    /// If a service has just lost its last instance, the time until which a restart is expected
     /// ([`DiscoveryConfig::return_time`]).
     pub fn returns_until(&self, name: &str) -> Option<Instant> {
-        self.shared().returns_until(name)
+        self.shared().returning.get(name)
     }
 
-    /// Waits until instances of this node have ended, for whatever reason, and gives their numbers: withdrawn, expired,
-    /// their session lost, or taken along to another one. One task asks. Cancel safe.
+    /// Waits until local leases have ended for any reason, and returns their instance numbers. Only one task may call
+    /// this. Cancel safe.
     pub async fn ended(&self) -> Vec<u64> {
         let shared = self.shared();
         loop {
@@ -289,14 +283,12 @@ impl Discovery {
         }
     }
 
-    /// Up to `max` services of the realm in the order of their names, behind `after`, and whether there are more. At
-    /// most
-    /// 10,000 at once.
+    /// Lists up to `max` services (at most 10,000) whose names sort after `after`, and says whether more follow.
     pub fn list(&self, after: Option<&str>, max: usize) -> (Vec<ServiceSummaryRow>, bool) {
         self.shared().state.lock().directory.list(after, max.min(MAX_ROWS))
     }
 
-    /// Watches the services whose name begins with `prefix`: all there are, and then what changes.
+    /// Watches the services whose names begin with `prefix`. Reports the existing ones first, then changes.
     ///
     /// # Errors
     /// [`Refusal::Limit`] with [`Limit::Watches`].
@@ -310,78 +302,67 @@ impl Discovery {
         Ok(Watch::new(Arc::clone(shared), number, watcher))
     }
 
-    /// Another node has so many instances of a service now, `None` for none any more. What was cached of that name is
-    /// forgotten.
+    /// Records how many instances of a service another node has (`None` for zero), and drops the name's cached
+    /// instances.
     ///
-    /// A name that is none, or for which the directory has no room, is counted and left out.
+    /// The update is counted and ignored if the name is invalid or the directory is full.
     pub fn remote_changed(&self, node: PeerId, name: &str, instances: Option<u32>) {
         let shared = self.shared();
         if node == shared.node {
             return;
         }
-        shared.met.store(true, Ordering::Relaxed);
+        shared.had_peers.store(true, Ordering::Relaxed);
         let instances = instances.unwrap_or(0);
         if instances > 0 && check_name(name).is_err() {
-            return Counts::count(&shared.counts.directory_refused);
+            return shared.counts.directory_refused.inc();
         }
         let mut state = shared.state.lock();
         state.gone.retain(|gone| *gone != node);
         match state.directory.set_remote(node, name, instances) {
             Ok(Some(name)) => shared.remote_changed(&mut state, &name),
             Ok(None) => {}
-            Err(_full) => Counts::count(&shared.counts.directory_refused),
+            Err(_full) => shared.counts.directory_refused.inc(),
         }
     }
 
-    /// Another node has gone, and with it all of its services.
+    /// Removes all services of a node that has left the realm.
     pub fn remote_gone(&self, node: PeerId) {
         self.shared().forget_node(node);
     }
 
-    /// Numbers of this moment.
+    /// The current gauges and counters.
     pub fn stats(&self) -> Stats {
         let shared = self.shared();
         let counts = &shared.counts;
-        let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
         let state = shared.state.lock();
         Stats {
             leases: state.registry.len(),
-            expired: count(&counts.expired),
+            expired: counts.expired.get(),
             names: state.directory.names(),
             directory_entries: state.directory.entries(),
-            directory_refused: count(&counts.directory_refused),
+            directory_refused: counts.directory_refused.get(),
             cached: shared.entries.entry_count(),
             fetching: shared.config.fetches.saturating_sub(shared.fetches.available_permits()),
             dht_provided: state.dht.provided(),
             dht_left_out: state.dht.waiting(),
-            dht_failed: count(&counts.dht_failed),
-            asks_answered: count(&counts.asks_answered),
-            asks_refused: count(&counts.asks_refused),
-            answers_refused: count(&counts.answers_refused),
+            dht_failed: counts.dht_failed.get(),
+            asks_answered: counts.asks_answered.get(),
+            asks_refused: counts.asks_refused.get(),
+            answers_refused: counts.answers_refused.get(),
             watchers: state.watchers.len(),
         }
     }
 
-    /// Stops the tasks: no question is answered any more, nothing is published to the DHT, and no lease expires. What
-    /// is being fetched comes to its end.
+    /// Stops answering questions, publishing to the DHT and expiring leases. Running fetches complete.
     pub fn shutdown(&self) {
         self.0.stop.send_replace(true);
     }
 
-    fn shared(&self) -> &Arc<Shared> {
+    fn shared(&self) -> &Arc<DiscoveryState> {
         &self.0.shared
     }
 }
 
 fn no_such_lease(error: NoSuchLease) -> Refusal {
-    Refusal::Lease(error.0.lease, "is not held: it has ended, or never was".to_owned())
-}
-
-impl fmt::Debug for Discovery {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Discovery")
-            .field("node", &self.shared().node)
-            .field("stats", &self.stats())
-            .finish_non_exhaustive()
-    }
+    Refusal::Lease(error.0.lease, "is not held: it has ended or never existed".to_owned())
 }

@@ -1,20 +1,16 @@
-use std::fmt;
 use std::sync::Arc;
 
-use crate::find::shared::Shared;
+use crate::find::state::DiscoveryState;
 
-/// What the other nodes have to be told of the services of this one: the mesh takes it, and publishes it.
+/// Changes to local services that the other nodes have yet to learn. One task takes them and publishes them.
 ///
-/// Bounded by the names there are and those that were told. One task takes.
+/// Holds at most one change for each name that exists or was published.
+#[derive(Debug)]
 pub struct LocalChanges {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<DiscoveryState>,
 }
 
 impl LocalChanges {
-    pub(crate) const fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
-    }
-
     /// Waits until there is something to take. Cancel safe.
     pub async fn changed(&self) {
         while self.shared.state.lock().changes.is_empty() {
@@ -22,16 +18,9 @@ impl LocalChanges {
         }
     }
 
-    /// Takes up to `max` names with their number of instances on this node, `None` for those that are gone. A name that changes
-    /// often comes once, with its newest number.
+    /// Takes up to `max` changed names with their latest local instance counts (`None` for zero).
     pub fn take(&self, max: usize) -> Vec<(String, Option<u32>)> {
         let changes = self.shared.state.lock().changes.take(max);
         changes.into_iter().map(|(name, instances)| (name.as_ref().to_owned(), instances)).collect()
-    }
-}
-
-impl fmt::Debug for LocalChanges {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalChanges").finish_non_exhaustive()
     }
 }

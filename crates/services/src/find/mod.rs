@@ -1,26 +1,24 @@
 //! Finding services: local leases, the directory of the realm, the DHT.
 //!
 //! ```text
-//!  gateway ──announce, renew, withdraw──► registry ──► LocalChanges ──► mesh ──► other nodes' directories
-//!     │                                      │    └──► provider records in the DHT
-//!     │                                      └─snapshot──► answers to other nodes' questions
-//!     └──lookup──► snapshot, then cache, then: who has it? (directory, else DHT) ──question──► that node
+//!  client ──announce, renew, withdraw──► registry ──► LocalChanges ──► other nodes' directories
+//!     │                                     │    └──► provider records in the DHT
+//!     │                                     └─snapshot──► answers to other nodes' questions
+//!     └──lookup──► snapshot, then cache, then a question to each node in the directory (or in the DHT)
 //! ```
 //!
-//! Other nodes know names and numbers of all services, and the details of none: those are asked from the node that has them when
-//! somebody looks, and cached. The overlay has proven who answers; a node is believed what it says of its own clients and
-//! nothing else, so details carry no signature.
+//! Every node has a *directory*: the names of all services, and how many instances each node has. A lookup fetches the
+//! details of the instances from their nodes and caches them.
 //!
-//! A service that was announced with a [`Procedure`](sinew_wire::Procedure) can be called: [`Providers`] is who does so by one name, as
-//! calls want it, kept per name and fetched anew while it is used.
+//! A service announced with a [`Procedure`](sinew_wire::Procedure) accepts calls. Its [`Providers`] are cached per
+//! name, and refreshed in the background while they are in use.
 //!
-//! **What is bounded**: leases, by [`crate::leases::Limits`]; the directory; the cache, by names and time; look-ups under way;
-//! queries and publications of the DHT; names in the DHT, at most [`DiscoveryConfig::dht_names`] of a node. The DHT is for whoever
-//! does not know the directory of a node yet, or can't hold it: what is left out of the DHT ([`Stats::dht_left_out`]) is still
-//! found by all that do. Watchers, and what waits for one; questions of a node in a second.
+//! The DHT serves nodes whose directory is not filled yet, or is full. Each node publishes at most
+//! [`DiscoveryConfig::dht_names`] names there, and the rest ([`Stats::dht_left_out`]) can be found only through the
+//! directory. [`DiscoveryConfig`] lists all other limits.
 //!
-//! Locks are held for moments and never over an await; one for the state, and then one for a watcher. A look-up of what is known
-//! takes none.
+//! Locks are held briefly and never across an await. The state is locked before a watcher. A lookup that hits the cache
+//! takes neither lock.
 
 mod answer;
 mod cache;
@@ -28,18 +26,20 @@ mod config;
 mod dht;
 mod directory;
 mod discovery;
-mod keeper;
 mod local;
 mod lookup;
+mod maintenance;
 mod protocol;
-mod providers;
+mod provider;
+mod provider_sets;
 mod refusal;
-mod shared;
+mod state;
 mod watch;
+mod watchers;
 
 pub use crate::leases::{Limits, Owner};
 pub use config::DiscoveryConfig;
 pub use discovery::{AnnounceSpec, Discovery, Grant, Stats};
 pub use local::LocalChanges;
-pub use providers::{Provider, Providers, ProvidersError};
+pub use provider::{Provider, Providers, ProvidersError};
 pub use watch::{Watch, Watched};

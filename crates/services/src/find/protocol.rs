@@ -1,18 +1,18 @@
 //! What nodes ask each other about services: one request, one reply, over [`sinew_overlay::Purpose::Discovery`].
 //!
-//! The overlay has proven who answers, and a node answers only for its own clients: that is why details carry no signature, and
-//! why whatever an answer says, the `node` of its instances is the peer that gave it.
+//! The overlay authenticates the answering node, and a node answers only for its own clients. Answers therefore need no
+//! signature, and the receiver sets each instance's `node` to the sender.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::leases::check_name;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sinew_wire::{DecodeError, PeerId, Procedure, ProviderHealth, ServiceInstance, codec};
 
-use crate::find::Provider;
-use crate::find::cache::Remote;
+use crate::find::cache::RemoteInstance;
+use crate::find::provider::Provider;
+use crate::leases::check_name;
 
 /// Largest question, in bytes.
 pub(crate) const MAX_QUESTION: usize = 1 << 10;
@@ -20,22 +20,22 @@ pub(crate) const MAX_QUESTION: usize = 1 << 10;
 /// Largest answer, in bytes.
 pub(crate) const MAX_ANSWER: usize = 64 << 10;
 
-/// Most instances in one answer.
+/// Maximum instances in one answer.
 pub(crate) const MAX_INSTANCES: usize = 256;
 
-/// A longer remaining time than this is nonsense: leases last an hour.
+/// An answer with a longer time to live is invalid. By default, leases last an hour at most.
 const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Which instances of a service do you have?
+/// A request to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// Instances of one name, beginning at any place; who goes on asks for those behind what it got.
+    /// Asks for one page of a service's instances.
     Instances {
         /// The service.
         name: String,
-        /// The place to begin at.
+        /// Index of the first instance.
         start: u32,
-        /// How many to give at most.
+        /// Maximum instances to return.
         max: u32,
     },
 }
@@ -43,7 +43,7 @@ pub(crate) enum Question {
 /// Answer to a [`Question`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// As many as fit an answer, of those that were asked for.
+    /// As many of the requested instances as fit into one answer.
     Instances {
         /// The service.
         name: String,
@@ -59,32 +59,32 @@ pub(crate) enum Answer {
 /// One instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Detail {
-    /// Who provides it.
+    /// The client that provides it.
     pub(crate) provider: PeerId,
-    /// The provider's instance.
+    /// The client's instance number.
     pub(crate) instance: u64,
     /// As announced.
     pub(crate) metadata: Vec<(String, String)>,
-    /// How long the lease still holds unless it is renewed, in milliseconds.
+    /// Remaining time to live, in milliseconds.
     pub(crate) ttl_ms: u64,
-    /// How it is called, if it can be.
+    /// Set if the instance accepts calls.
     pub(crate) callable: Option<Callable>,
 }
 
-/// What an instance has that can be called.
+/// The details needed to call an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Callable {
     /// The node's number for it.
     pub(crate) id: u64,
-    /// How it wants to be called.
+    /// Its call settings.
     pub(crate) procedure: Procedure,
-    /// How it is, by its own word.
+    /// The health that it reports.
     pub(crate) health: ProviderHealth,
 }
 
 impl Detail {
-    /// As somebody else sees it.
-    fn into_remote(self, name: &str, node: PeerId, region: &Arc<str>) -> Remote {
+    /// Combines the details with the fields that the whole answer shares.
+    fn into_remote(self, name: &str, node: PeerId, region: &Arc<str>) -> RemoteInstance {
         let Self { provider, instance, metadata, ttl_ms, callable } = self;
         let callable = callable.map(|Callable { id, procedure, health }| Provider {
             node,
@@ -96,13 +96,16 @@ impl Detail {
             health,
         });
         let (name, region) = (name.to_owned(), region.as_ref().to_owned());
-        Remote { instance: ServiceInstance { name, node, provider, instance, metadata, ttl_ms, region }, callable }
+        RemoteInstance {
+            instance: ServiceInstance { name, node, provider, instance, metadata, ttl_ms, region },
+            callable,
+        }
     }
 }
 
-/// Why an answer is not taken.
+/// Why an answer is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Bad {
+pub(crate) enum InvalidAnswer {
     TooLarge,
     Undecodable,
     OtherName,
@@ -111,7 +114,7 @@ pub(crate) enum Bad {
     Ttl,
 }
 
-impl From<DecodeError> for Bad {
+impl From<DecodeError> for InvalidAnswer {
     fn from(_: DecodeError) -> Self {
         Self::Undecodable
     }
@@ -122,7 +125,7 @@ impl Question {
         codec::encode(self).into()
     }
 
-    /// From a stranger: bounded, and the name is one.
+    /// Decodes untrusted input, checking its size and the name.
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         if body.len() > MAX_QUESTION {
             return None;
@@ -134,10 +137,10 @@ impl Question {
     }
 }
 
-/// A page of instances of one node, checked.
+/// A validated page of one node's instances.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Page {
-    pub(crate) instances: Vec<Remote>,
+    pub(crate) instances: Vec<RemoteInstance>,
     pub(crate) more: bool,
 }
 
@@ -146,28 +149,28 @@ impl Answer {
         codec::encode(self).into()
     }
 
-    /// From a stranger, who was asked for up to `max` instances of `asked`.
-    pub(crate) fn decode(body: &[u8], node: PeerId, asked: &str, max: usize) -> Result<Page, Bad> {
+    /// Decodes the untrusted answer of `node` to a question for up to `max` instances of `asked`.
+    pub(crate) fn decode(body: &[u8], node: PeerId, asked: &str, max: usize) -> Result<Page, InvalidAnswer> {
         if body.len() > MAX_ANSWER {
-            return Err(Bad::TooLarge);
+            return Err(InvalidAnswer::TooLarge);
         }
         let Self::Instances { name, region, instances, more } = codec::decode(body)?;
         if name != asked {
-            return Err(Bad::OtherName);
+            return Err(InvalidAnswer::OtherName);
         }
         if instances.len() > max {
-            return Err(Bad::TooMany);
+            return Err(InvalidAnswer::TooMany);
         }
         if instances.iter().any(|detail| detail.callable.as_ref().is_some_and(|it| it.procedure.validate().is_err())) {
-            return Err(Bad::Texts);
+            return Err(InvalidAnswer::Texts);
         }
         let region: Arc<str> = region.into();
         let instances: Vec<_> = instances.into_iter().map(|detail| detail.into_remote(&name, node, &region)).collect();
         if instances.iter().any(|remote| remote.instance.validate().is_err()) {
-            return Err(Bad::Texts);
+            return Err(InvalidAnswer::Texts);
         }
         if instances.iter().any(|remote| Duration::from_millis(remote.instance.ttl_ms) > MAX_TTL) {
-            return Err(Bad::Ttl);
+            return Err(InvalidAnswer::Ttl);
         }
         Ok(Page { instances, more })
     }
@@ -178,7 +181,7 @@ pub(crate) fn dht_key(realm: &str, name: &str) -> [u8; 32] {
     let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
     hash.update(b"sinew service\0");
     hash.update(realm.as_bytes());
-    // No realm has a control character.
+    // A safe separator, since realm names contain no control characters.
     hash.update(b"\0");
     hash.update(name.as_bytes());
     let mut key = [0; 32];
@@ -208,7 +211,7 @@ mod tests {
         Answer::Instances { name: name.to_owned(), region: "eu".to_owned(), instances, more: true }
     }
 
-    fn read(answer: &Answer, max: usize) -> Result<Page, Bad> {
+    fn read(answer: &Answer, max: usize) -> Result<Page, InvalidAnswer> {
         Answer::decode(&answer.encode(), node(9), "a.b", max)
     }
 
@@ -223,31 +226,34 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_answer_is_refused() {
-        assert_eq!(read(&answer("a.c", vec![detail(1)]), 1), Err(Bad::OtherName));
-        assert_eq!(read(&answer("a.b", vec![detail(1), detail(2)]), 1), Err(Bad::TooMany));
+    fn invalid_answers_are_rejected() {
+        assert_eq!(read(&answer("a.c", vec![detail(1)]), 1), Err(InvalidAnswer::OtherName));
+        assert_eq!(read(&answer("a.b", vec![detail(1), detail(2)]), 1), Err(InvalidAnswer::TooMany));
         let forever = Detail { ttl_ms: u64::MAX, ..detail(1) };
-        assert_eq!(read(&answer("a.b", vec![forever]), 1), Err(Bad::Ttl));
+        assert_eq!(read(&answer("a.b", vec![forever]), 1), Err(InvalidAnswer::Ttl));
         let escape = Detail { metadata: vec![("k".into(), "\u{1b}[2J".into())], ..detail(1) };
-        assert_eq!(read(&answer("a.b", vec![escape]), 1), Err(Bad::Texts));
+        assert_eq!(read(&answer("a.b", vec![escape]), 1), Err(InvalidAnswer::Texts));
         let many = Detail { metadata: vec![("k".into(), String::new()); 17], ..detail(1) };
-        assert_eq!(read(&answer("a.b", vec![many]), 1), Err(Bad::Texts));
+        assert_eq!(read(&answer("a.b", vec![many]), 1), Err(InvalidAnswer::Texts));
         let cache = CachePolicy { vary: vec![String::new()], ..CachePolicy::default() };
         let procedure = Procedure { cache: Some(cache), ..Procedure::default() };
         let vary = Callable { id: 1, procedure, health: ProviderHealth::Good };
-        assert_eq!(read(&answer("a.b", vec![Detail { callable: Some(vary), ..detail(1) }]), 1), Err(Bad::Texts));
+        assert_eq!(
+            read(&answer("a.b", vec![Detail { callable: Some(vary), ..detail(1) }]), 1),
+            Err(InvalidAnswer::Texts)
+        );
         let large = Detail { metadata: vec![("k".into(), "v".repeat(4_096))], ..detail(1) };
-        assert_eq!(read(&answer("a.b", vec![large]), 1), Err(Bad::Texts));
-        assert_eq!(Answer::decode(&[0; MAX_ANSWER + 1], node(9), "a.b", 1), Err(Bad::TooLarge));
-        assert_eq!(Answer::decode(b"", node(9), "a.b", 1), Err(Bad::Undecodable));
+        assert_eq!(read(&answer("a.b", vec![large]), 1), Err(InvalidAnswer::Texts));
+        assert_eq!(Answer::decode(&[0; MAX_ANSWER + 1], node(9), "a.b", 1), Err(InvalidAnswer::TooLarge));
+        assert_eq!(Answer::decode(b"", node(9), "a.b", 1), Err(InvalidAnswer::Undecodable));
         // A length that claims more than there is.
         let mut lying = answer("a.b", vec![detail(1)]).encode().to_vec();
         lying[4..12].copy_from_slice(&u64::MAX.to_le_bytes());
-        assert_eq!(Answer::decode(&lying, node(9), "a.b", 1), Err(Bad::Undecodable));
+        assert_eq!(Answer::decode(&lying, node(9), "a.b", 1), Err(InvalidAnswer::Undecodable));
     }
 
     #[test]
-    fn what_is_no_question_is_refused() {
+    fn invalid_questions_are_rejected() {
         let question = |name: &str| Question::Instances { name: name.to_owned(), start: 0, max: 1 };
         assert_eq!(Question::decode(&question("a.b").encode()), Some(question("a.b")));
         for name in ["", "a.*", "$sys", "a b", &"a".repeat(513), &"a".repeat(5_000)] {

@@ -1,7 +1,8 @@
-use crate::leases::AnnounceError;
 use sinew_wire::{Limit, Refusal};
 
-/// What a client is told of an offer that is refused, under its number for the lease.
+use crate::leases::AnnounceError;
+
+/// Converts an error into the refusal sent to the client. `lease` is the client's number for the lease.
 pub(crate) fn refusal_of(error: AnnounceError, lease: u32) -> Refusal {
     let limit = |limit, allowed| Refusal::Limit { limit, allowed };
     match error {

@@ -1,78 +1,37 @@
-use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 
-use hashbrown::{HashMap, HashSet};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use crate::find::state::DiscoveryState;
+use crate::find::watchers::Watcher;
 
-use crate::find::shared::Shared;
-
-/// What a [`Watch`] tells.
+/// An event of a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Watched {
-    /// A service has so many instances in the realm now, 0 when it is gone.
+    /// A service's instance count in the realm has changed. Zero means that it is gone.
     Changed {
         /// The service.
         name: Arc<str>,
         /// Its instances.
         instances: u32,
     },
-    /// More changed than waits for a watcher that does not look. All services follow anew; whatever of before is not among them
-    /// is gone.
+    /// The watcher fell behind. The full list follows, and services missing from it are gone.
     Resync,
 }
 
-/// Services whose names begin alike: all there are, and then what changes.
+/// Reports the services with a given prefix: first the existing ones, then changes.
 ///
-/// What changes often is told once, with its newest number. A watcher that does not look costs a bounded list of names; when
-/// that is full, it is emptied, and the watcher gets [`Watched::Resync`]. Dropped, it costs nothing any more.
+/// Repeated changes of one name are merged. If the bounded queue of changes overflows, it is cleared and the watcher
+/// gets [`Watched::Resync`]. Dropping the watch unregisters it.
+#[derive(Debug)]
 pub struct Watch {
-    shared: Arc<Shared>,
+    shared: Arc<DiscoveryState>,
     watcher: Arc<Watcher>,
     number: u64,
-    /// The name up to which all there are were told; `None` before the first. Nothing once all were.
+    /// `Some` while the full list is being reported, with the last name reported so far.
     listing: Option<Option<Arc<str>>>,
 }
 
-pub(crate) struct Watcher {
-    prefix: String,
-    backlog: usize,
-    pending: Mutex<Pending>,
-    wake: Notify,
-}
-
-#[derive(Default)]
-struct Pending {
-    order: VecDeque<Arc<str>>,
-    names: HashSet<Arc<str>>,
-    overflow: bool,
-}
-
-impl Watcher {
-    fn changed(&self, name: &Arc<str>) {
-        let mut pending = self.pending.lock();
-        if pending.overflow || pending.names.contains(name) {
-            return;
-        }
-        if pending.names.len() >= self.backlog {
-            *pending = Pending { overflow: true, ..Pending::default() };
-        } else {
-            pending.names.insert(Arc::clone(name));
-            pending.order.push_back(Arc::clone(name));
-        }
-        drop(pending);
-        self.wake.notify_one();
-    }
-
-    fn has_work(&self) -> bool {
-        let pending = self.pending.lock();
-        pending.overflow || !pending.order.is_empty()
-    }
-}
-
 impl Watch {
-    pub(crate) fn new(shared: Arc<Shared>, number: u64, watcher: Arc<Watcher>) -> Self {
+    pub(crate) fn new(shared: Arc<DiscoveryState>, number: u64, watcher: Arc<Watcher>) -> Self {
         Self { shared, watcher, number, listing: Some(None) }
     }
 
@@ -81,47 +40,47 @@ impl Watch {
         &self.watcher.prefix
     }
 
-    /// Waits until there is something to tell. Cancel safe.
+    /// Waits until an event is ready. Cancel safe.
     pub async fn changed(&self) {
         while self.listing.is_none() && !self.watcher.has_work() {
             self.watcher.wake.notified().await;
         }
     }
 
-    /// Up to `max` things to tell; none when there are none now.
+    /// Takes up to `max` events without waiting.
     pub fn take(&mut self, max: usize) -> Vec<Watched> {
-        let mut told = Vec::new();
-        // In the order of the locks: nothing changes between what is read and what is taken off the list.
+        let mut events = Vec::new();
+        // Hold both locks, so that no change falls between reading a count and dequeuing its name.
         let state = self.shared.state.lock();
         let mut pending = self.watcher.pending.lock();
         if pending.overflow && max > 0 {
             pending.overflow = false;
             self.listing = Some(None);
-            told.push(Watched::Resync);
+            events.push(Watched::Resync);
         }
         if let Some(after) = self.listing.take() {
-            let wanted = max - told.len();
+            let wanted = max - events.len();
             let rows = state.directory.list_prefix(&self.watcher.prefix, after.as_deref(), wanted);
             if rows.len() == wanted {
                 self.listing = Some(rows.last().map(|(name, _)| Arc::clone(name)).or(after));
             }
-            told.extend(rows.into_iter().map(|(name, instances)| Watched::Changed { name, instances }));
+            events.extend(rows.into_iter().map(|(name, instances)| Watched::Changed { name, instances }));
         }
-        while told.len() < max
+        while events.len() < max
             && let Some(name) = pending.order.pop_front()
         {
             pending.names.remove(&name);
             let instances = state.directory.instances(&name);
-            told.push(Watched::Changed { name, instances });
+            events.push(Watched::Changed { name, instances });
         }
-        told
+        events
     }
 
-    /// Waits for the next thing to tell. Cancel safe: nothing is lost when the future is dropped.
+    /// Waits for the next event. Cancel safe.
     pub async fn next(&mut self) -> Watched {
         loop {
-            if let Some(told) = self.take(1).pop() {
-                return told;
+            if let Some(events) = self.take(1).pop() {
+                return events;
             }
             self.changed().await;
         }
@@ -131,56 +90,5 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.shared.state.lock().watchers.remove(self.number);
-    }
-}
-
-impl fmt::Debug for Watch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch").field("prefix", &self.prefix()).finish_non_exhaustive()
-    }
-}
-
-/// All watchers of the node.
-pub(crate) struct Watchers {
-    table: HashMap<u64, Arc<Watcher>>,
-    next: u64,
-    max: usize,
-    backlog: usize,
-}
-
-impl Watchers {
-    pub(crate) fn new(max: usize, backlog: usize) -> Self {
-        Self { table: HashMap::new(), next: 0, max, backlog }
-    }
-
-    /// `None` when there are as many as may be.
-    pub(crate) fn add(&mut self, prefix: &str) -> Option<(u64, Arc<Watcher>)> {
-        if self.table.len() >= self.max {
-            return None;
-        }
-        self.next += 1;
-        let watcher = Arc::new(Watcher {
-            prefix: prefix.to_owned(),
-            backlog: self.backlog,
-            pending: Mutex::default(),
-            wake: Notify::new(),
-        });
-        self.table.insert(self.next, Arc::clone(&watcher));
-        Some((self.next, watcher))
-    }
-
-    fn remove(&mut self, number: u64) {
-        self.table.remove(&number);
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.table.len()
-    }
-
-    pub(crate) fn changed(&self, name: &Arc<str>) {
-        self.table
-            .values()
-            .filter(|watcher| name.starts_with(&*watcher.prefix))
-            .for_each(|watcher| watcher.changed(name));
     }
 }

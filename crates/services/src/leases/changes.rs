@@ -2,27 +2,27 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-/// Names whose number of instances others have to be told, each once, however often it changes before they are.
+/// Instance counts that other nodes have yet to learn. Repeated changes of one name are merged.
 ///
-/// Bounded by its callers' names: it holds those of which something was told (which were there then) and those that are there
-/// now. A name that comes and goes before it was told leaves nothing.
+/// Holds only names that exist or were published. A name that appears and disappears between two calls to
+/// [`ChangeSet::take`] leaves no trace.
 #[derive(Debug, Default)]
 pub struct ChangeSet {
-    /// What was handed out, and not withdrawn since.
-    told: HashMap<Arc<str>, u32>,
-    /// What differs from it.
+    /// The counts last returned by `take`.
+    published: HashMap<Arc<str>, u32>,
+    /// Current counts that differ from those.
     changed: HashMap<Arc<str>, u32>,
 }
 
 impl ChangeSet {
-    /// Nothing told, nothing to tell.
+    /// An empty set.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The name has so many instances now, 0 when it is gone. Returns whether there is something to tell.
+    /// Sets a name's instance count, 0 if it is gone. Returns whether any change is pending.
     pub fn set(&mut self, name: &Arc<str>, instances: u32) -> bool {
-        if self.told.get(name).copied().unwrap_or(0) == instances {
+        if self.published.get(name).copied().unwrap_or(0) == instances {
             self.changed.remove(name);
         } else {
             self.changed.insert(Arc::clone(name), instances);
@@ -30,27 +30,27 @@ impl ChangeSet {
         !self.changed.is_empty()
     }
 
-    /// Takes up to `max` changes to tell: names with their instances, `None` for those that are gone.
+    /// Takes up to `max` changed names with their counts (`None` for zero).
     pub fn take(&mut self, max: usize) -> Vec<(Arc<str>, Option<u32>)> {
         let taken: Vec<_> = self.changed.extract_if(|_, _| true).take(max).collect();
-        let told = &mut self.told;
-        let tell = |(name, instances): (Arc<str>, u32)| {
+        let published = &mut self.published;
+        let publish = |(name, instances): (Arc<str>, u32)| {
             if instances == 0 {
-                told.remove(&name);
+                published.remove(&name);
                 return (name, None);
             }
-            told.insert(Arc::clone(&name), instances);
+            published.insert(Arc::clone(&name), instances);
             (name, Some(instances))
         };
-        taken.into_iter().map(tell).collect()
+        taken.into_iter().map(publish).collect()
     }
 
-    /// How many names have something to tell.
+    /// The number of pending changes.
     pub fn len(&self) -> usize {
         self.changed.len()
     }
 
-    /// Whether nothing is to tell.
+    /// Whether no change is pending.
     pub fn is_empty(&self) -> bool {
         self.changed.is_empty()
     }

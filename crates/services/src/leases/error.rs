@@ -4,46 +4,46 @@ use sinew_topic::NameError;
 
 use crate::leases::LeaseId;
 
-/// Why an announcement is refused. Nothing has changed then, whatever the reason.
+/// Why an announcement is refused. A refusal leaves the registry unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AnnounceError {
-    /// The name is not that of a service: the rules are those of topics.
+    /// The name is invalid. Service names follow the rules for topics.
     #[error("not the name of a service: {0}")]
     Name(#[from] NameError),
     /// The name starts with `$`.
     #[error("names that start with $ are reserved for the system")]
     Reserved,
-    /// The time to live is shorter or longer than leases may be.
+    /// The time to live is outside the allowed range.
     #[error("a lease of {asked:?} was asked for, from {min:?} to {max:?} are allowed")]
     Ttl {
-        /// What was asked for.
+        /// The requested time.
         asked: Duration,
-        /// The shortest.
+        /// The minimum.
         min: Duration,
-        /// The longest.
+        /// The maximum.
         max: Duration,
     },
-    /// Keys and values of the metadata have too many bytes together.
+    /// The lease's metadata is too large.
     #[error("metadata of {actual} bytes, the limit is {allowed}")]
     MetadataBytes {
-        /// How many they have.
+        /// Total bytes of keys and values.
         actual: usize,
-        /// How many they may have.
+        /// The limit.
         allowed: usize,
     },
-    /// The metadata of all services of the node have too many bytes together.
+    /// The node is at its limit for the metadata of all leases.
     #[error("the metadata of all services are at their limit of {allowed} bytes")]
     MetadataTotal {
-        /// How many there may be.
+        /// The limit, in bytes.
         allowed: usize,
     },
-    /// The metadata have too many pairs.
+    /// The metadata has too many pairs.
     #[error("{actual} pairs of metadata, the limit is {allowed}")]
     MetadataPairs {
-        /// How many there are.
+        /// The number of pairs.
         actual: usize,
-        /// How many there may be.
+        /// The limit.
         allowed: usize,
     },
     /// A key of the metadata is too long.
@@ -51,30 +51,30 @@ pub enum AnnounceError {
     MetadataKey {
         /// Its length in bytes.
         actual: usize,
-        /// What is allowed, in bytes.
+        /// The limit, in bytes.
         allowed: usize,
     },
-    /// A key is empty; or a key or value has a control character, which would reach the terminal of whoever lists the services.
+    /// A key is empty, or a key or value contains a control character, which a listing would print to a terminal.
     #[error("metadata {0}")]
     Metadata(&'static str),
-    /// The publisher holds as many leases as one may, over all of its sessions.
+    /// The client is at its limit of leases, counted over all its sessions.
     #[error("{allowed} services of this publisher are announced, which is the limit")]
     PerPublisher {
-        /// How many one may hold.
+        /// The limit.
         allowed: usize,
     },
-    /// The node holds as many leases as it may.
+    /// The node is at its limit of leases.
     #[error("{allowed} services are announced at this node, which is the limit")]
     Services {
-        /// How many it may hold.
+        /// The limit.
         allowed: usize,
     },
-    /// The session holds a lease of this number, for another name.
+    /// The session already uses this lease number for another name.
     #[error("lease {0} is held for another name")]
     LeaseInUse(u32),
 }
 
-/// A lease that was never there, or has ended: it expired, was withdrawn, or its client took it along to another session.
+/// The lease never existed, has expired, was withdrawn, or has moved to another session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("session {} holds no lease {}", .0.session, .0.lease)]
 pub struct NoSuchLease(pub LeaseId);

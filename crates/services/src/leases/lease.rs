@@ -3,21 +3,21 @@ use std::time::{Duration, Instant};
 
 use sinew_wire::{PeerId, Procedure, ProviderHealth};
 
-/// What an instance says about itself: keys and values, in the order in which it gave them.
+/// Key-value pairs that describe an instance, in the order announced.
 pub type Metadata = Arc<[(String, String)]>;
 
-/// Who holds a lease.
+/// The holder of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Owner {
-    /// The session, as the node numbers them; never used twice.
+    /// The node's number for the session. Never reused.
     pub session: u64,
-    /// The publisher, as its link has proven it. Quotas go by it.
+    /// The client's authenticated identity. Quotas apply per identity.
     pub peer: PeerId,
-    /// The publisher's own number for the client object, kept over its reconnects.
+    /// A number that the client chooses for itself and keeps across reconnects.
     pub instance: u64,
 }
 
-/// A lease of this node.
+/// Identifies a lease on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LeaseId {
     /// The session that holds it.
@@ -26,7 +26,7 @@ pub struct LeaseId {
     pub lease: u32,
 }
 
-/// What is announced.
+/// A request for a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer<'a> {
     /// The client's number for the lease.
@@ -35,26 +35,26 @@ pub struct Offer<'a> {
     pub name: &'a str,
     /// Time to live without a renewal; zero for [`Limits::default_ttl`](crate::leases::Limits::default_ttl).
     pub ttl: Duration,
-    /// What the instance says about itself.
+    /// Key-value pairs that describe the instance.
     pub metadata: Vec<(String, String)>,
-    /// How it wants to be called, if it can be.
+    /// Call settings, if the instance accepts calls.
     pub procedure: Option<Procedure>,
 }
 
-/// One instance of a service, as of one moment: it is never changed, but replaced.
+/// An immutable record of one instance. A change replaces the record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
-    /// The node's number for it, never used twice. A lease that a client takes along to another session gets a new one.
+    /// The node's number for it. Never reused. A lease that moves to another session gets a new number.
     pub number: u64,
-    /// Who offers it.
+    /// The holder of the lease.
     pub owner: Owner,
     /// The client's number for the lease.
     pub lease: u32,
-    /// What it says about itself.
+    /// Key-value pairs that describe it.
     pub metadata: Metadata,
-    /// How it wants to be called, if it can be.
+    /// Call settings, if it accepts calls.
     pub procedure: Option<Arc<Procedure>>,
-    /// How it is, by its own word.
+    /// The health that it reports.
     pub health: ProviderHealth,
     /// Time to live without a renewal.
     pub ttl: Duration,
@@ -78,10 +78,9 @@ pub struct Announced {
     pub number: u64,
     /// Time to live without a renewal.
     pub ttl: Duration,
-    /// Instances of the name now.
+    /// The service's instance count, including this one.
     pub instances: u32,
-    /// The lease of a session before, which this one has replaced: its client had reconnected, and the node had not
-    /// noticed that the session is gone.
+    /// The lease that this one replaces, if the client reconnected before the node noticed the old session's end.
     pub ended: Option<Ended>,
 }
 
@@ -94,6 +93,6 @@ pub struct Ended {
     pub number: u64,
     /// Its name.
     pub name: Arc<str>,
-    /// Instances of the name that remain.
+    /// The service's remaining instance count.
     pub instances: u32,
 }

@@ -4,23 +4,23 @@ use sinew_wire::{MAX_METADATA, MAX_METADATA_BYTES, MAX_NAME, Procedure};
 
 use crate::leases::AnnounceError;
 
-/// Bounds of a [`Registry`](crate::leases::Registry). Every one holds.
+/// Limits of a [`Registry`](crate::leases::Registry).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Most leases of the node. Default 100,000.
+    /// Maximum leases on the node. Default 100,000.
     pub services: usize,
-    /// Most leases of one publisher, over all of its sessions. Default 64.
+    /// Maximum leases of one client identity, over all its sessions. Default 64.
     pub per_publisher: usize,
-    /// Most bytes in keys and values of one lease's metadata. Default, and at most, [`MAX_METADATA_BYTES`]: others would refuse
-    /// what has more.
+    /// Maximum bytes of keys and values per lease. Defaults to and is capped at [`MAX_METADATA_BYTES`], because other
+    /// nodes reject more.
     pub metadata_bytes: usize,
-    /// Most bytes of all metadata together, and of the headers that caches of procedures go by. Default 64 MiB.
+    /// Maximum bytes of all metadata, including the header names in cache policies. Default 64 MiB.
     pub metadata_total: usize,
     /// Shortest time to live. Default 10 s.
     pub min_ttl: Duration,
     /// Longest time to live. Default 1 h.
     pub max_ttl: Duration,
-    /// Time to live of who asks for none. Default 60 s.
+    /// Time to live if the client requests none. Default 60 s.
     pub default_ttl: Duration,
 }
 
@@ -49,7 +49,7 @@ impl Limits {
         }
     }
 
-    /// Checks the metadata of one lease, and gives their bytes.
+    /// Validates one lease's metadata and returns its size in bytes.
     pub(crate) fn metadata(&self, metadata: &[(String, String)]) -> Result<usize, AnnounceError> {
         let (actual, allowed) = (bytes_of(metadata), self.metadata_bytes.min(MAX_METADATA_BYTES));
         if actual > allowed {
@@ -73,12 +73,12 @@ impl Limits {
     }
 }
 
-/// What metadata are charged.
+/// Total bytes of keys and values.
 pub(crate) fn bytes_of(metadata: &[(String, String)]) -> usize {
     metadata.iter().map(|(key, value)| key.len().saturating_add(value.len())).fold(0, usize::saturating_add)
 }
 
-/// What the texts of a procedure are charged, beside the metadata.
+/// Total bytes of the header names in a procedure's cache policy.
 pub(crate) fn vary_bytes(procedure: Option<&Procedure>) -> usize {
     let vary = procedure.and_then(|procedure| procedure.cache.as_ref()).map_or(&[][..], |cache| &cache.vary);
     vary.iter().map(String::len).fold(0, usize::saturating_add)

@@ -1,15 +1,15 @@
-//! Leases of services: expiry, quotas, without I/O.
+//! The leases of one node's services, with expiry and quotas.
 //!
-//! Who offers a service announces its name, and holds a **lease**: it ends when its time to live passes without a
-//! renewal, when it is withdrawn, or when the session that holds it is lost. [`Registry`] keeps the leases of one node;
-//! [`Snapshot`] is what it looked like at one moment, for readers that wait for nobody.
+//! A client announces a service name and gets a **lease**. The lease ends when it is not renewed within its time to
+//! live, when it is withdrawn, or when its session ends. [`Registry`] holds the leases, and [`Snapshot`] lets readers
+//! see them without a lock.
 //!
-//! - Everything is bounded by [`Limits`]: leases of the node and of one publisher, bytes of metadata, the time to live.
-//!   What passes a limit is refused by an [`AnnounceError`] that names it.
-//! - A lookup by name takes constant time; so does a change, but for the queue of deadlines, which is a tree.
-//! - [`ChangeSet`] collects what others have to be told, once per name, however often it changes meanwhile.
+//! - [`Limits`] bounds the number of leases, their metadata and their time to live. An [`AnnounceError`] names the
+//!   limit that was exceeded.
+//! - A lookup by name takes constant time, and a change logarithmic time.
+//! - [`ChangeSet`] collects the changes to publish to other nodes.
 //!
-//! This crate is pure: time comes in as an argument, the next deadline goes out as a value.
+//! This module does no I/O and reads no clock. The current time is passed in.
 //!
 //! ```
 //! use std::time::{Duration, Instant};

@@ -11,42 +11,42 @@ use crate::leases::{AnnounceError, Announced, Ended, Instance, LeaseId, Limits, 
 
 /// The leases of one node.
 ///
-/// Belongs to one owner, who passes the time in; readers get a [`Snapshot`].
+/// One owner changes it. Readers use a [`Snapshot`].
 #[derive(Debug)]
 pub struct Registry {
     limits: Limits,
     leases: HashMap<LeaseId, Lease>,
     /// Leases of each session.
     sessions: HashMap<u64, HashSet<u32>>,
-    /// The session in which a client holds a lease: (client, its instance, its lease) to session.
+    /// Maps (identity, client instance, lease number) to the session that holds the lease.
     clients: HashMap<(PeerId, u64, u32), u64>,
-    /// How many leases each publisher holds.
+    /// The number of leases per client identity.
     publishers: HashMap<PeerId, usize>,
     deadlines: BTreeSet<(Instant, LeaseId)>,
-    /// Names in order, and their instances.
+    /// The instance count of each name.
     names: BTreeMap<Arc<str>, u32>,
     services: Snapshot,
     metadata_bytes: usize,
-    /// Number of the instance before.
-    numbered: u64,
+    /// The most recently assigned instance number.
+    last_number: u64,
 }
 
 #[derive(Debug)]
 struct Lease {
     name: Arc<str>,
     instance: Arc<Instance>,
-    /// Where it stands in its service.
-    place: usize,
+    /// Its index in its service's list.
+    position: usize,
 }
 
 impl Registry {
-    /// Without any lease.
+    /// An empty registry.
     pub fn new(limits: Limits) -> Self {
         Self::numbering_from(limits, 0)
     }
 
-    /// Without any lease; instances are numbered from the one behind `before`. A node that begins somewhere else each
-    /// time does not take requests to an instance of its life before for one of this life.
+    /// An empty registry whose first instance gets the number `before + 1`. A different start after each restart keeps
+    /// requests for old instances from reaching new ones.
     pub fn numbering_from(limits: Limits, before: u64) -> Self {
         Self {
             limits,
@@ -58,23 +58,17 @@ impl Registry {
             names: BTreeMap::new(),
             services: Snapshot::new(),
             metadata_bytes: 0,
-            numbered: before,
+            last_number: before,
         }
-    }
-
-    /// The bounds.
-    pub const fn limits(&self) -> &Limits {
-        &self.limits
     }
 
     /// Grants a lease.
     ///
-    /// A session that announces the number of a lease it holds, for the same name, renews it and replaces its metadata.
-    /// A client that has reconnected, and announces the number of a lease it holds in the session before, takes it
-    /// along: what it offers is there once, and counts once.
+    /// Announcing the same lease number and name again renews the lease and replaces its metadata. After a reconnect,
+    /// it moves the lease to the client's new session, so the instance is not listed or counted twice.
     ///
     /// # Errors
-    /// What is wrong with the offer, or the limit that it passes. Nothing has changed then.
+    /// The offer is invalid or exceeds a limit. The registry is unchanged.
     pub fn announce(&mut self, owner: Owner, offer: Offer<'_>, now: Instant) -> Result<Announced, AnnounceError> {
         check_name(offer.name)?;
         let ttl = self.limits.ttl(offer.ttl)?;
@@ -93,9 +87,9 @@ impl Registry {
         self.check_quotas(owner.peer, bytes, earlier)?;
 
         let same = self.leases.get(&id).map(|lease| (lease.instance.number, lease.instance.health));
-        let (number, health) = same.unwrap_or_else(|| (self.numbered.wrapping_add(1), ProviderHealth::Good));
+        let (number, health) = same.unwrap_or_else(|| (self.last_number.wrapping_add(1), ProviderHealth::Good));
         if same.is_none() {
-            self.numbered = number;
+            self.last_number = number;
         }
         let ended = earlier.and_then(|earlier| self.end(earlier)).filter(|ended| ended.number != number);
         let instance = Arc::new(Instance {
@@ -114,7 +108,7 @@ impl Registry {
         Ok(Announced { number, ttl, instances, ended: ended.map(same_name), name })
     }
 
-    /// Whether one more lease of a publisher has room, when `earlier` goes.
+    /// Checks the limits for a new lease that replaces `earlier`, if given.
     fn check_quotas(&self, peer: PeerId, bytes: usize, earlier: Option<LeaseId>) -> Result<(), AnnounceError> {
         let earlier = earlier.and_then(|id| self.leases.get(&id));
         let kept = usize::from(earlier.is_some());
@@ -132,10 +126,10 @@ impl Registry {
         Ok(())
     }
 
-    /// Begins the time to live of a lease anew, and returns it.
+    /// Restarts a lease's time to live and returns it.
     ///
     /// # Errors
-    /// The session holds no such lease; a lease that has ended but was not expired yet counts as one.
+    /// The session holds no such lease, or the lease is past its expiry time.
     pub fn renew(&mut self, id: LeaseId, now: Instant) -> Result<Duration, NoSuchLease> {
         let lease = self.leases.get_mut(&id).filter(|lease| lease.instance.expires > now).ok_or(NoSuchLease(id))?;
         let ttl = lease.instance.ttl;
@@ -143,12 +137,12 @@ impl Registry {
         self.deadlines.remove(&(lease.instance.expires, id));
         self.deadlines.insert((expires, id));
         lease.instance = Arc::new(Instance { expires, ..Instance::clone(&lease.instance) });
-        let (place, instance) = (lease.place, Arc::clone(&lease.instance));
-        self.services.change(&lease.name, |service| service.replace(place, instance));
+        let (position, instance) = (lease.position, Arc::clone(&lease.instance));
+        self.services.change(&lease.name, |service| service.replace(position, instance));
         Ok(ttl)
     }
 
-    /// How an instance is, by its own word. Gives its name if that is something else than before.
+    /// Records the health that an instance reports. Returns the service's name if the health changed.
     ///
     /// # Errors
     /// The session holds no such lease.
@@ -158,8 +152,8 @@ impl Registry {
             return Ok(None);
         }
         lease.instance = Arc::new(Instance { health, ..Instance::clone(&lease.instance) });
-        let (place, instance) = (lease.place, Arc::clone(&lease.instance));
-        self.services.change(&lease.name, |service| service.replace(place, instance));
+        let (position, instance) = (lease.position, Arc::clone(&lease.instance));
+        self.services.change(&lease.name, |service| service.replace(position, instance));
         Ok(Some(Arc::clone(&lease.name)))
     }
 
@@ -171,14 +165,13 @@ impl Registry {
         self.end(id).ok_or(NoSuchLease(id))
     }
 
-    /// Ends all leases of a session, which are at most as many as one publisher may hold.
+    /// Ends all leases of a session. The per-client limit bounds their number.
     pub fn session_lost(&mut self, session: u64) -> Vec<Ended> {
         let leases = self.sessions.get(&session).map_or_else(Vec::new, |leases| leases.iter().copied().collect());
         leases.into_iter().filter_map(|lease| self.end(LeaseId { session, lease })).collect()
     }
 
-    /// Ends up to `max` leases whose time has passed, the oldest first. If there are more, [`Registry::next_deadline`]
-    /// has passed already.
+    /// Ends up to `max` expired leases, oldest first. If more remain, [`Registry::next_deadline`] is in the past.
     pub fn expire(&mut self, now: Instant, max: usize) -> Vec<Ended> {
         let mut ended = Vec::new();
         while ended.len() < max
@@ -195,19 +188,19 @@ impl Registry {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Instances of a name, those included that were not expired yet.
+    /// The instance count of a name, including expired leases that [`Registry::expire`] has not removed yet.
     pub fn instances(&self, name: &str) -> u32 {
         self.names.get(name).copied().unwrap_or(0)
     }
 
-    /// Up to `max` names in order with their instances, beginning behind `after`.
+    /// Up to `max` names that sort after `after`, with their instance counts.
     pub fn list(&self, after: Option<&str>, max: usize) -> Vec<(Arc<str>, u32)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let behind = self.names.range::<str, _>((from, Bound::Unbounded));
         behind.take(max).map(|(name, instances)| (Arc::clone(name), *instances)).collect()
     }
 
-    /// What there is now, for readers.
+    /// A read-only view of the current leases.
     pub fn snapshot(&self) -> Snapshot {
         self.services.clone()
     }
@@ -238,13 +231,13 @@ impl Registry {
         self.clients.insert((owner.peer, owner.instance, id.lease), id.session);
         *self.publishers.entry(owner.peer).or_default() += 1;
         self.metadata_bytes += bytes;
-        let place = self.services.get_or_insert(&name).push(Arc::clone(&instance));
-        self.leases.insert(id, Lease { name: Arc::clone(&name), instance, place });
+        let position = self.services.get_or_insert(&name).push(Arc::clone(&instance));
+        self.leases.insert(id, Lease { name: Arc::clone(&name), instance, position });
         (name, instances)
     }
 
     fn end(&mut self, id: LeaseId) -> Option<Ended> {
-        let Lease { name, instance, place } = self.leases.remove(&id)?;
+        let Lease { name, instance, position } = self.leases.remove(&id)?;
         let owner = instance.owner;
         self.deadlines.remove(&(instance.expires, id));
         if let Some(leases) = self.sessions.get_mut(&id.session) {
@@ -261,9 +254,9 @@ impl Registry {
             }
         }
         self.metadata_bytes -= charged(&instance);
-        let moved = self.services.change(&name, |service| service.swap_remove(place)).flatten();
+        let moved = self.services.change(&name, |service| service.swap_remove(position)).flatten();
         if let Some(moved) = moved.and_then(|moved| self.leases.get_mut(&moved)) {
-            moved.place = place;
+            moved.position = position;
         }
         let instances = self.names.get_mut(&*name).map_or(0, |instances| {
             *instances -= 1;
@@ -276,12 +269,12 @@ impl Registry {
     }
 }
 
-/// What an instance counts for in the bytes of all metadata.
+/// The bytes that an instance counts towards [`Limits::metadata_total`].
 fn charged(instance: &Instance) -> usize {
     bytes_of(&instance.metadata) + vary_bytes(instance.procedure.as_deref())
 }
 
-/// `now + ttl`. Limits keep it within an hour; a clock at its end gives a lease that ends at once.
+/// `now + ttl`, or `now` on overflow.
 fn deadline(now: Instant, ttl: Duration) -> Instant {
     now.checked_add(ttl).unwrap_or(now)
 }

@@ -3,15 +3,14 @@ use std::time::Instant;
 
 use crate::leases::{Instance, LeaseId};
 
-/// Instances in one chunk. A change copies one chunk of references, and a reference per chunk: with one list, every change of a
-/// name that a hundred thousand offer would copy a hundred thousand.
+/// Instances per chunk. A change copies one chunk and the list of chunks, rather than every instance of the service.
 const CHUNK: usize = 64;
 
-/// The instances of one name, as of one moment.
+/// A snapshot of one service's instances.
 #[derive(Debug, Clone)]
 pub struct Service {
     name: Arc<str>,
-    /// All full, but for the last one, which is not empty.
+    /// Every chunk except the last is full. No chunk is empty.
     chunks: Vec<Arc<Vec<Arc<Instance>>>>,
 }
 
@@ -25,7 +24,7 @@ impl Service {
         &self.name
     }
 
-    /// Instances, those included whose lease has ended and which the registry has not been told to expire.
+    /// The number of instances, including expired ones that the registry has not removed yet.
     pub fn len(&self) -> usize {
         match self.chunks.as_slice() {
             [] => 0,
@@ -33,7 +32,7 @@ impl Service {
         }
     }
 
-    /// Whether there is none.
+    /// Whether it has no instances.
     pub fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
@@ -43,8 +42,8 @@ impl Service {
         self.live_from(0, now)
     }
 
-    /// All instances whose lease has not ended, beginning with the one at `start`, which may be any number: who takes only
-    /// some of many can take others each time.
+    /// The unexpired instances, from index `start` on and wrapping around. A caller that needs only a few can vary
+    /// `start` to spread the load.
     pub fn live_from(&self, start: usize, now: Instant) -> impl Iterator<Item = &Arc<Instance>> {
         let len = self.len();
         let start = start.checked_rem(len).unwrap_or(0);
@@ -55,7 +54,7 @@ impl Service {
         self.chunks.get(at / CHUNK)?.get(at % CHUNK)
     }
 
-    /// Adds an instance, and gives its place.
+    /// Adds an instance and returns its index.
     pub(crate) fn push(&mut self, instance: Arc<Instance>) -> usize {
         let at = self.len();
         if at.is_multiple_of(CHUNK) {
@@ -73,7 +72,7 @@ impl Service {
         }
     }
 
-    /// Removes the instance at a place. The last one comes to stand there; which that is, if it is another, is returned.
+    /// Removes the instance at `at` and moves the last one there. Returns the moved lease, if any.
     pub(crate) fn swap_remove(&mut self, at: usize) -> Option<LeaseId> {
         let chunk = Arc::make_mut(self.chunks.last_mut()?);
         let last = chunk.pop()?;

@@ -5,17 +5,16 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 use crate::leases::Service;
 
-/// Branches of the root, and leaves of a branch. A hundred thousand names are a hundred to a leaf.
+/// Branches per root and leaves per branch. With 100,000 names, a leaf holds about 100.
 const FAN: usize = 32;
 
 type Leaf = HashTable<Arc<Service>>;
 type Branch = [Arc<Leaf>; FAN];
 
-/// All services of a node, as of one moment. Cloning it shares it: a reader keeps what it has seen for as long as it likes, and
-/// waits for nobody.
+/// A snapshot of all services of a node. Cloning is cheap, and a reader may keep a clone without blocking the writer.
 ///
-/// A hash table cut into leaves. A change copies the leaf, the branch and the root that lead to it if a reader holds them, and
-/// nothing if none does.
+/// It is a copy-on-write hash table in three levels. A change copies one leaf, its branch and the root, and only if a
+/// reader shares them.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
     root: Arc<[Arc<Branch>; FAN]>,
@@ -31,7 +30,7 @@ impl Snapshot {
         Self { root, hasher: DefaultHashBuilder::default(), names: 0 }
     }
 
-    /// Names with an instance, those included whose leases have ended and which the registry has not been told to expire.
+    /// The number of services, including those whose expired leases the registry has not removed yet.
     pub const fn names(&self) -> usize {
         self.names
     }
@@ -39,11 +38,11 @@ impl Snapshot {
     /// The service of this name.
     pub fn get(&self, name: &str) -> Option<&Arc<Service>> {
         let hash = self.hasher.hash_one(name);
-        let (branch, leaf) = place(hash);
+        let (branch, leaf) = position(hash);
         self.root[branch][leaf].find(hash, |service| **service.name() == *name)
     }
 
-    /// The service of this name, to be changed; a new one if there is none, to which the caller adds an instance.
+    /// Returns a service for changing, and creates it if needed. The caller must add an instance to a new one.
     pub(crate) fn get_or_insert(&mut self, name: &Arc<str>) -> &mut Service {
         let hash = self.hasher.hash_one(&**name);
         if self.get(name).is_none() {
@@ -56,7 +55,7 @@ impl Snapshot {
         Arc::make_mut(entry.into_mut())
     }
 
-    /// Changes the service of this name, and forgets it when that leaves no instance.
+    /// Changes a service, and removes it if no instance is left.
     pub(crate) fn change<R>(&mut self, name: &str, change: impl FnOnce(&mut Service) -> R) -> Option<R> {
         let hash = self.hasher.hash_one(name);
         let mut entry = self.leaf(hash).find_entry(hash, |service| **service.name() == *name).ok()?;
@@ -69,12 +68,12 @@ impl Snapshot {
     }
 
     fn leaf(&mut self, hash: u64) -> &mut Leaf {
-        let (branch, leaf) = place(hash);
+        let (branch, leaf) = position(hash);
         Arc::make_mut(&mut Arc::make_mut(&mut Arc::make_mut(&mut self.root)[branch])[leaf])
     }
 }
 
-/// Which branch and leaf. By bits in the middle: the table in the leaf goes by the lowest and the highest.
-const fn place(hash: u64) -> (usize, usize) {
+/// The branch and leaf for a hash. Uses the middle bits, because the leaf's table uses the lowest and highest.
+const fn position(hash: u64) -> (usize, usize) {
     ((hash >> 32) as usize % FAN, (hash >> 37) as usize % FAN)
 }

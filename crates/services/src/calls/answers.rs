@@ -1,0 +1,71 @@
+//! Collects the answers to a call to all providers.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use sinew_core::Reservation;
+use sinew_wire::PeerId;
+use sinew_wire::call::{GatheredItem, Reply, Status};
+
+use crate::calls::id::CallId;
+
+#[derive(Debug)]
+pub(crate) struct Gather {
+    pub(crate) children: Vec<Child>,
+    /// Providers that have not answered yet.
+    pub(crate) unanswered: usize,
+    /// The call ends after this many results. 0 waits for all.
+    pub(crate) enough: usize,
+    pub(crate) results: usize,
+    /// Encoded answers that wait for the caller's credit.
+    pub(crate) items: VecDeque<Bytes>,
+    /// Charges the buffered answers to the memory budget.
+    pub(crate) memory: Reservation,
+}
+
+/// One of the providers that were called.
+#[derive(Debug)]
+pub(crate) struct Child {
+    /// The child call, or `None` once it has ended.
+    pub(crate) call: Option<CallId>,
+    pub(crate) node: PeerId,
+    pub(crate) provider: PeerId,
+    /// The data frames of its answer so far.
+    pub(crate) parts: BytesMut,
+}
+
+impl Gather {
+    /// The child calls that are still open.
+    pub(crate) fn open_children(&self) -> impl Iterator<Item = CallId> {
+        self.children.iter().filter_map(|children| children.call)
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.items.is_empty() && (self.unanswered == 0 || (self.enough > 0 && self.results >= self.enough))
+    }
+
+    /// Queues an answer for the caller. Without memory for its body, it is queued as `Unknown`.
+    pub(crate) fn add(&mut self, index: usize, reply: &Reply<'_>) {
+        let Some(children) = self.children.get_mut(index) else { return };
+        children.call = None;
+        self.unanswered = self.unanswered.saturating_sub(1);
+        let mut parts = std::mem::take(&mut children.parts);
+        let held = self.memory.bytes().saturating_sub(parts.len());
+        let is_result = matches!(reply.status, Status::Ok | Status::Application);
+        if !is_result {
+            parts.clear();
+        }
+        let bytes = GatheredItem::HEAD_LEN + parts.len() + reply.body.len();
+        self.memory.resize(held);
+        let fits = self.memory.resize(held + bytes);
+        let (status, code) = if fits { (reply.status, reply.code) } else { (Status::Unknown, 0) };
+        self.results += usize::from(is_result && fits);
+        let mut item = BytesMut::with_capacity(bytes);
+        GatheredItem { node: children.node, provider: children.provider, status, code, body: &[] }.encode(&mut item);
+        if fits {
+            item.extend_from_slice(&parts);
+            item.extend_from_slice(reply.body);
+        }
+        self.items.push_back(item.freeze());
+    }
+}

@@ -1,0 +1,64 @@
+use std::sync::Arc;
+use std::time::Instant;
+
+use sinew_wire::Refusal;
+use sinew_wire::call::{CallFrame, DataFlags};
+
+use crate::calls::link::CallLink;
+use crate::calls::router::Router;
+
+/// Receives the call frames of one connection. The task that reads the connection owns it.
+///
+/// Drop it when the connection ends. That cancels the peer's calls, and retries or fails the calls sent to the peer.
+#[derive(Debug)]
+pub struct CallEndpoint {
+    router: Arc<Router>,
+    link: Arc<CallLink>,
+}
+
+impl CallEndpoint {
+    pub(crate) const fn new(router: Arc<Router>, link: Arc<CallLink>) -> Self {
+        Self { router, link }
+    }
+
+    /// Handles the body of a [`sinew_wire::FrameKind::Call`] frame. Never blocks.
+    ///
+    /// # Errors
+    /// The peer broke the protocol or exceeded its credit. Close the connection with the returned reason.
+    pub fn frame(&mut self, body: &[u8], now: Instant) -> Result<(), Refusal> {
+        let Self { router, link } = self;
+        match CallFrame::decode(body)? {
+            CallFrame::Request(request) => router.request(link, &request, body, now),
+            CallFrame::Reply(reply) => {
+                router.reply(link, &reply, now);
+                Ok(())
+            }
+            CallFrame::Data(data) if data.flags.contains(DataFlags::CALLER) => {
+                router.data_from_caller(link, &data, now)
+            }
+            CallFrame::Data(data) => router.data_from_provider(link, &data, now),
+            CallFrame::Credit { call, caller: true, bytes } => router.credit_from_caller(link, call, bytes, now),
+            CallFrame::Credit { call, caller: false, bytes } => router.credit_from_provider(link, call, bytes, now),
+            CallFrame::Cancel { call } => {
+                router.cancel(link, call, now);
+                Ok(())
+            }
+        }
+    }
+
+    /// The number of calls that the peer has yet to answer. Takes no lock.
+    pub fn open(&self) -> usize {
+        self.link.in_flight()
+    }
+
+    /// The number of open calls that the peer has made.
+    pub fn incoming(&self) -> usize {
+        self.link.incoming.lock().calls.len()
+    }
+}
+
+impl Drop for CallEndpoint {
+    fn drop(&mut self) {
+        self.router.link_down(&self.link, Instant::now());
+    }
+}

@@ -1,0 +1,356 @@
+//! Ends attempts, and then retries or finishes their calls.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sinew_connection::CallQueueError;
+use sinew_observe::RoutingEvent;
+use sinew_wire::call::{Reply, Status, encode_cancel};
+use sinew_wire::{PeerId, ProviderHealth, live};
+
+use crate::calls::entry::{Caching, CallEntry, FailedAttempt, ReplyTo, Stage};
+use crate::calls::id::{Attempt, CallId};
+use crate::calls::link::{CallLink, PeerKind};
+use crate::calls::replies::TOO_LATE;
+use crate::calls::router::Router;
+use crate::calls::service_time::TimeSample;
+use crate::calls::table::{Step, Stepped};
+use crate::choice::Outcome;
+
+/// Replies up to this size are sent even if the call queue and its backlog are full.
+const SMALL: usize = 1 << 10;
+
+/// Why an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The reply gives the reason.
+    Replied,
+    /// The instance no longer exists.
+    Gone,
+    /// The request could not be dispatched.
+    Unreachable,
+    /// The link was lost after dispatch.
+    Lost,
+    /// The deadline passed after dispatch.
+    TimedOut,
+    /// The deadline passed before dispatch.
+    TimedOutWaiting,
+    /// The caller cancelled it or disconnected.
+    Cancelled,
+    /// The hedge answered first.
+    HedgeWon,
+}
+
+impl Cause {
+    /// The outcome to record for the provider.
+    fn outcome(self, reply: &Reply<'_>, took: Duration) -> Outcome {
+        match self {
+            Self::Gone | Self::Unreachable | Self::Lost => Outcome::NetworkFailure,
+            Self::TimedOut => Outcome::Timeout,
+            Self::Cancelled | Self::TimedOutWaiting => Outcome::NotCounted,
+            // The provider takes at least this long.
+            Self::HedgeWon => Outcome::Success { latency: took, load: 1, health: ProviderHealth::Good },
+            Self::Replied => match reply.status {
+                Status::Ok | Status::Application => {
+                    Outcome::Success { latency: took, load: reply.load, health: reply.health }
+                }
+                Status::Panicked => Outcome::Failure,
+                Status::Unknown | Status::NotSent => Outcome::NetworkFailure,
+                Status::Overloaded => {
+                    Outcome::Overloaded { retry_after: Duration::from_millis(reply.retry_after_ms.into()) }
+                }
+                Status::TimedOut => Outcome::Timeout,
+                Status::NoProvider | Status::NoPeers | Status::Cancelled | Status::Refused => Outcome::NotCounted,
+            },
+        }
+    }
+
+    /// The sample for the provider's time per call. An abandoned stream gives none, because its caller decides how long
+    /// it lasts.
+    fn sample(self, reply: &Reply<'_>, took: Duration, is_unary: bool) -> TimeSample {
+        match self {
+            Self::Replied if matches!(reply.status, Status::Ok | Status::Application | Status::Panicked) => {
+                TimeSample::Answered(took)
+            }
+            Self::TimedOut | Self::Cancelled | Self::HedgeWon if is_unary => TimeSample::AtLeast(took),
+            _ => TimeSample::Unknown,
+        }
+    }
+
+    /// Whether the provider needs no cancel frame.
+    const fn provider_knows(self) -> bool {
+        matches!(self, Self::Replied | Self::Gone | Self::Unreachable)
+    }
+}
+
+/// How an attempt ended.
+struct Ending {
+    dispatching: bool,
+    cause: Cause,
+    sample: TimeSample,
+}
+
+impl Router {
+    /// Handles a reply frame.
+    pub(crate) fn reply(self: &Arc<Self>, link: &Arc<CallLink>, reply: &Reply<'_>, now: Instant) {
+        let attempt = Attempt::of_number(reply.call);
+        self.end_attempt(attempt, Some(link), Cause::Replied, reply, now);
+    }
+
+    /// Ends an attempt. The call is retried if possible, and otherwise ends with `reply`.
+    ///
+    /// `from` is the link that the reply came over. The reply is ignored unless the attempt was dispatched on that
+    /// link.
+    pub(crate) fn end_attempt(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        from: Option<&CallLink>,
+        cause: Cause,
+        reply: &Reply<'_>,
+        now: Instant,
+    ) {
+        let stepped = self.table.step(attempt.call, |entry| {
+            if entry.attempt != attempt.index || from.is_some_and(|link| !entry.stage.is_at(link)) {
+                return Step::Ignore;
+            }
+            if !entry.may_retry(reply.status, self.config.attempts, now) {
+                return Step::Take;
+            }
+            entry.fail(reply).map_or(Step::Take, Step::Keep)
+        });
+        match stepped {
+            Stepped::Nothing => self.counts.late.inc(),
+            Stepped::Taken(entry) => self.finish(attempt.call, entry, cause, reply, now),
+            Stepped::Kept(failed) => self.try_again(attempt, failed, cause, reply, now),
+        }
+    }
+
+    /// Ends a call with `reply`, without a retry.
+    pub(crate) fn end_call(self: &Arc<Self>, attempt: Attempt, reply: &Reply<'_>, now: Instant) {
+        if let Some(entry) = self.table.take_if(attempt.call, |entry| entry.attempt == attempt.index) {
+            self.finish(attempt.call, entry, Cause::Replied, reply, now);
+        }
+    }
+
+    fn try_again(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        failed: FailedAttempt,
+        cause: Cause,
+        reply: &Reply<'_>,
+        now: Instant,
+    ) {
+        let FailedAttempt { stage, dispatching, sent, pick, procedure, hedge } = failed;
+        if let Some(hedge) = hedge {
+            self.cancel_call(hedge, now);
+        }
+        let took = now.saturating_duration_since(sent);
+        self.release(attempt, stage, Ending { dispatching, cause, sample: TimeSample::Unknown }, now);
+        let attempt = attempt.call.attempt(attempt.index.wrapping_add(1));
+        if let Some(pick) = pick {
+            procedure.finished(&pick, cause.outcome(reply, took), took, now);
+        }
+        if procedure.may_retry(reply.status, now) {
+            self.counts.retried.inc();
+            return self.route(attempt, now);
+        }
+        self.counts.retries_refused.inc();
+        self.end_call(attempt, reply, now);
+    }
+
+    /// Ends a call that was taken out of the table.
+    pub(crate) fn finish(
+        self: &Arc<Self>,
+        id: CallId,
+        mut entry: Box<CallEntry>,
+        cause: Cause,
+        reply: &Reply<'_>,
+        now: Instant,
+    ) {
+        let attempt = id.attempt(entry.attempt);
+        let took = now.saturating_duration_since(entry.sent);
+        let stage = std::mem::replace(&mut entry.stage, Stage::Routing);
+        let reply = match &stage {
+            Stage::AtProvider(instance) => {
+                let load = instance.load();
+                let load = u32::try_from(load.running + load.queued).unwrap_or(u32::MAX);
+                let health =
+                    if reply.health as u8 > instance.health() as u8 { reply.health } else { instance.health() };
+                &Reply { load, health, ..*reply }
+            }
+            _ => reply,
+        };
+        match (&stage, &entry.route) {
+            (Stage::Resolving, Some(route)) => route.procedure.remove_waiting(attempt),
+            (Stage::AwaitingProvider { ticket, .. }, Some(route)) => {
+                _ = route.procedure.waiters.lock().calls.remove(ticket)
+            }
+            _ => {}
+        }
+        if let Some(hedge) = entry.route.as_mut().and_then(|route| route.hedge.take()) {
+            entry.maybe_executed = true;
+            self.cancel_call(hedge, now);
+        }
+        if let Some(gather) = entry.gather.take() {
+            gather.open_children().for_each(|child| self.cancel_call(child, now));
+        }
+        let provider = entry.route.as_ref().and_then(|route| route.provider());
+        let sample = cause.sample(reply, took, entry.is_unary());
+        self.release(attempt, stage, Ending { dispatching: entry.dispatching, cause, sample }, now);
+        if let Some(route) = &mut entry.route
+            && let Some(pick) = route.pick.take()
+        {
+            route.procedure.finished(&pick, cause.outcome(reply, took), took, now);
+        }
+        let reply = &entry.end(reply);
+        match &entry.reply_to {
+            ReplyTo::Peer { .. } if cause == Cause::Cancelled => self.record(&entry, provider, Status::Cancelled, now),
+            _ if cause == Cause::Cancelled => {}
+            ReplyTo::Peer { link, number } => {
+                self.record(&entry, provider, reply.status, now);
+                if link.forget(*number, id) {
+                    deliver(link, *number, reply);
+                }
+            }
+            ReplyTo::Gather { parent, index } => self.gathered(*parent, *index, reply, now),
+            ReplyTo::Hedge { parent } => self.hedge_answered(id, *parent, reply, now),
+        }
+        let caching = entry.route.map_or(Caching::Never, |route| route.caching);
+        self.share_result(attempt, caching, entry.has_streamed, reply, now);
+    }
+
+    /// Releases the queue position or slot of an attempt, and cancels it at the provider if necessary.
+    fn release(self: &Arc<Self>, attempt: Attempt, stage: Stage, ending: Ending, now: Instant) {
+        if let Some(link) = stage.link() {
+            link.queue.discard((attempt.number(), true));
+            // A task that is still dispatching the request sends the cancel itself.
+            if !ending.dispatching && !ending.cause.provider_knows() {
+                link.queue.push_always(|out| encode_cancel(attempt.number(), out));
+            }
+        }
+        match stage {
+            Stage::Routing | Stage::Resolving | Stage::Parent | Stage::AwaitingProvider { .. } => {}
+            Stage::AwaitingLink { node, .. } => {
+                self.nodes.remove_waiting(&node, attempt);
+            }
+            Stage::Queued { instance, ticket } => instance.unqueue(ticket),
+            Stage::AtNode(link) => link.done(),
+            Stage::AtProvider(instance) => {
+                instance.link.done();
+                self.counts.served.inc();
+                let done = instance.done(ending.sample, now);
+                self.reject_queued(&instance, done.late, TOO_LATE);
+                if let Some(next) = done.next {
+                    self.start(&instance, next, now);
+                }
+            }
+        }
+    }
+
+    /// Records a finished call in metrics, traces and the live view. `provider` is the node of the last attempt.
+    fn record(&self, entry: &CallEntry, provider: Option<PeerId>, status: Status, now: Instant) {
+        let took = now.saturating_duration_since(entry.opened);
+        if let Some(span) = &entry.span {
+            span.end(&self.metrics.spans, provider, status, took);
+        }
+        // Only the caller's node counts a call.
+        let Some(route) = &entry.route else { return };
+        self.metrics.calls(status).inc();
+        if status != Status::Cancelled {
+            self.metrics.call_seconds.observe(took, 1);
+        }
+        self.report(&route.procedure.name, provider, status, took);
+    }
+
+    /// Reports a local client's finished call to the live view.
+    pub(crate) fn report(&self, name: &Arc<str>, provider: Option<PeerId>, status: Status, took: Duration) {
+        self.metrics.events.emit(|| RoutingEvent {
+            kind: live::Kind::Call,
+            name: Arc::clone(name),
+            provider,
+            messages: 1,
+            nodes: usize::from(provider.is_some_and(|node| node != self.node)),
+            outcome: live::Outcome::of_call(status),
+            latency: Some(took),
+        });
+    }
+
+    /// Handles a cancel frame.
+    pub(crate) fn cancel(self: &Arc<Self>, link: &CallLink, number: u64, now: Instant) {
+        let Some(id) = link.incoming.lock().calls.remove(&number) else { return };
+        link.queue.discard((number, false));
+        self.cancel_call(id, now);
+    }
+
+    /// Ends a call without sending a reply.
+    pub(crate) fn cancel_call(self: &Arc<Self>, id: CallId, now: Instant) {
+        if let Some(entry) = self.table.take_if(id, |_| true) {
+            self.finish(id, entry, Cause::Cancelled, &Reply::failure(0, Status::Cancelled, ""), now);
+        }
+    }
+
+    /// Cleans up after a connection: cancels the peer's calls, and retries or fails the calls dispatched to it.
+    pub(crate) fn link_down(self: &Arc<Self>, link: &Arc<CallLink>, now: Instant) {
+        let unsent = link.queue.discard_backlog();
+        link.close();
+        let incoming = {
+            let mut incoming = link.incoming.lock();
+            incoming.closed = true;
+            std::mem::take(&mut incoming.calls)
+        };
+        let taken = incoming.into_values().filter_map(|id| {
+            let entry = self.table.take_if(id, |entry| entry.came_from(link))?;
+            Some((id, entry))
+        });
+        // Cancel queued calls first, or they would start as the running ones free their slots.
+        let (in_flight, waiting): (Vec<_>, Vec<_>) = taken.partition(|(_, entry)| entry.stage.is_dispatched());
+        for (id, entry) in waiting.into_iter().chain(in_flight) {
+            self.finish(id, entry, Cause::Cancelled, &Reply::failure(0, Status::Cancelled, ""), now);
+        }
+        match link.kind {
+            PeerKind::Node => self.nodes.link_down(link),
+            PeerKind::Client { session } => self.session_ended(session, now),
+        }
+        if link.in_flight() > 0 {
+            for attempt in self.table.find(|entry| entry.stage.is_at(link)) {
+                let (cause, status) = match unsent.binary_search(&attempt.number()) {
+                    Ok(_) => (Cause::Unreachable, Status::NotSent),
+                    Err(_) => (Cause::Lost, Status::Unknown),
+                };
+                let reply = Reply::failure(0, status, "the link to the provider was lost");
+                self.end_attempt(attempt, Some(link), cause, &reply, now);
+            }
+        }
+    }
+}
+
+/// Sends a reply to the caller. If the link has no room for it, sends a short failure instead.
+fn deliver(link: &Arc<CallLink>, number: u64, reply: &Reply<'_>) {
+    let reply = Reply { call: number, ..*reply };
+    if link.queue.send_reply(&reply) != Err(CallQueueError::Full) {
+        return;
+    }
+    let was_cut = link.queue.discard((number, false));
+    if !was_cut && reply.body.len() <= SMALL {
+        return link.queue.push_always(|out| reply.encode(out));
+    }
+    let (status, code) = if needs_no_body(reply.status) { (reply.status, reply.code) } else { (Status::Unknown, 0) };
+    let lost = Reply {
+        code,
+        ..Reply::failure(number, status, "the reply was dropped because the link to the caller is congested")
+    };
+    link.queue.push_always(|out| lost.encode(out));
+}
+
+/// Whether the status is meaningful without the reply's body.
+const fn needs_no_body(status: Status) -> bool {
+    matches!(
+        status,
+        Status::NoProvider
+            | Status::NoPeers
+            | Status::NotSent
+            | Status::Overloaded
+            | Status::TimedOut
+            | Status::Panicked
+    )
+}

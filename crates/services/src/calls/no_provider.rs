@@ -1,0 +1,148 @@
+//! Calls whose providers have left or cannot be reached, and that wait for another provider.
+//!
+//! A call that had reached a provider waits until its deadline. A new call waits only as long as a restart may take. A
+//! call to a name that had no provider recently fails at once.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use sinew_wire::Refusal;
+use sinew_wire::call::{Reply, Status, refused_body};
+
+use crate::calls::entry::{CallEntry, ReplyTo, Stage};
+use crate::calls::id::Attempt;
+use crate::calls::procedure::Procedure;
+use crate::calls::replies::refused;
+use crate::calls::router::Router;
+
+/// Interval between lookups for a provider.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Timeout of one lookup. It is short, because a provider may connect to this node meanwhile.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// First and longest backoff before the same unreachable providers are tried again.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+
+/// Calls resumed before the task yields.
+const BATCH: usize = 256;
+
+impl CallEntry {
+    /// Decides whether a call waits after a lookup found no provider and failed with `status`. `returns` is the time
+    /// until which a restart is expected. Returns the status to fail with, and when.
+    pub(crate) fn wait_after_lookup(
+        &self,
+        status: Status,
+        returns: Option<Instant>,
+        now: Instant,
+    ) -> Option<(Status, Instant)> {
+        if !matches!(self.reply_to, ReplyTo::Peer { .. }) {
+            return None;
+        }
+        let was_lost = self.route.as_ref().is_some_and(|route| route.losses > 0);
+        if self.was_queued || was_lost {
+            return Some((Status::NotSent, self.deadline));
+        }
+        // Fail early enough for the caller to learn the reason before its own timeout.
+        let max_wait = self.deadline.saturating_duration_since(self.opened) / 4 * 3;
+        let until = returns?.min(self.opened + max_wait);
+        (until > now).then_some((status, until))
+    }
+
+    /// Whether a call waits when providers exist but none is available. `unreachable` says that some cannot be reached.
+    pub(crate) fn waits_for_provider(&self, unreachable: bool) -> bool {
+        let last = self.route.as_ref().and_then(|route| route.last);
+        let was_lost = last.map_or(unreachable, |last| matches!(last.status, Status::NotSent | Status::Unknown));
+        was_lost && matches!(self.reply_to, ReplyTo::Peer { .. })
+    }
+}
+
+impl Router {
+    /// Makes a call wait for a reachable provider. At `until` it fails with `status`.
+    pub(crate) fn wait_for_provider(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        procedure: &Arc<Procedure>,
+        status: Status,
+        until: Instant,
+    ) {
+        // Update the table and the list under one lock, so that no task sees the call in only one of them.
+        let mut waiters = procedure.waiters.lock();
+        let ticket = waiters.tickets + 1;
+        let updated = self.table.with(attempt, |entry| {
+            (entry.stage, entry.timer) = (Stage::AwaitingProvider { ticket, status }, until);
+        });
+        if updated.is_none() {
+            return;
+        }
+        waiters.tickets = ticket;
+        waiters.calls.insert(ticket, attempt);
+        let is_first = !std::mem::replace(&mut waiters.polling, true);
+        drop(waiters);
+        self.counts.orphaned.inc();
+        if is_first {
+            tokio::spawn(look_for_providers(Arc::downgrade(self), Arc::clone(procedure)));
+        }
+    }
+
+    /// Ends waiting calls because the node drains. Those safe to repeat are refused, so that the SDK tries another
+    /// node.
+    fn refuse_waiting(self: &Arc<Self>, calls: BTreeMap<u64, Attempt>, now: Instant) {
+        let body = refused_body(&Refusal::Draining);
+        let refused = refused(&body);
+        let lost = Reply::failure(0, Status::NotSent, "the node is shutting down");
+        for attempt in calls.into_values() {
+            let may_move = self.table.with(attempt, |entry| {
+                !entry.maybe_executed || entry.route.as_ref().is_some_and(|route| route.idempotent)
+            });
+            self.end_call(attempt, if may_move == Some(true) { &refused } else { &lost }, now);
+        }
+    }
+
+    /// Routes a waiting call again. Providers that it already tried are included, since they may have recovered.
+    fn retry_waiting(self: &Arc<Self>, attempt: Attempt, now: Instant) {
+        let waits = self.table.with(attempt, |entry| {
+            let waits = matches!(entry.stage, Stage::AwaitingProvider { .. });
+            if let Some(route) = entry.route.as_mut().filter(|_| waits) {
+                route.excluded.clear();
+            }
+            waits
+        });
+        if waits == Some(true) {
+            self.route(attempt, now);
+        }
+    }
+}
+
+/// Looks for providers of a procedure, until no call waits for one.
+async fn look_for_providers(router: Weak<Router>, procedure: Arc<Procedure>) {
+    let (mut tried, mut again, mut backoff) = (None, Instant::now(), BACKOFF.0);
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(router) = router.upgrade() else { return };
+        if !procedure.waiters.lock().keep_polling() {
+            return;
+        }
+        if router.is_draining() {
+            let calls = std::mem::take(&mut procedure.waiters.lock().calls);
+            router.refuse_waiting(calls, Instant::now());
+            continue;
+        }
+        let Ok(set) = router.directory.providers(&procedure.name, LOOKUP_TIMEOUT).await else { continue };
+        let now = Instant::now();
+        let is_new = tried != Some(set.revision);
+        if !(is_new || now >= again) || !procedure.any_available(router.node_and_directory(), |_| true, now) {
+            continue;
+        }
+        backoff = if is_new { BACKOFF.0 } else { (backoff * 2).min(BACKOFF.1) };
+        (tried, again) = (Some(set.revision), now + backoff);
+        let calls = std::mem::take(&mut procedure.waiters.lock().calls);
+        for (n, attempt) in calls.into_values().enumerate() {
+            router.retry_waiting(attempt, now);
+            if n % BATCH == BATCH - 1 {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}

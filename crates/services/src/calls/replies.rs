@@ -1,0 +1,20 @@
+//! Replies that the node creates itself, and the texts that several of them share.
+
+use sinew_wire::call::{Reply, Status};
+
+/// The retry delay suggested to callers when the node itself is overloaded.
+pub(crate) const BUSY_MS: u32 = 100;
+
+pub(crate) const CONGESTED: &str = "the link to the provider is congested";
+pub(crate) const OUT_OF_MEMORY: &str = "the node is at its memory budget";
+pub(crate) const TABLE_FULL: &str = "the node is at its limit of open calls";
+pub(crate) const TOO_LATE: &str = "the provider's queue is too long to meet the deadline";
+
+pub(crate) fn overloaded(retry_after_ms: u32, text: &str) -> Reply<'_> {
+    Reply { retry_after_ms, ..Reply::failure(0, Status::Overloaded, text) }
+}
+
+/// `body` comes from [`sinew_wire::call::refused_body`].
+pub(crate) fn refused(body: &[u8]) -> Reply<'_> {
+    Reply { body, ..Reply::failure(0, Status::Refused, "") }
+}

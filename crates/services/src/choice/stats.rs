@@ -1,0 +1,224 @@
+use std::cmp::Ordering;
+use std::time::{Duration, Instant};
+
+use sinew_wire::ProviderHealth;
+
+use crate::choice::breaker::{Breaker, Verdict};
+use crate::choice::latency::Latency;
+use crate::choice::{BalanceConfig, Candidate, InstanceView, Outcome, Pick};
+
+/// The minimum share of an instance in slow start.
+const LEAST_SHARE: f32 = 0.02;
+
+/// Cost factor for an instance that reported overload, until its retry delay has passed.
+const OVERLOAD_PENALTY: f32 = 16.0;
+
+/// Upper bound on that delay.
+const MAX_PENALTY_TIME: Duration = Duration::from_secs(5);
+
+/// Half-life of the load that an instance reported.
+const LOAD_HALF_LIFE: Duration = Duration::from_secs(1);
+
+/// Where the pool has indexed an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Position {
+    /// It may be called or probed, and is in this list at this index.
+    Listed(List, usize),
+    /// Its breaker is open until this time.
+    Waiting(Instant),
+    /// It is down, or a probe is in flight.
+    Nowhere,
+}
+
+/// The pool's unordered lists of available instances.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum List {
+    Local = 0,
+    Remote = 1,
+    LocalDegraded = 2,
+    RemoteDegraded = 3,
+    /// Due for a probe.
+    Due = 4,
+}
+
+/// This node's statistics on one instance.
+#[derive(Debug)]
+pub(crate) struct InstanceStats {
+    pub(crate) candidate: Candidate,
+    /// The latest health from a reply or from discovery. `candidate` holds only discovery's.
+    pub(crate) health: ProviderHealth,
+    pub(crate) serial: u64,
+    /// When its slow start began, if it has one.
+    since: Option<Instant>,
+    pub(crate) breaker: Breaker,
+    pub(crate) latency: Latency,
+    pub(crate) in_flight: u32,
+    /// Other nodes' calls to it at its last answer, and the time of that answer.
+    foreign: u32,
+    reported: Instant,
+    overloaded_until: Option<Instant>,
+    /// Sequence number of its latest call, among all calls to the procedure.
+    turn: u64,
+    started: u64,
+    failed: u64,
+    pub(crate) position: Position,
+}
+
+/// The cost of calling an instance. It is not a single number, because similar latencies count as equal.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cost {
+    /// On the logarithmic scale.
+    pub(crate) latency: f32,
+    /// The factor for its current calls, on the same scale.
+    load: f32,
+    /// Whether a call would start without queueing.
+    pub(crate) room: bool,
+    turn: u64,
+}
+
+impl Cost {
+    /// `Less` means that `self` is preferred. On a tie, the instance called least recently wins.
+    pub(crate) fn compare(&self, other: &Self, alike: f32) -> Ordering {
+        let apart = self.latency - other.latency;
+        if apart.abs() < alike {
+            return self.load.total_cmp(&other.load).then(self.turn.cmp(&other.turn));
+        }
+        // While the faster instance has a free slot, even an idle slower one is worse.
+        let quicker_has_room = if apart < 0.0 { self.room } else { other.room };
+        if quicker_has_room { apart.total_cmp(&0.0) } else { (apart + self.load).total_cmp(&other.load) }
+    }
+}
+
+impl InstanceStats {
+    pub(crate) const fn new(candidate: Candidate, serial: u64, since: Option<Instant>, now: Instant) -> Self {
+        Self {
+            candidate,
+            health: candidate.health,
+            serial,
+            since,
+            breaker: Breaker::new(),
+            latency: Latency::new(now),
+            in_flight: 0,
+            foreign: 0,
+            reported: now,
+            overloaded_until: None,
+            turn: 0,
+            started: 0,
+            failed: 0,
+            position: Position::Nowhere,
+        }
+    }
+
+    /// Applies an update from discovery. It overrides the health from replies, because an instance marked as down gets
+    /// no calls and could never report its recovery in a reply.
+    pub(crate) const fn update(&mut self, candidate: Candidate) {
+        self.health = candidate.health;
+        self.candidate = candidate;
+    }
+
+    pub(crate) const fn start(&mut self, turn: u64, probe: bool) {
+        self.in_flight = self.in_flight.saturating_add(1);
+        self.started = self.started.saturating_add(1);
+        self.turn = turn;
+        if probe {
+            self.breaker.probe();
+        }
+    }
+
+    /// Records a finished call.
+    pub(crate) fn finish(&mut self, outcome: Outcome, probe: bool, typical: f32, config: &BalanceConfig, now: Instant) {
+        let verdict = match outcome {
+            Outcome::Success { latency, load, health } => {
+                self.latency.observe(latency, typical, config, now);
+                self.foreign = load.saturating_sub(self.in_flight);
+                self.reported = now;
+                self.overloaded_until = None;
+                self.health = health;
+                Verdict::Success
+            }
+            Outcome::Overloaded { retry_after } => {
+                self.overloaded_until = now.checked_add(retry_after.min(MAX_PENALTY_TIME));
+                Verdict::Declined
+            }
+            Outcome::Failure => Verdict::Failure,
+            Outcome::NetworkFailure => Verdict::NetworkFailure,
+            Outcome::Timeout => Verdict::Timeout,
+            Outcome::NotCounted => Verdict::Nothing,
+        };
+        self.in_flight = self.in_flight.saturating_sub(1);
+        if matches!(verdict, Verdict::Failure | Verdict::NetworkFailure | Verdict::Timeout) {
+            self.failed = self.failed.saturating_add(1);
+        }
+        self.breaker.ended(verdict, probe, &config.breaker, now);
+    }
+
+    /// The estimated number of its running and queued calls.
+    fn load(&self, now: Instant) -> u32 {
+        if self.foreign == 0 {
+            return self.in_flight;
+        }
+        let halves = now.saturating_duration_since(self.reported).as_millis() / LOAD_HALF_LIFE.as_millis();
+        let foreign = self.foreign.checked_shr(halves.min(32) as u32).unwrap_or(0);
+        self.in_flight.saturating_add(foreign)
+    }
+
+    const fn concurrency(&self, config: &BalanceConfig) -> u32 {
+        let stated = self.candidate.concurrency;
+        let concurrency = if stated == 0 { config.default_concurrency } else { stated };
+        if concurrency == 0 { 1 } else { concurrency }
+    }
+
+    fn is_overloaded(&self, now: Instant) -> bool {
+        self.overloaded_until.is_some_and(|until| until > now)
+    }
+
+    /// The factor by which queueing lengthens a call: 1 with a free slot, plus 1 for each full round of calls ahead.
+    fn waiting(&self, config: &BalanceConfig, now: Instant) -> f32 {
+        let waves = self.load(now) / self.concurrency(config);
+        let rest = if self.is_overloaded(now) { OVERLOAD_PENALTY } else { 1.0 };
+        waves.saturating_add(1) as f32 * rest
+    }
+
+    pub(crate) fn cost(&self, typical: f32, config: &BalanceConfig, now: Instant) -> Cost {
+        let waiting = self.waiting(config, now);
+        Cost {
+            latency: self.latency.now(typical, config, now),
+            load: (self.load(now).saturating_add(1) as f32 * waiting).ln(),
+            room: waiting <= 1.0,
+            turn: self.turn,
+        }
+    }
+
+    /// The expected duration of a call including queueing, on the logarithmic scale.
+    pub(crate) fn expected_latency(&self, typical: f32, config: &BalanceConfig, now: Instant) -> f32 {
+        self.latency.now(typical, config, now) + self.waiting(config, now).ln()
+    }
+
+    /// Its share of calls during slow start, from almost 0 to 1.
+    pub(crate) fn share(&self, config: &BalanceConfig, now: Instant) -> f32 {
+        let Some(since) = self.since else { return 1.0 };
+        let passed = now.saturating_duration_since(since);
+        if passed >= config.slow_start {
+            return 1.0;
+        }
+        (passed.as_secs_f32() / config.slow_start.as_secs_f32()).max(LEAST_SHARE)
+    }
+
+    pub(crate) const fn pick(&self, slot: u32, probe: bool) -> Pick {
+        Pick { id: self.candidate.id, probe, slot, serial: self.serial }
+    }
+
+    pub(crate) fn view(&self, now: Instant) -> InstanceView {
+        InstanceView {
+            id: self.candidate.id,
+            local: self.candidate.local,
+            health: self.health,
+            breaker: self.breaker.view(now),
+            latency: self.latency.measured(),
+            in_flight: self.in_flight,
+            foreign: self.load(now).saturating_sub(self.in_flight),
+            started: self.started,
+            failed: self.failed,
+        }
+    }
+}

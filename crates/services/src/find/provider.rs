@@ -1,0 +1,48 @@
+use std::sync::Arc;
+
+use sinew_wire::{PeerId, Procedure, ProviderHealth, Refusal};
+
+/// An immutable snapshot of the providers of one procedure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Providers {
+    /// Unique among all sets of all procedures on this node.
+    pub revision: u64,
+    /// At least one; those of this node first.
+    pub instances: Vec<Provider>,
+}
+
+/// One instance of a procedure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Provider {
+    /// The node that the provider is connected to.
+    pub node: PeerId,
+    /// That node's number for the instance, used as the target of requests.
+    pub id: u64,
+    /// The client that provides it.
+    pub provider: PeerId,
+    /// The client's instance number.
+    pub instance: u64,
+    /// Region label of the node; may be empty.
+    pub region: Arc<str>,
+    /// Its call settings.
+    pub procedure: Arc<Procedure>,
+    /// The health that it had reported when this was fetched.
+    pub health: ProviderHealth,
+}
+
+/// Why no provider was found.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProvidersError {
+    /// The other nodes were asked, and nobody provides it.
+    #[error("nobody provides it")]
+    NotFound,
+    /// This node does not provide it, and knows no other node that it could ask.
+    #[error("no other node to ask")]
+    NoPeers,
+    /// The deadline passed first.
+    #[error("the lookup of its providers timed out")]
+    TimedOut,
+    /// The lookup was refused.
+    #[error("{0}")]
+    Refused(Refusal),
+}

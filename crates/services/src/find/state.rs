@@ -1,0 +1,305 @@
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use hashbrown::HashMap;
+use moka::sync::Cache;
+use parking_lot::Mutex;
+use sinew_observe::{CacheCounters, Metrics};
+use sinew_overlay::Overlay;
+use sinew_wire::{PeerId, ServiceInstance};
+use tokio::sync::{Notify, Semaphore, watch};
+
+use crate::counter::Counter;
+use crate::find::cache::{CachedSet, FetchOutcome, RemoteInstances};
+use crate::find::config::DiscoveryConfig;
+use crate::find::dht::DhtNames;
+use crate::find::directory::Directory;
+use crate::find::watchers::Watchers;
+use crate::leases::{ChangeSet, Ended, Registry, Snapshot};
+
+/// Leases expired, or names removed, per lock acquisition.
+const BATCH: usize = 1_024;
+
+/// Maximum departed nodes to remember.
+const MAX_GONE: usize = 256;
+
+/// Fetches that may wait, per fetch that may run.
+const WAITING: usize = 16;
+
+/// The result of a running fetch. Concurrent lookups of one name share it.
+pub(crate) type RunningFetch = watch::Receiver<Option<FetchOutcome>>;
+
+/// What the handles and tasks of a node's discovery share.
+pub(crate) struct DiscoveryState {
+    pub(crate) config: DiscoveryConfig,
+    pub(crate) node: PeerId,
+    pub(crate) overlay: Option<Overlay>,
+    pub(crate) metrics: Metrics,
+    pub(crate) cached: CacheCounters,
+    pub(crate) counts: Counts,
+    /// Never lock this while holding a watcher's lock.
+    pub(crate) state: Mutex<Tables>,
+    /// The leases of this node, for readers.
+    pub(crate) snapshot: ArcSwap<Snapshot>,
+    /// Written and invalidated only while `state` is locked, so that stale data cannot follow an invalidation.
+    pub(crate) entries: Cache<Arc<str>, Arc<RemoteInstances>>,
+    /// Provider sets, under the same locking rule as `entries`.
+    pub(crate) sets: Cache<Arc<str>, Arc<CachedSet>>,
+    /// Services that just lost their last instance, and the time until which a restart is expected.
+    pub(crate) returning: Cache<Arc<str>, Instant>,
+    /// Increases whenever a provider set may have changed.
+    pub(crate) revision: AtomicU64,
+    /// Region label of this node.
+    pub(crate) region: Arc<str>,
+    pub(crate) fetches: Semaphore,
+    /// Limits running and waiting fetches together.
+    pub(crate) admitted_fetches: Arc<Semaphore>,
+    pub(crate) dht_queries: Semaphore,
+    /// Signals that there are local changes to publish.
+    pub(crate) changed: Notify,
+    /// Wakes the maintenance task after a change of leases.
+    pub(crate) maintenance_due: Notify,
+    /// Signals new items in `Tables::ended`.
+    pub(crate) instances_ended: Notify,
+    /// Whether another node was ever known.
+    pub(crate) had_peers: AtomicBool,
+    turn: AtomicUsize,
+}
+
+impl std::fmt::Debug for DiscoveryState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared").field("node", &self.node).finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Tables {
+    pub(crate) registry: Registry,
+    pub(crate) directory: Directory,
+    pub(crate) changes: ChangeSet,
+    pub(crate) dht: DhtNames,
+    pub(crate) watchers: Watchers,
+    pub(crate) running_fetches: HashMap<Arc<str>, RunningFetch>,
+    /// Nodes that have left, oldest first. The DHT still lists them for a while.
+    pub(crate) gone: VecDeque<PeerId>,
+    /// Ended instances that `Discovery::ended` has not returned yet.
+    pub(crate) ended: VecDeque<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) expired: Counter,
+    pub(crate) directory_refused: Counter,
+    pub(crate) asks_answered: Counter,
+    pub(crate) asks_refused: Counter,
+    pub(crate) answers_refused: Counter,
+    pub(crate) dht_failed: Counter,
+}
+
+impl DiscoveryState {
+    pub(crate) fn new(config: DiscoveryConfig, node: PeerId, overlay: Option<Overlay>, metrics: Metrics) -> Self {
+        // A random start keeps requests for a previous incarnation from reaching instances of this one.
+        let registry = Registry::numbering_from(config.limits.clone(), u64::from(rand::random::<u32>()) << 31);
+        let snapshot = ArcSwap::from_pointee(registry.snapshot());
+        let state = Tables {
+            registry,
+            directory: Directory::new(config.directory_entries),
+            changes: ChangeSet::new(),
+            dht: DhtNames::new(config.dht_names),
+            watchers: Watchers::new(config.watchers, config.watch_backlog.max(1)),
+            running_fetches: HashMap::new(),
+            gone: VecDeque::new(),
+            ended: VecDeque::new(),
+        };
+        let names = config.cache_names as u64;
+        let longest = config.cache_ttl.max(config.absent_ttl).max(Duration::from_millis(1));
+        Self {
+            entries: Cache::builder().max_capacity(names).time_to_live(longest).build(),
+            sets: Cache::new(names),
+            returning: Cache::builder().max_capacity(names).time_to_live(config.return_time).build(),
+            revision: AtomicU64::new(0),
+            region: config.region.as_str().into(),
+            fetches: Semaphore::new(config.fetches.min(Semaphore::MAX_PERMITS)),
+            admitted_fetches: Arc::new(Semaphore::new(
+                config.fetches.saturating_mul(1 + WAITING).min(Semaphore::MAX_PERMITS),
+            )),
+            dht_queries: Semaphore::new(config.dht_queries.clamp(1, Semaphore::MAX_PERMITS)),
+            cached: metrics.cache("services"),
+            counts: Counts::default(),
+            state: Mutex::new(state),
+            snapshot,
+            changed: Notify::new(),
+            maintenance_due: Notify::new(),
+            instances_ended: Notify::new(),
+            had_peers: AtomicBool::new(false),
+            turn: AtomicUsize::new(0),
+            config,
+            node,
+            overlay,
+            metrics,
+        }
+    }
+
+    /// A rotating start index, for picking a few of many.
+    pub(crate) fn turn(&self) -> usize {
+        self.turn.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Propagates changed local leases, given as names with their new instance counts.
+    pub(crate) fn local_changed<'a>(&self, state: &mut Tables, changes: impl IntoIterator<Item = (&'a Arc<str>, u32)>) {
+        self.snapshot.store(Arc::new(state.registry.snapshot()));
+        for (name, instances) in changes {
+            state.directory.set_local(name, instances);
+            if state.changes.set(name, instances) {
+                self.changed.notify_one();
+            }
+            state.dht.set(name, instances > 0);
+            self.sets.invalidate(name);
+            self.note_return(state, name);
+            state.watchers.changed(name);
+        }
+        self.next_revision();
+        self.maintenance_due.notify_one();
+    }
+
+    pub(crate) fn ended(&self, state: &mut Tables, ended: &[Ended]) {
+        if !ended.is_empty() {
+            self.note_ended(state, ended.iter().map(|ended| ended.number));
+            self.local_changed(state, ended.iter().map(|ended| (&ended.name, ended.instances)));
+        }
+    }
+
+    /// Queues ended instances. Beyond the node's lease limit the oldest are dropped, since then no task is reading
+    /// them.
+    pub(crate) fn note_ended(&self, state: &mut Tables, numbers: impl IntoIterator<Item = u64>) {
+        state.ended.extend(numbers);
+        let most = self.config.limits.services;
+        let excess = state.ended.len().saturating_sub(most);
+        state.ended.drain(..excess);
+        self.instances_ended.notify_one();
+    }
+
+    /// Propagates a change in the directory's remote counts for `name`.
+    pub(crate) fn remote_changed(&self, state: &mut Tables, name: &Arc<str>) {
+        self.note_return(state, name);
+        self.invalidate(state, name);
+        state.watchers.changed(name);
+    }
+
+    /// Makes the next lookup of `name` fetch again. Lookups that already wait get the running fetch's result.
+    pub(crate) fn invalidate(&self, state: &mut Tables, name: &str) {
+        state.running_fetches.remove(name);
+        self.entries.invalidate(name);
+        self.sets.invalidate(name);
+        self.next_revision();
+    }
+
+    /// Returns the new revision.
+    pub(crate) fn next_revision(&self) -> u64 {
+        self.revision.fetch_add(1, Ordering::AcqRel) + 1
+    }
+
+    /// Starts expecting a restart if the service has no instance left.
+    fn note_return(&self, state: &Tables, name: &Arc<str>) {
+        if state.directory.instances(name) == 0 {
+            self.returning.insert(Arc::clone(name), Instant::now() + self.config.return_time);
+        }
+    }
+
+    /// Starts expecting a restart if the directory lists instances but a fetch found none. The providers are probably
+    /// moving to other nodes, and the directory lags behind.
+    pub(crate) fn note_move(&self, name: &str, found: &RemoteInstances) {
+        if found.is_empty() && self.state.lock().directory.instances(name) > 0 {
+            self.returning.insert(name.into(), Instant::now() + self.config.return_time);
+        }
+    }
+
+    /// Removes all services of another node.
+    pub(crate) fn forget_node(&self, node: PeerId) {
+        {
+            let mut state = self.state.lock();
+            state.gone.retain(|gone| *gone != node);
+            if state.gone.len() >= MAX_GONE {
+                state.gone.pop_front();
+            }
+            state.gone.push_back(node);
+        }
+        loop {
+            let mut state = self.state.lock();
+            let names = state.directory.remove_node(node, BATCH);
+            names.iter().for_each(|name| self.remote_changed(&mut state, name));
+            if names.len() < BATCH {
+                break;
+            }
+        }
+        for (name, cached) in &self.sets {
+            if cached.includes_node(node) {
+                let _state = self.state.lock();
+                self.sets.invalidate(&*name);
+            }
+        }
+        self.next_revision();
+        // Entries found through the DHT are not in the directory.
+        for (name, entry) in &self.entries {
+            if entry.includes_node(node) {
+                let mut state = self.state.lock();
+                state.running_fetches.remove(&*name);
+                self.entries.invalidate(&*name);
+            }
+        }
+    }
+
+    /// Ends the expired leases and returns the next expiry time.
+    pub(crate) fn expire(&self) -> Option<Instant> {
+        loop {
+            let mut state = self.state.lock();
+            let ended = state.registry.expire(Instant::now(), BATCH);
+            self.ended(&mut state, &ended);
+            ended.iter().for_each(|_| self.counts.expired.inc());
+            if ended.len() < BATCH {
+                return state.registry.next_deadline();
+            }
+        }
+    }
+
+    /// Up to `instances_taken` local instances. If there are more, the selection rotates.
+    pub(crate) fn local_instances(&self, name: &str, now: Instant) -> Vec<ServiceInstance> {
+        let snapshot = self.snapshot.load();
+        let Some(service) = snapshot.get(name) else { return Vec::new() };
+        let most = self.config.instances_taken;
+        let start = if service.len() > most { self.turn() } else { 0 };
+        let instances = service.live_from(start, now).take(most);
+        instances
+            .map(|instance| ServiceInstance {
+                name: name.to_owned(),
+                node: self.node,
+                provider: instance.owner.peer,
+                instance: instance.owner.instance,
+                metadata: instance.metadata.to_vec(),
+                ttl_ms: left_ms(instance.expires, now),
+                region: self.config.region.clone(),
+            })
+            .collect()
+    }
+
+    /// Whether there is no other node to ask.
+    pub(crate) fn is_alone(&self) -> bool {
+        let connected = self.overlay.as_ref().is_some_and(|overlay| !overlay.peers().is_empty());
+        if connected {
+            self.had_peers.store(true, Ordering::Relaxed);
+        }
+        !connected && self.state.lock().directory.nodes() == 0
+    }
+
+    /// Whether this node expects peers or has ever had one.
+    pub(crate) fn should_have_peers(&self) -> bool {
+        self.config.expects_peers || self.had_peers.load(Ordering::Relaxed)
+    }
+}
+
+/// Time until `expires`, in milliseconds.
+pub(crate) fn left_ms(expires: Instant, now: Instant) -> u64 {
+    u64::try_from(expires.saturating_duration_since(now).as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,90 @@
+//! The queues of changed names, one per watch.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use hashbrown::{HashMap, HashSet};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    pub(crate) prefix: String,
+    backlog: usize,
+    pub(crate) pending: Mutex<Pending>,
+    pub(crate) wake: Notify,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Pending {
+    pub(crate) order: VecDeque<Arc<str>>,
+    pub(crate) names: HashSet<Arc<str>>,
+    pub(crate) overflow: bool,
+}
+
+impl Watcher {
+    fn changed(&self, name: &Arc<str>) {
+        let mut pending = self.pending.lock();
+        if pending.overflow || pending.names.contains(name) {
+            return;
+        }
+        if pending.names.len() >= self.backlog {
+            *pending = Pending { overflow: true, ..Pending::default() };
+        } else {
+            pending.names.insert(Arc::clone(name));
+            pending.order.push_back(Arc::clone(name));
+        }
+        drop(pending);
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        let pending = self.pending.lock();
+        pending.overflow || !pending.order.is_empty()
+    }
+}
+
+/// All watchers of the node.
+pub(crate) struct Watchers {
+    table: HashMap<u64, Arc<Watcher>>,
+    next: u64,
+    max: usize,
+    backlog: usize,
+}
+
+impl Watchers {
+    pub(crate) fn new(max: usize, backlog: usize) -> Self {
+        Self { table: HashMap::new(), next: 0, max, backlog }
+    }
+
+    /// Returns `None` at the limit of watchers.
+    pub(crate) fn add(&mut self, prefix: &str) -> Option<(u64, Arc<Watcher>)> {
+        if self.table.len() >= self.max {
+            return None;
+        }
+        self.next += 1;
+        let watcher = Arc::new(Watcher {
+            prefix: prefix.to_owned(),
+            backlog: self.backlog,
+            pending: Mutex::default(),
+            wake: Notify::new(),
+        });
+        self.table.insert(self.next, Arc::clone(&watcher));
+        Some((self.next, watcher))
+    }
+
+    pub(crate) fn remove(&mut self, number: u64) {
+        self.table.remove(&number);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    pub(crate) fn changed(&self, name: &Arc<str>) {
+        self.table
+            .values()
+            .filter(|watcher| name.starts_with(&*watcher.prefix))
+            .for_each(|watcher| watcher.changed(name));
+    }
+}

@@ -1,0 +1,4 @@
+//! The choice of a provider.
+
+mod model;
+mod spread;

@@ -1,0 +1,4 @@
+//! Discovery, on one node and between nodes.
+
+mod alone;
+mod overlay;

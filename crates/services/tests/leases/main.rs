@@ -1,0 +1,4 @@
+//! The registry of leases.
+
+mod model;
+mod registry;
