@@ -47,7 +47,7 @@ pub(crate) struct Hub {
     pub(crate) route_cache: CacheCounters,
     pub(crate) interest: InterestFeed,
     pub(crate) suspended: Mutex<Suspended>,
-    /// The local members of queue groups, by the address of their [`ClientState`] and their key.
+    /// The local members of queue groups, by the address of their `ClientState` and their key.
     pub(crate) group_members: Mutex<BTreeMap<(usize, u64), Arc<Subscription>>>,
 }
 
