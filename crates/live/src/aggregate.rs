@@ -10,7 +10,7 @@ use crate::seen::Seen;
 use crate::sources::Sources;
 use crate::windows::Windows;
 
-/// What a frame tells of the node that makes it, beside what came in.
+/// The parts of a frame that come from the local node and not from reports.
 #[derive(Debug, Clone, Default)]
 pub struct Local {
     /// Viewers of the node.
@@ -21,32 +21,32 @@ pub struct Local {
     pub depth: u64,
     /// As in [`Intake::capacity`].
     pub capacity: u64,
-    /// Services of the realm; what is beyond [`crate::frame::MAX_SERVICES`] is cut.
+    /// Services of the realm, truncated to [`crate::frame::MAX_SERVICES`].
     pub services: Vec<Service>,
-    /// Topics of the node; what is beyond [`crate::frame::MAX_TOPICS`] is cut.
+    /// Topics of the node, truncated to [`crate::frame::MAX_TOPICS`].
     pub topics: Vec<Topic>,
 }
 
 /// How near an [`Aggregate`] is to its bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Load {
-    /// Ranges of event numbers that are remembered to know duplicates: at most about twice [`crate::MAX_RANGES`].
+    /// Sequence number ranges stored for duplicate detection: at most about twice [`crate::MAX_RANGES`].
     pub ranges: usize,
     /// How often they were forgotten before two minutes had passed, because there were too many.
     pub forgotten_early: u64,
-    /// Counts of latencies of rows by second.
+    /// Stored latency counts: one per row, bucket and second.
     pub marks: usize,
-    /// How often those of a second were thrown away because there were too many.
+    /// How often one second's latency counts were discarded at their limit.
     pub marks_cut: u64,
-    /// States of nodes that were not taken because there are too many nodes.
+    /// States ignored because the node limit was reached.
     pub states_refused: u64,
 }
 
-/// Puts the events and states of all nodes of a realm together to frames.
+/// Combines the events and states of all nodes into frames.
 ///
-/// One lives as long as its node has viewers: what was emitted before it was made is not missing in it. Whatever it is given,
-/// it keeps at most [`crate::MAX_NODES`] nodes, [`crate::MAX_KEYS`] keys of each dimension, [`crate::MAX_RANGES`] ranges of
-/// event numbers twice, and one minute of counts.
+/// It exists while its node has viewers; earlier events don't count as lost. It holds at most [`crate::MAX_NODES`]
+/// nodes, [`crate::MAX_KEYS`] keys per dimension, twice [`crate::MAX_RANGES`] sequence number ranges, and one minute of
+/// counts.
 #[derive(Debug)]
 pub struct Aggregate {
     node: String,
@@ -62,7 +62,7 @@ pub struct Aggregate {
 }
 
 impl Aggregate {
-    /// An empty one, of this node and realm.
+    /// An empty aggregate for the viewers of `node`.
     pub fn new(node: PeerId, realm: &str, now: Instant) -> Self {
         Self {
             node: node.to_string(),
@@ -78,7 +78,7 @@ impl Aggregate {
         }
     }
 
-    /// Takes the events that a node of the realm has sent. What has come before is counted as a duplicate and nowhere else.
+    /// Adds a node's events. An event seen before only increments the duplicate count.
     pub fn take(&mut self, from: PeerId, batch: &Batch, now: Instant) {
         let Some(source) = self.sources.batch(from, batch, now) else { return };
         if batch.events.is_empty() {
@@ -101,13 +101,13 @@ impl Aggregate {
         source.received(batch.epoch, fresh);
     }
 
-    /// Takes the state that a node of the realm has sent.
+    /// Updates a node's state.
     pub fn state(&mut self, from: PeerId, state: State, now: Instant) {
         self.sources.state(from, state.epoch, state.emitted, now);
         self.nodes.state(from, state, now);
     }
 
-    /// Takes what came with the last [state](Self::state) of a node; from one that tells nothing of it, an empty one.
+    /// Sets the usage that came with a node's last [state](Self::state). Older releases send an empty one.
     pub fn usage(&mut self, from: PeerId, usage: Usage) {
         self.nodes.usage(from, usage);
     }
@@ -117,12 +117,12 @@ impl Aggregate {
         self.nodes.set_name(node, name);
     }
 
-    /// The realm holds a node dead: it is shown as lost until it tells how it is again.
+    /// Marks a node that the membership declared dead as lost, until it sends another state.
     pub fn gone(&mut self, peer: PeerId, now: Instant) {
         self.nodes.gone(peer, now);
     }
 
-    /// The realm as it is `now`. The sample has what came since the frame before, so there is one frame for all viewers.
+    /// Builds the current frame. This advances the event sample, so call it once for all viewers.
     pub fn frame(&mut self, local: &Local, now: Instant, wall_ms: u64) -> Frame {
         Frame {
             v: FRAME_VERSION,
@@ -139,7 +139,7 @@ impl Aggregate {
         }
     }
 
-    /// What has come in so far, without what only [`Local`] knows.
+    /// The intake counters, except those supplied by [`Local`].
     pub fn intake(&self) -> Intake {
         let Self { events, messages, duplicates, .. } = *self;
         Intake { events, messages, duplicates, dropped: self.sources.lost(), ..Intake::default() }

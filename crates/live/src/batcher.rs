@@ -7,23 +7,23 @@ use sinew_wire::live::{Batch, Event, Kind, MAX_BATCH_BYTES, MAX_EVENTS, Outcome}
 pub struct Routed<'a> {
     /// As in [`Event::at_ms`].
     pub at_ms: u64,
-    /// What it was.
+    /// Publish or call.
     pub kind: Kind,
     /// The topic or procedure: a valid name.
     pub name: &'a str,
-    /// Who answered the call.
+    /// The node that answered the call.
     pub provider: Option<PeerId>,
     /// Messages of the run; 1 for a call.
     pub messages: u32,
     /// Other nodes that it went to.
     pub nodes: u16,
-    /// What became of it.
+    /// The result.
     pub outcome: Outcome,
     /// Microseconds from request to result, where there is one.
     pub latency_us: Option<u32>,
 }
 
-/// Puts events together to batches within their bounds, with each name once.
+/// Packs events into size-limited batches, storing each name once per batch.
 ///
 /// ```
 /// use sinew_live::{Batcher, Ring, Routed};
@@ -55,8 +55,7 @@ pub struct Batcher {
 }
 
 impl Batcher {
-    /// For the events of one [`crate::Taken`], which also tells `dropped`, of the node that started at `epoch` and has
-    /// this region label.
+    /// A batcher for the events of one [`crate::Taken`], which also supplies `dropped`.
     pub fn new(epoch: u64, region: &str, dropped: u64) -> Self {
         let region = region.to_owned();
         let (names, peers) = (HashMap::new(), HashMap::new());
@@ -64,7 +63,7 @@ impl Batcher {
         Self { epoch, bytes: Batch::empty_bytes(&region), region, dropped, open, names, peers }
     }
 
-    /// Adds an event, the numbers ascending. Returns the batch before it, if that has no room for it.
+    /// Adds an event; `seq` must increase. If the open batch is full, returns it and starts a new one.
     #[must_use]
     pub fn push(&mut self, seq: u64, event: &Routed<'_>) -> Option<Batch> {
         let most = Batch::EVENT_BYTES + Batch::name_bytes(event.name) + PeerId::LEN;

@@ -1,4 +1,4 @@
-//! What viewers get: one [`Frame`] each half second, as JSON.
+//! The JSON that viewers receive: one [`Frame`] every half second.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ pub use sinew_wire::live::{Kind, Totals};
 /// Version of the frame's layout: [`Frame::v`].
 pub const FRAME_VERSION: u32 = 1;
 
-/// Rows of one dimension of a window, but for the one of all others.
+/// Maximum rows per dimension of a window, not counting [`OTHER`].
 pub const MAX_ROWS: usize = 20;
 
-/// Most services in a frame.
+/// Maximum services in a frame.
 pub const MAX_SERVICES: usize = 50;
 
-/// Most topics in a frame.
+/// Maximum topics in a frame.
 pub const MAX_TOPICS: usize = 50;
 
-/// Most events in the sample.
+/// Maximum events in the sample.
 pub const MAX_SAMPLE: usize = 50;
 
-/// Key of the row of all others.
+/// Key of the row that sums all keys without a row of their own.
 pub const OTHER: &str = "(other)";
 
 /// The realm at one moment, as one node sees it.
@@ -36,36 +36,36 @@ pub struct Frame {
     pub realm: String,
     /// Viewers of this node.
     pub viewers: u32,
-    /// What has come in since the first viewer came.
+    /// Counters of received reports.
     pub intake: Intake,
     /// Sums over the last whole seconds.
     pub windows: Windows,
-    /// Every node heard of, by its id.
+    /// The nodes that have reported, sorted by id.
     pub nodes: Vec<Node>,
     /// Services of the realm.
     pub services: Vec<Service>,
     /// Topics that clients of this node publish on.
     pub topics: Vec<Topic>,
-    /// Some of the last events, newest last. The next frame may have some of them again.
+    /// A sample of recent events, newest last. Consecutive frames may overlap.
     pub sample: Vec<Sample>,
 }
 
-/// What has come in since the first viewer of the node came.
+/// Counters of the reports received since the node's first viewer connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Intake {
     /// Events, each counted once.
     pub events: u64,
     /// Messages of these events.
     pub messages: u64,
-    /// Events that came again.
+    /// Events received more than once.
     pub duplicates: u64,
-    /// Events that were to come and did not: dropped by the ring of their node, or on the way.
+    /// Events lost in their node's ring buffer or in transit.
     pub dropped: u64,
-    /// Batches and states that no node of the realm has published, or none that can be read.
+    /// Reports that were malformed or did not come from the node they named.
     pub forged: u64,
-    /// Batches that wait to be taken.
+    /// Queued batches.
     pub depth: u64,
-    /// Batches that may wait.
+    /// Capacity of that queue.
     pub capacity: u64,
 }
 
@@ -86,7 +86,7 @@ pub struct Windows {
 /// Sums over some seconds.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Window {
-    /// Seconds really covered: fewer after the first viewer came.
+    /// Seconds covered. Less than the window's length just after the first viewer connects.
     pub secs: u32,
     /// Events: runs published and calls ended.
     pub events: u64,
@@ -96,19 +96,19 @@ pub struct Window {
     pub publishes: u64,
     /// Calls ended.
     pub calls: u64,
-    /// Events without success.
+    /// Failed events.
     pub failed: u64,
-    /// Share of the events with success, 0 to 1; none without events.
+    /// Share of successful events, 0 to 1; `None` without events.
     pub success: Option<f64>,
     /// Events per second.
     pub rate: f64,
     /// Messages per second.
     pub message_rate: f64,
-    /// Latency that half of those that have one do not pass, in microseconds.
+    /// Median latency of calls and acknowledged publishes, in microseconds.
     pub p50_us: Option<u32>,
-    /// The same of 95 %.
+    /// The 95th percentile.
     pub p95_us: Option<u32>,
-    /// The same of 99 %.
+    /// The 99th percentile.
     pub p99_us: Option<u32>,
     /// The longest latency.
     pub max_us: Option<u32>,
@@ -116,24 +116,24 @@ pub struct Window {
     pub by_region: Vec<Row>,
     /// By the node that routed it.
     pub by_node: Vec<Row>,
-    /// Of publishes, by topic.
+    /// Publishes by topic.
     pub by_topic: Vec<Row>,
-    /// Of calls, by procedure.
+    /// Calls by procedure.
     pub by_procedure: Vec<Row>,
-    /// Of calls that somebody answered, by who did.
+    /// Answered calls by the provider's node.
     pub by_provider: Vec<Row>,
 }
 
-/// The part of a window that has something in common.
+/// The events of a window that share a key.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Row {
-    /// What they have in common, or [`OTHER`].
+    /// The region, node, topic, procedure or provider, or [`OTHER`].
     pub key: String,
     /// Events.
     pub events: u64,
     /// Messages of these events.
     pub messages: u64,
-    /// Events without success.
+    /// Failed events.
     pub failed: u64,
     /// Events per second.
     pub rate: f64,
@@ -145,16 +145,16 @@ pub struct Row {
     pub p99_us: Option<u32>,
 }
 
-/// Whether a node is there.
+/// A node's status in the live view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// It tells how it is.
+    /// It is reporting.
     #[default]
     Up,
-    /// It has told nothing for two seconds, or the realm holds it dead.
+    /// It has not reported for two seconds, or the membership declared it dead.
     Lost,
-    /// It said that it ends.
+    /// It is draining.
     Leaving,
 }
 
@@ -167,15 +167,15 @@ pub struct Node {
     pub name: Option<String>,
     /// Its region label; may be empty.
     pub region: String,
-    /// Whether it is there.
+    /// Its status.
     pub state: NodeState,
-    /// Milliseconds since it last told how it is.
+    /// Milliseconds since its last report.
     pub heard_ms: u64,
-    /// Seconds that it had run then.
+    /// Its uptime at that report, in seconds.
     pub uptime_s: u64,
     /// It was ready for clients.
     pub ready: bool,
-    /// The checks that said it was not.
+    /// Its failing health checks.
     pub failing: Vec<String>,
     /// Clients connected.
     pub clients: u32,
@@ -183,16 +183,16 @@ pub struct Node {
     pub subscriptions: u32,
     /// Resident memory of its process, in bytes.
     pub memory: u64,
-    /// What may make it slow.
+    /// Its resource usage.
     #[serde(default)]
     pub usage: Usage,
-    /// Its counters per second, between the last two times it told them.
+    /// Its rates per second, between its last two reports.
     pub rates: Rates,
     /// Its counters.
     pub totals: Totals,
     /// How long deliveries took in the last ten seconds; none without deliveries.
     pub deliver_us: Option<Deliver>,
-    /// Deliveries that did not happen since it started, by reason.
+    /// Deliveries dropped since it started, by reason.
     pub dropped: BTreeMap<String, u64>,
     /// Its queues.
     pub queues: Vec<Queue>,
@@ -202,11 +202,11 @@ pub struct Node {
     pub links: Vec<Link>,
 }
 
-/// What may make a node slow, over the last ten seconds. A node of an earlier release tells none of it.
+/// A node's resource usage over the last ten seconds. Older releases don't report it.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Usage {
-    /// Processors that its process used: one and a half are 1.5.
+    /// Processors that its process used; may be fractional.
     pub cpu: Option<f64>,
     /// Threads that were ready to run and had no processor, on average.
     pub cpu_wait: Option<f64>,
@@ -241,13 +241,12 @@ pub struct Rates {
     pub bytes_out: f64,
 }
 
-/// How long deliveries took, in microseconds. Interpolated between the bounds of a histogram with three buckets to the
-/// decade.
+/// Delivery times in microseconds, interpolated from a histogram with three buckets per decade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Deliver {
-    /// Half of them took at most this.
+    /// The median.
     pub p50: u64,
-    /// 99 % of them took at most this.
+    /// The 99th percentile.
     pub p99: u64,
 }
 
@@ -267,9 +266,9 @@ pub struct Queue {
 pub struct Slow {
     /// The client's session on the node.
     pub client: String,
-    /// Who it is.
+    /// The client's id.
     pub peer: String,
-    /// Its name for people; may be empty.
+    /// The client's name; may be empty.
     pub name: String,
     /// What it subscribed to.
     pub pattern: String,
@@ -286,7 +285,7 @@ pub struct Slow {
 pub struct Link {
     /// The other node.
     pub to: String,
-    /// What it runs over.
+    /// Its transport.
     pub path: String,
     /// Round trip in microseconds, where it was measured.
     pub rtt_us: Option<u32>,
@@ -301,9 +300,9 @@ pub struct Link {
 pub struct Service {
     /// Its name.
     pub name: String,
-    /// Who provides it.
+    /// Number of instances.
     pub instances: u64,
-    /// Nodes with at least one of them.
+    /// Nodes with at least one instance.
     pub nodes: u64,
 }
 
@@ -316,16 +315,16 @@ pub struct Topic {
     pub matched: u64,
     /// Messages published on it.
     pub published: u64,
-    /// Those of them that matched nobody.
+    /// How many of those matched no subscription.
     pub unheard: u64,
 }
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
-    /// The node and the number of the event there, with a slash between them.
+    /// `NODE/SEQUENCE`.
     pub id: String,
-    /// When, by the clock of that node, in milliseconds since 1970.
+    /// The routing node's Unix time in milliseconds.
     pub time_ms: u64,
     /// The node that routed it.
     pub node: String,
@@ -340,7 +339,7 @@ pub struct Sample {
     pub messages: u32,
     /// Other nodes that it went to.
     pub nodes: u16,
-    /// Who answered the call.
+    /// The node that answered the call.
     pub provider: Option<String>,
     /// `ok`, `unheard`, `dropped`, or how the call failed ([`sinew_wire::live::Outcome::as_str`]).
     pub outcome: String,
@@ -348,7 +347,7 @@ pub struct Sample {
     pub latency_us: Option<u32>,
 }
 
-/// A [`Kind`] in words: on the wire it is a number.
+/// Serializes a [`Kind`] as a word instead of its wire number.
 mod kind {
     use serde::{Deserialize, Deserializer, Serializer, de};
     use sinew_wire::live::Kind;

@@ -1,8 +1,8 @@
-//! What a realm does, as one picture: routing events and states of nodes in, frames for viewers out.
+//! Aggregates the routing events and states of a realm's nodes into frames for the live view.
 //!
-//! Each node puts what it routes into a [`Ring`] while somebody looks, and sends it as batches ([`Batcher`]). A node with
-//! viewers puts the batches and states of all nodes together in one [`Aggregate`], and shows its viewers a [`Frame`] each
-//! half second.
+//! While the realm has viewers, each node records routing events in a [`Ring`] and sends them in batches ([`Batcher`]).
+//! A node with viewers feeds all nodes' batches and states to an [`Aggregate`], which produces a [`Frame`] every half
+//! second.
 //!
 //! This crate is pure: time comes in as an argument. Everything in it is bounded, whatever the nodes send.
 

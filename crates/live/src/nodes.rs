@@ -7,25 +7,25 @@ use sinew_wire::live::{DELIVER_BOUNDS_US, DELIVER_BUCKETS, LinkState, State, Tot
 
 use crate::frame::{self, NodeState};
 
-/// Most nodes that are kept count of. The states of more are counted and not shown.
+/// Maximum nodes tracked. States from further nodes are counted and ignored.
 pub const MAX_NODES: usize = 1000;
 
-/// A node that has told nothing for longer is lost.
+/// A node that has not reported for this long is lost.
 const LOST_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a lost node is listed.
 const LISTED: Duration = Duration::from_secs(60);
 
-/// How long one is listed that said it ends.
+/// How long a draining node is listed after its last report.
 const LEAVES: Duration = Duration::from_secs(2);
 
-/// Time over which deliveries are looked at, in milliseconds.
+/// Window of the delivery time percentiles, in milliseconds.
 const DELIVER_MS: u64 = 10_000;
 
-/// States that are remembered for it: at two a second, with some to spare.
+/// Maximum histograms kept for that window: two per second, plus a margin.
 const HISTORY: usize = 32;
 
-/// The nodes of the realm by what they told last.
+/// The last reported state of each node.
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
     nodes: HashMap<PeerId, Known>,
@@ -37,15 +37,15 @@ struct Known {
     text: String,
     name: Option<String>,
     heard: Instant,
-    /// When the realm held it dead, after it was heard.
+    /// When the membership declared it dead, if it has not reported since.
     gone: Option<Instant>,
     state: State,
     usage: Usage,
-    /// The state before: when it was, and the counters.
+    /// The counters of the previous state, for rates.
     before: Option<Before>,
-    /// The life before: what still comes of it is late.
+    /// Epoch of the previous incarnation, whose late reports are ignored.
     former: Option<u64>,
-    /// How long deliveries took, as counted at each of the last states, oldest first.
+    /// Uptime and delivery histogram of recent states, oldest first.
     delivered: VecDeque<(u64, Vec<u64>)>,
 }
 
@@ -89,7 +89,7 @@ impl Nodes {
         }
     }
 
-    /// All nodes by their id, without those that are no longer listed.
+    /// Removes expired nodes and returns the rest, sorted by id.
     pub(crate) fn frame(&mut self, now: Instant) -> Vec<frame::Node> {
         self.sweep(now);
         let mut nodes: Vec<_> = self.nodes.values().map(|known| known.shown(now)).collect();
@@ -110,7 +110,7 @@ impl Nodes {
         });
     }
 
-    /// Forgets the node that is lost for the longest time. False if all are there.
+    /// Removes the node that has been lost the longest. Returns false if all are up.
     fn evict_lost(&mut self, now: Instant) -> bool {
         let lost = self.nodes.iter().filter_map(|(peer, known)| match known.stands(now) {
             (NodeState::Up, _) => None,
@@ -138,7 +138,7 @@ impl Known {
 
     fn update(&mut self, state: State, now: Instant) {
         let same_life = state.epoch == self.state.epoch;
-        // A farewell may be of the same millisecond as the state before it.
+        // The `leaving` state may have the same timestamp as the state before it.
         let order = |state: &State| (state.uptime_ms, state.leaving);
         let late = if same_life { order(&state) <= order(&self.state) } else { self.former == Some(state.epoch) };
         if late {
@@ -161,7 +161,7 @@ impl Known {
         }
     }
 
-    /// Whether it is there, and for how long it has not been.
+    /// The node's status, and how long it has been lost or silent while leaving.
     fn stands(&self, now: Instant) -> (NodeState, Duration) {
         let quiet = now.saturating_duration_since(self.heard);
         let dead = self.gone.map(|at| now.saturating_duration_since(at));
@@ -243,8 +243,8 @@ impl Known {
     }
 }
 
-/// The quantile of a histogram with the bounds of deliveries, each bucket's values spread evenly; of the open one, its lower
-/// bound. None without values.
+/// A quantile of a histogram over [`DELIVER_BOUNDS_US`], interpolated linearly within its bucket. The last bucket
+/// yields its lower bound. `None` if the histogram is empty.
 fn histogram_quantile(counts: &[u64], share: f64) -> Option<u64> {
     let total = counts.iter().copied().fold(0, u64::saturating_add);
     let rank = (share * total as f64).ceil().max(1.0);

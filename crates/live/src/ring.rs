@@ -1,8 +1,8 @@
 use std::collections::VecDeque;
 
-/// A bounded buffer that lets go of the oldest for the newest, and counts exactly.
+/// A ring buffer that drops its oldest item when full and counts the drops.
 ///
-/// Each item has a number: how many were pushed before it.
+/// Items are numbered from 0 in the order they are pushed.
 ///
 /// ```
 /// use sinew_live::Ring;
@@ -21,24 +21,24 @@ pub struct Ring<T> {
     dropped: u64,
 }
 
-/// What was in a [`Ring`].
+/// The contents taken from a [`Ring`].
 #[derive(Debug)]
 pub struct Taken<T> {
     /// The items, oldest first.
     pub items: VecDeque<T>,
-    /// Items pushed since the ring was made, with these.
+    /// Items pushed since the ring was created, including these.
     pub emitted: u64,
     /// Items dropped since the ring was made.
     pub dropped: u64,
 }
 
 impl<T> Ring<T> {
-    /// A ring of at most `capacity` items, at least one. Allocates with the first push, and as many are in it.
+    /// A ring for `capacity` items, at least one. Memory is allocated as it fills.
     pub fn new(capacity: usize) -> Self {
         Self { items: VecDeque::new(), capacity: capacity.max(1), emitted: 0, dropped: 0 }
     }
 
-    /// Appends an item; the oldest goes if there is no room. Constant time.
+    /// Appends an item, dropping the oldest if full. Constant time.
     pub fn push(&mut self, item: T) {
         if self.items.len() >= self.capacity {
             self.items.pop_front();
@@ -73,7 +73,7 @@ impl<T> Ring<T> {
         self.emitted
     }
 
-    /// Items dropped so far, each because a newer one needed its place.
+    /// Items dropped so far because the ring was full.
     pub const fn dropped(&self) -> u64 {
         self.dropped
     }

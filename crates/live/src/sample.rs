@@ -6,23 +6,22 @@ use sinew_wire::live::{Batch, Event};
 
 use crate::frame::{self, MAX_SAMPLE};
 
-/// The last events, or of more than fifty in one frame's time as many of them, each with the same chance
-/// (Vitter's algorithm R).
+/// Keeps the last fifty events. If more arrive between two frames, it samples them uniformly (Vitter's algorithm R).
 #[derive(Debug)]
 pub(crate) struct Sampler {
-    /// Of frames before.
+    /// Events from earlier frames.
     last: VecDeque<Kept>,
-    /// Since the last frame.
+    /// Events sampled since the last frame.
     new: Vec<Kept>,
     /// Events since the last frame.
     seen: u64,
-    /// State of a generator of the xorshift family (Marsaglia): the same events make the same sample.
+    /// State of an xorshift generator (Marsaglia). The fixed seed makes sampling deterministic.
     chance: u64,
 }
 
 #[derive(Debug, Clone)]
 struct Kept {
-    /// Events before it since the last frame.
+    /// Arrival index since the last frame.
     order: u64,
     node: Arc<str>,
     region: String,
@@ -63,7 +62,7 @@ impl Sampler {
         self.last.iter().map(Kept::shown).collect()
     }
 
-    /// A number below `n`, or a large one if that does not fit.
+    /// A pseudo-random number below `n`.
     fn draw(&mut self, n: u64) -> u64 {
         self.chance ^= self.chance << 13;
         self.chance ^= self.chance >> 7;

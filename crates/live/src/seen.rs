@@ -7,22 +7,22 @@ use sinew_wire::PeerId;
 /// How long an event is remembered at least, unless there are more ranges than [`MAX_RANGES`]: two minutes.
 pub const REMEMBERED: Duration = Duration::from_secs(120);
 
-/// Most ranges of event numbers in a generation before it ends early.
+/// A generation is rotated early when it holds this many ranges.
 ///
-/// What comes in order is one range for each node. With a gap behind each event, which no ring makes, this is twelve
-/// seconds of 21,000 events/s.
+/// Events that arrive in order need one range per node. In the worst case, a gap after every event, the limit lasts
+/// twelve seconds at 21,000 events/s.
 pub const MAX_RANGES: usize = 1 << 18;
 
-/// One life of a node: events are numbered in it.
+/// A node and its epoch: the scope of sequence numbers.
 pub(crate) type Source = (PeerId, u64);
 
-/// Which events have come, in two generations: when the younger one is two minutes old it becomes the elder one, and what
-/// that was is forgotten. An event is remembered for two to four minutes.
+/// The set of received events, for duplicate detection. It has two generations that rotate every two minutes, so an
+/// event is remembered for two to four minutes.
 #[derive(Debug)]
 pub(crate) struct Seen {
     young: HashMap<Source, Ranges>,
     old: HashMap<Source, Ranges>,
-    /// Ranges in the younger one, and one more for each source.
+    /// Ranges in the young generation, plus one per source.
     ranges: usize,
     since: Instant,
     early: u64,
@@ -33,7 +33,7 @@ impl Seen {
         Self { young: HashMap::new(), old: HashMap::new(), ranges: 0, since: now, early: 0 }
     }
 
-    /// To mark events of one source, at most as many as a batch has: by so many the bound may be passed.
+    /// A marker for one batch. The limit is checked only here, so it can be exceeded by one batch's events.
     pub(crate) fn of(&mut self, source: Source, now: Instant) -> Marker<'_> {
         let aged = now.saturating_duration_since(self.since) >= REMEMBERED;
         let full = self.ranges >= MAX_RANGES;
@@ -70,7 +70,7 @@ pub(crate) struct Marker<'a> {
 }
 
 impl Marker<'_> {
-    /// Whether the event has not come before, as far as it is remembered. It has now.
+    /// Records an event. Returns false for a duplicate.
     pub(crate) fn fresh(&mut self, seq: u64) -> bool {
         if self.old.is_some_and(|old| old.contains(seq)) || self.young.contains(seq) {
             return false;
@@ -83,7 +83,7 @@ impl Marker<'_> {
 /// A set of numbers as ranges.
 #[derive(Debug, Default)]
 struct Ranges {
-    /// The one that was added to last: first and last number.
+    /// The most recently extended range, inclusive.
     hot: Option<(u64, u64)>,
     /// The others: first number to last number.
     cold: BTreeMap<u64, u64>,
@@ -112,7 +112,7 @@ impl Ranges {
         if let Some((first, last)) = self.hot {
             self.cold.insert(first, last);
         }
-        // The range that ends right before it goes on, so that a gap that fills up late leaves two ranges and no more.
+        // Extend the preceding range if it is adjacent, so that a gap filled late adds no further ranges.
         let before = self.cold.range(..seq).next_back().map(|(first, last)| (*first, *last));
         match before {
             Some((first, last)) if last.checked_add(1) == Some(seq) => {

@@ -1,12 +1,11 @@
 /// Counts of values in log-linear buckets, from which quantiles are read.
 ///
-/// Values below `2^(BITS + 1)` have a bucket each; above, each power of two is cut into `2^BITS` buckets of the same width,
-/// as HdrHistogram does it (Tene): a bucket is 0.05 % of its values wide at 11 bits, 0.4 % at 8 bits. Inside a bucket, and
-/// between the least and the greatest value, values are taken to be spread evenly. The rank of a quantile is off by what
-/// that is wrong about in one bucket, and of the greatest not at all: far less than 1 % for latencies spread over ten buckets or more, that is for any above
-/// a few microseconds' spread below 4 ms at 11 bits, and for 1 % of themselves above.
+/// Values below `2^(BITS + 1)` have a bucket each. Above that, each power of two is split into `2^BITS` equal buckets,
+/// as in HdrHistogram (Tene): the relative width is 0.05 % at 11 bits and 0.4 % at 8 bits. Quantiles are interpolated
+/// linearly within a bucket; the maximum is exact. The rank error is far below 1 % if the values span at least ten
+/// buckets. At 11 bits that takes a spread of a few microseconds below 4 ms, and of 1 % above.
 ///
-/// Sketches are added to each other and taken from each other exactly.
+/// Adding and subtracting sketches is exact.
 ///
 /// ```
 /// use sinew_live::Sketch;
@@ -17,16 +16,16 @@
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct Sketch<const BITS: u32> {
-    /// As long as the highest bucket that was ever used.
+    /// Grows to cover the highest bucket used.
     counts: Vec<u32>,
     total: u64,
-    /// No bucket below this one counts anything.
+    /// All buckets below this index are empty.
     lowest: usize,
-    /// Nor this one, nor those above.
+    /// All buckets from this index on are empty.
     end: usize,
 }
 
-/// What a [`Sketch`] counted, without what it didn't: buckets ascending, with how often each was hit.
+/// The non-empty buckets of a [`Sketch`] with their counts, in ascending order.
 #[derive(Debug, Clone, Default)]
 pub struct Packed(Box<[(u16, u32)]>);
 
@@ -37,14 +36,14 @@ pub(crate) const fn bucket<const BITS: u32>(value: u32) -> u16 {
     ((shift << BITS) + (value >> shift)) as u16
 }
 
-/// The least value of a bucket and how many there are.
+/// A bucket's lowest value and its width.
 const fn values<const BITS: u32>(bucket: usize) -> (u64, u64) {
     let shift = (bucket >> BITS).saturating_sub(1);
     (((bucket - (shift << BITS)) as u64) << shift, 1 << shift)
 }
 
 impl<const BITS: u32> Sketch<BITS> {
-    /// Buckets there are.
+    /// Number of buckets.
     const BUCKETS: usize = (33 - BITS as usize) << BITS;
 
     /// Counts a value.
@@ -57,7 +56,7 @@ impl<const BITS: u32> Sketch<BITS> {
         self.total
     }
 
-    /// Counts `n` values of one bucket. A bucket that there is not is ignored, and one that overflows stays full.
+    /// Adds `n` to a bucket, saturating. Ignores a bucket that is out of range.
     pub(crate) fn add_bucket(&mut self, bucket: u16, n: u32) {
         let place = usize::from(bucket);
         if place >= self.counts.len() {
@@ -76,7 +75,7 @@ impl<const BITS: u32> Sketch<BITS> {
         self.total += u64::from(n);
     }
 
-    /// Uncounts `n` values of one bucket, or as many as it has.
+    /// Subtracts `n` from a bucket, saturating.
     pub(crate) fn subtract_bucket(&mut self, bucket: u16, n: u32) {
         if let Some(count) = self.counts.get_mut(usize::from(bucket)) {
             let n = n.min(*count);
@@ -85,12 +84,12 @@ impl<const BITS: u32> Sketch<BITS> {
         }
     }
 
-    /// Counts what the other one counted.
+    /// Adds another sketch's counts.
     pub fn add(&mut self, other: &Packed) {
         other.0.iter().for_each(|(bucket, n)| self.add_bucket(*bucket, *n));
     }
 
-    /// Uncounts what the other one counted, which was added before.
+    /// Subtracts counts that were added earlier.
     pub fn subtract(&mut self, other: &Packed) {
         other.0.iter().for_each(|(bucket, n)| self.subtract_bucket(*bucket, *n));
     }
@@ -100,7 +99,7 @@ impl<const BITS: u32> Sketch<BITS> {
         Packed(self.used().map(|(place, n)| (place as u16, n)).collect())
     }
 
-    /// Uncounts everything and keeps the memory.
+    /// Resets all counts and keeps the allocation.
     pub fn clear(&mut self) {
         if let Some(used) = self.counts.get_mut(self.lowest..self.end) {
             used.fill(0);
@@ -108,8 +107,7 @@ impl<const BITS: u32> Sketch<BITS> {
         (self.total, self.lowest, self.end) = (0, 0, 0);
     }
 
-    /// For each of the shares `at`, which ascend from 0 to 1, the least value that this share of the values does not pass.
-    /// None when nothing is counted.
+    /// The quantiles `at`, which must be ascending and between 0 and 1. `None` if the sketch is empty.
     ///
     /// `least` and `most` are the least and the greatest value counted, or bounds of them.
     pub fn quantiles<const N: usize>(&self, at: [f64; N], least: u32, most: u32) -> Option<[u32; N]> {
@@ -145,7 +143,7 @@ fn last<const BITS: u32>(bucket: usize) -> u32 {
     u32::try_from(first + width - 1).unwrap_or(u32::MAX)
 }
 
-/// The value at this place among the `n` of a bucket, which are spread evenly over the values that it and the bounds have.
+/// Interpolates the value of rank `place` among a bucket's `n` values, within the known minimum and maximum.
 fn within<const BITS: u32>(bucket: usize, place: f64, n: f64, (least, most): (u32, u32)) -> u32 {
     let (first, width) = values::<BITS>(bucket);
     let low = first.max(least.into());
@@ -210,7 +208,7 @@ mod tests {
                 }
                 Latencies::Narrow(from, width) => from + width * self.uniform(),
             };
-            // Cut off, not pressed together: as many of one value as there would be at the end are not spread in their bucket.
+            // Redraw instead of clamping, which would pile up equal values and break the even spread within a bucket.
             if value > 6e7 { self.draw(latencies) } else { value.max(1.0) as u32 }
         }
     }

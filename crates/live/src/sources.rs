@@ -7,47 +7,47 @@ use sinew_wire::live::Batch;
 
 use crate::nodes::MAX_NODES;
 
-/// How long a node that sends nothing is kept count of: longer than it is listed.
+/// How long a silent node is tracked. Longer than it stays listed.
 const KEPT: Duration = Duration::from_secs(300);
 
-/// What each node has emitted, and what of it has come.
+/// Counts lost events by comparing what each node emitted with what arrived.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
     sources: HashMap<PeerId, Source>,
-    /// Lost of lives that are no longer kept count of, and events of nodes beyond the bound.
+    /// Lost events of incarnations no longer tracked, plus events of nodes over the limit.
     settled: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// The node's id as text, which takes longer to make than all else that is done for an event.
+    /// The node's id as a string, cached because formatting it costs more than processing an event.
     pub(crate) text: Arc<str>,
-    /// The life that it is in, and the one before: batches of it may still be on their way.
+    /// The current incarnation and the previous one, whose batches may still be in transit.
     lives: [Option<Life>; 2],
     heard: Instant,
 }
 
-/// A node from its start to its end.
+/// Event counts of one run of a node's process.
 #[derive(Debug)]
 struct Life {
     epoch: u64,
-    /// The first event that is to come.
+    /// Sequence number of the first expected event.
     base: u64,
-    /// The one after the last that was emitted.
+    /// One past the last emitted sequence number.
     top: u64,
-    /// Those that have come.
+    /// Events received.
     received: u64,
 }
 
 impl Sources {
-    /// Notes a batch of a node. None if there are too many nodes.
+    /// Records a node's batch. `None` if the node limit is reached.
     pub(crate) fn batch(&mut self, from: PeerId, batch: &Batch, now: Instant) -> Option<&mut Source> {
         if !self.admit(from, now) {
             self.settled = self.settled.saturating_add(batch.events.len() as u64);
             return None;
         }
         let least = batch.events.iter().map(|event| event.seq).min().unwrap_or(batch.emitted);
-        // The first batch of a node tells what its ring dropped before it: somebody was to get that.
+        // Events that a node dropped before its very first batch count as lost too.
         let first_ever = batch.emitted.checked_sub(batch.dropped) == Some(batch.events.len() as u64);
         let base = if first_ever { 0 } else { least };
         let source = self.sources.get_mut(&from)?;
@@ -59,7 +59,7 @@ impl Sources {
         Some(source)
     }
 
-    /// Notes how many events a node says to have emitted: none of them is still to be sent.
+    /// Records how many events a node has sent or dropped, according to its state.
     pub(crate) fn state(&mut self, from: PeerId, epoch: u64, emitted: u64, now: Instant) {
         if self.admit(from, now)
             && let Some(source) = self.sources.get_mut(&from)
@@ -71,7 +71,7 @@ impl Sources {
         }
     }
 
-    /// Events that were to come and have not, so far.
+    /// Expected events that have not arrived so far.
     pub(crate) fn lost(&self) -> u64 {
         let open = self.sources.values().flat_map(|source| source.lives.iter().flatten()).map(Life::lost);
         open.fold(self.settled, u64::saturating_add)
@@ -101,15 +101,15 @@ impl Sources {
 }
 
 impl Source {
-    /// Counts events of the life that came as new ones.
+    /// Counts newly received events of an incarnation.
     pub(crate) fn received(&mut self, epoch: u64, events: u64) {
         if let Some(life) = self.lives.iter_mut().flatten().find(|life| life.epoch == epoch) {
             life.received = life.received.saturating_add(events);
         }
     }
 
-    /// The life of this epoch, which begins with the event `base` if it is new. Then the last but one ends, and what was
-    /// lost of it is the second value.
+    /// Finds the incarnation of `epoch`, or starts one at sequence number `base`, evicting the oldest. Also returns the
+    /// evicted one's lost events.
     fn life(&mut self, epoch: u64, base: u64) -> (&mut Life, u64) {
         let [now, before] = &mut self.lives;
         if before.as_ref().is_some_and(|life| life.epoch == epoch)

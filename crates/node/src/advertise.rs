@@ -2,10 +2,10 @@ use std::net::IpAddr;
 
 use sinew_link::Address;
 
-/// Where the other nodes reach the client listeners: what the configuration says, or else the listeners themselves, with the
-/// addresses of the interfaces, as the overlay found them, in the place of `0.0.0.0` and `[::]`.
+/// The client addresses to advertise to other nodes: the configured ones, or else the listeners, with `0.0.0.0` and
+/// `[::]` replaced by the interface addresses that the overlay found.
 ///
-/// Unix sockets are not for other nodes, and a loopback address is only told when there is no other.
+/// Unix sockets are never advertised, and loopback addresses only if there are no others.
 pub(crate) fn addresses(configured: &[Address], listeners: &[Address], overlay: &[String]) -> Vec<String> {
     if !configured.is_empty() {
         return configured.iter().map(ToString::to_string).collect();

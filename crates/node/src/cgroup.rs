@@ -1,9 +1,9 @@
-//! What the control groups of this process say: containers and services are limited by them.
+//! Reads the control group limits that container runtimes and service managers put on this process.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A resource that control groups limit, and the files of a group that say how much there is of it.
+/// A control group controller and its limit files, for cgroup v2 and v1.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Controller {
     pub(crate) name: &'static str,
@@ -12,14 +12,14 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    /// What the files say that there are.
+    /// The contents of the limit files that exist.
     pub(crate) fn read(&self) -> Vec<String> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let files = self.files(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup"));
         files.iter().filter_map(|file| fs::read_to_string(file).ok()).collect()
     }
 
-    /// Where limits of this process may stand: those of its control groups and of all above them, as far as they are mounted.
+    /// Paths of the limit files of this process's control groups and their mounted ancestors.
     ///
     /// Source: proc(5), `/proc/pid/mountinfo`; cgroups(7), `/proc/pid/cgroup`.
     fn files(&self, mounts: &str, groups: &str) -> Vec<PathBuf> {

@@ -1,4 +1,4 @@
-//! What each part of the node is told, from the one configuration.
+//! Derives each component's configuration from the node's.
 
 use std::net::SocketAddr;
 use std::thread::available_parallelism;
@@ -16,10 +16,10 @@ use sinew_wire::{FrameLimits, PeerId};
 
 use crate::{Config, Mesh, UseRelays};
 
-/// Connections at the door of a listener that the gateway has not looked at yet, beyond those that it lets wait.
+/// Extra connections a listener accepts beyond the gateway's limit on pending ones.
 const BEYOND_PENDING: usize = 64;
 
-/// Bytes in flight over all QUIC links of a listener, each way, below which links would hinder each other.
+/// Minimum total flow-control window of a listener's QUIC links, per direction. With less they slow each other down.
 const LEAST_WINDOWS: u64 = 2 << 20;
 
 pub(crate) fn link(config: &Config) -> LinkConfig {
@@ -27,12 +27,12 @@ pub(crate) fn link(config: &Config) -> LinkConfig {
     LinkConfig {
         frame_limits: FrameLimits::for_payload(bytes(config.limits.max_message_bytes)),
         handshake_timeout: config.limits.handshake_timeout,
-        // The gateway refuses the first one too many, counts it, and says so.
+        // Above the gateway's limit, so that the gateway is the one to refuse, count and log excess connections.
         max_pending_handshakes: most_pending(config.limits.max_pending_handshakes).saturating_add(BEYOND_PENDING),
         // The session closes a silent link first, and with a reason.
         idle_timeout: config.limits.idle_timeout + config.limits.idle_timeout / 4,
         segmentation_offload: config.link.segmentation_offload,
-        // What transports hold for slow peers is memory as queues are: who has little for these has little for those.
+        // Transport buffers for slow peers use memory just as queues do, so they scale with the queue budget.
         shared_windows: (config.limits.queue_memory / 2).clamp(LEAST_WINDOWS, defaults.shared_windows),
         ..defaults
     }
@@ -59,7 +59,7 @@ pub(crate) fn pubsub(config: &Config) -> PubSubConfig {
     }
 }
 
-/// Nodes of a realm forward what each of them takes from its clients, so its limits have to be the same on all of them.
+/// A node forwards whatever it accepts from its clients, so all nodes of a realm need the same message limits.
 pub(crate) fn forward(config: &Config) -> ForwardConfig {
     let defaults = ForwardConfig::default();
     ForwardConfig {
@@ -168,13 +168,13 @@ pub(crate) fn mesh(config: &Config) -> MeshConfig {
         call_queue: bytes(config.limits.call_queue.saturating_mul(4)),
         ..MeshConfig::new(config.realm.clone())
     };
-    // Whatever is subscribed to or announced here, the others are to know.
+    // The membership record must have room for every local subscription and service.
     let keys = &mut made.membership.max_keys;
     *keys = (*keys).max(config.limits.max_subscriptions).max(config.limits.max_services);
     made
 }
 
-/// A size as this machine counts memory.
+/// Converts a size to `usize`, saturating.
 pub(crate) fn bytes(size: u64) -> usize {
     usize::try_from(size).unwrap_or(usize::MAX)
 }

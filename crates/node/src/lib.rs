@@ -14,9 +14,9 @@
 //! The node runs in the caller's tokio runtime, which has to have its time and I/O drivers on. Any number of nodes may live in
 //! one process.
 //!
-//! The program itself is a client like any other. With a listener such as `memory://my-app` it connects without a socket, a file
-//! or a port: `sinew_client::connect("memory://my-app")`. The name is the process's own, so that nodes beside each other need
-//! different ones. [`Config::embedded`] has that listener alone, and opens no port at all; `listen` may have it beside others:
+//! The embedding program is an ordinary client. With a listener such as `memory://my-app` it connects without a socket,
+//! file or port: `sinew_client::connect("memory://my-app")`. The name must be unique within the process.
+//! [`Config::embedded`] has only that listener and opens no port. You can also combine it with others:
 //!
 //! ```no_run
 //! # use sinew_node::{Config, Node};

@@ -1,6 +1,6 @@
-//! How much memory the process may have, and the share of it that queues and caches get unless told otherwise.
+//! The process's memory limit, and how default queue and cache sizes scale with it.
 //!
-//! A container that uses more than it may is killed without a word; a queue that is full counts what it drops.
+//! A container over its limit is killed silently, whereas a full queue drops messages and counts them.
 
 use std::fs;
 use std::sync::OnceLock;
@@ -10,18 +10,17 @@ use crate::cgroup::Controller;
 /// The defaults of [`Limits`](crate::Limits) are for this much memory, or more. Below it they shrink in proportion.
 pub(crate) const PLENTY: u64 = 1 << 30;
 
-/// What a node takes with empty queues: nothing is left of it to share.
+/// Memory of a node with empty queues. It is not available for queues and caches.
 const OWN: u64 = 24 << 20;
 
-/// Sizes are whole multiples of it.
+/// Scaled sizes are rounded down to a multiple of this.
 const UNIT: u64 = 1 << 20;
 
-/// Files with a limit, in bytes or "max". Above `high` a process is slowed down until it hardly moves.
+/// Each file holds a number of bytes or "max". Above `high` the kernel throttles a process almost to a halt.
 const MEMORY: Controller =
     Controller { name: "memory", v2: &["memory.max", "memory.high"], v1: &["memory.limit_in_bytes"] };
 
-/// The memory that this process may have: that of the machine, or less if its control group or one above it says so. Looked
-/// up once. `None` where the system does not tell.
+/// The smaller of the machine's memory and the control group limits; `None` if unknown. Read once.
 pub(crate) fn available() -> Option<u64> {
     static AVAILABLE: OnceLock<Option<u64>> = OnceLock::new();
     *AVAILABLE.get_or_init(|| {
@@ -37,7 +36,7 @@ fn machine(info: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// What is left of a default size with so much memory, at least `least`.
+/// Scales a default size to the available memory, but not below `least`.
 pub(crate) fn share(size: u64, available: Option<u64>, least: u64) -> u64 {
     match available {
         Some(available) if available < PLENTY => {
@@ -48,7 +47,7 @@ pub(crate) fn share(size: u64, available: Option<u64>, least: u64) -> u64 {
     }
 }
 
-/// A limit as the kernel writes it; `None` for "max" and for the number by which version 1 says so.
+/// Parses a limit. `None` means unlimited: "max" in cgroup v2, a huge number in v1.
 fn limit(text: &str) -> Option<u64> {
     text.trim().parse().ok().filter(|limit| *limit < 1 << 60)
 }

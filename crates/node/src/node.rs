@@ -32,18 +32,18 @@ use crate::storage::{Storage, StorageError};
 use crate::views::{self, Sources};
 use crate::{Config, Invalid, compose, format_size, memory, processors};
 
-/// What goodbyes to other nodes may take, of the time of a drain if there is as much.
+/// Time reserved at the end of a drain for goodbyes to other nodes.
 const GOODBYES: Duration = Duration::from_secs(1);
 
-/// What the last spans may take on their way to a collector when the time of a drain is over.
+/// Time allowed for exporting the last spans, even after the drain timeout.
 #[cfg(feature = "otlp")]
 const LAST_SPANS: Duration = Duration::from_millis(500);
 
-/// Why a node did not start. Nothing of it is left running.
+/// Why a node did not start. A failed start leaves no task running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The configuration can't work.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] Invalid),
     /// The data directory or the identity can't be used.
@@ -52,13 +52,13 @@ pub enum StartError {
     /// A client listener can't be opened.
     #[error("can't listen for clients: {0}")]
     Listen(BindError),
-    /// The other nodes can't be met.
+    /// A mesh listener can't be opened.
     #[error("can't listen for other nodes: {0}")]
     Mesh(OverlayError),
-    /// Traces can't be exported there.
+    /// The trace exporter can't be created.
     #[error("can't export traces to {url}: {problem}")]
     Trace {
-        /// Where to.
+        /// The collector's URL.
         url: String,
         /// Why.
         problem: String,
@@ -66,7 +66,7 @@ pub enum StartError {
     /// The admin server can't be opened.
     #[error("can't listen on {address} for the admin server: {}", why(.source))]
     Admin {
-        /// Where.
+        /// The configured address.
         address: SocketAddr,
         /// Why.
         r#source: io::Error,
@@ -87,7 +87,7 @@ impl From<OverlayError> for StartError {
 
 /// A running node.
 ///
-/// End it with [`Node::shutdown`]; a node that is dropped stops without a word to its clients.
+/// Stop it with [`Node::shutdown`]. Dropping it disconnects its clients without draining.
 #[derive(Debug)]
 pub struct Node {
     peer: PeerId,
@@ -110,20 +110,20 @@ pub struct Node {
 /// How a drain ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Drained {
-    /// Clients that had to be cut off, because they had not taken what was queued for them in time.
+    /// Clients disconnected at the drain timeout with messages still queued.
     pub cut: usize,
 }
 
 impl Node {
-    /// Builds and starts everything, in this order: identity, metrics, memory budget, listeners, pub/sub, realm (overlay,
-    /// discovery, calls, mesh), gateway, admin server. When it returns, clients can connect, and other nodes are being looked for.
+    /// Starts the components in this order: identity, metrics, memory budget, listeners, pub/sub, realm (overlay,
+    /// discovery, calls, mesh), gateway, admin server. On return, clients can connect and peer discovery is running.
     ///
-    /// Not cancel safe as a whole, but a dropped start leaves nothing behind that runs.
+    /// Cancelling the future stops everything it has started.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         Self::starting(config).await
     }
 
-    /// Boxed: a future is compiled where it is awaited, and this one is a whole node.
+    /// Boxed so that this very large future is compiled here, and not again in every crate that awaits it.
     fn starting(config: Config) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send>> {
         Box::pin(Self::assemble(config))
     }
@@ -265,8 +265,7 @@ impl Node {
         &self.addresses
     }
 
-    /// Where other nodes find this one: multiaddresses with its identity and the real ports. Empty for a node that stays
-    /// alone.
+    /// The mesh multiaddresses, with the node's id and the bound ports. Empty for a standalone node.
     pub fn mesh_addresses(&self) -> Vec<String> {
         self.realm.others.as_ref().map(|others| others.overlay.listen_addresses()).unwrap_or_default()
     }
@@ -286,8 +285,8 @@ impl Node {
         self.gateway.client_count()
     }
 
-    /// Says whether the node is alive, as `/livez` does, for a supervisor that restarts what is not. One that drains or has ended
-    /// is not to be restarted for it.
+    /// Returns a liveness probe like `/livez`, for a watchdog. It passes during and after a drain, which is no reason
+    /// for a restart.
     pub fn liveness(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let (health, tasks) = (self.health.clone(), self.tasks.ending());
         move || tasks.load(Ordering::Relaxed) || health.report(Scope::Live).ok
@@ -305,16 +304,16 @@ impl Node {
         self.tasks.names()
     }
 
-    /// For tests of the health checks only: really stops the tasks of this name, as if they waited for something that never
-    /// comes, until what it returns is dropped. Empty if there is none of that name.
+    /// For health check tests only: stalls the tasks of this name until the returned guards are dropped. Returns no
+    /// guards for an unknown name.
     #[doc(hidden)]
     pub fn jam(&self, task: &str) -> Vec<Jam> {
         self.tasks.jam(task)
     }
 
-    /// Waits until somebody has the admin server ask for a drain, as `sinew drain` does. The program that runs the node
-    /// decides what comes of it: [`Node::shutdown`], most likely. While nobody waits here, who asks is refused. Never returns
-    /// for a node without an admin server. Cancel safe.
+    /// Waits for a drain request to the admin server, such as from `sinew drain`. The caller usually responds with
+    /// [`Node::shutdown`]. Requests are refused while this is not being awaited. Never returns for a node without an
+    /// admin server. Cancel safe.
     pub async fn drain_requested(&self) {
         match &self.admin {
             Some(admin) => admin.drain_requested().await,
@@ -322,11 +321,11 @@ impl Node {
         }
     }
 
-    /// Turns readiness red, takes no new calls and lets open ones come to their end; stops accepting, lets every session deliver
-    /// what is queued and say goodbye; and leaves the realm. Together this takes at most [`Config::drain_timeout`]; whoever is
-    /// not done by then is cut off. Health and metrics stay to be looked at.
+    /// Fails the readiness check, finishes open calls while refusing new ones, stops accepting connections, delivers
+    /// queued messages, says goodbye to clients and leaves the realm. Connections still open after
+    /// [`Config::drain_timeout`] are closed. Health and metrics remain available.
     ///
-    /// Cancel safe: a dropped drain goes on, without the final cut.
+    /// Cancel safe: the drain continues, but remaining connections are not closed at the timeout.
     pub async fn drain(&self) -> Drained {
         let patience = Patience::new(self.drain_timeout, Instant::now());
         let left = |step| patience.left(step, Instant::now());
@@ -336,12 +335,12 @@ impl Node {
         info!(name = self.name, clients = self.client_count(), "draining");
         self.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.gateway.drain(left(Step::Clients)).await;
-        // After the clients: what they had published is on its way to other nodes.
+        // Links close after the clients, whose last messages may still be on their way to other nodes.
         let links = left(Step::Links);
         if timeout(links.max(GOODBYES), self.realm.leave(links.saturating_sub(GOODBYES))).await.is_err() {
             warn!("some nodes had not taken everything in time");
         }
-        // Last: what the drain itself delivered is told too.
+        // Traces go last, to include the deliveries made during the drain.
         #[cfg(feature = "otlp")]
         if let Some(traces) = &self.traces {
             let _late = timeout(left(Step::Links).max(LAST_SPANS), traces.finish()).await;
@@ -352,7 +351,7 @@ impl Node {
         Drained { cut }
     }
 
-    /// [`Node::drain`], and then the end of the admin server and of everything else.
+    /// Runs [`Node::drain`], then stops the admin server and all remaining tasks.
     pub async fn shutdown(mut self) -> Drained {
         let drained = self.drain().await;
         if let Some(admin) = self.admin.take() {
@@ -376,7 +375,7 @@ impl Drop for Node {
     }
 }
 
-/// An error of the system in the words people look for.
+/// Explains the common bind errors.
 fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => "it is in use by another process".to_owned(),
@@ -385,7 +384,7 @@ fn why(error: &io::Error) -> String {
     }
 }
 
-/// A node with little memory drops sooner: its log says why.
+/// Logs that defaults were scaled down, since the node then drops messages sooner.
 fn tell_memory(config: &Config) {
     if let Some(available) = memory::available().filter(|available| *available < memory::PLENTY) {
         let queue_memory = format_size(config.limits.queue_memory);
@@ -425,7 +424,7 @@ fn export_traces(
     started.map(Some).map_err(|error| StartError::Trace { url: url.clone(), problem: error.to_string() })
 }
 
-/// Shows the queues of the services.
+/// Registers the metrics of the pub/sub queues.
 fn show(queues: &Queues, pubsub: &PubSub, budget: &Arc<Budget>) {
     let used = Arc::clone(budget);
     queues.add("memory_bytes", budget.limit() as u64, move || used.used() as u64);
@@ -433,7 +432,7 @@ fn show(queues: &Queues, pubsub: &PubSub, budget: &Arc<Budget>) {
     queues.add("delivery_jobs", pubsub.delivery_backlog().1 as u64, move || backlog.delivery_backlog().0 as u64);
 }
 
-/// What discovery counts.
+/// Registers the metrics of service discovery.
 fn export(readings: &Readings, discovery: &Discovery) {
     let of = |discovery: &Discovery| discovery.clone();
     let (leases, expired, now, counted) = (of(discovery), of(discovery), of(discovery), of(discovery));
@@ -443,7 +442,7 @@ fn export(readings: &Readings, discovery: &Discovery) {
     readings.counters("discovery", "What discovery counts", move || counted.stats().counters().to_vec());
 }
 
-/// The queues of the overlay.
+/// Registers the metrics of the overlay's queues.
 fn show_overlay(queues: &Queues, overlay: &Overlay) {
     let status = overlay.status();
     let (commands, messages) = (overlay.clone(), overlay.clone());

@@ -1,6 +1,7 @@
-//! Spans, on their way to a collector: OTLP over HTTP, in protobuf.
+//! Exports spans to a collector with OTLP over HTTP, encoded as protobuf.
 //!
-//! <https://opentelemetry.io/docs/specs/otlp/#otlphttp>. Its headers may be set as everywhere, by `OTEL_EXPORTER_OTLP_HEADERS`.
+//! <https://opentelemetry.io/docs/specs/otlp/#otlphttp>. The standard `OTEL_EXPORTER_OTLP_HEADERS` sets request
+//! headers.
 
 mod collector;
 
@@ -26,7 +27,7 @@ use tracing::warn;
 use self::collector::{Collector, Refused};
 use crate::health::Tasks;
 
-/// How often it is looked for new spans.
+/// Interval of polling for new spans.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Spans in one request.
@@ -35,7 +36,7 @@ const BATCH: usize = 512;
 /// How long a collector may take for one request, retries included.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a node that ends waits until the last spans are with the collector.
+/// How long shutdown waits for the last spans to be exported.
 const FAREWELL: Duration = Duration::from_secs(2);
 
 /// What every span says of the node that made it.
@@ -45,7 +46,7 @@ pub(crate) struct About {
     pub(crate) region: String,
 }
 
-/// The task that exports. Dropped, it ends.
+/// Handle of the export task. Dropping it aborts the task.
 #[derive(Debug)]
 pub(crate) struct Otlp {
     stop: watch::Sender<bool>,
@@ -53,7 +54,7 @@ pub(crate) struct Otlp {
     task: JoinHandle<()>,
 }
 
-/// What became of spans.
+/// Span counts for metrics.
 #[derive(Debug, Default)]
 struct Counts {
     exported: AtomicU64,
@@ -90,7 +91,7 @@ impl Otlp {
         Ok(Self { stop, done, task })
     }
 
-    /// Exports what is left, and makes no more. Returns after two seconds at most.
+    /// Stops recording spans and exports the remaining ones, for at most two seconds.
     pub(crate) async fn finish(&self) {
         self.stop.send_replace(true);
         let mut done = self.done.clone();
@@ -104,10 +105,10 @@ impl Drop for Otlp {
     }
 }
 
-/// Batches are sent one after the other; meanwhile the ring of the node fills, and gives up the oldest.
+/// Sends one batch at a time. New spans collect in the ring buffer, which drops the oldest when full.
 struct Exporting {
     exporter: Arc<SpanExporter>,
-    /// Of the request under way.
+    /// Spans that the collector rejected in the current request.
     refused: Refused,
     spans: Spans,
     backlog: VecDeque<Span>,
@@ -115,7 +116,7 @@ struct Exporting {
     counts: Arc<Counts>,
 }
 
-/// A batch under way: how many spans, and whether they arrived.
+/// A request in flight: its span count and its future result.
 type Request = (usize, Pin<Box<dyn Future<Output = Result<(), String>> + Send>>);
 
 impl Exporting {
@@ -147,7 +148,7 @@ impl Exporting {
         }
     }
 
-    /// Sends a batch if none is under way. Returns how many spans are under way or wait.
+    /// Sends a batch unless one is in flight. Returns the number of spans in flight or queued.
     fn next_batch(&mut self) -> usize {
         if self.backlog.is_empty() {
             self.backlog = self.spans.take().items;
@@ -183,7 +184,7 @@ impl Exporting {
     }
 }
 
-/// The end of the request under way; of none, never.
+/// Waits for the request in flight. Never returns if there is none.
 async fn answer(request: &mut Option<Request>) -> (usize, Result<(), String>) {
     match request {
         Some((spans, answer)) => (*spans, answer.as_mut().await),
@@ -192,10 +193,10 @@ async fn answer(request: &mut Option<Request>) -> (usize, Result<(), String>) {
 }
 
 fn exporter(endpoint: &str, about: &About, refused: Refused) -> Result<SpanExporter, ExporterBuildError> {
-    // The path is that of the standard unless another one is named.
+    // Use the standard path unless the endpoint has one.
     let has_path = endpoint.trim_start_matches("http://").trim_end_matches('/').contains('/');
     let url = if has_path { endpoint.to_owned() } else { format!("{}/v1/traces", endpoint.trim_end_matches('/')) };
-    // As often as there is time for it.
+    // Only the timeout limits retries.
     let retries = RetryPolicy::recommended().with_max_retries(usize::MAX);
     let mut exporter = SpanExporter::builder()
         .with_http()
@@ -214,7 +215,7 @@ fn exporter(endpoint: &str, about: &About, refused: Refused) -> Result<SpanExpor
     Ok(exporter)
 }
 
-/// A span in the words of OpenTelemetry, with attributes by its conventions for messaging and remote calls.
+/// Converts a span, following OpenTelemetry's attribute conventions for messaging and RPC.
 fn data(span: Span) -> SpanData {
     let Span { parent, id, kind, name, ended, took, outcome: (outcome, failed), other, reached } = span;
     let (word, kind, system, subject, other_name) = match kind {

@@ -1,10 +1,9 @@
 use std::time::{Duration, Instant};
 
-/// Most that is kept for each later step of a drain.
+/// Maximum time reserved for each later step of a drain.
 const KEPT: Duration = Duration::from_secs(2);
 
-/// The time that a drain may take in all, shared by its steps: each may use what those before it left, but for a part that is
-/// kept for those after it.
+/// Divides the drain timeout among the steps. Each step may use the remaining time minus a reserve for later steps.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Patience {
     total: Duration,
@@ -14,11 +13,11 @@ pub(crate) struct Patience {
 /// The steps, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Open calls come to their end.
+    /// Open calls finish.
     Calls,
-    /// Clients take what is queued for them.
+    /// Queued messages are delivered to clients.
     Clients,
-    /// Other nodes take what is queued for them.
+    /// Queued messages are forwarded to other nodes.
     Links,
 }
 

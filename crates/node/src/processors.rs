@@ -4,17 +4,16 @@ use std::thread::available_parallelism;
 
 use crate::cgroup::Controller;
 
-/// The share of processors that a control group has: of version 1 it takes two files, and only whole ones are known.
+/// Only cgroup v2 is read. For v1, whose quota spans two files, the standard library's whole number is used.
 const CPU: Controller = Controller { name: "cpu", v2: &["cpu.max"], v1: &[] };
 
-/// Processors that this process may use: those of the machine that it may run on, or less if its control group says so. Half
-/// of one is 0.5.
+/// Processors available to this process, by its affinity and its control group quota. May be fractional.
 pub(crate) fn available() -> f64 {
     let whole = available_parallelism().map_or(1, usize::from);
     limit(whole, CPU.read().iter().filter_map(|text| quota(text)))
 }
 
-/// The standard library knows the control groups too, but rounds: down, and up to one.
+/// Prefers the exact quota to `whole`, for which the standard library rounds it down to an integer of at least 1.
 fn limit(whole: usize, quotas: impl Iterator<Item = f64>) -> f64 {
     let whole = whole as f64;
     quotas
@@ -23,7 +22,7 @@ fn limit(whole: usize, quotas: impl Iterator<Item = f64>) -> f64 {
         .unwrap_or(whole)
 }
 
-/// Processors by a quota as the kernel writes it: microseconds of them in a period, and its length.
+/// Converts `QUOTA PERIOD`, both in microseconds, to a number of processors.
 ///
 /// Source: Linux, "Control Group v2", `cpu.max`.
 fn quota(text: &str) -> Option<f64> {

@@ -16,11 +16,11 @@ use sinew_wire::Features;
 
 use crate::{Config, MESH_PORT, advertise, compose};
 
-/// How often a drain looks whether calls are open.
+/// How often a drain checks for open calls.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// What a node has to do with its realm. A node that stays alone has no overlay and no mesh, and finds only what its own
-/// clients announce.
+/// The components that work across the realm. A standalone node has no overlay or mesh, and discovers only its own
+/// clients' services.
 #[derive(Debug, Clone)]
 pub(crate) struct Realm {
     pub(crate) discovery: Discovery,
@@ -28,7 +28,7 @@ pub(crate) struct Realm {
     pub(crate) others: Option<Others>,
 }
 
-/// Handles of what knows other nodes.
+/// The components that a standalone node lacks.
 #[derive(Debug, Clone)]
 pub(crate) struct Others {
     pub(crate) overlay: Overlay,
@@ -63,7 +63,7 @@ impl Realm {
         let client_addresses = move |overlay: &[String]| advertise::addresses(&configured, &listeners, overlay);
         let info = NodeInfo {
             peer,
-            // A node that was restarted is newer than it was before.
+            // The start time orders a node's incarnations.
             epoch: wall_clock_ms(),
             data: client_addresses(&addresses),
             mesh: addresses,
@@ -87,7 +87,7 @@ impl Realm {
         Ok(Self { discovery, calls, others: Some(Others { overlay, mesh }) })
     }
 
-    /// Takes no new calls, and waits until there are no open ones, at most for so long.
+    /// Refuses new calls and waits up to `timeout` for open ones to finish.
     pub(crate) async fn finish_calls(&self, patience: Duration) {
         self.calls.drain();
         let finished = async {
@@ -98,7 +98,7 @@ impl Realm {
         let _out_of_patience = tokio::time::timeout(patience, finished).await;
     }
 
-    /// Leaves the realm: the other nodes hear it, what is queued for them goes out, links and connections end.
+    /// Announces the node's departure, flushes the queues to other nodes and closes all links.
     pub(crate) async fn leave(&self, patience: Duration) {
         if let Some(Others { overlay, mesh }) = &self.others {
             mesh.drain(patience).await;
@@ -107,7 +107,7 @@ impl Realm {
     }
 }
 
-/// Where nobody said on which port, a node inside a program takes any when another one on this host has the usual one.
+/// An embedded node without a configured mesh port falls back to a free port if the default is taken.
 async fn start_overlay(config: &Config, identity: &Identity) -> Result<Started, OverlayError> {
     let mut overlay = compose::overlay(config);
     let usual = (Ipv4Addr::LOCALHOST, MESH_PORT);
@@ -120,7 +120,7 @@ async fn start_overlay(config: &Config, identity: &Identity) -> Result<Started, 
     Overlay::start(identity, overlay).await
 }
 
-/// The identity, as the membership sees it.
+/// Signs membership records with the node's identity.
 struct Key(Identity);
 
 impl Signer for Key {

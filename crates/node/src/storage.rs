@@ -1,4 +1,4 @@
-//! What outlives the process: the data directory and the identity in it.
+//! Persistent state: the data directory, the identity and the admin token.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -9,10 +9,10 @@ use tracing::{info, warn};
 
 use crate::{ADMIN_TOKEN_NAME, Config, Secret};
 
-/// Name of the file whose lock says that a node uses the data directory.
+/// A running node locks this file in its data directory.
 const LOCK_NAME: &str = "lock";
 
-/// Why the node can't keep what it has to keep.
+/// Why the node's persistent state is unusable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
@@ -49,11 +49,11 @@ impl From<IdentityError> for StorageError {
     }
 }
 
-/// The identity of the node, and the hold on its data directory, which ends with the value.
+/// The node's persistent state. The data directory stays locked until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Storage {
     pub(crate) identity: Identity,
-    /// What those from other hosts show the admin server; `None` if they can't reach it, or nobody could know it.
+    /// `None` if no token is configured, and the admin server is local only or there is no directory to store one in.
     pub(crate) admin_token: Option<String>,
     _lock: Option<File>,
 }
@@ -70,7 +70,7 @@ impl Storage {
     }
 }
 
-/// The token that is configured, or else one that is made at the first start and kept, if other hosts reach the admin server.
+/// The configured token. Without one, an admin server that other hosts can reach gets a generated, stored token.
 fn admin_token(config: &Config) -> Result<Option<String>, StorageError> {
     if let Some(token) = &config.admin_token {
         return Ok(Some(token.reveal().to_owned()));
@@ -89,7 +89,7 @@ fn admin_token(config: &Config) -> Result<Option<String>, StorageError> {
 /// Reads the token, or makes one that only its owner can read.
 fn load_or_create(path: &Path) -> io::Result<String> {
     match fs::read_to_string(path) {
-        // What a crash has left empty was nobody's token.
+        // A file left empty by a crash is replaced.
         Ok(token) if !token.trim().is_empty() => {
             let token = token.trim().to_owned();
             let config = Config { admin_token: Some(Secret::new(&*token)), ..Config::default() };
@@ -125,7 +125,7 @@ fn claim(dir: &Path) -> Result<File, StorageError> {
     }
 }
 
-/// Makes the directory for its owner only. One that exists keeps its mode: whoever made it had reasons.
+/// Creates the directory with mode 0700. An existing directory keeps the mode that the operator chose.
 fn make_private(dir: &Path) -> io::Result<()> {
     if fs::metadata(dir).is_ok_and(|found| found.is_dir()) {
         return Ok(());
@@ -137,7 +137,7 @@ fn make_private(dir: &Path) -> io::Result<()> {
     builder.create(dir)
 }
 
-/// Takes the lock of a file, or says that somebody else has it. The system frees it when the process ends, however.
+/// Tries to lock a file; `false` if it is already locked. The lock is released even if the process crashes.
 #[cfg(unix)]
 fn lock(file: &File) -> io::Result<bool> {
     use rustix::fs::{FlockOperation, flock};

@@ -1,4 +1,4 @@
-//! What `/api/v1/` shows of a node.
+//! The JSON snapshots under `/api/v1/`.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,10 +17,10 @@ use tokio::runtime::Handle;
 
 use crate::realm::{Others, Realm};
 
-/// Most services in one answer.
+/// Maximum services in a response.
 const MAX_SERVICES: usize = 10_000;
 
-/// Most providers of one procedure in it.
+/// Maximum instances listed per procedure.
 const MAX_INSTANCES: usize = 256;
 
 /// What the views read. They hold handles only, and ask for a snapshot when somebody looks.
@@ -145,7 +145,7 @@ fn peers(sources: &Sources) -> Value {
     up.into_iter().map(row).chain(down.into_iter().map(lost)).collect()
 }
 
-/// What messages to the node go over; without a link, which is made when there are messages, what the overlay has.
+/// The transport of the link to a node. Links open on demand; without one, this describes the overlay connection.
 pub(crate) fn path(peer: &PeerInfo) -> &'static str {
     match (&peer.link, peer.overlay) {
         (Some(link), _) => match link.path {
@@ -223,7 +223,7 @@ const fn breaker(state: BreakerState) -> &'static str {
 
 fn pool(sources: &Sources) -> Value {
     let Some(others) = &sources.plane.others else { return Value::Null };
-    // On a thread that may block.
+    // Views run on the blocking thread pool.
     let pool = Handle::current().block_on(others.mesh.pool());
     let closed = Closed::ALL.iter().map(|reason| (reason.as_str().to_owned(), json!(pool.counters.closed(*reason))));
     json!({

@@ -1,9 +1,8 @@
-//! Who may ask the admin server what.
+//! Access control of the admin server.
 //!
-//! Whoever sits at the host (asks from a loopback address, or from the address that is asked) needs nothing; anybody else has to
-//! bring the token, except for what says only whether the node is
-//! well ([`OPEN`]). A page in a browser on the host is not somebody who sits there: its requests name the host that the page
-//! came from, and by that are told apart (DNS rebinding).
+//! Local requests (from loopback or from the server's own address) need no token. Remote requests need it, except for
+//! the paths in [`OPEN`]. A local request must also name this host in its `Host` header. That stops pages from other
+//! sites in a local browser (DNS rebinding).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,13 +16,13 @@ use subtle::ConstantTimeEq;
 
 use crate::admin::error;
 
-/// Whether the node is well.
+/// The health endpoints.
 pub(crate) const HEALTH: [&str; 2] = ["/livez", "/readyz"];
 
-/// What anybody may ask: an orchestrator, a load balancer, a collector of metrics.
+/// Paths that need no token, for orchestrators, load balancers and metrics collectors.
 const OPEN: [&str; 3] = [HEALTH[0], HEALTH[1], "/metrics"];
 
-/// What ends the node: where there is a token, it is needed on the host too.
+/// This path stops the node, so even local requests need the token if there is one.
 const DRAIN: &str = "/api/v1/drain";
 
 /// The cookie that holds the token.
@@ -38,7 +37,7 @@ struct Rule {
     token: Option<String>,
 }
 
-/// The two ends of the connection over which a request comes; put into it by the connection.
+/// The remote and local address of a request's connection, stored as a request extension.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ends {
     from: IpAddr,
@@ -55,15 +54,15 @@ impl Ends {
     }
 }
 
-/// What becomes of a request.
+/// The access decision for a request.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Allowed,
-    /// It brings the token in its address: to be put into a cookie.
+    /// The URL carries the token, which is to be moved into a cookie.
     Entered,
-    /// It is of a page that came from elsewhere.
+    /// A local request whose `Host` header names another host.
     Foreign,
-    /// Without the token, or with another one.
+    /// The token is missing, or wrong (`tried`).
     Unknown {
         tried: bool,
     },
@@ -97,12 +96,12 @@ impl Rule {
     }
 
     fn is_token(&self, given: &str) -> bool {
-        // As long for any two texts of one length: how much of a guess is right is not to be measured.
+        // Constant time, so that timing does not reveal how much of a guess is right.
         self.token.as_ref().is_some_and(|token| token.as_bytes().ct_eq(given.as_bytes()).into())
     }
 }
 
-/// Whether the request is for this host, by the name that whoever made it knows.
+/// Whether the request has exactly one `Host` header, and it names this host.
 fn is_own_name(headers: &HeaderMap, own: IpAddr) -> bool {
     let mut hosts = headers.get_all(header::HOST).iter();
     let (Some(host), None) = (hosts.next().and_then(|host| host.to_str().ok()), hosts.next()) else { return false };
@@ -114,9 +113,9 @@ fn is_own_name(headers: &HeaderMap, own: IpAddr) -> bool {
     name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(is_own)
 }
 
-/// Lets a request through, or answers it.
+/// Middleware that passes a request on or rejects it.
 pub(crate) async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
-    // Without ends it comes from nobody we know.
+    // A request without addresses is treated as remote.
     let ends = request.extensions().get::<Ends>().copied();
     let is_page = request.uri().path() == "/";
     match access.0.judge(ends, request.uri(), request.headers()) {
@@ -137,14 +136,14 @@ pub(crate) async fn check(State(access): State<Access>, request: Request, next: 
     }
 }
 
-/// Keeps the token in the browser, out of the reach of scripts and of other sites, and out of its history.
+/// Stores the token in a cookie hidden from scripts and other sites. The redirect keeps it out of the history.
 fn enter(token: &str) -> Response {
     let cookie = format!("{COOKIE}={token}; Path=/; HttpOnly; SameSite=Strict");
     let headers = [(header::SET_COOKIE, cookie), (header::CACHE_CONTROL, "no-store".to_owned())];
     (headers, Redirect::to("/")).into_response()
 }
 
-/// Of characters that mean themselves in an address, so nothing is decoded.
+/// Tokens contain only URL-safe characters, so no decoding is needed.
 fn token_in_query(query: &str) -> Option<&str> {
     query.split('&').find_map(|pair| pair.strip_prefix("token="))
 }

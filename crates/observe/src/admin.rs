@@ -25,7 +25,7 @@ use crate::gzip::Encoding;
 use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
 
-/// Paths the server knows, named by its answer to any other.
+/// The known paths, listed in the 404 response.
 const PATHS: [&str; 13] = [
     "/",
     "/livez",
@@ -42,7 +42,7 @@ const PATHS: [&str; 13] = [
     "/api/v1/drain",
 ];
 
-/// A snapshot for people and scripts, taken when somebody asks. It runs on a thread that may block.
+/// Takes a JSON snapshot for a request. Runs on a blocking thread.
 pub type View = Arc<dyn Fn() -> Value + Send + Sync>;
 
 /// What `/api/v1/` shows.
@@ -58,11 +58,11 @@ pub struct Views {
     pub services: View,
     /// Open calls, procedures that were called, providers.
     pub calls: View,
-    /// Topics and how many listen.
+    /// Topics and their subscriber counts.
     pub topics: View,
     /// Links to other nodes.
     pub pool: View,
-    /// Who watches the node live.
+    /// The viewers of the live view.
     pub live: Viewers,
 }
 
@@ -75,18 +75,18 @@ impl fmt::Debug for Views {
 /// Limits of the admin server.
 #[derive(Debug, Clone)]
 pub struct AdminConfig {
-    /// Answers under way at once, but for health and viewers; more wait for their turn. As many connections again may be there
-    /// that are not served: beyond that the one that has waited longest makes room for the next. Default 64.
+    /// Maximum concurrent responses, not counting health checks and viewers; further requests wait. At twice this many
+    /// connections, the longest-waiting one is closed to admit a new one. Default 64.
     pub max_connections: usize,
     /// Time to send the head of a request. Default 10 s.
     pub head_timeout: Duration,
-    /// Time to answer a request, then 504; and time to wait for a turn, then 503. Default 10 s.
+    /// Timeout for producing a response (504), and for waiting for a slot (503). Default 10 s.
     pub answer_timeout: Duration,
-    /// Age at which a connection is cut, so that readers that stopped reading leave. Default 60 s.
+    /// Maximum lifetime of a connection, to get rid of stalled readers. Default 60 s.
     pub max_age: Duration,
-    /// Age of the last frame that a viewer took at which its connection is cut: it does not read. Default 60 s.
+    /// A viewer that reads no frame for this long is disconnected. Default 60 s.
     pub viewer_silence: Duration,
-    /// What those from other hosts have to bring; `None` refuses them. Of letters, digits and `-._~`. Default `None`.
+    /// The token for remote requests: letters, digits and `-._~`. The default, `None`, refuses them.
     pub token: Option<String>,
 }
 
@@ -152,14 +152,13 @@ impl Admin {
         self.address
     }
 
-    /// Waits until somebody asks for the node to be drained. While nobody waits, who asks is told that it is not done.
-    /// Cancel safe.
+    /// Waits for a drain request. Requests are refused while this is not being awaited. Cancel safe.
     pub async fn drain_requested(&self) {
-        // It can't end: we hold the other end.
+        // Can't fail: `self` holds the sender.
         let _ = self.drain.subscribe().wait_for(|asked| *asked).await;
     }
 
-    /// Stops accepting, lets open answers finish for up to 2 s, and returns when nothing is left.
+    /// Stops accepting and waits up to 2 s for open responses to finish.
     pub async fn shutdown(mut self) {
         self.stop.send_replace(true);
         if let Err(error) = (&mut self.task).await {
@@ -214,7 +213,7 @@ async fn metrics(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Res
     .await
 }
 
-/// Has whoever runs the node drain it. Pages are refused: one from elsewhere could ask too, as it need not see the answer.
+/// Passes a drain request to the program that runs the node. Browser requests are refused: any site could send one.
 async fn drain(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Response {
     if headers.contains_key(header::ORIGIN) {
         return error(StatusCode::FORBIDDEN, "pages can't have a node drained", Value::Null);
@@ -227,7 +226,7 @@ async fn drain(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Respo
     }
 }
 
-/// Frames for as long as the viewer takes them.
+/// Streams frames as server-sent events.
 async fn live(
     State(sources): State<Arc<Sources>>,
     Extension(caller): Extension<Arc<Caller>>,
@@ -255,7 +254,7 @@ async fn view(sources: Arc<Sources>, pick: fn(&Views) -> &View) -> Response {
     aside(sources, move |sources| Json(pick(&sources.views)()).into_response()).await
 }
 
-/// Makes an answer away from the threads that carry messages: a snapshot of many thousand rows takes its time.
+/// Builds a response on a blocking thread, so that a large snapshot does not delay messages.
 async fn aside(sources: Arc<Sources>, answer: impl FnOnce(&Sources) -> Response + Send + 'static) -> Response {
     let limit = sources.answer_timeout;
     match timeout(limit, tokio::task::spawn_blocking(move || answer(&sources))).await {

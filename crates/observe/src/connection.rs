@@ -1,4 +1,4 @@
-//! One connection to the admin server, from its first byte to its end: one request, one answer.
+//! One connection to the admin server. It serves a single request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,15 +30,15 @@ use crate::head::{self, Head};
 /// How long a connection may take to finish its answer while the server shuts down.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Who asks over a connection, and as what.
+/// A connection's state, shared by its task, its request handler and the accept loop.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    /// Its place among those that get an answer; health and viewers need none.
+    /// Its response slot. Health checks and viewers need none.
     place: Mutex<Option<OwnedSemaphorePermit>>,
-    /// It is being answered, or watches.
+    /// Its request is being handled.
     served: AtomicBool,
     since: Instant,
-    /// When it took a frame last, in milliseconds since then; 0 for one that does not watch.
+    /// When it last read a frame, in milliseconds after `since`; 0 if it is not a viewer.
     took: AtomicU64,
     leave: Notify,
 }
@@ -54,17 +54,17 @@ impl Caller {
         }
     }
 
-    /// How long it has had its connection without being served; `None` while it is.
+    /// How long it has been waiting; `None` once its request is being handled.
     pub(crate) fn unserved(&self) -> Option<Duration> {
         (!self.served.load(Ordering::Relaxed)).then(|| self.since.elapsed())
     }
 
-    /// Its connection is needed for somebody else.
+    /// Asks the connection to close, to admit a new one.
     pub(crate) fn make_room(&self) {
         self.leave.notify_one();
     }
 
-    /// It has become a viewer.
+    /// Turns the connection into a viewer and releases its slot.
     pub(crate) fn watches(&self) {
         self.place.lock().take();
         self.took();
@@ -74,7 +74,7 @@ impl Caller {
         self.took.load(Ordering::Relaxed) > 0
     }
 
-    /// It takes a frame.
+    /// Records that the viewer read a frame.
     pub(crate) fn took(&self) {
         let now = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.took.store(now.max(1), Ordering::Relaxed);
@@ -85,7 +85,7 @@ impl Caller {
         self.served.store(true, Ordering::Relaxed);
     }
 
-    /// When to look whether the connection is to end: at its age, or at its silence if it watches.
+    /// When the connection expires: at its maximum age or, for a viewer, at its read timeout.
     fn look_at(&self, config: &AdminConfig) -> Instant {
         match self.took.load(Ordering::Relaxed) {
             0 => self.since + config.max_age,
@@ -94,7 +94,7 @@ impl Caller {
     }
 }
 
-/// Places for answers. Health is answered without one, so that whoever fills them does not hide how the node is.
+/// Limits concurrent responses. Health checks bypass the limit, so that they work under overload.
 #[derive(Debug, Clone)]
 pub(crate) struct Places {
     free: Arc<Semaphore>,
@@ -107,7 +107,7 @@ impl Places {
     }
 }
 
-/// Answers a request as soon as there is a place for it.
+/// Middleware that waits for a response slot.
 pub(crate) async fn serve_in_place(State(places): State<Places>, request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Arc<Caller>>().cloned();
     let is_health = HEALTH.contains(&request.uri().path());
@@ -162,7 +162,7 @@ pub(crate) async fn serve(
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(config.head_timeout)
-        // A connection that waits for its next request would keep others waiting for theirs.
+        // An idle keep-alive connection would hold a slot that others need.
         .keep_alive(false)
         .max_buf_size(head::MAX_BYTES)
         .serve_connection(TokioIo::new(stream), service);
@@ -179,14 +179,14 @@ pub(crate) async fn serve(
     }
 }
 
-/// Returns when the connection is as old as it may be, or its viewer does not read.
+/// Returns when the connection expires.
 async fn ended(caller: &Caller, config: &AdminConfig) {
     loop {
         let left = caller.look_at(config).saturating_duration_since(Instant::now());
         if left.is_zero() {
             return;
         }
-        // No longer: it may become a viewer meanwhile.
+        // Wake early: becoming a viewer may move the deadline forward.
         sleep(left.min(config.viewer_silence)).await;
     }
 }

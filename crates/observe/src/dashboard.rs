@@ -1,6 +1,6 @@
-//! The live view of a node: a page at `/` and its files below `/dashboard/`, all of them in the binary.
+//! Serves the dashboard from files embedded in the binary: the page at `/`, its assets under `/dashboard/`.
 //!
-//! The page asks nobody but the node it came from, and its policy lets the browser hold it to that.
+//! The page contacts only its own node, which its content security policy enforces.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::Hasher;
@@ -12,18 +12,17 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
-/// What the page may load and ask: its own node, and nothing written into its own text.
+/// Allows only same-origin resources, and no inline scripts or styles.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The same for the page that asks for a token. It has to stand alone, because nothing else is answered without one:
-/// its style is in it, and known by its hash.
+/// The policy of the token form. No assets are served without a token, so its style is inline and allowed by hash.
 const TOKEN_POLICY: &str = "default-src 'none'; style-src 'sha256-adAVp6WaPWRfMVMXQ+DAWtzmygZzgiPzVXSI+mbQTXo='; \
                             base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 const TOKEN_PAGE: &str = include_str!("../dashboard/token.html");
 
-/// What a browser is told with every file, beside its policy.
+/// Security headers sent with every file.
 const HEADERS: [(HeaderName, &str); 3] = [
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::X_FRAME_OPTIONS, "DENY"),
@@ -73,7 +72,7 @@ static FILES: &[File] = &files![
     CSS "vendor/uplot/uPlot.min.css",
 ];
 
-/// A tag for each of [`FILES`], by its content.
+/// The content-based ETag of each of [`FILES`].
 static TAGS: LazyLock<Vec<String>> = LazyLock::new(|| FILES.iter().map(|file| tag(file.bytes)).collect());
 
 /// The page at `/`, and what it loads.
@@ -84,8 +83,7 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     )
 }
 
-/// The answer to somebody who asks for `/` and has no token, or not the right one (`refused`): a page that asks for it
-/// and sends it as `/?token=T`.
+/// The form shown at `/` if the token is missing or wrong (`refused`). It submits to `/?token=T`.
 #[allow(dead_code, reason = "until the admin server asks for tokens")]
 pub(crate) fn token_page(refused: bool) -> Response {
     let message = if refused {
@@ -98,8 +96,7 @@ pub(crate) fn token_page(refused: bool) -> Response {
     (StatusCode::UNAUTHORIZED, HEADERS, own, page).into_response()
 }
 
-/// The file, or word that the browser's copy of it is current. Browsers ask each time: after an upgrade of the node
-/// none shows the old page.
+/// Responds with the file or 304. Browsers revalidate every time, so an upgrade never leaves a stale page.
 fn file(path: &str, headers: &HeaderMap) -> Response {
     let Some((file, tag)) = FILES.iter().zip(TAGS.iter()).find(|(file, _)| file.path == path) else {
         return (StatusCode::NOT_FOUND, HEADERS, "no such file\n").into_response();
@@ -116,7 +113,7 @@ fn file(path: &str, headers: &HeaderMap) -> Response {
     (HEADERS, own, file.bytes).into_response()
 }
 
-/// Whether the asker has what `tag` names (RFC 9110, `If-None-Match`).
+/// Whether the client's cached copy has this ETag (RFC 9110, `If-None-Match`).
 fn is_current(headers: &HeaderMap, tag: &str) -> bool {
     let known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     known.flat_map(|value| value.split(',')).any(|one| {
@@ -126,7 +123,7 @@ fn is_current(headers: &HeaderMap, tag: &str) -> bool {
 }
 
 fn tag(bytes: &[u8]) -> String {
-    // The same for the same bytes in each process of one build; between builds it may change, which costs one answer.
+    // The hash is stable within a build. If it changes between builds, that costs one extra download.
     let mut hasher = DefaultHasher::new();
     hasher.write(bytes);
     format!("\"{:016x}\"", hasher.finish())

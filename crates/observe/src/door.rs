@@ -1,4 +1,4 @@
-//! Who gets a connection to the admin server, and who has to give his up for it.
+//! The admin server's accept loop, which evicts waiting connections at the connection limit.
 
 use std::fs::File;
 use std::io;
@@ -16,10 +16,10 @@ use tracing::warn;
 use crate::AdminConfig;
 use crate::connection::{self, Caller};
 
-/// How long a connection is left alone though others need its place: its request is on the way.
+/// A new connection is not evicted for this long, so that its request can arrive.
 const UNDISTURBED: Duration = Duration::from_millis(250);
 
-/// Pause after an error of the system.
+/// Backoff after an accept error.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts until the server stops, and returns when the last connection has ended.
@@ -51,7 +51,7 @@ pub(crate) async fn accept(
 
 struct Door {
     connections: JoinSet<()>,
-    /// In the order in which they came. Each is its connection's, and ends with it.
+    /// Oldest first. Each is owned by its connection's task.
     callers: Vec<Weak<Caller>>,
     reserve: Reserve,
 }
@@ -88,7 +88,7 @@ impl Door {
         }
     }
 
-    /// While there is no room, the one that has waited longest to be served has to go. Gives the time until the next may be asked.
+    /// At the limit, evicts the longest-waiting connection and returns how long to wait before checking again.
     fn ask_for_room(&mut self, max: usize) -> Option<Duration> {
         self.callers.retain(|caller| caller.strong_count() > 0);
         let callers: Vec<Arc<Caller>> = self.callers.iter().filter_map(Weak::upgrade).collect();
@@ -106,8 +106,8 @@ impl Door {
     }
 }
 
-/// Open files that are there to be closed when the process has used up all it may have: the admin server can accept then,
-/// and say so.
+/// Spare file descriptors. They are released when the process runs out, so that the admin server can still accept
+/// connections and report the problem.
 struct Reserve(Vec<File>);
 
 impl Reserve {
@@ -119,7 +119,7 @@ impl Reserve {
         reserve
     }
 
-    /// As far as there are files to be had.
+    /// Reopens as many as possible.
     fn refill(&mut self) {
         while self.0.len() < Self::FILES {
             let Ok(file) = File::open("/dev/null") else { return };

@@ -1,4 +1,4 @@
-//! What a node routes, event by event, while somebody in the realm watches.
+//! Routing events, recorded while the realm has viewers.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,18 +8,18 @@ use sinew_wire::live::{Kind, Outcome};
 
 use crate::{Outlet, Reported};
 
-/// Where services report what they route, and the live view takes it from. Wanted while somebody watches.
+/// Carries routing events from pub/sub and calls to the live view. Enabled while the realm has viewers.
 pub type Events = Outlet<Recorded>;
 
 impl Reported for Recorded {
-    /// Of two looks, those in between.
+    /// Holds the events between two polls.
     const CAPACITY: usize = 16_384;
 }
 
-/// A run that a client of this node has published, or a call of one that has ended.
+/// A run published, or a call completed, by a client of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoutingEvent {
-    /// Which of the two.
+    /// Publish or call.
     pub kind: Kind,
     /// The topic or the procedure.
     pub name: Arc<str>,
@@ -29,29 +29,29 @@ pub struct RoutingEvent {
     pub messages: u32,
     /// Other nodes that it went to.
     pub nodes: usize,
-    /// What became of it.
+    /// The result.
     pub outcome: Outcome,
-    /// From request to result, for those who wait for one.
+    /// Time from request to result, for calls and acknowledged publishes.
     pub latency: Option<Duration>,
 }
 
-/// An event as it stands in the ring, which numbers it.
+/// A routing event with its timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recorded {
-    /// When, in milliseconds since 1970.
+    /// Unix time in milliseconds.
     pub at_ms: u64,
-    /// What.
+    /// The event.
     pub event: RoutingEvent,
 }
 
-/// It happens now.
+/// Stamps the event with the current time.
 impl From<RoutingEvent> for Recorded {
     fn from(event: RoutingEvent) -> Self {
         Self { at_ms: wall_clock_ms(), event }
     }
 }
 
-/// Now, in milliseconds since 1970, by the clock of the host. To be shown and signed; no duration is computed with it.
+/// The current Unix time in milliseconds. For display and signed records, not for measuring durations.
 pub fn wall_clock_ms() -> u64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)

@@ -66,7 +66,7 @@ impl Encoding {
         piece.deflated.clone()
     }
 
-    /// What follows the last piece.
+    /// The trailer that ends the body.
     pub(crate) fn finish(self) -> Option<Bytes> {
         let Self::Gzip(checksum) = self else { return None };
         Some([&LAST_BLOCK[..], &checksum.sum().to_le_bytes(), &checksum.amount().to_le_bytes()].concat().into())

@@ -1,4 +1,4 @@
-//! The head of a request, read before anything is done for whoever sends it.
+//! Reads and checks a request's head before any resources are spent on it.
 
 use std::io;
 use std::time::Duration;
@@ -9,21 +9,22 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Largest head of a request, in bytes; of an answer, about as much waits in our memory. Bodies of requests are never read.
+/// Maximum size of a request head, and roughly of the response buffer. Request bodies are never read.
 pub(crate) const MAX_BYTES: usize = 16 << 10;
 
-/// Most header fields of a request.
+/// Maximum header fields in a request.
 const MAX_FIELDS: usize = 100;
 
-/// How long the rest of a refused request is read and thrown away: a connection that is closed before loses the answer too.
+/// How long the rest of a refused request is read and discarded. Closing earlier could make the client miss the
+/// response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// What came in.
+/// The result of reading a head.
 #[derive(Debug)]
 pub(crate) enum Head {
-    /// All of the head, and perhaps something behind it.
+    /// The complete head, possibly followed by more bytes.
     Whole(Vec<u8>),
-    /// Not a request that is answered.
+    /// A malformed or oversized request.
     Refused(Refusal),
 }
 
@@ -34,7 +35,7 @@ pub(crate) struct Refusal {
     problem: String,
 }
 
-/// Reads until the head is whole, or can't become a good one.
+/// Reads until the head is complete or invalid.
 pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Head> {
     let mut head = Vec::with_capacity(1024);
     loop {
@@ -49,7 +50,7 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<He
     }
 }
 
-/// Whether what there is of a head is whole; `None` if not yet.
+/// Checks the bytes read so far; `None` if more are needed.
 fn judge(head: &[u8]) -> Option<Result<(), Refusal>> {
     let too_large = |problem| Some(Err(Refusal { status: StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, problem }));
     let mut fields = [httparse::EMPTY_HEADER; MAX_FIELDS];
@@ -70,7 +71,7 @@ fn judge(head: &[u8]) -> Option<Result<(), Refusal>> {
     }
 }
 
-/// Answers and hangs up.
+/// Sends the error response and closes the connection.
 pub(crate) async fn refuse(mut stream: TcpStream, Refusal { status, problem }: &Refusal) {
     let body = json!({ "error": problem, "detail": null }).to_string();
     let answer = format!(

@@ -138,7 +138,7 @@ impl Health {
         Heartbeat { check: Check { state: self.add(name.into(), scope, Source::Heartbeat(silence)) } }
     }
 
-    /// Adds a check that is asked at every report. It has to answer at once, and must not call [`Health`].
+    /// Adds a check that is evaluated for every report. `probe` must not block or call [`Health`].
     pub fn probe(
         &self,
         name: impl Into<Cow<'static, str>>,
@@ -148,12 +148,12 @@ impl Health {
         self.add(name.into(), scope, Source::Probe(Box::new(probe)));
     }
 
-    /// States something that is neither good nor bad, such as `open`, in every report.
+    /// Sets an informational field, such as `open`, that every report includes.
     pub fn state_fact(&self, name: &'static str, value: impl Into<Value>) {
         self.0.facts.lock().insert(name, value.into());
     }
 
-    /// How things stand. [`Scope::Ready`] covers all checks, [`Scope::Live`] only its own.
+    /// Evaluates the checks. [`Scope::Ready`] covers all, [`Scope::Live`] only the liveness checks.
     pub fn report(&self, scope: Scope) -> Report {
         let rows = self.0.rows.lock();
         let asked = rows.iter().filter(|row| scope == Scope::Ready || row.scope == Scope::Live);
@@ -172,9 +172,8 @@ impl Health {
         }
     }
 
-    /// The checks that stand otherwise than at the last call, for the log; at the first call those that fail. A check that
-    /// nobody has reported yet is no news. Called now and then, it also keeps the times right since when a check stands as
-    /// it does, whether or not anybody asks for a report.
+    /// The checks whose status changed since the last call; on the first call, those that fail. Skips checks that have
+    /// not reported yet. Calling it regularly also keeps `for_seconds` accurate between reports.
     pub fn turns(&self) -> Vec<Turn> {
         let mut turns = Vec::new();
         for row in self.0.rows.lock().iter() {
@@ -249,16 +248,16 @@ impl Collector for Health {
     }
 }
 
-/// How things stood at one moment. Serialized as the answer of `/livez` and `/readyz`.
+/// The results of the checks. Serialized as the response of `/livez` and `/readyz`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
     /// Whether nothing fails.
     pub ok: bool,
-    /// What fails.
+    /// The failing checks.
     pub failing: Vec<Failing>,
-    /// Names of what passes.
+    /// Names of the passing checks.
     pub passing: Vec<Cow<'static, str>>,
-    /// All of them, in the order in which they were added.
+    /// All checks, in the order they were added.
     pub checks: Vec<CheckState>,
     /// Facts, see [`Health::state_fact`].
     #[serde(flatten)]
@@ -283,14 +282,14 @@ pub struct CheckState {
     pub check: Cow<'static, str>,
     /// Whether it passes.
     pub ok: bool,
-    /// Why it does not.
+    /// Why it fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Cow<'static, str>>,
     /// For how long it has passed, or failed.
     pub for_seconds: f64,
 }
 
-/// A check that began to fail, for this reason, or to pass again.
+/// A check that has started to fail or passes again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Turn {
     /// Its name.

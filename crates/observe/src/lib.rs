@@ -1,7 +1,7 @@
-//! What a node shows of itself: counters, health, and the admin HTTP server that serves both.
+//! A node's metrics and health checks, and the admin HTTP server that serves them.
 //!
-//! Services report here; nothing here asks a service. Hot paths hold resolved [`Counter`]s from [`Metrics`], owner
-//! tasks hold their [`Health`] checks, and [`Admin`] reads snapshots only, so that looking at a node locks nobody.
+//! Other crates report to this one; it depends on none of them. Hot paths hold [`Counter`]s from [`Metrics`],
+//! long-running tasks hold [`Health`] checks, and [`Admin`] only reads snapshots, so monitoring does not block traffic.
 
 #![warn(missing_docs)]
 

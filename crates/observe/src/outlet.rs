@@ -1,4 +1,4 @@
-//! Where services report what happens, for as long as somebody takes it.
+//! A ring buffer for events or spans that records only while it has a consumer.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use sinew_live::{Ring, Taken};
 
-/// What can be reported.
+/// An item that an [`Outlet`] can carry.
 pub trait Reported {
-    /// Reports that may wait to be taken.
+    /// Capacity of the ring buffer, in items.
     const CAPACITY: usize;
 }
 
-/// Takes reports from services, and hands them to whoever wants them. Cloning it shares them.
+/// Carries items from producers to one consumer. Clones share the buffer.
 ///
-/// While nobody wants them, a report is one relaxed load. Otherwise it goes into a ring of [`Reported::CAPACITY`], which
-/// gives up the oldest when it is full, and counts it.
+/// While disabled, emitting costs one relaxed load. While enabled, items go into a ring buffer of
+/// [`Reported::CAPACITY`], which drops and counts the oldest when full.
 pub struct Outlet<T>(Arc<Inner<T>>);
 
 struct Inner<T> {
@@ -25,20 +25,20 @@ struct Inner<T> {
 }
 
 impl<T: Reported> Outlet<T> {
-    /// Reports that the ring holds.
+    /// Capacity of the ring buffer, in items.
     pub const CAPACITY: usize = T::CAPACITY;
 
-    /// Whether somebody wants them. Costs a relaxed load.
+    /// Whether recording is enabled. Costs a relaxed load.
     pub fn wanted(&self) -> bool {
         self.0.wanted.load(Ordering::Relaxed)
     }
 
-    /// Somebody wants them from now on, or nobody does.
+    /// Enables or disables recording.
     pub fn want(&self, wanted: bool) {
         self.0.wanted.store(wanted, Ordering::Relaxed);
     }
 
-    /// Reports something, if anybody wants it. Never waits for more than others that do the same.
+    /// Records an item if enabled. Takes a short lock and never waits for the consumer.
     pub fn emit<R: Into<T>>(&self, report: impl FnOnce() -> R) {
         if self.wanted() {
             let report = report().into();
@@ -46,22 +46,22 @@ impl<T: Reported> Outlet<T> {
         }
     }
 
-    /// Takes what has been reported since it was last taken, less what the ring has given up.
+    /// Takes all buffered items.
     pub fn take(&self) -> Taken<T> {
         self.0.ring.lock().take()
     }
 
-    /// How many there have been since the node started.
+    /// Items recorded since the node started.
     pub fn emitted(&self) -> u64 {
         self.0.ring.lock().emitted()
     }
 
-    /// How many of them the ring has given up.
+    /// Items dropped because the buffer was full.
     pub fn dropped(&self) -> u64 {
         self.0.ring.lock().dropped()
     }
 
-    /// How many wait to be taken.
+    /// Items in the buffer.
     pub fn depth(&self) -> u64 {
         self.0.ring.lock().len() as u64
     }

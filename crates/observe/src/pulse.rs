@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior};
 
-/// How often a task beats that has nothing else to do: the most that a pulse wakes an idle node for it.
+/// Heartbeat interval, and so how often a pulse wakes an idle task.
 const BEAT: Duration = Duration::from_secs(1);
 
-/// Whether a task comes round. The task holds the [`Beats`]; whoever wants to know holds a clone of this, and no part of
-/// what the task works on.
+/// The heartbeat of a task. The task holds the [`Beats`]. Monitors hold a clone of this, which keeps none of the task's
+/// state alive.
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
@@ -43,14 +43,14 @@ struct Inner {
     jammed: watch::Sender<bool>,
 }
 
-/// The task's side of a [`Pulse`]. Dropped, it says that the task has ended.
+/// The task's side of a [`Pulse`]. Dropping it marks the task as ended.
 #[derive(Debug)]
 pub struct Beats {
     pulse: Pulse,
     interval: Option<Interval>,
 }
 
-/// Holds a task up, see [`Pulse::jam`].
+/// Stalls a task until dropped, see [`Pulse::jam`].
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Jam(Pulse);
@@ -62,12 +62,12 @@ impl Pulse {
         Self(Arc::new(Inner { since: Instant::now(), last: AtomicU64::new(0), ended: AtomicBool::new(false), jammed }))
     }
 
-    /// For the one task that it is about.
+    /// The handle for the monitored task. Create only one.
     pub fn beats(&self) -> Beats {
         Beats { pulse: self.clone(), interval: None }
     }
 
-    /// The task came round.
+    /// Records a heartbeat.
     ///
     /// Returns at once, unless a test has [jammed](Self::jam) the task.
     pub async fn beat(&self) {
@@ -79,7 +79,7 @@ impl Pulse {
         }
     }
 
-    /// Whether the task came round within `silence`.
+    /// Checks that the last heartbeat is at most `silence` old.
     ///
     /// # Errors
     /// Why not, in words.
@@ -94,8 +94,7 @@ impl Pulse {
         Err(format!("no sign of life for more than {} ms", silence.as_millis()))
     }
 
-    /// For tests only: the task stops at its next beat, as if it waited for something that never comes, until what this
-    /// returns is dropped. Nothing in a node calls it.
+    /// For tests only: stalls the task at its next heartbeat until the returned guard is dropped.
     #[doc(hidden)]
     pub fn jam(&self) -> Jam {
         self.0.jammed.send_replace(true);
@@ -110,8 +109,8 @@ impl Default for Pulse {
 }
 
 impl Beats {
-    /// Waits until a beat is due: a branch of the task's `select!`, with [`Beats::beat`] behind it. Cancel safe. Needs the
-    /// time driver of a tokio runtime.
+    /// Waits until a heartbeat is due. Use it as a `select!` branch that then calls [`Beats::beat`]. Cancel safe. Needs
+    /// tokio's time driver.
     pub async fn due(&mut self) {
         let interval = self.interval.get_or_insert_with(|| {
             let mut interval = tokio::time::interval(BEAT);
@@ -121,7 +120,7 @@ impl Beats {
         interval.tick().await;
     }
 
-    /// The task came round, see [`Pulse::beat`].
+    /// Records a heartbeat, see [`Pulse::beat`].
     pub async fn beat(&self) {
         self.pulse.beat().await;
     }

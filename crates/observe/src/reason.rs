@@ -4,17 +4,17 @@ use sinew_wire::{Limit, Refusal};
 
 /// Why a delivery did not happen: the `reason` of `sinew_dropped_total`.
 ///
-/// One drop is one message that one matching subscription did not get. What was never due (an id seen before, a run
-/// refused as a whole) is not a drop and has counters of its own.
+/// A drop is one message that one matching subscription did not get. Duplicates and refused runs are not drops and have
+/// their own counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DropReason {
-    /// The subscription's queue was full, and its policy let go of the oldest or refused the newest.
+    /// The subscription's queue was full, and its policy dropped the oldest or newest message.
     QueueFull,
     /// A newer message of the same topic or key took its place (policy `latest`).
     Conflated,
     /// Its time to live ended in the queue.
     Expired,
-    /// The queue was full, and the subscription had pushed back for as long as it may (policy `block`).
+    /// The queue was still full after blocking its publishers for the maximum time (policy `block`).
     BlockTimeout,
     /// The queues of the node together were at their memory budget.
     QueueMemory,
@@ -22,12 +22,12 @@ pub enum DropReason {
     SubscriberGone,
     /// The node shut down before the message was written.
     Draining,
-    /// The queue towards another node was full, or that node held the publisher back for longer than it may. Counted by
-    /// the node that dropped it, for each subscription it knew of.
+    /// The queue to another node was full, or that node blocked the publisher for too long. The sending node counts one
+    /// drop per known subscription.
     ForwardQueueFull,
-    /// The other node was gone, or had started anew, with the message queued for it or on its way.
+    /// The other node died or restarted while the message was queued or in flight.
     NodeGone,
-    /// Published for subscriptions on a node that does not answer. They learn how many they missed if it comes back.
+    /// The subscriber's node is not responding. If it returns, its subscribers learn how many messages they missed.
     NodeAway,
 }
 
@@ -127,7 +127,7 @@ impl From<&Refusal> for CloseReason {
             Refusal::Denied(_) | Refusal::Reserved => Self::Denied,
             Refusal::Draining => Self::Draining,
             Refusal::Closed => Self::Client,
-            // Refusals of a single request never end a link; whatever ends one beyond those above is a violation.
+            // Refusing a single request never closes a link, so any other refusal is a protocol violation.
             _ => Self::Protocol,
         }
     }

@@ -1,4 +1,4 @@
-//! What a node did for traces that applications record, until it is exported.
+//! The spans that a node adds to applications' traces.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,15 +11,14 @@ use crate::{Outlet, Reported};
 /// Id of a span within its trace; never zero.
 pub type SpanId = [u8; 8];
 
-/// Where services report their part in the traces of applications, and an exporter takes it from. Wanted while somebody
-/// exports.
+/// Carries spans from pub/sub and calls to the exporter. Enabled while an exporter runs.
 ///
-/// Only what an application sends with a sampled [trace context](sinew_wire::TraceContext) is reported: how much is traced
-/// is up to those who begin the traces.
+/// Only messages and calls with a sampled [trace context](sinew_wire::TraceContext) produce spans, so applications
+/// control the sampling rate.
 pub type Spans = Outlet<Span>;
 
 impl Reported for Span {
-    /// Of two requests to the collector, those in between.
+    /// Holds the spans between two requests to the collector.
     const CAPACITY: usize = 8_192;
 }
 
@@ -28,28 +27,28 @@ impl Reported for Span {
 pub struct Span {
     /// The trace, and the span that caused this one.
     pub parent: TraceContext,
-    /// This one.
+    /// This span's id.
     pub id: SpanId,
-    /// What it was.
+    /// The operation.
     pub kind: SpanKind,
     /// The topic or the procedure.
     pub name: Arc<str>,
-    /// When it was over, on the wall clock.
+    /// Wall-clock end time.
     pub ended: SystemTime,
     /// How long it took.
     pub took: Duration,
-    /// What became of it, and whether that is a failure of the mesh.
+    /// The outcome's name, and whether it counts as a failure of the mesh.
     pub outcome: (&'static str, bool),
-    /// The other side: of a call its provider's node, of a delivery the peer that published.
+    /// The provider's node for a call, the publisher for a delivery.
     pub other: Option<PeerId>,
-    /// Of a message that was published: subscriptions of the realm that match, and other nodes that it went to.
+    /// For a publish: the number of matching subscriptions in the realm, and of nodes it was forwarded to.
     pub reached: Option<(u64, u64)>,
 }
 
-/// What a span was.
+/// The operation that a span covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SpanKind {
-    /// A message of a client was taken, and handed to queues and other nodes.
+    /// A client's message was accepted, queued and forwarded.
     Publish,
     /// A message was written to a subscriber.
     Deliver,
@@ -59,15 +58,15 @@ pub enum SpanKind {
     Serve,
 }
 
-/// An id for a span that nobody else has to know.
+/// A random id, for a span that other nodes need not derive.
 pub fn new_span_id() -> SpanId {
     rand::random::<u64>().max(1).to_be_bytes()
 }
 
-/// The id of the span in which a node took a message from its publisher.
+/// The id of a message's publish span: the first eight bytes of a SHA-256 hash.
 ///
-/// The message crosses the mesh unchanged, so the id can't travel with it: every node finds it out from what the message
-/// brings along, and can say what caused its delivery. The first eight bytes of a SHA-256.
+/// A message crosses the mesh unchanged, so it can't carry this id. Each node derives it from the message and uses it
+/// as the parent of its deliver spans.
 pub fn publish_span_id(parent: &TraceContext, publisher: &PeerId, instance: u64, seq: u64) -> SpanId {
     let mut context = digest::Context::new(&digest::SHA256);
     context.update(&parent.trace);

@@ -1,4 +1,4 @@
-//! Why a node may be slow: what its process uses beside what it may, and how long its tasks wait.
+//! Measures the process's resource usage and the runtime's scheduling delay.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,16 +17,16 @@ use tokio::runtime::{Handle, RuntimeMetrics};
 
 use crate::run_queue::RunQueue;
 
-/// How often it is tried how long a ready task waits.
+/// Interval between scheduling delay probes.
 const TRY: Duration = Duration::from_millis(100);
 
-/// What a timer alone may be late: it counts in milliseconds, and so does what it waits with.
+/// Delay that the timer itself can add: both it and the system call under it round to milliseconds.
 const COARSE: Duration = Duration::from_millis(2);
 
-/// The span of [`UsageMeter::now`].
+/// The window of [`UsageMeter::now`].
 const SHORT: Duration = Duration::from_secs(10);
 
-/// The span of the longest wait in metrics: no shorter than the time between two scrapes.
+/// The window of the longest-wait metric. At least a usual scrape interval.
 const LONG: Duration = Duration::from_secs(60);
 
 /// Shared by the nodes of a process, as its threads are.
@@ -40,18 +40,18 @@ pub fn count_lost_log_line() {
     LOST_LOG_LINES.fetch_add(1, Ordering::Relaxed);
 }
 
-/// What the process may use. The node looks it up.
+/// The process's resource limits.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Allowance {
-    /// Processors, where half of one is 0.5.
+    /// Processors; may be fractional.
     pub processors: f64,
-    /// Bytes of memory, where the system tells.
+    /// Bytes of memory, if known.
     pub memory: Option<u64>,
 }
 
 /// Measures the process and the runtime of a node. Cloning it shares the figures.
 ///
-/// Nodes of one process show the same.
+/// Nodes in the same process report the same figures.
 #[derive(Debug, Clone)]
 pub struct UsageMeter(Arc<Inner>);
 
@@ -63,8 +63,7 @@ struct Inner {
 }
 
 impl UsageMeter {
-    /// Begins to measure the runtime that this is called in, with a small task that ends after the last clone of what this
-    /// returns.
+    /// Starts measuring the current runtime. The probe task ends when the last clone of the meter is dropped.
     ///
     /// # Panics
     ///
@@ -82,7 +81,7 @@ impl UsageMeter {
         registry.sub_registry_with_prefix(crate::metrics::PREFIX).register_collector(Box::new(self.clone()));
     }
 
-    /// How it was over the last ten seconds.
+    /// The usage over the last ten seconds.
     pub fn now(&self) -> Usage {
         let Inner { runtime, allowance, history } = &*self.0;
         let (now, totals) = (Instant::now(), Totals::read(runtime));
@@ -100,8 +99,7 @@ impl UsageMeter {
     }
 }
 
-/// A task that has something to do every now and then, and notes how late it comes to it. Woken by a timer, it waits for a
-/// worker as tasks do that are woken by a socket.
+/// Sleeps repeatedly and records how late it wakes. It waits for a worker just like a task woken by a socket.
 async fn probe(meter: Weak<Inner>) {
     loop {
         let due = Instant::now() + TRY;
@@ -118,11 +116,11 @@ async fn probe(meter: Weak<Inner>) {
 /// Time used since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Totals {
-    /// By all threads of the process, on processors.
+    /// Processor time of all threads.
     cpu: Option<Duration>,
-    /// By all threads of the process, waiting for a processor.
+    /// Time that all threads waited for a processor.
     cpu_wait: Option<Duration>,
-    /// By the workers of the runtime, on tasks. A worker that is kept from a processor meanwhile is busy all the same.
+    /// Time that the runtime's workers spent in tasks, including while preempted.
     busy: Duration,
 }
 
@@ -133,7 +131,7 @@ impl Totals {
     }
 }
 
-/// Processor time of this process; `None` where the system does not tell.
+/// Processor time of this process, if the system reports it.
 fn cpu_time() -> Option<Duration> {
     #[cfg(unix)]
     return rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok();
@@ -141,25 +139,25 @@ fn cpu_time() -> Option<Duration> {
     return None;
 }
 
-/// The last minute, by seconds.
+/// Per-second samples of the last minute.
 #[derive(Debug)]
 struct History {
     /// Oldest first, never empty.
     seconds: VecDeque<Second>,
-    /// When the probe is to come next.
+    /// When the next probe is due.
     due: Instant,
 }
 
 #[derive(Debug)]
 struct Second {
     begin: Instant,
-    /// As they were at its begin.
+    /// The totals at `begin`.
     totals: Totals,
     /// The longest wait that ended in it.
     wait: Duration,
 }
 
-/// What happened in some time.
+/// Average usage over a window.
 #[derive(Debug, PartialEq)]
 struct Span {
     /// Processors in use.
@@ -177,7 +175,7 @@ impl History {
         Self { seconds: [Second { begin: now, totals, wait: Duration::ZERO }].into(), due: now + TRY }
     }
 
-    /// The probe runs. The totals are read once a second only, since that opens a file per thread.
+    /// Records a probe. The totals are read only once a second, since that opens a file per thread.
     fn came(&mut self, now: Instant, totals: impl FnOnce() -> Totals) {
         let wait = self.waits(now);
         match self.seconds.back_mut() {
@@ -186,7 +184,7 @@ impl History {
             }
             _ => self.seconds.push_back(Second { begin: now, totals: totals(), wait }),
         }
-        // One that began before the span and reaches into it counts.
+        // Keep a sample that overlaps the start of the window.
         while self.seconds.get(1).is_some_and(|next| now.saturating_duration_since(next.begin) > LONG) {
             self.seconds.pop_front();
         }
@@ -197,7 +195,7 @@ impl History {
         now.saturating_duration_since(self.due).saturating_sub(COARSE)
     }
 
-    /// What happened in the last `span`, up to a second more.
+    /// The usage over the last `span`, which may be extended by up to a second.
     fn span(&self, span: Duration, now: Instant, totals: Totals) -> Span {
         let since = |second: &Second| now.saturating_duration_since(second.begin);
         let from = self.seconds.iter().rposition(|second| since(second) >= span).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Those who watch the node live: one frame now and then, the same for all of them.
+//! Broadcasts the live view's frames to a node's viewers.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tokio::sync::watch;
 
 use crate::gzip::{Encoding, Piece};
 
-/// The viewers of one node, and what they see next. Cloning it shares them.
+/// A node's viewers and their current frame. Clones share them.
 ///
-/// A frame is handed to all at once, as a reference; whoever has not taken the last one when the next comes skips it. So a viewer
-/// costs one frame in its connection's buffer, however slow it is.
+/// All viewers share each frame by reference, and a slow viewer skips frames. So a viewer never costs more than one
+/// buffered frame.
 #[derive(Debug, Clone)]
 pub struct Viewers(Arc<Inner>);
 
@@ -27,27 +27,27 @@ struct Inner {
     refused: AtomicUsize,
 }
 
-/// An event of the stream, as it goes over the link.
+/// An encoded server-sent event.
 #[derive(Debug, Clone, Default)]
 struct Frame {
     number: u64,
     event: Arc<Piece>,
 }
 
-/// What viewers have been sent.
+/// Viewer counters for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ViewerStats {
-    /// Viewers there are.
+    /// Connected viewers.
     pub viewers: usize,
     /// Frames given to a viewer.
     pub sent: u64,
-    /// Frames that a viewer had no room for.
+    /// Frames that slow viewers skipped.
     pub skipped: u64,
-    /// Viewers refused because there were as many as may be.
+    /// Viewers refused at the limit.
     pub refused: u64,
 }
 
-/// A place among the viewers; given back when it is dropped.
+/// One viewer. Dropping it frees its slot.
 #[derive(Debug)]
 pub(crate) struct Viewer {
     viewers: Viewers,
@@ -56,10 +56,10 @@ pub(crate) struct Viewer {
 }
 
 impl Viewers {
-    /// Most viewers at once, unless it is said otherwise.
+    /// The default viewer limit.
     pub const MAX: usize = 64;
 
-    /// With room for so many.
+    /// Allows up to `max` viewers.
     pub fn new(max: usize) -> Self {
         let (count, _) = watch::channel(0);
         let (frame, _) = watch::channel(Frame::default());
@@ -67,30 +67,30 @@ impl Viewers {
         Self(Arc::new(Inner { max, count, frame, sent, skipped, refused }))
     }
 
-    /// Viewers there are.
+    /// Connected viewers.
     pub fn count(&self) -> usize {
         *self.0.count.borrow()
     }
 
-    /// Viewers there may be.
+    /// The viewer limit.
     pub fn max(&self) -> usize {
         self.0.max
     }
 
-    /// Tells when the number of viewers changes.
+    /// Watches the number of viewers.
     pub fn watch(&self) -> watch::Receiver<usize> {
         self.0.count.subscribe()
     }
 
-    /// Shows the next frame to all: a JSON object, without line breaks. Compresses it, which can take milliseconds; one frame at
-    /// a time.
+    /// Broadcasts a frame: a JSON object without line breaks. Compression can take milliseconds. Don't call it
+    /// concurrently.
     pub fn show(&self, json: &[u8]) {
         let number = self.0.frame.borrow().number + 1;
         let event = [format!("event: frame\nid: {number}\ndata: ").as_bytes(), json, b"\n\n"].concat();
         self.0.frame.send_replace(Frame { number, event: Arc::new(Piece::new(event.into())) });
     }
 
-    /// What has been shown to them.
+    /// The current counters.
     pub fn stats(&self) -> ViewerStats {
         ViewerStats {
             viewers: self.count(),
@@ -100,7 +100,7 @@ impl Viewers {
         }
     }
 
-    /// A place, unless all are taken.
+    /// Adds a viewer; `None` at the limit.
     pub(crate) fn join(&self) -> Option<Viewer> {
         let admitted = self.0.count.send_if_modified(|count| {
             let is_room = *count < self.0.max;
@@ -124,7 +124,7 @@ impl Default for Viewers {
 }
 
 impl Viewer {
-    /// The next frame that was not shown to this viewer yet; skips those that it was too slow for. Cancel safe.
+    /// Waits for a new frame and returns the latest, skipping any in between. Cancel safe.
     async fn next(&mut self) -> Option<Arc<Piece>> {
         self.frame.changed().await.ok()?;
         let frame = self.frame.borrow_and_update().clone();
@@ -142,7 +142,7 @@ impl Viewer {
         stopped: watch::Receiver<bool>,
         shown: impl Fn() + Send + Sync + 'static,
     ) -> Pin<Box<dyn Stream<Item = Result<Bytes, std::convert::Infallible>> + Send>> {
-        // So that a page knows at once that it is watching, and comes back soon when the node was restarted.
+        // Confirms the connection at once, and makes the browser reconnect quickly after a node restart.
         let begin = encoding.begin(&Piece::new(Bytes::from_static(b"retry: 1000\n\n")));
         let frames = stream::unfold(Some((self, encoding, stopped)), |state| async move {
             let (mut viewer, mut encoding, mut stopped) = state?;

@@ -1,9 +1,8 @@
-//! What nodes tell those that show the realm to a viewer: which messages and calls they route, and how they are.
+//! The reports that nodes send for the live view: routing events and node state.
 //!
-//! Both travel as messages on reserved topics, to the nodes with viewers only: a [`Batch`] of [`Event`]s ten times a second on
-//! [`EVENTS_TOPIC`], a [`State`] twice a second on [`STATE_TOPIC`]. They are serde types behind [`crate::codec`], bounded
-//! before anything is allocated for them, and checked as a whole: what [`Batch::decode`] returns has no index that points
-//! nowhere.
+//! They are messages on reserved topics and go only to nodes with viewers: a [`Batch`] of [`Event`]s ten times a second
+//! on [`EVENTS_TOPIC`], a [`State`] twice a second on [`STATE_TOPIC`]. Decoding checks the size before allocating and
+//! then validates the contents, so every index in a decoded batch is in range.
 
 mod usage;
 
@@ -21,22 +20,22 @@ pub const EVENTS_TOPIC: &str = "$live.events";
 /// Where nodes publish their [`State`]s.
 pub const STATE_TOPIC: &str = "$live.state";
 
-/// Most events in one batch.
+/// Maximum events in a batch.
 pub const MAX_EVENTS: usize = 4096;
 
-/// Most bytes of one encoded batch: 256 KiB.
+/// Maximum size of an encoded batch: 256 KiB.
 pub const MAX_BATCH_BYTES: usize = 256 << 10;
 
-/// Most bytes of one encoded state: 64 KiB.
+/// Maximum size of an encoded state: 64 KiB.
 pub const MAX_STATE_BYTES: usize = 64 << 10;
 
-/// Most reasons, queues, failing checks and links in one state, each.
+/// Maximum length of each of a state's lists of drop reasons, queues, failing checks and links.
 pub const MAX_LIST: usize = 64;
 
-/// Most slow subscriptions in one state.
+/// Maximum slow subscriptions in a state.
 pub const MAX_SLOW: usize = 10;
 
-/// Upper bounds of the buckets of [`State::deliver`] in microseconds, but for the last one, which is open: 50 us to 10 s.
+/// Upper bounds of the buckets of [`State::deliver`], in microseconds. A last, unbounded bucket follows.
 pub const DELIVER_BOUNDS_US: [u64; 16] = [
     50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000, 5_000_000,
     10_000_000,
@@ -52,7 +51,7 @@ pub const DELIVER_BUCKETS: usize = DELIVER_BOUNDS_US.len() + 1;
 pub enum Kind {
     /// A run that a client of the node has published.
     Publish = 0,
-    /// A call of a client of the node that has ended.
+    /// A completed call by one of the node's clients.
     Call = 1,
 }
 
@@ -74,7 +73,7 @@ impl TryFrom<u8> for Kind {
     }
 }
 
-/// What became of it. One byte on the wire: 0 to 2 in the order here, and 16 + the number of the status of a failed call.
+/// The result of a publish or call. Encoded as one byte: 0 to 2 in declaration order, or 16 + a failed call's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "u8", try_from = "u8")]
 pub enum Outcome {
@@ -82,9 +81,9 @@ pub enum Outcome {
     Ok,
     /// A publish that matched nobody. Not a failure.
     Unheard,
-    /// Some delivery of the publish was dropped, or nobody knows what became of it.
+    /// At least one delivery was dropped or has an unknown result.
     Dropped,
-    /// The call ended like this, which is never [`Status::Ok`].
+    /// The call failed with this status, which is never [`Status::Ok`].
     Failed(Status),
 }
 
@@ -96,7 +95,7 @@ impl Outcome {
         matches!(self, Self::Ok | Self::Unheard)
     }
 
-    /// Of a call that ended like this.
+    /// The outcome of a call with this status.
     pub fn of_call(status: Status) -> Self {
         if status == Status::Ok { Self::Ok } else { Self::Failed(status) }
     }
@@ -145,41 +144,41 @@ impl TryFrom<u8> for Outcome {
     }
 }
 
-/// One run or call that a node has routed for a client of its own.
+/// One run or call that a node routed for one of its clients.
 ///
 /// Its id is the node, the [epoch](Batch::epoch) of the node and [`Event::seq`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Events of the node before this one, since it started.
+    /// Sequence number, counted from the node's start.
     pub seq: u64,
-    /// Wall clock of the node in milliseconds since 1970. To be shown; nothing is computed with it.
+    /// The node's Unix time in milliseconds, for display only.
     pub at_ms: u64,
-    /// What it was.
+    /// Publish or call.
     pub kind: Kind,
-    /// The topic or procedure: its place in [`Batch::names`].
+    /// The topic or procedure, as an index into [`Batch::names`].
     pub name: u16,
-    /// Who answered the call: its place in [`Batch::peers`].
+    /// The node that answered the call, as an index into [`Batch::peers`].
     pub provider: Option<u16>,
     /// Messages of the run; 1 for a call.
     pub messages: u32,
     /// Other nodes that it went to.
     pub nodes: u16,
-    /// What became of it.
+    /// The result.
     pub outcome: Outcome,
-    /// Microseconds from request to result; of calls and of publishes at level acked.
+    /// Microseconds from request to result, for calls and acknowledged publishes.
     pub latency_us: Option<u32>,
 }
 
-/// Consecutive events of one node, less those that its ring has dropped.
+/// Consecutive events of one node, except those that its ring buffer dropped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// When the node started, in milliseconds since 1970: tells its lives apart.
+    /// The node's start as Unix time in milliseconds. Distinguishes its incarnations.
     pub epoch: u64,
     /// Region label of the node; may be empty.
     pub region: String,
-    /// Events of the node since it started, up to and with the last one of this batch.
+    /// Events since the node started, including this batch.
     pub emitted: u64,
-    /// Those of them that its ring has dropped.
+    /// How many of those its ring buffer dropped.
     pub dropped: u64,
     /// The topics and procedures of the events, each once.
     pub names: Vec<String>,
@@ -190,7 +189,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Most bytes that an event takes.
+    /// Maximum encoded size of an event.
     pub const EVENT_BYTES: usize = 8 + 8 + 1 + 2 + 3 + 4 + 2 + 1 + 5;
 
     /// Bytes of a batch with this region and without names, peers and events.
@@ -218,7 +217,7 @@ impl Batch {
         Ok(batch)
     }
 
-    /// Whether its lists are within their bounds, its texts short, and its indices in place.
+    /// Checks list lengths, string lengths and indices.
     fn validate(&self) -> Result<(), DecodeError> {
         check_region(&self.region)?;
         at_most("events", self.events.len(), MAX_EVENTS)?;
@@ -267,9 +266,9 @@ pub struct Totals {
 pub struct Queue {
     /// Its name in metrics.
     pub queue: String,
-    /// What is in it, in the unit its name tells.
+    /// Current depth, in the unit given by its name.
     pub depth: u64,
-    /// What it holds at most.
+    /// Maximum depth.
     pub capacity: u64,
 }
 
@@ -278,9 +277,9 @@ pub struct Queue {
 pub struct Slow {
     /// The client's session on the node.
     pub client: u64,
-    /// Who it is.
+    /// The client's id.
     pub peer: PeerId,
-    /// Its name for people; may be empty.
+    /// The client's name; may be empty.
     pub name: String,
     /// What it subscribed to.
     pub pattern: String,
@@ -295,7 +294,7 @@ pub struct Slow {
 /// A link to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkState {
-    /// That node.
+    /// The other node.
     pub to: PeerId,
     /// What the link runs over: `quic`, `tls`, `relay`...
     pub path: String,
@@ -307,23 +306,22 @@ pub struct LinkState {
     pub received: u64,
 }
 
-/// How a node is.
+/// A snapshot of a node's health and counters.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct State {
     /// As in [`Batch::epoch`].
     pub epoch: u64,
-    /// Milliseconds since it started, by its monotonic clock: rates are differences over differences of this.
+    /// Milliseconds since it started, by its monotonic clock. The time base for rates.
     pub uptime_ms: u64,
     /// Its region label; may be empty.
     pub region: String,
-    /// It is about to end.
+    /// It is draining.
     pub leaving: bool,
     /// It is ready for clients.
     pub ready: bool,
-    /// The checks that say it is not: at most [`MAX_LIST`].
+    /// Its failing health checks: at most [`MAX_LIST`].
     pub failing: Vec<String>,
-    /// Events that it has taken out of its ring or lost in it, since it started: those up to here have been sent in
-    /// batches, or dropped.
+    /// Events sent in batches or dropped since it started. Excludes events still in its ring buffer.
     pub emitted: u64,
     /// Clients connected.
     pub clients: u32,
@@ -333,10 +331,10 @@ pub struct State {
     pub memory: u64,
     /// Its counters.
     pub totals: Totals,
-    /// How long deliveries took: how many fell into each bucket of [`DELIVER_BOUNDS_US`] since it started, each delivery
-    /// in one bucket. [`DELIVER_BUCKETS`] numbers, or none.
+    /// Histogram of delivery times since it started, by [`DELIVER_BOUNDS_US`], not cumulative. Empty or
+    /// [`DELIVER_BUCKETS`] long.
     pub deliver: Vec<u64>,
-    /// Deliveries that did not happen by reason, those above zero: at most [`MAX_LIST`].
+    /// Non-zero drop counts by reason: at most [`MAX_LIST`].
     pub dropped: Vec<(String, u64)>,
     /// Its queues: at most [`MAX_LIST`].
     pub queues: Vec<Queue>,
@@ -401,7 +399,7 @@ impl State {
     }
 }
 
-/// Cuts a text to what a receiver takes: so many bytes, no control characters.
+/// Truncates a string and removes control characters, so that it passes the receiver's validation.
 fn clean(text: &mut String, longest: usize) {
     let mut end = text.len().min(longest);
     while !text.is_char_boundary(end) {

@@ -10,21 +10,21 @@ use super::tally::{Hit, SIXTY, Span, Sums, TEN, Tally};
 use crate::frame::{self, MAX_ROWS, OTHER};
 use crate::sketch::Sketch;
 
-/// Most keys of a dimension that have had events in the last minute. The events of more are in the row of all others.
+/// Maximum keys per dimension with events in the last minute. Further keys are counted under `(other)`.
 pub const MAX_KEYS: usize = 1024;
 
-/// Most marks (counts of a bucket of a row in a second, six bytes each) of a dimension. Beyond it the percentiles of rows
-/// are those of fewer seconds. 50,000 events/s of a thousand topics, with latencies far apart, come to 2.7 million.
+/// Maximum [`Mark`]s per dimension. Beyond it, row percentiles cover fewer seconds. 50,000 events/s on a thousand
+/// topics with widely spread latencies need 2.7 million.
 pub(crate) const MAX_MARKS: usize = 3 << 20;
 
 /// The row of all events of the dimension.
 const ALL: u16 = 0;
 
-/// Events of the last minute by one thing that they have in common, by seconds.
+/// Per-second counts of the last minute's events, grouped by one key such as the topic.
 #[derive(Debug)]
 pub(crate) struct Dimension<K> {
     rows: HashMap<K, u16>,
-    /// By row. That of [`ALL`] has no key, nor has one that is free.
+    /// Indexed by row. [`ALL`] and free rows have no key.
     counts: Vec<Counts<K>>,
     free: Vec<u16>,
     open: OpenMarks,
@@ -70,7 +70,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
         }
     }
 
-    /// The row of a key until the end of the second, or that of all if there is no room for one more.
+    /// The row of a key, valid until the end of the second. Returns [`ALL`] at the key limit.
     pub(crate) fn row<Q: Eq + Hash + ToOwned<Owned = K> + ?Sized>(&mut self, key: &Q) -> u16
     where
         K: Borrow<Q>,
@@ -94,7 +94,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
         row
     }
 
-    /// Counts an event in the row and among all.
+    /// Counts an event in its row and in [`ALL`].
     pub(crate) fn record(&mut self, row: u16, hit: &Hit) {
         for row in [ALL].into_iter().chain((row != ALL).then_some(row)) {
             let Some(counts) = self.counts.get_mut(usize::from(row)) else { continue };
@@ -132,7 +132,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
         self.free_rows();
     }
 
-    /// Throws away the marks of the oldest seconds until there are no more than may be.
+    /// Discards the marks of the oldest seconds until [`MAX_MARKS`] holds.
     fn cut_marks(&mut self) {
         let mut oldest = self.slots.iter_mut();
         while self.marks > MAX_MARKS
@@ -144,7 +144,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
         }
     }
 
-    /// Gives up the keys without events in the last minute.
+    /// Frees the rows without events in the last minute.
     fn free_rows(&mut self) {
         for (row, counts) in self.counts.iter_mut().enumerate().filter(|(_, counts)| counts.sums.sixty.events == 0) {
             if let Some(key) = counts.key.take() {
@@ -154,7 +154,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
         }
     }
 
-    /// The rows with the most events of the last `secs` seconds (1, 10 or 60), then that of all others.
+    /// The busiest rows of the last `secs` seconds (1, 10 or 60), followed by `(other)`.
     pub(crate) fn window(&mut self, secs: usize, covered: u32) -> Vec<frame::Row> {
         let mut rows: Vec<(u16, Tally)> = match (secs, self.slots.back()) {
             (1, last) => last.map(|slot| slot.counts.iter().map(|(row, tally, _)| (*row, *tally)).collect()),
@@ -162,7 +162,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
             _ => Some(self.sums(|sums| sums.sixty)),
         }
         .unwrap_or_default();
-        // All events are first, if there are any.
+        // If there are any rows, the first is `ALL`.
         if rows.is_empty() {
             return Vec::new();
         }
@@ -192,7 +192,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
         tallies.filter(|(_, tally)| tally.events > 0).collect()
     }
 
-    /// A row with the latencies of the first of `rows` less those of the others.
+    /// Builds a frame row. Its latencies are those of `rows[0]` minus those of the remaining `rows`.
     fn shown(&mut self, key: String, tally: Tally, rows: &[u16], secs: usize, covered: u32) -> frame::Row {
         let Some((first, others)) = rows.split_first() else { return frame::Row::default() };
         self.scratch.clear();
@@ -218,7 +218,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
         }
     }
 
-    /// Marks of whole seconds.
+    /// Marks stored for completed seconds.
     pub(crate) const fn marks(&self) -> usize {
         self.marks
     }

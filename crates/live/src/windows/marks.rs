@@ -3,19 +3,19 @@ use crate::sketch::{self, Sketch};
 /// Bits of the sketch of the latencies of one row.
 pub(crate) const BITS: u32 = 8;
 
-/// Marks of the second under way that are put in order at once.
+/// Latencies buffered before they are sorted and merged into marks.
 const UNORDERED: usize = 1 << 16;
 
-/// How often a bucket of a row was hit in a second. Six bytes: there are millions of them.
+/// The count of one latency bucket of one row in one second. Kept to six bytes, since there can be millions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Mark {
     row: u16,
     bucket: u16,
-    /// At most [`u16::MAX`]; what is beyond has marks of its own.
+    /// A count above [`u16::MAX`] is split over several marks.
     n: u16,
 }
 
-/// Latencies of the second under way, by row. A latency is four bytes until there are enough to put them in order.
+/// Latencies of the current second. They are buffered at four bytes each, then merged into sorted marks.
 #[derive(Debug, Default)]
 pub(crate) struct OpenMarks {
     unordered: Vec<u32>,
@@ -23,7 +23,7 @@ pub(crate) struct OpenMarks {
 }
 
 impl OpenMarks {
-    /// Adds a latency of a row. False, if it brings the marks beyond `bound`: then they have to be thrown away.
+    /// Adds a latency. Returns false if the marks now exceed `bound`; the caller must then clear them.
     pub(crate) fn push(&mut self, row: u16, latency_us: u32, bound: usize) -> bool {
         self.unordered.push(u32::from(row) << 16 | u32::from(sketch::bucket::<BITS>(latency_us)));
         if self.unordered.len() >= UNORDERED {
@@ -86,12 +86,12 @@ impl Merged {
     }
 }
 
-/// Adds the marks of one row, of those of a second in order, to a sketch.
+/// Adds one row of a second's sorted marks to a sketch.
 pub(crate) fn add_row(marks: &[Mark], row: u16, sketch: &mut Sketch<BITS>) {
     of_row(marks, row).iter().for_each(|mark| sketch.add_bucket(mark.bucket, mark.n.into()));
 }
 
-/// Takes them away from a sketch that has them.
+/// The inverse of [`add_row`].
 pub(crate) fn subtract_row(marks: &[Mark], row: u16, sketch: &mut Sketch<BITS>) {
     of_row(marks, row).iter().for_each(|mark| sketch.subtract_bucket(mark.bucket, mark.n.into()));
 }

@@ -1,4 +1,4 @@
-//! Sums over the last 1, 10 and 60 whole seconds, of all events and by what they have in common.
+//! Sums over the last 1, 10 and 60 whole seconds, in total and by dimension.
 
 mod dimension;
 mod marks;
@@ -16,11 +16,11 @@ use self::overall::Overall;
 use self::tally::{Hit, SIXTY, TEN};
 use crate::frame;
 
-/// The last minute, by seconds since it was made.
+/// Per-second counts of the last minute.
 #[derive(Debug)]
 pub(crate) struct Windows {
     start: Instant,
-    /// The second under way.
+    /// The current second, counted from `start`.
     second: u64,
     overall: Overall,
     regions: Dimension<String>,
@@ -29,11 +29,11 @@ pub(crate) struct Windows {
     procedures: Dimension<String>,
     providers: Dimension<PeerId>,
     rows: Rows,
-    /// Of the last whole second: the sums change no more often.
+    /// Cached result, since the sums change only once a second.
     shown: Option<frame::Windows>,
 }
 
-/// Rows of what one batch names, each looked up when it is first needed.
+/// Row numbers for the current batch's names, looked up on first use.
 #[derive(Debug, Default)]
 struct Rows {
     region: u16,
@@ -59,7 +59,7 @@ impl Windows {
         }
     }
 
-    /// Makes ready for events of this batch. They are counted in the second of `now`.
+    /// Starts a batch, whose events count in the second of `now`.
     pub(crate) fn begin(&mut self, from: PeerId, batch: &Batch, now: Instant) {
         self.advance(now);
         let rows = &mut self.rows;
@@ -75,7 +75,7 @@ impl Windows {
         rows.node = self.nodes.row(&from);
     }
 
-    /// Counts an event of the batch that was begun last.
+    /// Counts an event of the current batch.
     pub(crate) fn record(&mut self, batch: &Batch, event: &Event) {
         let hit = Hit::from(event);
         self.overall.record(&hit);
@@ -122,14 +122,14 @@ impl Windows {
         }
     }
 
-    /// Ends the seconds that are over.
+    /// Closes the seconds that have elapsed.
     fn advance(&mut self, now: Instant) {
         let second = now.saturating_duration_since(self.start).as_secs();
         let over = second.saturating_sub(self.second);
         if over == 0 {
             return;
         }
-        // After a minute without a look at the clock everything has expired, however much longer it was.
+        // After a minute everything has expired, so a longer pause needs no more steps.
         for _ in 0..over.min(SIXTY as u64 + 1) {
             self.overall.seal();
             self.regions.seal();
@@ -142,7 +142,7 @@ impl Windows {
         self.shown = None;
     }
 
-    /// Marks of all dimensions, and how often some were cut.
+    /// The marks stored in all dimensions, and how often marks were discarded.
     pub(crate) fn marks(&self) -> (usize, u64) {
         let (texts, peers) = ([&self.regions, &self.topics, &self.procedures], [&self.nodes, &self.providers]);
         let marks = texts.map(Dimension::marks).iter().chain(&peers.map(Dimension::marks)).sum();

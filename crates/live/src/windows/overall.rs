@@ -7,7 +7,7 @@ use crate::sketch::{Packed, Sketch};
 /// Bits of the sketch of all latencies.
 const BITS: u32 = 11;
 
-/// All events of the last minute, by seconds.
+/// Per-second totals of the last minute.
 #[derive(Debug, Default)]
 pub(crate) struct Overall {
     tally: Tally,

@@ -1,10 +1,10 @@
 use sinew_wire::live::{Event, Kind};
 
-/// Seconds of the windows that are summed as they slide.
+/// Lengths of the sliding windows, in seconds.
 pub(crate) const TEN: usize = 10;
 pub(crate) const SIXTY: usize = 60;
 
-/// What is counted of an event.
+/// The fields of an event that are counted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hit {
     pub(crate) messages: u64,
@@ -20,8 +20,7 @@ impl From<&Event> for Hit {
     }
 }
 
-/// Exact counts. An event adds at most 2^32 to each, so that they do not overflow before there were 2^32 events in the time
-/// that one sums.
+/// Exact counts. An event adds at most 2^32 to each, so overflow would take 2^32 events in one window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Tally {
     pub(crate) events: u64,
@@ -45,7 +44,7 @@ impl Tally {
         self.failed += other.failed;
     }
 
-    /// Takes away what was added before.
+    /// Subtracts counts that were added earlier.
     pub(crate) const fn subtract(&mut self, other: &Self) {
         self.events -= other.events;
         self.messages -= other.messages;
@@ -61,7 +60,7 @@ pub(crate) struct Sums {
     pub(crate) sixty: Tally,
 }
 
-/// The least and the greatest of some values. Empty: the least is above the greatest.
+/// The minimum and maximum of some values. Empty if `least > most`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) least: u32,

@@ -10,7 +10,7 @@ use super::{Config, Invalid, Key, text};
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody said anything.
+    /// The value was not set.
     Default,
     /// The configuration file, with the line.
     File(PathBuf, usize),
@@ -30,7 +30,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Why there is no configuration.
+/// Why a configuration could not be loaded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -47,7 +47,7 @@ pub enum ConfigError {
     Syntax {
         /// The file.
         path: PathBuf,
-        /// Line of the first thing that is wrong, from 1.
+        /// Line of the first error, counted from 1.
         line: usize,
         /// What is wrong.
         message: String,
@@ -55,24 +55,24 @@ pub enum ConfigError {
     /// There is no such key.
     #[error("{origin}: unknown key {}{}", quoted(.key), did_you_mean(*.similar))]
     UnknownKey {
-        /// Where it stands.
+        /// Where the key was set.
         origin: Origin,
         /// The key.
         key: String,
         /// A known key that looks like it.
         similar: Option<&'static str>,
     },
-    /// A value that is not of the key's kind.
+    /// A value of the wrong type.
     #[error("{origin}: {key}: {problem}")]
     Value {
-        /// Where it stands.
+        /// Where the value was set.
         origin: Origin,
         /// The key.
         key: &'static str,
         /// What is wrong.
         problem: String,
     },
-    /// A value that can't work, alone or together with others.
+    /// A value that is out of bounds or conflicts with another.
     #[error("{origin}: {invalid}")]
     Invalid {
         /// Where the value came from.
@@ -101,8 +101,8 @@ impl Loaded {
     }
 }
 
-/// Lays the layers of a configuration over each other. Call file, environment and flags in this order: the later one
-/// wins.
+/// Merges the sources of a configuration. Later sources override earlier ones, so apply the file first, then the
+/// environment, then flags.
 ///
 /// ```
 /// use sinew_node::{Config, Loader};
@@ -162,9 +162,9 @@ impl Loader {
         Ok(self)
     }
 
-    /// Reads the variables of known keys; empty ones count as not set. Those of the sections (`SINEW_LIMITS_`, `SINEW_LOG_`,
-    /// `SINEW_TRACE_`, `SINEW_MESH_`, `SINEW_LINK_`) have to be known, but for what Kubernetes sets for a Service of such a
-    /// name (`SINEW_MESH_SERVICE_HOST`). Others may belong to somebody else (`SINEW_SERVER` to a client).
+    /// Reads the variables of known keys; empty ones count as unset. An unknown variable with a section's prefix, such
+    /// as `SINEW_LIMITS_`, is an error unless Kubernetes set it for a Service (`SINEW_MESH_SERVICE_HOST`). Other
+    /// unknown variables are ignored, since clients have their own (`SINEW_SERVER`).
     pub fn environment(mut self, variables: impl IntoIterator<Item = (String, String)>) -> Result<Self, ConfigError> {
         for (name, value) in variables {
             let Some(rest) = name.strip_prefix("SINEW_") else { continue };
@@ -192,7 +192,7 @@ impl Loader {
         Ok(self)
     }
 
-    /// Validates the whole.
+    /// Validates the merged configuration.
     pub fn finish(self) -> Result<Loaded, ConfigError> {
         let Self { config, origins } = self;
         match config.validate() {
@@ -215,7 +215,7 @@ impl Loader {
     }
 }
 
-/// Whether Kubernetes, or a link of Docker, has set this variable for a service: `X_SERVICE_HOST`, `X_SERVICE_PORT_NAME`,
+/// Whether Kubernetes or a Docker link set this variable for a service: `X_SERVICE_HOST`, `X_SERVICE_PORT_NAME`,
 /// `X_PORT=tcp://10.0.0.1:4500`, `X_PORT_4500_TCP_ADDR`.
 fn is_of_service(name: &str, value: &str) -> bool {
     let numbered = |rest: &str| {
@@ -237,14 +237,14 @@ fn known(name: &str, origin: &Origin) -> Result<&'static Key, ConfigError> {
     })
 }
 
-/// A dotted name in a document, and where it stands.
+/// A dotted name and its byte offset in the document.
 struct Name {
     path: String,
     offset: usize,
 }
 
-/// Every value of the document with its dotted name, in the order of the names; a section that no key is in counts as
-/// a value, so that it is refused as unknown.
+/// Every value with its dotted name, in document order. An unknown section is returned as a value, so that the caller
+/// rejects it as an unknown key.
 fn flatten<'a>(document: &'a DeTable<'a>) -> Vec<(Name, &'a DeValue<'a>)> {
     let mut values = Vec::new();
     let mut open = vec![(String::new(), document)];

@@ -1,19 +1,19 @@
 use std::fmt;
 
-/// A text that is not to be seen: in no log, error or listing.
+/// A string that is masked in logs, errors and listings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// What is shown in its place.
+    /// The placeholder shown instead of the secret.
     pub const MASK: &str = "***";
 
-    /// Keeps it from now on.
+    /// Wraps a string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself, for whoever compares or sends it.
+    /// The unmasked string.
     pub fn reveal(&self) -> &str {
         &self.0
     }

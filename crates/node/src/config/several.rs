@@ -5,11 +5,11 @@ use sinew_link::Address;
 use super::{Config, Invalid};
 
 impl Config {
-    /// The configuration of node `index` of several on this host, from that of the first: every port counts up by one for
-    /// each node, and each keeps its things in a directory of its own, `node-0`, `node-1`, below the data directory. Ports
-    /// of 0 stay, the system chooses them.
+    /// The configuration of node `index` among several on this host. Every port except 0 is increased by `index`. The
+    /// node gets its own subdirectory of the data directory (`node-0`, `node-1`) and a numbered name (`host-1`,
+    /// `host-2`).
     ///
-    /// Fails when a port would be above 65535, or when a Unix socket or an identity file was named, which can't be shared.
+    /// Fails if a port would exceed 65535, or if a Unix socket or identity file is configured: nodes can't share those.
     pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
         let mut config = self.clone();
         if self.identity.is_some() {

@@ -6,8 +6,7 @@ use super::{Config, KEYS, Key, Limits, Loaded, Origin};
 use crate::memory;
 
 impl Loaded {
-    /// The effective values as a TOML file that would bring them back, each with its origin in a comment;
-    /// but for secrets, which are not shown.
+    /// The effective values as a loadable TOML file, each with its origin in a comment. Secrets are masked.
     pub fn to_toml(&self) -> String {
         let mut out = String::new();
         let mut section = "";
@@ -34,7 +33,7 @@ impl Loaded {
     }
 }
 
-/// What a default was made for, where it is not the usual one.
+/// A note for defaults that were scaled down to the available memory.
 fn sized(loaded: &Loaded, key: &Key) -> String {
     let usual = Config { limits: Limits::for_memory(None), ..loaded.config.clone() };
     match memory::available() {
@@ -45,7 +44,7 @@ fn sized(loaded: &Loaded, key: &Key) -> String {
     }
 }
 
-/// JSON texts, numbers, booleans and arrays of texts are TOML too, once the escapes are those of TOML.
+/// Formats a value as TOML, which differs from JSON only in its string escapes.
 fn toml_text(value: &Value) -> String {
     match value {
         Value::String(text) => toml::Value::String(text.clone()).to_string(),

@@ -1,4 +1,4 @@
-//! The text of a configuration file, as the editors and shells of all systems save it.
+//! Reads a configuration file in any common encoding, and explains copy-and-paste errors.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,7 +14,7 @@ const MAX_FILE: u64 = 1 << 20;
 /// Quotes that word processors and chats write in the place of `"` and `'`.
 const TYPOGRAPHIC_QUOTES: &str = "“”„‟″«»‘’‚‛′";
 
-/// Reads a file: UTF-8, with or without a byte-order mark, or UTF-16. Lines end with `\n` in what is returned.
+/// Reads UTF-8, with or without a byte-order mark, or UTF-16. Line endings are normalized to `\n`.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let failed = |source| ConfigError::Read { path: path.to_owned(), source };
     let mut bytes = Vec::new();
@@ -24,7 +24,7 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     }
     let text =
         decode(&bytes).map_err(|(line, message)| ConfigError::Syntax { path: path.to_owned(), line, message })?;
-    // A carriage return alone ended the lines of old Macs.
+    // Classic Mac OS ends lines with a bare carriage return.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
@@ -34,7 +34,7 @@ fn decode(bytes: &[u8]) -> Result<String, (usize, String)> {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // The mark may be missing: no text has a zero byte, but that half of its letters are ASCII.
+        // UTF-16 without a byte-order mark: an ASCII character has one zero byte, which UTF-8 text never contains.
         [1..=255, 0, ..] => utf16(bytes, u16::from_le_bytes),
         [0, 1..=255, ..] => utf16(bytes, u16::from_be_bytes),
         _ => utf8(bytes),
@@ -55,7 +55,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, (usize, Strin
     text.ok().filter(|_| rest.is_empty()).ok_or_else(|| (1, "is damaged UTF-16: save the file as UTF-8".to_owned()))
 }
 
-/// What is wrong where the parser has stopped, in words that name the cause.
+/// Replaces the parser's message with the likely cause, if one is recognized.
 pub(super) fn explain(text: &str, at: Range<usize>, message: &str) -> String {
     let found = text.get(at.clone()).unwrap_or_default();
     if message == "duplicate key" {
@@ -63,7 +63,7 @@ pub(super) fn explain(text: &str, at: Range<usize>, message: &str) -> String {
     }
     let start = text.get(..at.start).and_then(|before| before.rfind('\n')).map_or(0, |newline| newline + 1);
     let line = text.get(start..).and_then(|rest| rest.lines().next()).unwrap_or_default();
-    // What stands in a comment stops no parser.
+    // A comment can't have caused the error.
     let line = line.split('#').next().unwrap_or_default();
     if line.trim_start().starts_with("```") {
         return "``` belongs to the page that this was copied from: delete the line".to_owned();
@@ -78,7 +78,7 @@ pub(super) fn explain(text: &str, at: Range<usize>, message: &str) -> String {
     message.to_owned()
 }
 
-/// Looks like a blank, or like nothing, and is not one for TOML.
+/// Whether `c` is a space or invisible character that TOML does not accept as whitespace.
 fn is_odd_blank(c: char) -> bool {
     !c.is_ascii() && (c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' | '\u{ad}'))
 }

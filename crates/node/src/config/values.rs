@@ -1,4 +1,4 @@
-//! Values of settings, from the text that people write.
+//! Parsers for single configuration values.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -8,13 +8,13 @@ use tracing::level_filters::LevelFilter;
 
 use super::{LogFormat, UseRelays};
 
-/// Letters of a value that an error message repeats.
+/// Maximum characters of a value that an error message quotes.
 const QUOTED: usize = 60;
 
-/// Longest address that makes sense.
+/// Maximum length of an address, in bytes.
 const MAX_ADDRESS: usize = 256;
 
-/// A value in an error message: its beginning, if it is long.
+/// Quotes a value for an error message, truncating a long one.
 pub(super) fn quoted(text: &str) -> String {
     match text.char_indices().nth(QUOTED) {
         Some((end, _)) => format!("{:?}...", &text[..end]),
@@ -81,7 +81,7 @@ pub(super) fn parse_count(text: &str) -> Result<usize, String> {
     text.replace('_', "").parse().map_err(|_| format!("{} is not a whole number of 0 or more", quoted(text)))
 }
 
-/// A path as people write it where no shell is: `~` in front is the home directory.
+/// Parses a path and expands a leading `~`, since no shell does that in a configuration file.
 pub(super) fn parse_path(text: &str) -> Result<PathBuf, String> {
     let Some(rest) = text.strip_prefix('~') else {
         if text.starts_with('$') {
@@ -100,8 +100,8 @@ pub(super) fn parse_path(text: &str) -> Result<PathBuf, String> {
     Ok(home.join(below.trim_start_matches('/')))
 }
 
-/// Levels of the log: one for all, or one for each module, as in `info,libp2p=debug`. A word that is no level would be taken
-/// for the name of a module, and silence all others.
+/// Parses log directives such as `info,libp2p=debug`. Rejects a misspelled level, which the log filter would take for a
+/// module name, silencing all other modules.
 pub(super) fn parse_log_level(text: &str) -> Result<String, String> {
     // Directives for spans have commas and equal signs of their own.
     if text.contains('[') {
@@ -118,7 +118,7 @@ pub(super) fn parse_log_level(text: &str) -> Result<String, String> {
             for_all = true;
             directives.push(level.to_string());
         } else {
-            // The name of a module, all of which is wanted.
+            // A bare module name enables all levels for that module.
             if !is_module(directive) || !(directive.contains("::") || directive.contains('_')) {
                 unknown = unknown.or(Some(directive));
             }

@@ -6,27 +6,27 @@ use sinew_observe::{Health, Scope};
 use sinew_overlay::Overlay;
 use tracing::{info, warn};
 
-/// How long a node that was told of others and meets none is not ready. Then it serves alone: others may wait for it to be
-/// ready before they start, and clients are better served by a part of a realm than by nobody.
+/// How long a node with bootstrap addresses but no peers stays unready. After that it serves alone: other nodes may be
+/// waiting for it to be ready before they start, and a partial realm is better for clients than none.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Its name.
+/// Name of the check.
 pub(super) const CHECK: &str = "overlay";
 
-/// Looks whether the node has met another one.
+/// Checks that the node is connected to at least one other node.
 #[derive(Debug)]
 pub(super) struct Company {
     overlay: Overlay,
     health: Health,
     loneliness: Loneliness,
-    /// It has met one before.
+    /// The node has had a peer at some point.
     met: bool,
-    /// It serves alone.
+    /// The grace period is over and the node serves alone.
     alone: Arc<AtomicBool>,
 }
 
 impl Company {
-    /// The check is red while nobody is met, until the node serves alone.
+    /// The check fails while there are no peers, until the grace period is over.
     pub(super) fn new(health: &Health, overlay: Overlay) -> Self {
         let alone = Arc::new(AtomicBool::new(false));
         let (accepted, asked) = (Arc::clone(&alone), overlay.clone());
@@ -46,7 +46,7 @@ impl Company {
         if alone == self.alone.load(Ordering::Relaxed) {
             return;
         }
-        // In this order: a page that is green says it.
+        // Set the fact first, so that a passing report never lacks it.
         self.health.state_fact("alone", alone);
         self.alone.store(alone, Ordering::Relaxed);
         match why {
@@ -59,14 +59,14 @@ impl Company {
     }
 }
 
-/// Since when there has been nobody.
+/// Tracks how long the node has had no peers.
 #[derive(Debug, Default)]
 struct Loneliness {
     since: Option<Instant>,
 }
 
 impl Loneliness {
-    /// Whether there has been nobody for long.
+    /// Whether the node has had no peers for the whole grace period.
     fn lasts(&mut self, alone: bool, now: Instant) -> bool {
         self.since = alone.then(|| self.since.unwrap_or(now));
         self.since.is_some_and(|since| now.saturating_duration_since(since) >= PATIENCE)

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-/// By how much the wall clock may differ from the monotonic one between two looks.
+/// Maximum drift between the wall clock and the monotonic clock from one check to the next.
 const MAX_JUMP: Duration = Duration::from_secs(5);
 
 /// How long a jump is reported.
@@ -13,7 +13,7 @@ const NEVER_SET: u64 = 1_735_689_600;
 
 /// Compares the wall clock with the monotonic one.
 ///
-/// A step of the clock shows here, and so does a machine that was suspended: the monotonic clock stands still meanwhile.
+/// Detects clock steps and also suspends, during which the monotonic clock stops.
 #[derive(Debug, Default)]
 pub(crate) struct Clock {
     last: Option<(Instant, SystemTime)>,
@@ -36,10 +36,10 @@ impl Clock {
         self.jumps.clone()
     }
 
-    /// Both clocks now: whether the wall clock can be relied on.
+    /// Takes a reading of both clocks. Fails if the wall clock is unset or has jumped recently.
     pub(crate) fn look(&mut self, now: Instant, wall: SystemTime) -> Result<(), String> {
         if let Some((then, wall_then)) = self.last.replace((now, wall)) {
-            // The monotonic clock can't go back; a caller that does so gets no difference.
+            // Saturates in case the caller passes an earlier instant.
             let expected = wall_then + now.saturating_duration_since(then);
             if let Some(jump) = jump(expected, wall) {
                 self.jumps.0.fetch_add(1, Ordering::Relaxed);
@@ -58,7 +58,7 @@ impl Clock {
     }
 }
 
-/// How far the clock is from where it should be, in words, if that is too far.
+/// Describes the clock's deviation if it exceeds [`MAX_JUMP`].
 fn jump(expected: SystemTime, wall: SystemTime) -> Option<String> {
     let (by, way) = match wall.duration_since(expected) {
         Ok(ahead) => (ahead, "forward"),

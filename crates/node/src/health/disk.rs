@@ -8,23 +8,23 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-/// How often the data directory is tried.
+/// Interval between write probes.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// How often after a failure, so that what was mended shows soon.
+/// Shorter interval after a failure, so that a repair is noticed soon.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// How long a try may take.
+/// Timeout of one probe.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Name of the file that is written.
 const PROBE_NAME: &str = "probe";
 
-/// What is written: a block of the file system, so that a full one has no room for it.
+/// One file system block, so that the write fails on a full disk.
 const PROBE: [u8; 4096] = [b'.'; 4096];
 
-/// Tries again and again whether the data directory takes a file. On a thread that may block: a disk may take its time.
-/// Says so when it has reported for the first time.
+/// Periodically checks that the data directory is writable, on a blocking thread. Signals `first` after the first
+/// result.
 pub(crate) async fn watch(dir: PathBuf, check: Check, first: oneshot::Sender<()>) {
     let mut first = Some(first);
     let mut reported = move || first.take().map(|first| first.send(()));
@@ -36,7 +36,7 @@ pub(crate) async fn watch(dir: PathBuf, check: Check, first: oneshot::Sender<()>
             Err(_) => {
                 check.fail(format!("{}: no file was written within {} s", dir.display(), PATIENCE.as_secs()));
                 reported();
-                // Never two of them.
+                // Never run two probes at once.
                 trying.await
             }
         };
@@ -65,7 +65,7 @@ fn write(dir: &Path) -> io::Result<()> {
     let mut file = File::create(&path)?;
     let written = file.write_all(&PROBE).and_then(|()| file.sync_all());
     drop(file);
-    // Also what was written in part.
+    // Remove the file even after a failed write.
     let removed = fs::remove_file(&path);
     written.and(removed)
 }

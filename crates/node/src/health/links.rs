@@ -3,10 +3,10 @@ use std::time::{Duration, Instant};
 use sinew_observe::{Check, Health, Metrics, Scope};
 use sinew_peers::{Blocked, Mesh};
 
-/// How long a link may fail to come up: longer than it takes to learn that the other node is gone.
+/// How long dialling may fail. Longer than failure detection takes, so that dead nodes don't count.
 const PATIENCE: Duration = Duration::from_secs(12);
 
-/// Looks whether the node reaches the nodes that it has work for.
+/// Checks that links can be opened to the nodes with pending traffic.
 #[derive(Debug)]
 pub(super) struct Links {
     mesh: Mesh,
@@ -28,8 +28,8 @@ impl Links {
     }
 }
 
-/// Fails when at least half of the links that are needed do not come up. Fewer are the fault of the other nodes, and no reason
-/// to send clients away from this one.
+/// Fails if at least half of the needed links can't be opened. Fewer failures point to a fault in the other nodes,
+/// which should not make this one unready.
 fn judge(blocked: &[Blocked], up: usize, now: Instant) -> Result<(), String> {
     let mut lasting = blocked.iter().filter(|one| now.saturating_duration_since(one.since) >= PATIENCE);
     let count = lasting.clone().count();

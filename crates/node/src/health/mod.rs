@@ -1,13 +1,13 @@
-//! Whether the node is well: what is looked at, by whom, and how often.
+//! The node's health checks and the task that runs them.
 //!
 //! | file | check |
 //! |---|---|
-//! | `tasks` | each owner task comes round, each listener accepts |
+//! | `tasks` | every long-running task makes progress, every listener accepts |
 //! | `queues` | no queue stays nearly full |
-//! | `disk` | the data directory takes a file |
-//! | `clock` | the wall clock goes with the monotonic one |
-//! | `alone` | a node that was told of others has met one |
-//! | `links` | links to nodes for which there is work come up |
+//! | `disk` | the data directory is writable |
+//! | `clock` | the wall clock is set and does not jump |
+//! | `alone` | a node with bootstrap addresses has a peer |
+//! | `links` | links open to the nodes with pending traffic |
 
 mod alone;
 mod clock;
@@ -34,13 +34,13 @@ use self::queues::Levels;
 pub(crate) use self::tasks::Tasks;
 use crate::realm::Others;
 
-/// How often the runtime shows that it still comes round, and queues and clock are looked at.
+/// Interval of the runtime heartbeat and the periodic checks.
 const BEAT: Duration = Duration::from_millis(500);
 
 /// Silence after which a task counts as stuck.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 
-/// What looks after health while the node lives. Dropped, it stops.
+/// Handle of the health check tasks. Dropping it aborts them.
 #[derive(Debug)]
 pub(crate) struct Watch {
     heart: JoinHandle<()>,
@@ -48,8 +48,8 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Begins to look at the queues that have been registered by now, at the clock, at the other nodes if there may be any, and at
-    /// the data directory. Each has been looked at once when it returns.
+    /// Starts checking the queues registered so far, the clock, the peers and the data directory. Every check has run
+    /// once when this returns.
     pub(crate) async fn start(
         health: &Health,
         (queues, readings): (&Queues, &Readings),
@@ -90,7 +90,7 @@ impl Drop for Watch {
     }
 }
 
-/// Comes round as long as the runtime does.
+/// The periodic checks. Their heartbeat also shows that the runtime is making progress.
 struct Heart {
     beat: Heartbeat,
     levels: Levels,
@@ -109,9 +109,9 @@ impl Heart {
         loop {
             ticks.tick().await;
             self.look();
-            // While the node drains, one check after the other fails as it should.
+            // Checks are expected to fail during a drain, so don't log them.
             if !self.draining.load(Ordering::Relaxed) {
-                // Red at every start of several nodes: it is told when it lasts.
+                // This check fails briefly at every cluster start, and logs a lasting failure itself.
                 self.health.turns().iter().filter(|turn| turn.check != alone::CHECK).for_each(tell);
             }
         }
@@ -134,7 +134,7 @@ impl Heart {
     }
 }
 
-/// Says in the log what has turned red or green.
+/// Logs a change of a check's status.
 fn tell(turn: &Turn) {
     match &turn.reason {
         Some(reason) => warn!(check = %turn.check, %reason, "a check of the node's health fails"),

@@ -5,7 +5,7 @@ use sinew_observe::{Check, Fill, Health, Queues, Scope};
 /// Fill in percent from which a queue is critical.
 const CRITICAL_PERCENT: u64 = 90;
 
-/// How long a queue has to be that full: a burst that is worked off is what queues are for.
+/// How long a queue must stay critical to fail its check. Short bursts are normal.
 const LASTING: Duration = Duration::from_secs(2);
 
 /// A check for each queue, by its name.
@@ -16,7 +16,7 @@ pub(crate) struct Levels {
 }
 
 impl Levels {
-    /// For the queues that have been added by now.
+    /// Registers checks for the queues added so far.
     pub(crate) fn new(health: &Health, queues: &Queues) -> Self {
         let check = |fill: &Fill| health.check(format!("queue {}", fill.queue), Scope::Ready);
         let rows =
@@ -36,7 +36,7 @@ impl Levels {
     }
 }
 
-/// How one queue has stood lately.
+/// Tracks how long one queue has been critical.
 #[derive(Debug, Default)]
 struct Level {
     critical_since: Option<Instant>,

@@ -8,8 +8,8 @@ use sinew_peers::Gateway;
 use super::MAX_SILENCE;
 use crate::realm::Realm;
 
-/// The owner tasks of a node, each with a check: it fails while the task is stuck, and for good when the task has ended
-/// though the node goes on.
+/// Liveness checks of the node's long-running tasks. A check fails while its task is stuck, and permanently if the task
+/// ends before the node drains.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     pulses: Vec<(String, Vec<Pulse>)>,
@@ -35,7 +35,7 @@ impl Tasks {
         self.pulses.push((name, pulses));
     }
 
-    /// The tasks of the realm.
+    /// Registers checks for the realm's tasks.
     pub(crate) fn add_realm(&mut self, health: &Health, realm: &Realm) {
         self.add(health, "discovery", vec![realm.discovery.pulse()]);
         self.add(health, "call deadlines", vec![realm.calls.pulse()]);
@@ -52,7 +52,7 @@ impl Tasks {
         }
     }
 
-    /// Begins to accept, and watches that it goes on.
+    /// Starts a listener's accept loop and registers its checks.
     pub(crate) fn serve(&mut self, health: &Health, gateway: &Gateway, listener: Listener) {
         let address = listener.address();
         let (accepting, pulse) = gateway.serve(listener);
@@ -62,7 +62,7 @@ impl Tasks {
         self.add(health, format!("accepting on {address}"), vec![pulse]);
     }
 
-    /// The node drains: from now on its tasks end one after the other, as they should.
+    /// Disables the checks, since tasks are expected to end during a drain.
     pub(crate) fn end(&self) {
         self.ending.store(true, Ordering::Relaxed);
     }
@@ -72,12 +72,12 @@ impl Tasks {
         Arc::clone(&self.ending)
     }
 
-    /// What can be jammed.
+    /// The names that [`Self::jam`] accepts.
     pub(crate) fn names(&self) -> Vec<String> {
         self.pulses.iter().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Holds tasks up, see [`Pulse::jam`].
+    /// Stalls the tasks of this name, see [`Pulse::jam`].
     pub(crate) fn jam(&self, name: &str) -> Vec<Jam> {
         let of_name = self.pulses.iter().filter(|(known, _)| known == name);
         of_name.flat_map(|(_, pulses)| pulses.iter().map(Pulse::jam)).collect()

@@ -1,13 +1,13 @@
-//! The live view of the realm: what this node tells of itself, and what its viewers see of all nodes.
+//! The live view: this node's reports, and the aggregate of all nodes' reports for its viewers.
 //!
 //! | file | duty |
 //! |---|---|
-//! | `tell` | while somebody in the realm watches: events of this node, ten times a second, and its state, twice |
-//! | `state` | how this node is |
-//! | `show` | while this node has viewers: what all nodes tell, put together, shown twice a second |
+//! | `report` | publishes this node's events and state while any node has viewers |
+//! | `state` | takes a snapshot of this node's state |
+//! | `view` | aggregates all nodes' reports into frames while this node has viewers |
 //!
-//! Both travel as messages of the node itself on reserved names, by the ways of all messages: to the nodes with viewers, in one
-//! hop. That a node has viewers the others know by its subscription. `docs/paths/observe.md` follows an event.
+//! Reports are ordinary messages on reserved topics. A node with viewers subscribes to them, which is what makes the
+//! other nodes report. `docs/paths/observe.md` follows an event through the code.
 
 mod show;
 mod state;
@@ -31,34 +31,34 @@ use crate::health::Tasks;
 /// What the nodes that watch subscribe to.
 const EVERYTHING: &str = "$live.>";
 
-/// For measurements of the live view only: makes routing events as services of the node do.
+/// For live view benchmarks only: lets them inject routing events.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct LiveProbe {
-    /// When the node started, as its batches say.
+    /// The node's start time, as sent in its batches.
     pub epoch: u64,
-    /// Where its services report what they route.
+    /// The ring buffer of routing events.
     pub events: Events,
-    /// What it sends its batches by.
+    /// Publishes the batches.
     pub pubsub: PubSub,
 }
 
-/// How long a node that ends waits until those who watch are told.
+/// How long a drain waits for the node's `leaving` state to be published.
 const FAREWELL: Duration = Duration::from_millis(500);
 
-/// The two tasks of the live view. Dropped, they end.
+/// Handle of the live view's two tasks. Dropping it aborts them.
 #[derive(Debug)]
 pub(crate) struct Live {
     probe: LiveProbe,
     leaving: watch::Sender<bool>,
-    /// Turns true when those who watch were told of the end.
+    /// Becomes true once the `leaving` state is published.
     told: watch::Receiver<bool>,
     tasks: [JoinHandle<()>; 2],
 }
 
 impl Live {
-    /// Begins to look whether anybody watches.
+    /// Spawns the tasks and registers their health checks.
     pub(crate) fn start(facts: Facts, viewers: &Viewers, health: &Health, tasks: &mut Tasks) -> Self {
         let (leaving, left) = watch::channel(false);
         let (telling, showing) = (Pulse::new(), Pulse::new());
@@ -77,7 +77,7 @@ impl Live {
         self.probe.clone()
     }
 
-    /// Tells those who watch that the node is about to end. Returns when that is on its way, after half a second at most.
+    /// Publishes the `leaving` state, waiting at most half a second.
     pub(crate) async fn leave(&self) {
         self.leaving.send_replace(true);
         let mut told = self.told.clone();

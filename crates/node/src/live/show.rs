@@ -16,19 +16,19 @@ use super::state::Facts;
 /// How often viewers see a new frame.
 const FRAME: Duration = Duration::from_millis(500);
 
-/// How long the node goes on without viewers: a page that is loaded anew is back by then.
+/// How long the aggregate is kept without viewers, so that it survives a page reload.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Messages of all nodes that may wait to be put together.
+/// Capacity of the queue of incoming reports, in messages.
 pub(super) const INTAKE: usize = 4_096;
 
-/// What the viewers of this node see.
+/// The task that produces frames for this node's viewers.
 pub(super) struct Show {
     facts: Facts,
     viewers: Viewers,
 }
 
-/// What there is of it while there are viewers.
+/// State that exists only while there are viewers.
 struct Scene {
     tap: Tap,
     aggregate: Aggregate,
@@ -61,7 +61,7 @@ impl Show {
         }
     }
 
-    /// From the first viewer to the last.
+    /// Produces frames until the last viewer has left.
     async fn play(&self, count: &mut watch::Receiver<usize>, beats: &mut Beats) {
         let mut scene = Scene::open(&self.facts);
         let mut frames = tokio::time::interval(FRAME);
@@ -85,7 +85,7 @@ impl Show {
         self.facts.intake.set(None);
     }
 
-    /// Computes a frame and shows it. On a thread of its own: with many topics and nodes it takes some milliseconds.
+    /// Computes and sends a frame. Uses a blocking thread, since many topics and nodes can take milliseconds.
     async fn frame(&self, mut scene: Scene) -> Scene {
         let (facts, viewers) = (self.facts.clone(), self.viewers.clone());
         let work = move || {
@@ -123,7 +123,7 @@ impl Scene {
     fn take_in(&mut self) {
         let now = Instant::now();
         let Self { tap, aggregate, unread, .. } = self;
-        // What was given up on the way the aggregate finds out by its numbers.
+        // The tap's drop count is not needed: the aggregate detects losses from sequence numbers.
         tap.take(now, |heard| *unread += u64::from(take(aggregate, &heard, now).is_none()));
     }
 
@@ -135,7 +135,7 @@ impl Scene {
         now.saturating_duration_since(*self.empty_since.get_or_insert(now)) >= GRACE
     }
 
-    /// What the realm holds dead is gone before it is missed.
+    /// Updates names, and marks nodes that left the membership as lost without waiting for their reports to time out.
     fn look_for_the_dead(&mut self, facts: &Facts, now: Instant) {
         self.aggregate.set_name(facts.node, Some(&facts.name));
         let Some(others) = &facts.realm.others else { return };
@@ -172,12 +172,12 @@ impl Scene {
     }
 }
 
-/// Waits for the first viewer. `false` when there can be none any more. Cancel safe.
+/// Waits for the first viewer. `false` if the channel is closed. Cancel safe.
 async fn first(count: &mut watch::Receiver<usize>) -> bool {
     count.wait_for(|count| *count > 0).await.is_ok()
 }
 
-/// Takes a message of a node; `None` if it can't be read.
+/// Adds a report to the aggregate; `None` if it is malformed.
 fn take(aggregate: &mut Aggregate, heard: &Heard, now: Instant) -> Option<()> {
     if heard.topic.as_str() == EVENTS_TOPIC {
         aggregate.take(heard.from, &Batch::decode(&heard.payload).ok()?, now);

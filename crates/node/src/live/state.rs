@@ -31,7 +31,7 @@ pub(crate) struct Facts {
     pub(crate) intake: Intake,
 }
 
-/// What waits to be put together for viewers, while there are any.
+/// Reads the depth of the queue of incoming reports, which exists only while there are viewers.
 #[derive(Clone, Default)]
 pub(crate) struct Intake(Arc<Mutex<Option<Depth>>>);
 
@@ -42,7 +42,7 @@ impl Intake {
         *self.0.lock() = depth;
     }
 
-    /// Messages that wait.
+    /// Queued messages.
     pub(super) fn depth(&self) -> u64 {
         self.0.lock().as_ref().map_or(0, |depth| depth() as u64)
     }
@@ -55,7 +55,7 @@ impl std::fmt::Debug for Intake {
 }
 
 impl Facts {
-    /// How the node is now. Looks at every subscription: not for a thread that carries messages.
+    /// The node's current state. Visits every subscription, so call it on a blocking thread.
     pub(super) fn state(&self) -> State {
         let metrics = &self.metrics;
         let report = self.health.report(Scope::Ready);
@@ -98,7 +98,7 @@ impl Facts {
         }
     }
 
-    /// The links there are: without one, nothing is exchanged.
+    /// The path and traffic to each other node.
     fn links(&self) -> Vec<LinkState> {
         let Some(others) = &self.realm.others else { return Vec::new() };
         let link = |peer: PeerInfo| LinkState {

@@ -12,23 +12,23 @@ use tracing::debug;
 
 use super::state::Facts;
 
-/// How often it is looked whether anybody watches, and events are sent.
+/// Interval of checking for viewers and sending events.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// How often the state is sent, in looks.
+/// Ticks between two state reports.
 const LOOKS_PER_STATE: u32 = 5;
 
-/// What this node tells those who watch.
+/// The task that publishes this node's events and state.
 pub(super) struct Teller {
     facts: Facts,
     announcer: Announcer,
     events: Topic,
     states: Topic,
-    /// Most events in a batch, where messages may be too small for a full one.
+    /// Maximum events per batch, so that a batch fits `limits.max_message_bytes`.
     most: usize,
     looks: u32,
     leaving: bool,
-    /// That the node leaves was said to those who watch.
+    /// Set once the `leaving` state is published.
     told: watch::Sender<bool>,
 }
 
@@ -62,7 +62,7 @@ impl Teller {
         }
     }
 
-    /// Asks whether anybody watches, and tells what there is to be told.
+    /// Publishes the reports that are due, if any node has viewers.
     async fn look(&mut self) {
         let events = &self.facts.metrics.events;
         let (wanted, before) = (self.facts.pubsub.is_wanted(&self.events), events.wanted());
@@ -98,7 +98,7 @@ impl Teller {
 
     async fn send_state(&mut self) {
         let (facts, leaving) = (self.facts.clone(), self.leaving);
-        // Every subscription of the node is looked at.
+        // The snapshot visits every subscription.
         match tokio::task::spawn_blocking(move || State { leaving, ..facts.state() }.encode()).await {
             Ok(state) => {
                 let mut usage = self.facts.usage.now().encode();
@@ -121,7 +121,7 @@ impl Teller {
     }
 }
 
-/// Waits until the node leaves. `false` when nobody can say so any more. Cancel safe.
+/// Waits until the node starts to drain. `false` if the channel is closed. Cancel safe.
 async fn until(left: &mut watch::Receiver<bool>) -> bool {
     left.wait_for(|left| *left).await.is_ok()
 }

@@ -10,7 +10,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse
 use prost::Message;
 use tracing::warn;
 
-/// Sends requests to a collector, and looks into its answers: it may take a request and refuse some of the spans.
+/// An HTTP client that counts the spans a collector rejects in otherwise successful responses.
 ///
 /// Source: OTLP 1.9, "Partial Success".
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Collector {
     refused: Refused,
 }
 
-/// Spans refused in requests that were taken, since somebody last asked.
+/// Spans rejected in successful responses since the count was last taken.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Refused(Arc<AtomicU64>);
 
@@ -57,7 +57,7 @@ impl HttpClient for Collector {
     }
 }
 
-/// How many spans the collector refused, and why. Collectors that say nothing have taken all.
+/// The number of rejected spans and the reason. An empty response means that all were accepted.
 fn refused(answer: &[u8]) -> Option<(u64, String)> {
     let partial = ExportTraceServiceResponse::decode(answer).ok()?.partial_success?;
     let spans = u64::try_from(partial.rejected_spans).ok().filter(|spans| *spans > 0)?;

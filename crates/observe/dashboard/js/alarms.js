@@ -1,4 +1,4 @@
-// What an operator has to know, worst first.
+// Derives alarms from frames and shows them, worst first.
 
 import { Keyed, byId, el, say } from './dom.js';
 import { bytes, count, percent, processors, share, short } from './format.js';
@@ -8,9 +8,9 @@ export const QUEUE_CRITICAL = 0.9;
 const NEAR_LIMIT = 0.9;
 const INTAKE_WARNING = 100;
 const INTAKE_CRITICAL = 500;
-/** How long something that rose is still said to rise. */
+/** How long an alarm stays after its counter last increased. */
 const RISING_MS = 10_000;
-/** More are said as a number. */
+/** Further alarms are shown only as a count. */
 const SHOWN = 12;
 
 /** The level of a queue that is this full. */
@@ -19,10 +19,10 @@ export function queueLevel(full) {
   return full >= QUEUE_WARNING ? 'warning' : null;
 }
 
-/** A function of frames that gives alarms: `{ key, level, text }`. It remembers what rose, and when. */
+/** Returns a function from a frame to its alarms, `{ key, level, text }`. It tracks counters across frames. */
 export function watchAlarms() {
   const risen = new Map();
-  /** Whether `total` rose lately; `total` of this key was given with the last frame too. */
+  /** Whether the counter `key` has increased recently. */
   const rises = (key, total, now, seen) => {
     const before = risen.get(key);
     const at = before && total > before.total ? now : (before?.at ?? -Infinity);
@@ -43,7 +43,7 @@ export function watchAlarms() {
   };
 }
 
-/** Lost nodes before anything else that is critical, that before warnings. */
+/** Sort order: lost nodes, other critical alarms, warnings. */
 const weight = ({ level, lost }) => (lost ? 0 : level === 'critical' ? 1 : 2);
 
 function ofNode(node, rising) {
@@ -78,7 +78,7 @@ function ofNode(node, rising) {
   return alarms;
 }
 
-/** What the process of a node lacks, as pairs of a key and a text. A figure that it doesn't report compares as false. */
+/** Yields `[key, text]` for each resource a node is short of. Missing figures compare as false. */
 function* shortages({ memory, usage }) {
   const { cpu, cpu_limit: cpuLimit, memory_limit: memoryLimit, log_lost: logLost } = usage ?? {};
   if (cpuLimit > 0 && cpu >= NEAR_LIMIT * cpuLimit) {
@@ -108,7 +108,7 @@ function ofIntake(intake, rising) {
   return alarms;
 }
 
-/** The strip of alarms; `show(alarms)`. New ones are said to screen readers once. */
+/** Returns `show(alarms)`. New alarms are announced to screen readers once. */
 export function makeAlarmStrip() {
   const news = byId('alarm-news');
   const list = new Keyed(

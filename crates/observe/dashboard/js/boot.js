@@ -1,9 +1,9 @@
-// Before anything is painted: the theme chosen earlier, so that the page does not flash in the other one.
+// Applies the saved theme before the first paint, to avoid a flash of the other one.
 (() => {
   try {
     const theme = localStorage.getItem('sinew-theme');
     if (theme === 'light' || theme === 'dark') document.documentElement.dataset.theme = theme;
   } catch {
-    // Storage is off: the system's theme it is.
+    // Storage is disabled: use the system theme.
   }
 })();

@@ -5,7 +5,7 @@ import { byId, el, say } from './dom.js';
 import { latency, rate } from './format.js';
 import { SPAN_S } from './history.js';
 
-/** Seconds that a chart spans, and between the marks of its axis: it grows with what is known, in steps. */
+/** Chart widths and their tick intervals, in seconds. A chart uses the smallest that fits its data. */
 const SPANS = [
   [60, 15],
   [120, 30],
@@ -112,7 +112,7 @@ function options(place, { format, scale, splits, series }, ink, legend) {
 
 const spanOf = (min, max) => SPANS.find(([span]) => (max ?? 0) - (min ?? 0) <= span) ?? SPANS.at(-1);
 
-/** Whole quarters, halves or minutes. */
+/** Ticks of the time axis, at round times. */
 function marks(plot, _, from, to) {
   const step = SPANS.find(([span]) => span >= Math.floor(to - from))?.[1] ?? 60;
   const found = [];
@@ -120,7 +120,7 @@ function marks(plot, _, from, to) {
   return found;
 }
 
-/** From a power of ten to a power of ten. */
+/** The range of a logarithmic axis, rounded out to powers of ten. */
 function decades(_, min, max) {
   const least = Math.floor(Math.log10(Math.max(1, min ?? 100)));
   const most = Math.ceil(Math.log10(Math.max(1, max ?? 10_000)));

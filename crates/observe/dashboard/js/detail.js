@@ -1,4 +1,4 @@
-// What is known of the node that is looked at; while none is, of the node asked.
+// Details of the selected node, or else of the node that serves the page.
 
 import { byId, el, say } from './dom.js';
 import { bytes, count, duration, latency, processors, rate, wholePercent } from './format.js';
@@ -26,12 +26,12 @@ const ROWS = [
   ['Links', (node) => linksOf(node)],
 ];
 
-/** What is used of what there may be. */
+/** Formats usage against its limit. */
 function beside(format, used, limit) {
   return limit > 0 ? `${format(used)} of ${format(limit)} (${wholePercent(used / limit)})` : format(used);
 }
 
-/** A task that is ready waits while all of them are busy. */
+/** A ready task has to wait while all workers are busy. */
 function workers({ busy, longest_wait_us: wait }) {
   return Number.isFinite(busy) ? `${wholePercent(busy)} busy, a task waited up to ${latency(wait)}` : '–';
 }
@@ -48,7 +48,7 @@ function linksOf(node) {
   return `${links.length} (${ways})${trip}`;
 }
 
-/** `show(frame, id)`: the node of this id; for `null` the one asked. */
+/** Returns `show(frame, id)`. An id of `null` shows the node that serves the page. */
 export function makeDetail() {
   const state = el('p');
   const values = ROWS.map(() => el('dd'));

@@ -1,6 +1,6 @@
-// Making and keeping elements. Text goes in as text, always: names in it were chosen by strangers.
+// DOM helpers. Strings are always inserted as text, never as HTML, because names are untrusted.
 
-/** An element with a class, attributes and children; children that are no nodes become text. */
+/** Creates an element. String children become text nodes. */
 export function el(tag, attributes = {}, ...children) {
   const node = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
@@ -10,7 +10,7 @@ export function el(tag, attributes = {}, ...children) {
   return node;
 }
 
-/** The same in SVG. */
+/** Creates an SVG element. */
 export function svg(tag, attributes = {}) {
   const node = document.createElementNS('http://www.w3.org/2000/svg', tag);
   for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
@@ -30,7 +30,7 @@ export function set(node, name, value) {
   else if (node.getAttribute(name) !== String(value)) node.setAttribute(name, value);
 }
 
-/** Children of one parent, one for each item and in the items' order; a child is found by its item's key and reused. */
+/** Keeps a parent's children in sync with a list of items, reusing elements by key. */
 export class Keyed {
   #children = new Map();
 

@@ -1,4 +1,4 @@
-// The sample of events: the newest 500, filtered, and still while paused.
+// The table of the newest 500 sampled events, with filter and pause.
 
 import { Keyed, byId, el, say, set } from './dom.js';
 import { count, latency, short, time } from './format.js';

@@ -1,13 +1,13 @@
-// The frames of the node asked, over server-sent events; and what is known of the connection.
+// Receives frames as server-sent events, and tracks the connection's state.
 
 const URL = '/api/v1/live';
 /** Frames come every half second. */
 const STALE_MS = 2500;
-/** A connection this silent is given up for a new one. */
+/** Reconnect after this long without a frame. */
 const DEAD_MS = 10_000;
 const FIRST_RETRY_MS = 500;
 const LAST_RETRY_MS = 8000;
-/** A page nobody sees keeps the node busy no longer than this; browsers also allow few connections to one address. */
+/** A hidden tab disconnects after this long, to spare the node and the browser's few connections per host. */
 const UNSEEN_MS = 60_000;
 
 /**
@@ -81,7 +81,7 @@ export function follow(onFrame, onState) {
   open();
 }
 
-/** `EventSource` does not tell why it was refused: ask once more, for the status alone. 0: nobody answered. */
+/** `EventSource` hides the HTTP status, so repeat the request to get it. Returns 0 without a response. */
 async function why() {
   const stop = new AbortController();
   const limit = setTimeout(() => stop.abort(), 3000);

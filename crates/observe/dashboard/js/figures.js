@@ -15,7 +15,7 @@ const FIGURES = [
   ['Clients', (_, frame) => count(sum(frame.nodes, 'clients'))],
 ];
 
-/** `show(frame, window)` writes them. */
+/** Returns `show(frame, window)`. */
 export function makeFigures() {
   const values = FIGURES.map(([label]) => {
     const value = el('dd', {}, '–');

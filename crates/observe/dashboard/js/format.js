@@ -1,4 +1,4 @@
-// Figures as people read them. `–` stands for what is not known.
+// Number formatting. Unknown values are shown as `–`.
 
 const NONE = '–';
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
@@ -27,17 +27,17 @@ export function latency(us) {
   return `${whole.format(us / 1e6) === '1' ? (us / 1e6).toPrecision(3) : tenth.format(us / 1e6)} s`;
 }
 
-/** A share between 0 and 1. Never rounded up to all: 100 % means that nothing failed. */
+/** Formats a share from 0 to 1. Rounds down, so 100 % means that nothing failed. */
 export function percent(share) {
   if (!known(share)) return NONE;
   if (share >= 1) return '100 %';
   return `${(Math.floor(share * 1e4) / 100).toFixed(2)} %`;
 }
 
-/** A share between 0 and 1 of what there is; may pass it a little. */
+/** Formats a share as a whole percentage, which may exceed 100. */
 export const wholePercent = (share) => (known(share) ? `${Math.round(share * 100)} %` : NONE);
 
-/** Processors: one and a half are 1.50. */
+/** A number of processors, with two decimals. */
 export const processors = (value) => (known(value) ? value.toFixed(2) : NONE);
 
 export function bytes(value) {
@@ -75,7 +75,7 @@ export function time(ms) {
   return `${clock.format(ms)}.${String(Math.floor(ms % 1000)).padStart(3, '0')}`;
 }
 
-/** The end of a node's identity: all of them begin alike. */
+/** The end of a node's id, since all ids start alike. */
 export function short(peer) {
   if (!peer) return NONE;
   return peer.length > 10 ? `…${peer.slice(-6)}` : peer;

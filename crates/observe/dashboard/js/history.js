@@ -8,7 +8,7 @@ const GAP_S = 3;
 
 export const WINDOWS = ['1', '10', '60'];
 
-/** Less than a microsecond has no place on a logarithmic axis. */
+/** A logarithmic axis can't show zero. */
 const positive = (us) => (Number.isFinite(us) ? Math.max(us, 1) : null);
 
 /** Columns, oldest first: `time` in seconds, and for each window those of the two charts. */
@@ -21,7 +21,7 @@ export class History {
     return [this.time, this.delivered, ...Object.values(this.windows).flatMap(Object.values)];
   }
 
-  /** Takes a frame. A clock that was set back begins anew: the charts' time only goes on. */
+  /** Adds a frame. Starts over if the clock was set back, since the time axis must increase. */
   add(frame) {
     const at = frame.time_ms / 1000;
     const last = this.time.at(-1);

@@ -1,11 +1,11 @@
-// Single keys, for those who want them: they can be turned off in the help.
+// Single-key shortcuts. They can be turned off in the help dialog.
 
 import { byId } from './dom.js';
 import { recall, remember } from './theme.js';
 
 const KEY = 'sinew-keys';
 
-/** `actions` by key. Nothing is done while somebody writes. */
+/** Binds `actions` by key. Shortcuts are ignored while a text field has the focus. */
 export function makeKeys(actions) {
   const on = byId('keys-on');
   on.checked = recall(KEY) !== 'off';

@@ -1,15 +1,15 @@
-// Where the nodes of the mesh are drawn: on an ellipse, in an order that stays, so that nothing moves without cause.
+// Lays the nodes out on an ellipse, in a stable order so that they don't jump around.
 
-/** With more nodes than this names are left to the detail and the table. */
+/** Labels are hidden in a mesh of more nodes than this. */
 export const NAMED = 24;
 
-/** Room beside the ellipse: for names, and without. */
+/** Margin around the ellipse, with and without labels. */
 const MARGIN = { named: { x: 92, y: 46 }, bare: { x: 24, y: 24 } };
 
 /** Radius of the nodes, so that they stay apart. */
 export const radius = (number) => (number <= 16 ? 13 : number <= 32 ? 9 : 6);
 
-/** Nodes of one region stand together. */
+/** Sorts nodes so that each region is contiguous. */
 export function inOrder(nodes) {
   return [...nodes].sort((a, b) => (a.region ?? '').localeCompare(b.region ?? '', 'en') || (a.node < b.node ? -1 : 1));
 }
@@ -55,7 +55,7 @@ export function pairs(nodes) {
   return [...found.values()];
 }
 
-/** A curve from one place to another that keeps to the right of the straight line, and ends before the nodes do. */
+/** A curve between two nodes that bends to the right and stops at their edges. */
 export function curve(from, to, radius) {
   const [dx, dy] = [to.x - from.x, to.y - from.y];
   const length = Math.hypot(dx, dy) || 1;

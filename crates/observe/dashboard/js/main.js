@@ -1,4 +1,4 @@
-// Brings the parts together: frames come in, and once for each repaint the newest one is drawn.
+// Entry point: receives frames and draws the newest one on each repaint.
 
 import { makeAlarmStrip, watchAlarms } from './alarms.js';
 import { makeCharts } from './charts.js';

@@ -1,4 +1,4 @@
-// Which tables there are, and which rows of a frame each one shows.
+// Defines the tables and the rows that each takes from a frame.
 
 import { queueLevel } from './alarms.js';
 import { byId, el, say, set } from './dom.js';
@@ -39,7 +39,7 @@ const place = (label, more = {}) => ({
   title: (row) => row.of.node,
 });
 
-/** All tables; `show(frame, window)` renews them. */
+/** Creates all tables and returns `show(frame, window)`. */
 export function makePanels() {
   const panels = [...traffic(), services(), listeners(), nodes(), slow(), queues(), drops()];
   return (frame, secs) => {
@@ -111,7 +111,7 @@ function services() {
   );
 }
 
-/** How a service does is how the calls of it ended in this window. */
+/** Derives a service's status from its calls in this window. */
 function service(one, calls) {
   const row = { key: one.name, instances: one.instances, nodes: one.nodes, calls };
   if (one.instances === 0) return { ...row, state: 'no instance', mark: 'critical' };
@@ -236,7 +236,7 @@ function drops() {
   return panel('drops', { name: 'Drops by reason', columns, sort: 2, empty: 'Nothing was dropped.' }, rows);
 }
 
-/** A word with a mark in a colour: the word says it too. */
+/** A status with a coloured mark. The text carries the meaning without the colour. */
 export function badge(parent, words, mark) {
   const span = parent.firstElementChild ?? parent.appendChild(el('span', { class: 'badge' }));
   span.dataset.mark = mark;

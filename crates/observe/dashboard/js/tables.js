@@ -1,12 +1,12 @@
-// Tables that are sorted by their headings and renewed in place.
+// Sortable tables that update in place.
 
 import { Keyed, el, say, set } from './dom.js';
 
 const OTHER = '(other)';
 
 /**
- * A table in `place`. A column is `{ label, value(row), text(row), num, wide, cell(td, row) }`: `value` sorts, `text`
- * is shown (or `cell` shows it); `num` is set right, `wide` is left out where there is little room.
+ * A table in `place`. A column is `{ label, value(row), text(row), num, wide, cell(td, row) }`. `value` is the sort
+ * key; `text` or `cell` renders it; `num` aligns it right; `wide` hides it on narrow screens.
  */
 export class Table {
   #rows;
@@ -49,7 +49,7 @@ export class Table {
     this.empty.hidden = rows.length > 0;
   }
 
-  /** Rows must not run away from somebody who reads or clicks them. */
+  /** Rows keep their order while the pointer or the focus is in the table. */
   #held() {
     return this.order && (this.body.matches(':hover') || this.body.contains(document.activeElement));
   }

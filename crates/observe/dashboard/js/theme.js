@@ -1,4 +1,4 @@
-// Auto, light, dark. Auto is the system's.
+// The theme switch: auto (follow the system), light or dark.
 
 import { byId, say } from './dom.js';
 
@@ -24,7 +24,7 @@ export function makeTheme(onChange) {
   return next;
 }
 
-/** Keeps a choice; without storage it lasts as long as the page. */
+/** Saves a preference. Without storage it lasts until the page is closed. */
 export function remember(key, value) {
   try {
     localStorage.setItem(key, value);

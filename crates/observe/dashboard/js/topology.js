@@ -6,16 +6,16 @@ import { NAMED, curve, inOrder, pairs, radius, ring } from './layout.js';
 import { stateOf } from './panels.js';
 
 const HINT = 'Dots go with the messages. A ring marks the node asked. Point at a node or a link for more.';
-/** Most directions drawn with traffic, in a mesh of few nodes and of many; all links are drawn as plain lines. */
+/** Maximum animated flows in a small and in a large mesh. Every link also gets a plain line. */
 const FLOWS = { few: 120, many: 40 };
-/** With more nodes than this only the links of the node that is looked at are drawn with traffic, while one is. */
+/** In a mesh larger than this, selecting a node hides the flows of all other nodes. */
 const FEW = 12;
 const HEIGHT = 360;
-/** Steps of the dots until they are where they were: the largest distance of two of them, in pixels. */
+/** Steps in one animation cycle: the largest dot spacing, in pixels. */
 const STEPS = 28;
 const STEP_MS = 100;
 
-/** `show(frame)` draws; `onChoose(node or null)` is told which node is looked at. */
+/** Returns `show(frame)`. Calls `onChoose(node or null)` when the selection changes. */
 export function makeTopology(onChoose) {
   const canvas = byId('topology');
   const layers = ['lines', 'flows', 'hits', 'nodes'].map((name) => canvas.appendChild(svg('g', { class: name })));
@@ -46,8 +46,7 @@ export function makeTopology(onChoose) {
 }
 
 /**
- * Moves the dots, ten steps a second. A clock of its own and not an animation: the browser would go over the whole page
- * sixty times a second for it.
+ * Moves the dots ten times a second. Uses a timer, since a CSS animation would repaint the page sixty times a second.
  */
 function flow(layer) {
   const still = matchMedia('(prefers-reduced-motion: reduce)');
@@ -114,7 +113,7 @@ function updateFlow(group, flow) {
   set(dots, 'd', flow.d);
   set(group, 'data-from', flow.from);
   set(group, 'data-to', flow.to);
-  // Ten times the messages, a little thicker; steps, so that it doesn't tremble.
+  // The width is logarithmic in the rate, and rounded so that it doesn't flicker.
   const size = Math.min(6, Math.max(0, Math.round(Math.log10(flow.rate) * 2) / 2));
   set(bed, 'stroke-width', 1.5 + size * 0.75);
   set(dots, 'stroke-width', 2.5 + size * 0.75);
@@ -202,7 +201,7 @@ function choose(view, look, which) {
   look();
 }
 
-/** Arrow keys go round the ring; Escape lets go. */
+/** Arrow keys move around the ring; Escape clears the selection. */
 function steer(event, view, look) {
   if (event.key === 'Escape') return choose(view, look, null);
   const step = { ArrowRight: 1, ArrowDown: 1, ArrowLeft: -1, ArrowUp: -1 }[event.key];

@@ -6,7 +6,7 @@ use std::time::Duration;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 
-/// Upper bounds of the buckets in nanoseconds, but for the last one, which is open: 50 us to 10 s.
+/// Upper bounds of the buckets in nanoseconds, from 50 us to 10 s. A last, unbounded bucket follows.
 const BOUNDS: [u64; 16] = [
     50_000,
     100_000,
@@ -28,7 +28,7 @@ const BOUNDS: [u64; 16] = [
 
 /// A latency histogram for hot paths: no lock, and one call for all messages of a run.
 ///
-/// That of prometheus-client takes a mutex for every single observation.
+/// The histogram of prometheus-client takes a mutex for every observation.
 #[derive(Debug, Clone, Default)]
 pub struct Histogram(Arc<Counts>);
 

@@ -28,7 +28,7 @@ use crate::{CloseReason, DropReason, Events, Spans};
 /// the number of rows is bounded.
 type Label = [(&'static str, &'static str); 1];
 
-/// What every name begins with.
+/// Prefix of all metric names.
 pub(crate) const PREFIX: &str = "sinew";
 
 /// All metrics of one node, registered once. Cloning it shares the counters.
@@ -107,7 +107,7 @@ pub struct Handles {
     cache_misses: Family<Label, Counter>,
 }
 
-/// How often a cache had the answer. Made by [`Handles::cache`].
+/// A cache's hit and miss counters, from [`Handles::cache`].
 #[derive(Debug, Clone)]
 pub struct CacheCounters {
     /// Look-ups answered from the cache.
@@ -207,17 +207,17 @@ impl Handles {
         self.dropped.iter().map(Counter::get).sum()
     }
 
-    /// Deliveries that did not happen, by reason: each reason there is.
+    /// The drop count of every reason.
     pub fn drops(&self) -> [(DropReason, u64); DropReason::ALL.len()] {
         DropReason::ALL.map(|reason| (reason, self.dropped(reason).get()))
     }
 
-    /// Calls of clients of this node that have ended, however.
+    /// Completed calls by this node's clients, with any outcome.
     pub fn calls_sum(&self) -> u64 {
         self.calls.iter().map(Counter::get).sum()
     }
 
-    /// Calls of clients of this node that ended like this.
+    /// Calls by this node's clients with this outcome.
     pub fn calls(&self, outcome: Status) -> &Counter {
         &self.calls[outcome as usize]
     }
@@ -232,13 +232,13 @@ impl Handles {
         &self.limit_refused[limit as usize]
     }
 
-    /// Links to other nodes that ended for this reason. The reasons are the pool's: it asks for all of them when it starts,
-    /// so that every row is there from then on.
+    /// Links to other nodes closed for this reason. The pool requests every reason at startup, so that all series exist
+    /// from the beginning.
     pub fn pool_closed(&self, reason: &'static str) -> Counter {
         self.pool_closed.get_or_create_owned(&[("reason", reason)])
     }
 
-    /// Adds the rows of a cache and gives its counters.
+    /// Registers a cache's series and returns its counters.
     pub fn cache(&self, name: &'static str) -> CacheCounters {
         let label = [("cache", name)];
         CacheCounters {
@@ -276,8 +276,7 @@ where
     family
 }
 
-/// A counter for each value of a label, there from the start: a row that appears with its first event hides that event
-/// from every rate.
+/// Creates a counter for each label value up front. `rate()` would miss the first event of a series created on demand.
 fn rows<const N: usize>(
     registry: &mut Registry,
     (name, help): (&str, &str),

@@ -15,7 +15,7 @@ pub(super) fn register(registry: &mut Registry) {
     registry.register_collector(Box::new(Memory));
 }
 
-/// Resident memory, read when somebody looks. Left out where the system does not tell.
+/// Resident memory, read at each scrape. Omitted if the system does not report it.
 #[derive(Debug)]
 struct Memory;
 

@@ -10,8 +10,8 @@ use prometheus_client::registry::Registry;
 
 /// The bounded queues of one node: a row each in `sinew_queue_depth` and `sinew_queue_capacity`.
 ///
-/// Their owners keep count anyway, so each is asked when somebody looks, which costs the hot path nothing. Not a part of
-/// [`Metrics`](super::Metrics), which the owners hold: they would hold themselves.
+/// Depths are read from the queues' owners on demand, which costs the hot path nothing. This is separate from
+/// [`Metrics`](super::Metrics) because the owners hold that, which would form a reference cycle.
 #[derive(Debug, Clone)]
 pub struct Queues(Arc<Mutex<Vec<Queue>>>);
 
@@ -30,12 +30,12 @@ impl Queues {
         queues
     }
 
-    /// Adds a queue. Depth and capacity share a unit (messages, bytes); `depth` has to answer at once.
+    /// Adds a queue. Depth and capacity share a unit (messages, bytes). `depth` must not block.
     pub fn add(&self, name: &'static str, capacity: u64, depth: impl Fn() -> u64 + Send + Sync + 'static) {
         self.0.lock().push(Queue { name, capacity, watched: true, depth: Box::new(depth) });
     }
 
-    /// Adds a queue that is shown, and whose fill says nothing about whether the node serves its clients.
+    /// Adds a queue that appears in metrics but does not affect readiness.
     pub fn add_aside(&self, name: &'static str, capacity: u64, depth: impl Fn() -> u64 + Send + Sync + 'static) {
         self.0.lock().push(Queue { name, capacity, watched: false, depth: Box::new(depth) });
     }
@@ -46,11 +46,11 @@ impl Queues {
 pub struct Fill {
     /// Its name.
     pub queue: &'static str,
-    /// What is in it, in the unit of its capacity.
+    /// Current depth, in the unit of its capacity.
     pub depth: u64,
     /// Its bound.
     pub capacity: u64,
-    /// Whether a node is in a bad way while it is full.
+    /// Whether the node is unready while this queue is full.
     pub watched: bool,
 }
 

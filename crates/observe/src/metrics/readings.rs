@@ -9,17 +9,16 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-/// Numbers that a service keeps anyway: one family for each service, one row for each number.
+/// Metrics whose values a component already tracks, read through a callback at each scrape.
 ///
-/// Like [`Queues`](super::Queues), they are asked when somebody looks, and no part of [`Metrics`](super::Metrics), which
-/// the services hold.
+/// Like [`Queues`](super::Queues), this is separate from [`Metrics`](super::Metrics) to avoid a reference cycle.
 #[derive(Debug, Clone)]
 pub struct Readings(Arc<Mutex<Vec<Family>>>);
 
-/// A name known at compile time, and its number now.
+/// A label value and its current number.
 pub type Reading = (&'static str, u64);
 
-/// Name of a number that is the only one of its family.
+/// The label value of a metric with a single series.
 const UNLABELLED: &str = "";
 
 struct Family {
@@ -37,7 +36,7 @@ impl Readings {
         readings
     }
 
-    /// Adds numbers that only rise: `sinew_<name>_total{count="..."}`. `read` has to answer at once.
+    /// Adds counters: `sinew_<name>_total{count="..."}`. `read` must not block.
     pub fn counters(
         &self,
         name: &'static str,
@@ -47,7 +46,7 @@ impl Readings {
         self.add(name, help, MetricType::Counter, Box::new(read));
     }
 
-    /// Adds numbers that rise and fall: `sinew_<name>{count="..."}`. `read` has to answer at once.
+    /// Adds gauges: `sinew_<name>{count="..."}`. `read` must not block.
     pub fn gauges(
         &self,
         name: &'static str,
@@ -57,12 +56,12 @@ impl Readings {
         self.add(name, help, MetricType::Gauge, Box::new(read));
     }
 
-    /// Adds one number that only rises: `sinew_<name>_total`. `read` has to answer at once.
+    /// Adds one counter: `sinew_<name>_total`. `read` must not block.
     pub fn counter(&self, name: &'static str, help: &'static str, read: impl Fn() -> u64 + Send + Sync + 'static) {
         self.add(name, help, MetricType::Counter, Box::new(move || vec![(UNLABELLED, read())]));
     }
 
-    /// Adds one number that rises and falls: `sinew_<name>`. `read` has to answer at once.
+    /// Adds one gauge: `sinew_<name>`. `read` must not block.
     pub fn gauge(&self, name: &'static str, help: &'static str, read: impl Fn() -> u64 + Send + Sync + 'static) {
         self.add(name, help, MetricType::Gauge, Box::new(move || vec![(UNLABELLED, read())]));
     }
@@ -87,7 +86,7 @@ impl Collector for Readings {
                 _ => ConstGauge::new(value).encode(row),
             };
             match (family.read)()[..] {
-                // Without the braces of an empty list of labels, like every other number that is alone.
+                // Omit the empty braces, like every other metric without labels.
                 [(UNLABELLED, value)] => encode(rows, value)?,
                 ref named => {
                     for (name, value) in named {

@@ -12,11 +12,11 @@ pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Source: OpenMetrics 1.0.
 pub(crate) const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Turns OpenMetrics text, as our registry writes it, into Prometheus' text format: a counter is named as its samples are, an info
-/// is a gauge, and there are neither units nor an end mark.
+/// Converts the registry's OpenMetrics output to Prometheus' text format: counter families get the `_total` suffix,
+/// info metrics become gauges, and unit and EOF lines are removed.
 pub(crate) fn from_open_metrics(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + text.len() / 8);
-    // A help line goes by the type, which comes in the line behind it.
+    // The name in a HELP line depends on the TYPE line that follows it.
     let mut help: Option<(&str, &str)> = None;
     for line in text.lines() {
         let Some(comment) = line.strip_prefix("# ") else {
@@ -39,19 +39,19 @@ pub(crate) fn from_open_metrics(text: &str) -> String {
                 }
                 writeln!(out, "# TYPE {name}{suffix} {kind}").expect("a String takes every write");
             }
-            // A unit, which the name says already, or the end.
+            // UNIT, which the name already includes, or EOF.
             _ => {}
         }
     }
     out
 }
 
-/// Whether a reader gets OpenMetrics, by its `Accept` header: unless it likes plain text better.
+/// Whether to respond with OpenMetrics: true unless the `Accept` header prefers plain text.
 pub(crate) fn takes_open_metrics(accept: &str) -> bool {
     quality(accept, "application", "openmetrics-text") >= quality(accept, "text", "plain")
 }
 
-/// How much a reader likes a kind, from 0 to 1: by the range that names it most exactly.
+/// The quality value, 0 to 1, of the most specific media range that matches.
 ///
 /// Source: RFC 9110, 12.5.1.
 fn quality(accept: &str, kind: &str, subkind: &str) -> f32 {

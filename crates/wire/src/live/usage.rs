@@ -2,10 +2,10 @@ use bytes::BytesMut;
 
 use crate::{Headers, encode_header};
 
-/// What may make a node slow, over the last ten seconds; `None` for what it does not tell.
+/// A node's resource usage over the last ten seconds. `None` means not reported.
 ///
-/// A [`State`](super::State) can't grow: its bytes end where it ends. So this travels as headers of the same message, one for each
-/// figure, and a node passes over those that it does not know.
+/// The encoding of [`State`](super::State) can't be extended, so each figure is sent as a header of the same message.
+/// Receivers ignore unknown headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
     /// Thousandths of a processor that its process used.
@@ -42,7 +42,7 @@ impl Usage {
         headers
     }
 
-    /// What the headers say of it.
+    /// Reads the figures from a state message's headers.
     pub fn from_headers(headers: Headers<'_>) -> Self {
         let figure = |key| headers.get(key)?.try_into().ok().map(u64::from_le_bytes);
         let [cpu_millis, cpu_wait_millis, cpu_limit_millis, busy_permille, wait_us, memory_limit, log_lost] =
