@@ -2,11 +2,10 @@
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use sinew_node::{Config, KEYS, Key, Loader, format_duration, format_size};
+use sinew_node::{Config, KEYS, Key};
 use sinew_tests::{Place, binary, soon};
 
 /// What stands between these lines of a page is made here, the rest is written by hand.
@@ -71,9 +70,9 @@ fn the_configuration_reference_is_the_table_of_keys() -> Result<()> {
         if section != Some(within) {
             section = Some(within);
             writeln!(made, "\n## {}\n", within.map_or_else(|| "The node".to_owned(), |name| format!("`[{name}]`")))?;
-            writeln!(made, "| key | default | takes | |\n|---|---|---|---|")?;
+            writeln!(made, "| key | default | accepts | description |\n|---|---|---|---|")?;
         }
-        writeln!(made, "| `{}` | {} | {} | {} |", key.name, default(key), takes(key), key.help)?;
+        writeln!(made, "| `{}` | {} | {} | {} |", key.name, default(key), key.accepts(), key.help)?;
     }
     compare("configuration.md", &made)
 }
@@ -96,50 +95,4 @@ fn default(key: &Key) -> String {
         value => shown(&value),
     };
     text.replace("/HOME/", "~/")
-}
-
-/// What kind of value a key takes, and its bounds while the other keys have their defaults.
-fn takes(key: &Key) -> String {
-    let reads = |text: &str| Loader::new(defaults()).flag(key.name, "", &[text.to_owned()]).is_ok();
-    if key.is_list() {
-        "a list".to_owned()
-    } else if reads("some text") {
-        "text".to_owned()
-    } else if reads("true") {
-        "`true`, `false`".to_owned()
-    } else if reads("7s") {
-        bounds(key, "time", |ms| format_duration(Duration::from_millis(ms)))
-    } else if reads("7KiB") {
-        bounds(key, "size", format_size)
-    } else if reads("7") {
-        bounds(key, "number", |n| n.to_string())
-    } else {
-        "text".to_owned()
-    }
-}
-
-fn bounds(key: &Key, kind: &str, format: impl Fn(u64) -> String) -> String {
-    const MOST: u64 = 1 << 50;
-    let accepts = |n: u64| {
-        let loader = Loader::new(defaults()).flag(key.name, "", &[format(n)]);
-        loader.and_then(Loader::finish).is_ok()
-    };
-    let good = (0..50).map(|bit| 1 << bit).find(|n| accepts(*n)).expect("some value is accepted");
-    let least = if accepts(0) { 0 } else { border(0, good, |n| !accepts(n)) + 1 };
-    let most = if accepts(MOST) { None } else { Some(border(good, MOST, accepts)) };
-    match (least, most) {
-        (0, None) => kind.to_owned(),
-        (least, None) => format!("{kind}, at least {}", format(least)),
-        (0, Some(most)) => format!("{kind}, at most {}", format(most)),
-        (least, Some(most)) => format!("{kind}, {} to {}", format(least), format(most)),
-    }
-}
-
-/// The last number for which `holds`, which does for `low` and not for `high`.
-fn border(mut low: u64, mut high: u64, holds: impl Fn(u64) -> bool) -> u64 {
-    while high - low > 1 {
-        let middle = low + (high - low) / 2;
-        *(if holds(middle) { &mut low } else { &mut high }) = middle;
-    }
-    low
 }

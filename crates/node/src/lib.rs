@@ -47,7 +47,7 @@ mod views;
 
 pub use config::{
     ADMIN_PORT, ADMIN_TOKEN_NAME, Config, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader,
-    Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, UseRelays, format_duration, format_size,
+    Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Trace, UseRelays, format_duration, format_size,
     parse_duration, parse_size,
 };
 #[doc(hidden)]

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use crate::cgroup::Controller;
 
 /// The defaults of [`Limits`](crate::Limits) are for this much memory, or more. Below it they shrink in proportion.
-pub(crate) const PLENTY: u64 = 1 << 30;
+const PLENTY: u64 = 1 << 30;
 
 /// Memory of a node with empty queues. It is not available for queues and caches.
 const OWN: u64 = 24 << 20;
@@ -29,6 +29,11 @@ pub(crate) fn available() -> Option<u64> {
     })
 }
 
+/// The available memory, if it is so little that defaults are scaled down.
+pub(crate) fn scarce() -> Option<u64> {
+    available().filter(|available| *available < PLENTY)
+}
+
 /// The memory of the machine, from `/proc/meminfo`.
 fn machine(info: &str) -> Option<u64> {
     let line = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
@@ -37,7 +42,11 @@ fn machine(info: &str) -> Option<u64> {
 }
 
 /// Scales a default size to the available memory, but not below `least`.
-pub(crate) fn share(size: u64, available: Option<u64>, least: u64) -> u64 {
+pub(crate) fn scaled(size: u64, least: u64) -> u64 {
+    share(size, available(), least)
+}
+
+fn share(size: u64, available: Option<u64>, least: u64) -> u64 {
     match available {
         Some(available) if available < PLENTY => {
             // The product of two sizes below 1 GiB fits.

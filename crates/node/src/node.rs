@@ -386,7 +386,7 @@ fn why(error: &io::Error) -> String {
 
 /// Logs that defaults were scaled down, since the node then drops messages sooner.
 fn tell_memory(config: &Config) {
-    if let Some(available) = memory::available().filter(|available| *available < memory::PLENTY) {
+    if let Some(available) = memory::scarce() {
         let queue_memory = format_size(config.limits.queue_memory);
         info!(memory_mib = available >> 20, queue_memory, "the defaults of queues and caches are sized for the memory");
     }

@@ -69,7 +69,7 @@ fn errors_name_the_line_the_key_and_what_to_do() {
         ("[log]\n[mesh]\n[log]\n", "sinew.toml:3: \"log\" is there twice"),
         (
             "[log]\nlevel = \"verbose\"\n",
-            "sinew.toml:2: log.level: \"verbose\" is no level: off, error, warn, info, debug or trace",
+            "sinew.toml:2: log.level: \"verbose\" is not a log level: use off, error, warn, info, debug or trace",
         ),
         (
             "[limits]\nmax_pending_handshakes = 9_000_000_000_000_000_000\n",
@@ -130,9 +130,9 @@ fn a_file_is_read_however_it_was_saved_or_the_cause_is_named() {
     for (bytes, cause) in [
         (&b"realm = \"a\" # Ni\xeb\n"[..], ":1: has a byte that is not UTF-8 (0xeb): save the file as UTF-8"),
         ("open = true\nrealm = “a”\n".as_bytes(), ":2: “ is a typographic quote: write \" in its place"),
-        ("realm\u{a0}= \"a\"\n".as_bytes(), ":1: has a blank that is none (U+00A0)"),
+        ("realm\u{a0}= \"a\"\n".as_bytes(), ":1: has an invisible character (U+00A0)"),
         (b"```toml\nrealm = \"a\"\n```\n", ":1: ``` belongs to the page"),
-        (&vec![b'#'; (1 << 20) + 1], ": has more than 1MiB: it is no configuration"),
+        (&vec![b'#'; (1 << 20) + 1], ": has more than 1MiB: too large for a configuration file"),
     ] {
         let error = load(bytes).expect_err(cause).to_string();
         assert!(error.contains(cause) && error.len() < 300, "{error}");
@@ -270,7 +270,7 @@ fn what_is_shown_reads_back() {
     assert_eq!(again.config.mesh.listeners(), loaded.config.mesh.listeners());
     let fixed = |config: &Config| {
         let mesh = Mesh { listen: None, ..config.mesh.clone() };
-        Config { name: None, listen: None, identity: None, mesh, ..config.clone() }
+        Config { listen: None, identity: None, mesh, ..config.clone() }
     };
     assert_eq!(fixed(&again.config), fixed(&loaded.config), "\n{shown}");
     assert!(shown.contains("queue_memory = \"1GiB\""), "{shown}");

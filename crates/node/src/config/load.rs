@@ -1,90 +1,10 @@
 use std::collections::BTreeMap;
-use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
 use super::values::quoted;
-use super::{Config, Invalid, Key, text};
-
-/// Where a value came from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
-    /// The value was not set.
-    Default,
-    /// The configuration file, with the line.
-    File(PathBuf, usize),
-    /// An environment variable.
-    Environment(String),
-    /// A flag of the command line.
-    Flag(String),
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Default => f.write_str("default"),
-            Self::File(path, line) => write!(f, "{}:{line}", path.display()),
-            Self::Environment(name) | Self::Flag(name) => f.write_str(name),
-        }
-    }
-}
-
-/// Why a configuration could not be loaded.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConfigError {
-    /// The file can't be read.
-    #[error("{}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        r#source: std::io::Error,
-    },
-    /// The file is not TOML.
-    #[error("{}:{line}: {message}", path.display())]
-    Syntax {
-        /// The file.
-        path: PathBuf,
-        /// Line of the first error, counted from 1.
-        line: usize,
-        /// What is wrong.
-        message: String,
-    },
-    /// There is no such key.
-    #[error("{origin}: unknown key {}{}", quoted(.key), did_you_mean(*.similar))]
-    UnknownKey {
-        /// Where the key was set.
-        origin: Origin,
-        /// The key.
-        key: String,
-        /// A known key that looks like it.
-        similar: Option<&'static str>,
-    },
-    /// A value of the wrong type.
-    #[error("{origin}: {key}: {problem}")]
-    Value {
-        /// Where the value was set.
-        origin: Origin,
-        /// The key.
-        key: &'static str,
-        /// What is wrong.
-        problem: String,
-    },
-    /// A value that is out of bounds or conflicts with another.
-    #[error("{origin}: {invalid}")]
-    Invalid {
-        /// Where the value came from.
-        origin: Origin,
-        /// What is wrong.
-        invalid: Invalid,
-    },
-}
-
-fn did_you_mean(similar: Option<&'static str>) -> String {
-    similar.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default()
-}
+use super::{Config, ConfigError, KEYS, Key, Origin, text};
 
 /// A valid configuration, with the origin of every value.
 #[derive(Debug, Clone)]
@@ -145,18 +65,11 @@ impl Loader {
         for (name, value) in flatten(document.get_ref()) {
             let origin = Origin::File(path.to_owned(), line(name.offset));
             let key = known(&name.path, &origin)?;
+            let wrong = |problem| ConfigError::Value { origin: origin.clone(), key: key.name, problem };
             if let Some(first) = found.insert(key.name, origin.clone()) {
-                return Err(ConfigError::Value {
-                    origin,
-                    key: key.name,
-                    problem: format!("was given before, at {first}"),
-                });
+                return Err(wrong(format!("was given before, at {first}")));
             }
-            let values = texts(value).map_err(|problem| ConfigError::Value {
-                origin: origin.clone(),
-                key: key.name,
-                problem,
-            })?;
+            let values = texts(value).map_err(wrong)?;
             self.set(key, &values, origin)?;
         }
         Ok(self)
@@ -169,9 +82,10 @@ impl Loader {
         for (name, value) in variables {
             let Some(rest) = name.strip_prefix("SINEW_") else { continue };
             let origin = Origin::Environment(name.clone());
-            let Some(key) = super::KEYS.iter().find(|key| key.variable() == name) else {
-                let ours = ["LIMITS_", "LOG_", "TRACE_", "MESH_", "LINK_"];
-                if ours.iter().any(|section| rest.starts_with(section)) && !is_of_service(rest, &value) {
+            let Some(key) = KEYS.iter().find(|key| key.variable() == name) else {
+                let mut sections = KEYS.iter().filter_map(|key| key.name.split_once('.'));
+                let is_ours = sections.any(|(section, _)| rest.starts_with(&format!("{}_", section.to_uppercase())));
+                if is_ours && !is_of_service(rest, &value) {
                     let guess = rest.to_lowercase().replacen('_', ".", 1);
                     return Err(ConfigError::UnknownKey { origin, similar: Key::similar_to(&guess), key: guess });
                 }
@@ -205,7 +119,7 @@ impl Loader {
     }
 
     fn set(&mut self, key: &'static Key, values: &[String], origin: Origin) -> Result<(), ConfigError> {
-        match key.set(&mut self.config, values) {
+        match (key.set)(&mut self.config, values) {
             Ok(()) => {
                 self.origins.insert(key.name, origin);
                 Ok(())
@@ -253,7 +167,7 @@ fn flatten<'a>(document: &'a DeTable<'a>) -> Vec<(Name, &'a DeValue<'a>)> {
             let path = format!("{prefix}{}", key.get_ref());
             let section = format!("{}.", path.replace('-', "_"));
             match value.get_ref() {
-                DeValue::Table(inner) if super::KEYS.iter().any(|key| key.name.starts_with(&section)) => {
+                DeValue::Table(inner) if KEYS.iter().any(|key| key.name.starts_with(&section)) => {
                     open.push((section, inner));
                 }
                 other => values.push((Name { path, offset: key.span().start }, other)),

@@ -13,7 +13,7 @@ impl Config {
     pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
         let mut config = self.clone();
         if self.identity.is_some() {
-            return Err(Invalid { key: "identity", problem: "can't be that of several nodes".to_owned() });
+            return Err(Invalid { key: "identity", problem: "can't be shared by several nodes".to_owned() });
         }
         config.name = Some(super::name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1)));
         config.data_dir = self.data_dir.as_ref().map(|dir| dir.join(format!("node-{index}")));
@@ -44,7 +44,7 @@ fn nth_address(address: &Address, index: u16) -> Result<Address, Invalid> {
         Address::Quic { host, port } => Address::Quic { host: host.clone(), port: port_of(*port)? },
         Address::Tls { host, port } => Address::Tls { host: host.clone(), port: port_of(*port)? },
         Address::Unix(_) | Address::Memory(_) => {
-            return Err(Invalid { key: "listen", problem: format!("{address} can't be that of several nodes") });
+            return Err(Invalid { key: "listen", problem: format!("{address} can't be shared by several nodes") });
         }
     })
 }

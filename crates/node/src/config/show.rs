@@ -2,7 +2,7 @@ use std::fmt::Write;
 
 use serde_json::{Map, Value, json};
 
-use super::{Config, KEYS, Key, Limits, Loaded, Origin};
+use super::{KEYS, Key, Loaded, Origin};
 use crate::memory;
 
 impl Loaded {
@@ -11,7 +11,7 @@ impl Loaded {
         let mut out = String::new();
         let mut section = "";
         for key in KEYS {
-            let (within, name) = key.name.split_once('.').map_or(("", key.name), |(within, name)| (within, name));
+            let (within, name) = key.name.split_once('.').unwrap_or(("", key.name));
             if within != section {
                 section = within;
                 out.push_str(&format!("\n[{section}]\n"));
@@ -35,9 +35,8 @@ impl Loaded {
 
 /// A note for defaults that were scaled down to the available memory.
 fn sized(loaded: &Loaded, key: &Key) -> String {
-    let usual = Config { limits: Limits::for_memory(None), ..loaded.config.clone() };
-    match memory::available() {
-        Some(available) if *loaded.origin(key) == Origin::Default && key.value(&usual) != key.value(&loaded.config) => {
+    match memory::scarce() {
+        Some(available) if key.scales_with_memory && *loaded.origin(key) == Origin::Default => {
             format!(", for {} MiB of memory", available >> 20)
         }
         _ => String::new(),

@@ -20,7 +20,10 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let mut bytes = Vec::new();
     File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut bytes)).map_err(failed)?;
     if bytes.len() as u64 > MAX_FILE {
-        return Err(failed(io::Error::new(io::ErrorKind::InvalidData, "has more than 1MiB: it is no configuration")));
+        return Err(failed(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "has more than 1MiB: too large for a configuration file",
+        )));
     }
     let text =
         decode(&bytes).map_err(|(line, message)| ConfigError::Syntax { path: path.to_owned(), line, message })?;
@@ -73,7 +76,7 @@ pub(super) fn explain(text: &str, at: Range<usize>, message: &str) -> String {
     }
     if let Some(blank) = line.chars().find(|c| is_odd_blank(*c)) {
         let code = u32::from(blank);
-        return format!("has a blank that is none (U+{code:04X}), as copied from a page: write a space in its place");
+        return format!("has an invisible character (U+{code:04X}), probably pasted: replace it with a space");
     }
     message.to_owned()
 }

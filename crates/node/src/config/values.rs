@@ -6,13 +6,11 @@ use std::path::PathBuf;
 use sinew_link::Address;
 use tracing::level_filters::LevelFilter;
 
-use super::{LogFormat, UseRelays};
-
 /// Maximum characters of a value that an error message quotes.
 const QUOTED: usize = 60;
 
-/// Maximum length of an address, in bytes.
-const MAX_ADDRESS: usize = 256;
+/// Maximum length of an address or URL, in bytes.
+pub(super) const MAX_ADDRESS: usize = 256;
 
 /// Quotes a value for an error message, truncating a long one.
 pub(super) fn quoted(text: &str) -> String {
@@ -47,34 +45,19 @@ pub(super) fn parse_admin(text: &str) -> Result<Option<SocketAddr>, String> {
     })
 }
 
-/// One of a few words, in whatever case.
-fn parse_word<T: Copy>(text: &str, words: &[(&str, T)]) -> Option<T> {
-    words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)).map(|(_, value)| *value)
-}
-
-pub(super) fn parse_log_format(text: &str) -> Result<LogFormat, String> {
-    let words = [("text", LogFormat::Text), ("json", LogFormat::Json)];
-    parse_word(text, &words).ok_or_else(|| format!("{} is neither \"text\" nor \"json\"", quoted(text)))
-}
-
-pub(super) fn parse_use_relays(text: &str) -> Result<UseRelays, String> {
-    let words = [("when-private", UseRelays::WhenPrivate), ("always", UseRelays::Always), ("never", UseRelays::Never)];
-    parse_word(text, &words)
-        .ok_or_else(|| format!("{} is none of \"when-private\", \"always\" and \"never\"", quoted(text)))
+/// Looks up a keyword, ignoring case.
+pub(super) fn parse_word<T: Copy>(text: &str, words: &[(&str, T)]) -> Result<T, String> {
+    let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)).map(|(_, value)| *value);
+    let known: Vec<_> = words.iter().map(|(word, _)| quoted(word)).collect();
+    found.ok_or_else(|| format!("{} is neither {}", quoted(text), known.join(" nor ")))
 }
 
 pub(super) fn parse_switch(text: &str) -> Result<bool, String> {
-    let words = [
-        ("true", true),
-        ("1", true),
-        ("yes", true),
-        ("on", true),
-        ("false", false),
-        ("0", false),
-        ("no", false),
-        ("off", false),
-    ];
-    parse_word(text, &words).ok_or_else(|| format!("{} is neither true nor false", quoted(text)))
+    match &*text.to_ascii_lowercase() {
+        "true" | "1" | "yes" | "on" => Ok(true),
+        "false" | "0" | "no" | "off" => Ok(false),
+        _ => Err(format!("{} is neither true nor false", quoted(text))),
+    }
 }
 
 pub(super) fn parse_count(text: &str) -> Result<usize, String> {
@@ -107,7 +90,8 @@ pub(super) fn parse_log_level(text: &str) -> Result<String, String> {
     if text.contains('[') {
         return Ok(text.to_owned());
     }
-    let no_level = |word: &str| format!("{} is no level: off, error, warn, info, debug or trace", quoted(word));
+    let no_level =
+        |word: &str| format!("{} is not a log level: use off, error, warn, info, debug or trace", quoted(word));
     let mut directives = Vec::new();
     let (mut for_all, mut unknown) = (false, None);
     for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
@@ -158,7 +142,10 @@ mod tests {
             assert_eq!(parse_log_level(text).as_deref(), Ok(levels), "{text}");
         }
         for text in ["verbose", "warm,libp2p=debug", "info.", "libp2p=loud", "ｉｎｆｏ", "info;libp2p=debug"] {
-            assert!(parse_log_level(text).expect_err(text).contains("is no level: off, error, warn"), "{text}");
+            assert!(
+                parse_log_level(text).expect_err(text).contains("is not a log level: use off, error, warn"),
+                "{text}"
+            );
         }
     }
 

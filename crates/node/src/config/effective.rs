@@ -1,0 +1,78 @@
+//! Values that are derived from other keys when their own key is unset.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use sinew_link::{Address, DEFAULT_PORT};
+
+use super::{Config, IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME, name};
+
+impl Mesh {
+    /// The configured mesh listeners, or else the default ones. A node uses [`Config::mesh_listeners`].
+    pub fn listeners(&self) -> Vec<String> {
+        let defaults =
+            || [format!("/ip4/127.0.0.1/udp/{MESH_PORT}/quic-v1"), format!("/ip4/127.0.0.1/tcp/{MESH_PORT}")].to_vec();
+        self.listen.clone().unwrap_or_else(defaults)
+    }
+
+    /// Whether only this host can reach the node on a multiaddress.
+    pub fn is_loopback(multiaddress: &str) -> bool {
+        let mut parts = multiaddress.split('/').skip(1);
+        let (kind, host) = (parts.next(), parts.next().unwrap_or_default());
+        match kind {
+            Some("ip4" | "ip6") => host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()),
+            Some("dns" | "dns4" | "dns6") => host == "localhost",
+            _ => false,
+        }
+    }
+}
+
+impl Config {
+    /// A node that serves only its own process and opens no port, socket or file. Clients connect to `memory://NAME`.
+    /// The name must be unique within the process.
+    ///
+    /// ```
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = sinew_node::Node::start(sinew_node::Config::embedded("my-app")).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn embedded(name: &str) -> Self {
+        Self { listen: Some(vec![Address::Memory(name.to_owned())]), admin: None, ..Self::default() }
+    }
+
+    /// The configured name, or else the host name.
+    pub fn node_name(&self) -> String {
+        self.name.clone().unwrap_or_else(name::of_host)
+    }
+
+    /// Where clients connect, with the defaults filled in.
+    pub fn listeners(&self) -> Vec<Address> {
+        if let Some(listen) = &self.listen {
+            return listen.clone();
+        }
+        let host = || "127.0.0.1".to_owned();
+        let mut listeners =
+            vec![Address::Quic { host: host(), port: DEFAULT_PORT }, Address::Tls { host: host(), port: DEFAULT_PORT }];
+        listeners.extend(self.data_dir.as_ref().map(|dir| Address::Unix(dir.join(SOCKET_NAME))));
+        listeners
+    }
+
+    /// The mesh listeners that the node opens; empty for a standalone node. A node with only `memory://` listeners is
+    /// standalone unless [`Config::mesh`] sets an address or enables the relay server.
+    pub fn mesh_listeners(&self) -> Vec<String> {
+        let Mesh { listen, bootstrap, external, advertise, relay_server, .. } = &self.mesh;
+        let joins_mesh = !(bootstrap.is_empty() && external.is_empty() && advertise.is_empty()) || *relay_server;
+        if listen.is_none() && self.is_in_memory() && !joins_mesh { Vec::new() } else { self.mesh.listeners() }
+    }
+
+    /// Whether all clients are in the same process.
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.listeners().iter().all(|address| matches!(address, Address::Memory(_)))
+    }
+
+    /// File of the identity key; `None` when nothing is kept on disk.
+    pub fn identity_file(&self) -> Option<PathBuf> {
+        self.identity.clone().or_else(|| self.data_dir.as_ref().map(|dir| dir.join(IDENTITY_NAME)))
+    }
+}

@@ -1,0 +1,244 @@
+//! The table of configuration keys. To add a key, add a row:
+//!
+//! ```text
+//! /// Description, for the field's documentation and the reference page.
+//! field: Type = default, KIND in BOUNDS, alias "flag", effective FUNCTION;
+//! ```
+//!
+//! `KIND`, from `kinds.rs`, parses, checks and formats the value. The parts after it are optional. `alias` is a short
+//! name for the flag and the environment variable. `effective` computes the value to show, if that depends on other
+//! keys. Rules that involve several keys are in `validate.rs`.
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::Value;
+use sinew_link::Address;
+use sinew_wire::{MAX_HEADERS, MAX_PAYLOAD};
+
+use super::declare::declare;
+use super::kinds::{self, LogFormat, UseRelays};
+use super::{ADMIN_PORT, Secret};
+use crate::memory::scaled;
+
+const MIB: u64 = 1 << 20;
+const HOUR: Duration = secs(3_600);
+const DAY: Duration = secs(86_400);
+const TIMEOUTS: RangeInclusive<Duration> = millis(1)..=DAY;
+
+/// A smaller window would put a round trip between any two runs. A larger one would let a client exhaust the memory of
+/// both ends.
+const WINDOWS: RangeInclusive<u64> = 64 << 10..=1 << 30;
+
+/// Far more shards or workers than any machine has cores.
+const MAX_TASKS: usize = 1_024;
+
+/// Tables are allocated at startup, and one of this size takes hundreds of megabytes even when empty.
+const MAX_TABLE: usize = 10_000_000;
+
+/// More links or handshakes than a node could ever serve.
+const MAX_LINKS: usize = 1_000_000;
+
+const fn secs(n: u64) -> Duration {
+    Duration::from_secs(n)
+}
+
+const fn millis(n: u64) -> Duration {
+    Duration::from_millis(n)
+}
+
+/// A configuration key: its names, its description and its text form.
+pub struct Key {
+    /// Its path in the configuration file: `limits.max_clients`. Files may write `-` for `_`.
+    pub name: &'static str,
+    /// Its description.
+    pub help: &'static str,
+    pub(super) alias: Option<&'static str>,
+    pub(super) is_list: bool,
+    pub(super) scales_with_memory: bool,
+    pub(super) set: fn(&mut Config, &[String]) -> Result<(), String>,
+    pub(super) get: fn(&Config) -> Value,
+    pub(super) check: fn(&Config) -> Result<(), String>,
+    pub(super) accepts: fn() -> String,
+}
+
+declare! {
+    /// A node's configuration. [`KEYS`] lists each field's name in files, flags and the environment.
+    ///
+    /// New releases add fields to this struct and its sections, so end every literal with `..Default::default()`.
+    ///
+    /// ```
+    /// use sinew_node::Config;
+    ///
+    /// let mut config = Config { realm: "plant-7".to_owned(), ..Config::default() };
+    /// config.limits.max_clients = 500;
+    /// config.validate()?;
+    /// # Ok::<(), sinew_node::Invalid>(())
+    /// ```
+    pub struct Config {
+        /// Name of the node in the dashboard, command output, logs and metrics. If unset, the host name.
+        name: Option<String> = None, NAME;
+        /// Where clients connect: `quic://HOST:PORT`, `tls://HOST:PORT`, `unix:///PATH`. If unset, QUIC and TLS on
+        /// loopback, and a Unix socket in the data directory.
+        listen: Option<Vec<Address>> = None, LISTENERS, effective |c: &Config| Some(c.listeners());
+        /// Directory for the identity and the client socket, created with mode 0700. An embedded node without one
+        /// stores nothing and gets a new identity at every start.
+        data_dir: Option<PathBuf> = None, PATH;
+        /// File of the identity key, created if missing. If unset, `identity` in the data directory.
+        identity: Option<PathBuf> = None, PATH, effective Config::identity_file;
+        /// Address of the admin server (health, metrics, dashboard). `off`, or `None` in Rust, disables it.
+        admin: Option<SocketAddr> = Some(SocketAddr::from(([127, 0, 0, 1], ADMIN_PORT))), ADMIN;
+        /// Token that other hosts need for the admin server, except for health and metrics. If unset and other hosts
+        /// can reach the server, one is generated and stored in the data directory.
+        admin_token: Option<Secret> = None, TOKEN;
+        /// The realm that the node serves.
+        realm: String = "default".to_owned(), REALM;
+        /// Admit anyone who names the realm. Required for listeners that other hosts can reach.
+        open: bool = false, SWITCH;
+        /// Shards of the pub/sub state; 0 for one per core.
+        shards: usize = 0, COUNT in ..=MAX_TASKS;
+        /// Delivery workers for topics with many subscribers; 0 for one per core.
+        workers: usize = 0, COUNT in ..=MAX_TASKS;
+        /// Maximum duration of a drain. Calls, clients and links that remain after it are closed.
+        drain_timeout: Duration = secs(8), TIME in ..=HOUR;
+    }
+
+    /// How the node finds and links to the other nodes of its realm.
+    mesh: pub struct Mesh {
+        /// Where other nodes find this one. If unset, QUIC and TCP on loopback. `off`, or an empty list, makes a
+        /// standalone node.
+        listen: Option<Vec<String>> = None, MESH_LISTENERS, alias "mesh",
+            effective |c: &Config| Some(c.mesh.listeners());
+        /// Nodes to contact first, retried indefinitely. A `/dns4/NAME/...` is resolved at each attempt.
+        bootstrap: Vec<String> = Vec::new(), MULTIADDRESSES, alias "bootstrap";
+        /// Find nodes on the local network by multicast DNS. No effect if all mesh listeners are on loopback.
+        mdns: bool = true, SWITCH;
+        /// Relay for nodes that can't be reached directly. This node must itself be reachable at its listeners or at
+        /// `mesh.external`, so not behind a NAT.
+        relay_server: bool = false, SWITCH;
+        /// When this node reserves an address on a relay.
+        use_relays: UseRelays = UseRelays::WhenPrivate, USE_RELAYS;
+        /// Additional mesh addresses at which this node is reachable, such as a forwarded port or a public name.
+        external: Vec<String> = Vec::new(), MULTIADDRESSES;
+        /// Where other nodes send messages for this one. If empty, the client listeners, with `0.0.0.0` replaced by the
+        /// interface addresses.
+        advertise: Vec<Address> = Vec::new(), NETWORK_ADDRESSES;
+        /// A label shown next to the node, such as its site or zone.
+        region: String = String::new(), LABEL;
+        /// Maximum open links to other nodes. At the limit the least recently used one is closed.
+        pool_max: usize = 1_000, COUNT in 1..=MAX_LINKS;
+        /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
+        pool_min: usize = 5, COUNT in ..=MAX_LINKS;
+        /// A link that has carried no message for this long is closed.
+        pool_idle: Duration = secs(300), TIME in millis(10)..=DAY;
+        /// Interval between checks for idle links.
+        pool_sweep: Duration = secs(60), TIME in millis(10)..=DAY;
+    }
+
+    /// Transport settings for links to clients and nodes.
+    #[derive(Copy)]
+    link: pub struct Link {
+        /// Let the kernel split large UDP writes into packets. Turn it off for network drivers that mishandle this.
+        segmentation_offload: bool = true, SWITCH;
+    }
+
+    /// Log settings of the `sinew` program. An embedded [`Node`](crate::Node) leaves logging to its application.
+    log: pub struct Log {
+        /// `error`, `warn`, `info`, `debug` or `trace`; per module as in `warn,sinew_peers=debug`.
+        level: String = "info".to_owned(), LOG_LEVEL;
+        /// Format of log lines.
+        format: LogFormat = LogFormat::Text, LOG_FORMAT;
+    }
+
+    /// Trace export.
+    trace: pub struct Trace {
+        /// OTLP collector for the spans of messages and calls with a sampled `traceparent` header. `off`, or `None` in
+        /// Rust, exports nothing. An embedded node needs the feature `otlp`.
+        otlp: Option<String> = None, COLLECTOR;
+    }
+
+    /// Resource limits. An error caused by a limit names it. With less than 1 GiB of memory, the defaults of
+    /// `queue_memory`, `retained_bytes` and `call_cache` are scaled down.
+    limits: pub struct Limits {
+        /// Connected clients.
+        max_clients: usize = 10_000, COUNT in 1..;
+        /// Subscriptions per client.
+        max_subscriptions_per_client: usize = 1_000, COUNT in 1..;
+        /// Subscriptions on the node.
+        max_subscriptions: usize = 100_000, COUNT in 1..;
+        /// Payload bytes per message.
+        max_message_bytes: u64 = MAX_PAYLOAD as u64, WIRE_SIZE in 1..=MAX_PAYLOAD as u64;
+        /// Header bytes per message.
+        max_header_bytes: u64 = MAX_HEADERS as u64, WIRE_SIZE in 1..=MAX_HEADERS as u64;
+        /// Concurrent handshakes.
+        max_pending_handshakes: usize = 256, COUNT in 1..=MAX_LINKS;
+        /// Time to finish a handshake, including the hello.
+        handshake_timeout: Duration = secs(3), TIME in TIMEOUTS;
+        /// A link that has received nothing for this long is closed.
+        idle_timeout: Duration = secs(60), TIME in TIMEOUTS;
+        /// A link that has sent nothing for this long sends a ping. At most half of `idle_timeout`.
+        keep_alive: Duration = secs(15), TIME in TIMEOUTS;
+        /// Queued messages per subscription.
+        max_queue_messages: usize = 65_536, COUNT in 1..;
+        /// Queued bytes per subscription. Must hold the largest message with its headers.
+        max_queue_bytes: u64 = 4 * MIB, SIZE;
+        /// Bytes in all queues together. Must hold the largest message with its headers.
+        queue_memory: u64 = scaled(256 * MIB, 2 * MIB), SCALED_SIZE;
+        /// How long a full queue with policy `block` may continuously block its publishers.
+        block_timeout: Duration = secs(5), TIME in TIMEOUTS;
+        /// Bytes that a client may publish before the node has processed them.
+        publish_window: u64 = MIB, SIZE in WINDOWS;
+        /// Bytes in flight to a client, per subscription.
+        deliver_window: u64 = 8 * MIB, SIZE in WINDOWS;
+        /// Publishes awaiting acknowledgement, per client.
+        max_open_acks: usize = 8_192, COUNT in 1..;
+        /// Longest deadline of an acknowledged publish.
+        max_ack_deadline: Duration = secs(300), TIME in TIMEOUTS;
+        /// Message ids remembered to suppress duplicates.
+        dedup_ids: usize = 100_000, COUNT;
+        /// How long a message id is remembered.
+        dedup_window: Duration = secs(120), TIME in TIMEOUTS;
+        /// Topics whose last value is retained.
+        retained_values: usize = 10_000, COUNT in ..=MAX_TABLE;
+        /// Bytes of all retained values together.
+        retained_bytes: u64 = scaled(32 * MIB, MIB), SCALED_SIZE;
+        /// Topics whose route (the list of matching subscribers) is cached.
+        plan_cache: usize = 16_384, COUNT in 1..=MAX_TABLE;
+        /// Services and procedures announced on the node.
+        max_services: usize = 100_000, COUNT in 1..;
+        /// Services and procedures per client.
+        max_services_per_client: usize = 64, COUNT in 1..;
+        /// Shortest service lease. It must leave time for a renewal.
+        lease_min: Duration = secs(10), TIME in secs(1)..=DAY;
+        /// Longest service lease.
+        lease_max: Duration = HOUR, TIME in TIMEOUTS;
+        /// Lease of a service that specifies none. Between `lease_min` and `lease_max`.
+        lease_default: Duration = secs(60), TIME in TIMEOUTS;
+        /// Concurrent service lookups at other nodes.
+        max_lookups: usize = 1_024, COUNT in 1..;
+        /// Open calls on the node: from its clients, and from other nodes to its providers.
+        max_calls: usize = 100_000, COUNT in 1..;
+        /// Open calls per client.
+        max_calls_per_client: usize = 256, COUNT in 1..;
+        /// Deadline of a call that specifies none. At most `max_call_deadline`.
+        call_deadline: Duration = secs(10), TIME in TIMEOUTS;
+        /// Longest deadline that a caller may set.
+        max_call_deadline: Duration = secs(300), TIME in TIMEOUTS;
+        /// Bytes in flight per call and direction.
+        call_window: u64 = MIB, SIZE in WINDOWS;
+        /// Bytes of calls queued for one client. The queue to another node is four times as large.
+        call_queue: u64 = 4 * MIB, SIZE in WINDOWS;
+        /// Bytes of cached results, for procedures that allow caching.
+        call_cache: u64 = scaled(64 * MIB, MIB), SCALED_SIZE;
+        /// Concurrent calls to a provider that sets no limit of its own.
+        provider_concurrency: usize = 64, COUNT in 1..=1_024;
+        /// Calls queued in arrival order per provider.
+        provider_queue: usize = 1_000, COUNT in 1..;
+        /// Calls queued beyond `provider_queue`. At this limit the lowest priority is dropped first, then the oldest.
+        provider_overflow: usize = 10_000, COUNT;
+        /// A provider with open calls that answers no ping for this long counts as failed. Allow for normal pauses.
+        provider_silence: Duration = secs(2), TIME in millis(500)..=DAY;
+    }
+}
