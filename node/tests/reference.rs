@@ -79,11 +79,7 @@ fn the_configuration_reference_is_the_table_of_keys() -> Result<()> {
 
 /// As the program has them, at a home that is shown as `~`.
 fn defaults() -> Config {
-    Config {
-        name: Some("HOSTNAME".to_owned()),
-        data_dir: Some(PathBuf::from("/HOME/.local/share/sinew")),
-        ..Config::default()
-    }
+    Config { data_dir: Some(PathBuf::from("/HOME/.local/share/sinew")), ..Config::default() }
 }
 
 fn default(key: &Key) -> String {

@@ -45,9 +45,6 @@ pub struct Routed<'a> {
 /// ```
 #[derive(Debug)]
 pub struct Batcher {
-    epoch: u64,
-    region: String,
-    dropped: u64,
     open: Batch,
     bytes: usize,
     names: HashMap<String, u16>,
@@ -57,10 +54,8 @@ pub struct Batcher {
 impl Batcher {
     /// A batcher for the events of one [`crate::Taken`], which also supplies `dropped`.
     pub fn new(epoch: u64, region: &str, dropped: u64) -> Self {
-        let region = region.to_owned();
-        let (names, peers) = (HashMap::new(), HashMap::new());
-        let open = empty(epoch, &region, dropped);
-        Self { epoch, bytes: Batch::empty_bytes(&region), region, dropped, open, names, peers }
+        let open = Batch { epoch, region: region.to_owned(), dropped, ..Batch::default() };
+        Self { open, bytes: Batch::empty_bytes(region), names: HashMap::new(), peers: HashMap::new() }
     }
 
     /// Adds an event; `seq` must increase. If the open batch is full, returns it and starts a new one.
@@ -86,35 +81,25 @@ impl Batcher {
         }
         self.names.clear();
         self.peers.clear();
-        self.bytes = Batch::empty_bytes(&self.region);
-        let next = empty(self.epoch, &self.region, self.dropped);
+        let Batch { epoch, ref region, dropped, .. } = self.open;
+        self.bytes = Batch::empty_bytes(region);
+        let next = Batch { epoch, region: region.clone(), dropped, ..Batch::default() };
         Some(std::mem::replace(&mut self.open, next))
     }
 
     fn name(&mut self, name: &str) -> u16 {
-        if let Some(place) = self.names.get(name) {
-            return *place;
-        }
-        let place = self.open.names.len() as u16;
-        self.names.insert(name.to_owned(), place);
-        self.open.names.push(name.to_owned());
-        self.bytes += Batch::name_bytes(name);
-        place
+        *self.names.entry_ref(name).or_insert_with(|| {
+            self.bytes += Batch::name_bytes(name);
+            self.open.names.push(name.to_owned());
+            self.open.names.len() as u16 - 1
+        })
     }
 
     fn peer(&mut self, peer: PeerId) -> u16 {
-        if let Some(place) = self.peers.get(&peer) {
-            return *place;
-        }
-        let place = self.open.peers.len() as u16;
-        self.peers.insert(peer, place);
-        self.open.peers.push(peer);
-        self.bytes += PeerId::LEN;
-        place
+        *self.peers.entry(peer).or_insert_with(|| {
+            self.bytes += PeerId::LEN;
+            self.open.peers.push(peer);
+            self.open.peers.len() as u16 - 1
+        })
     }
-}
-
-fn empty(epoch: u64, region: &str, dropped: u64) -> Batch {
-    let (names, peers, events) = (Vec::new(), Vec::new(), Vec::new());
-    Batch { epoch, region: region.to_owned(), emitted: 0, dropped, names, peers, events }
 }

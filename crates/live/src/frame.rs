@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-pub use sinew_wire::live::{Kind, Totals};
+pub use sinew_wire::live::{Kind, Queue, Totals};
 
 /// Version of the frame's layout: [`Frame::v`].
 pub const FRAME_VERSION: u32 = 1;
@@ -248,17 +248,6 @@ pub struct Deliver {
     pub p50: u64,
     /// The 99th percentile.
     pub p99: u64,
-}
-
-/// How full a queue is.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Queue {
-    /// Its name in metrics.
-    pub queue: String,
-    /// What is in it, in the unit its name tells.
-    pub depth: u64,
-    /// What it holds at most.
-    pub capacity: u64,
 }
 
 /// A subscription that does not keep up.

@@ -14,10 +14,10 @@ pub const MAX_NODES: usize = 1000;
 const LOST_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a lost node is listed.
-const LISTED: Duration = Duration::from_secs(60);
+const LIST_LOST: Duration = Duration::from_secs(60);
 
 /// How long a draining node is listed after its last report.
-const LEAVES: Duration = Duration::from_secs(2);
+const LIST_LEAVING: Duration = Duration::from_secs(2);
 
 /// Window of the delivery time percentiles, in milliseconds.
 const DELIVER_MS: u64 = 10_000;
@@ -28,12 +28,12 @@ const HISTORY: usize = 32;
 /// The last reported state of each node.
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
-    nodes: HashMap<PeerId, Known>,
+    nodes: HashMap<PeerId, TrackedNode>,
     refused: u64,
 }
 
 #[derive(Debug)]
-struct Known {
+struct TrackedNode {
     text: String,
     name: Option<String>,
     heard: Instant,
@@ -42,15 +42,15 @@ struct Known {
     state: State,
     usage: Usage,
     /// The counters of the previous state, for rates.
-    before: Option<Before>,
+    before: Option<PreviousState>,
     /// Epoch of the previous incarnation, whose late reports are ignored.
-    former: Option<u64>,
+    previous_epoch: Option<u64>,
     /// Uptime and delivery histogram of recent states, oldest first.
     delivered: VecDeque<(u64, Vec<u64>)>,
 }
 
 #[derive(Debug)]
-struct Before {
+struct PreviousState {
     uptime_ms: u64,
     totals: Totals,
     links: HashMap<PeerId, (u64, u64)>,
@@ -68,7 +68,7 @@ impl Nodes {
             self.refused += 1;
             return;
         }
-        self.nodes.insert(from, Known::new(from, state, now));
+        self.nodes.insert(from, TrackedNode::new(from, state, now));
     }
 
     pub(crate) fn usage(&mut self, from: PeerId, usage: Usage) {
@@ -92,7 +92,7 @@ impl Nodes {
     /// Removes expired nodes and returns the rest, sorted by id.
     pub(crate) fn frame(&mut self, now: Instant) -> Vec<frame::Node> {
         self.sweep(now);
-        let mut nodes: Vec<_> = self.nodes.values().map(|known| known.shown(now)).collect();
+        let mut nodes: Vec<_> = self.nodes.values().map(|known| known.to_frame(now)).collect();
         nodes.sort_unstable_by(|a, b| a.node.cmp(&b.node));
         nodes
     }
@@ -103,16 +103,16 @@ impl Nodes {
     }
 
     fn sweep(&mut self, now: Instant) {
-        self.nodes.retain(|_, known| match known.stands(now) {
+        self.nodes.retain(|_, known| match known.status(now) {
             (NodeState::Up, _) => true,
-            (NodeState::Lost, since) => since <= LISTED,
-            (NodeState::Leaving, since) => since <= LEAVES,
+            (NodeState::Lost, since) => since <= LIST_LOST,
+            (NodeState::Leaving, since) => since <= LIST_LEAVING,
         });
     }
 
     /// Removes the node that has been lost the longest. Returns false if all are up.
     fn evict_lost(&mut self, now: Instant) -> bool {
-        let lost = self.nodes.iter().filter_map(|(peer, known)| match known.stands(now) {
+        let lost = self.nodes.iter().filter_map(|(peer, known)| match known.status(now) {
             (NodeState::Up, _) => None,
             (_, since) => Some((since, *peer)),
         });
@@ -120,7 +120,7 @@ impl Nodes {
     }
 }
 
-impl Known {
+impl TrackedNode {
     fn new(from: PeerId, state: State, now: Instant) -> Self {
         let delivered = VecDeque::from([(state.uptime_ms, state.deliver.clone())]);
         Self {
@@ -131,25 +131,26 @@ impl Known {
             state,
             usage: Usage::default(),
             before: None,
-            former: None,
+            previous_epoch: None,
             delivered,
         }
     }
 
     fn update(&mut self, state: State, now: Instant) {
-        let same_life = state.epoch == self.state.epoch;
+        let same_epoch = state.epoch == self.state.epoch;
         // The `leaving` state may have the same timestamp as the state before it.
         let order = |state: &State| (state.uptime_ms, state.leaving);
-        let late = if same_life { order(&state) <= order(&self.state) } else { self.former == Some(state.epoch) };
+        let late =
+            if same_epoch { order(&state) <= order(&self.state) } else { self.previous_epoch == Some(state.epoch) };
         if late {
             return;
         }
         let old = std::mem::replace(&mut self.state, state);
-        if same_life {
+        if same_epoch {
             let links = old.links.iter().map(|link| (link.to, (link.sent, link.received))).collect();
-            self.before = Some(Before { uptime_ms: old.uptime_ms, totals: old.totals, links });
+            self.before = Some(PreviousState { uptime_ms: old.uptime_ms, totals: old.totals, links });
         } else {
-            self.former = Some(old.epoch);
+            self.previous_epoch = Some(old.epoch);
             self.before = None;
             self.delivered.clear();
         }
@@ -162,7 +163,7 @@ impl Known {
     }
 
     /// The node's status, and how long it has been lost or silent while leaving.
-    fn stands(&self, now: Instant) -> (NodeState, Duration) {
+    fn status(&self, now: Instant) -> (NodeState, Duration) {
         let quiet = now.saturating_duration_since(self.heard);
         let dead = self.gone.map(|at| now.saturating_duration_since(at));
         if self.state.leaving {
@@ -174,14 +175,14 @@ impl Known {
         }
     }
 
-    fn shown(&self, now: Instant) -> frame::Node {
+    fn to_frame(&self, now: Instant) -> frame::Node {
         let State { ref region, uptime_ms, ready, ref failing, clients, subscriptions, memory, totals, .. } =
             self.state;
         frame::Node {
             node: self.text.clone(),
             name: self.name.clone(),
             region: region.clone(),
-            state: self.stands(now).0,
+            state: self.status(now).0,
             heard_ms: u64::try_from(now.saturating_duration_since(self.heard).as_millis()).unwrap_or(u64::MAX),
             uptime_s: uptime_ms / 1000,
             ready,
@@ -194,14 +195,14 @@ impl Known {
             totals,
             deliver_us: self.deliver(),
             dropped: self.state.dropped.iter().filter(|(_, n)| *n > 0).cloned().collect(),
-            queues: self.state.queues.iter().map(queue).collect(),
+            queues: self.state.queues.clone(),
             slow: self.state.slow.iter().map(slow).collect(),
             links: self.state.links.iter().map(|link| self.link(link)).collect(),
         }
     }
 
     /// Per second, between the last two states.
-    fn rate(&self, now: u64, before: impl Fn(&Before) -> u64) -> f64 {
+    fn rate(&self, now: u64, before: impl Fn(&PreviousState) -> u64) -> f64 {
         let Some(last) = &self.before else { return 0.0 };
         let ms = self.state.uptime_ms.saturating_sub(last.uptime_ms).max(1);
         now.saturating_sub(before(last)) as f64 * 1000.0 / ms as f64
@@ -222,7 +223,7 @@ impl Known {
 
     fn link(&self, link: &LinkState) -> frame::Link {
         // A link that was not there before counts from zero.
-        let before = |before: &Before| before.links.get(&link.to).copied().unwrap_or_default();
+        let before = |before: &PreviousState| before.links.get(&link.to).copied().unwrap_or_default();
         frame::Link {
             to: link.to.to_string(),
             path: link.path.clone(),
@@ -272,10 +273,6 @@ fn usage(usage: Usage) -> frame::Usage {
         memory_limit: usage.memory_limit,
         log_lost: usage.log_lost,
     }
-}
-
-fn queue(queue: &sinew_wire::live::Queue) -> frame::Queue {
-    frame::Queue { queue: queue.queue.clone(), depth: queue.depth, capacity: queue.capacity }
 }
 
 fn slow(slow: &sinew_wire::live::Slow) -> frame::Slow {

@@ -10,17 +10,17 @@ use crate::frame::{self, MAX_SAMPLE};
 #[derive(Debug)]
 pub(crate) struct Sampler {
     /// Events from earlier frames.
-    last: VecDeque<Kept>,
+    last: VecDeque<SampledEvent>,
     /// Events sampled since the last frame.
-    new: Vec<Kept>,
+    new: Vec<SampledEvent>,
     /// Events since the last frame.
     seen: u64,
     /// State of an xorshift generator (Marsaglia). The fixed seed makes sampling deterministic.
-    chance: u64,
+    random: u64,
 }
 
 #[derive(Debug, Clone)]
-struct Kept {
+struct SampledEvent {
     /// Arrival index since the last frame.
     order: u64,
     node: Arc<str>,
@@ -32,7 +32,7 @@ struct Kept {
 
 impl Sampler {
     pub(crate) const fn new() -> Self {
-        Self { last: VecDeque::new(), new: Vec::new(), seen: 0, chance: 0x9E37_79B9_7F4A_7C15 }
+        Self { last: VecDeque::new(), new: Vec::new(), seen: 0, random: 0x9E37_79B9_7F4A_7C15 }
     }
 
     pub(crate) fn offer(&mut self, node: &Arc<str>, batch: &Batch, event: &Event) {
@@ -45,7 +45,7 @@ impl Sampler {
         let name = batch.names.get(usize::from(event.name)).cloned().unwrap_or_default();
         let provider = event.provider.and_then(|place| batch.peers.get(usize::from(place)).copied());
         let (node, region) = (node.clone(), batch.region.clone());
-        let kept = Kept { order, node, region, event: *event, name, provider };
+        let kept = SampledEvent { order, node, region, event: *event, name, provider };
         match self.new.get_mut(place) {
             Some(before) => *before = kept,
             None => self.new.push(kept),
@@ -59,20 +59,20 @@ impl Sampler {
         let beyond = self.last.len().saturating_sub(MAX_SAMPLE);
         self.last.drain(..beyond);
         self.seen = 0;
-        self.last.iter().map(Kept::shown).collect()
+        self.last.iter().map(SampledEvent::to_frame).collect()
     }
 
     /// A pseudo-random number below `n`.
     fn draw(&mut self, n: u64) -> u64 {
-        self.chance ^= self.chance << 13;
-        self.chance ^= self.chance >> 7;
-        self.chance ^= self.chance << 17;
-        ((u128::from(self.chance) * u128::from(n)) >> 64) as u64
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        ((u128::from(self.random) * u128::from(n)) >> 64) as u64
     }
 }
 
-impl Kept {
-    fn shown(&self) -> frame::Sample {
+impl SampledEvent {
+    fn to_frame(&self) -> frame::Sample {
         let Event { seq, at_ms, kind, messages, nodes, outcome, latency_us, .. } = self.event;
         frame::Sample {
             id: format!("{}/{seq}", self.node),

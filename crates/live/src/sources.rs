@@ -23,13 +23,13 @@ pub(crate) struct Source {
     /// The node's id as a string, cached because formatting it costs more than processing an event.
     pub(crate) text: Arc<str>,
     /// The current incarnation and the previous one, whose batches may still be in transit.
-    lives: [Option<Life>; 2],
+    incarnations: [Option<Incarnation>; 2],
     heard: Instant,
 }
 
 /// Event counts of one run of a node's process.
 #[derive(Debug)]
-struct Life {
+struct Incarnation {
     epoch: u64,
     /// Sequence number of the first expected event.
     base: u64,
@@ -52,9 +52,9 @@ impl Sources {
         let base = if first_ever { 0 } else { least };
         let source = self.sources.get_mut(&from)?;
         source.heard = now;
-        let (life, settled) = source.life(batch.epoch, base);
-        life.top = life.top.max(batch.emitted);
-        life.base = life.base.min(least);
+        let (incarnation, settled) = source.incarnation(batch.epoch, base);
+        incarnation.top = incarnation.top.max(batch.emitted);
+        incarnation.base = incarnation.base.min(least);
         self.settled = self.settled.saturating_add(settled);
         Some(source)
     }
@@ -65,15 +65,15 @@ impl Sources {
             && let Some(source) = self.sources.get_mut(&from)
         {
             source.heard = now;
-            let (life, settled) = source.life(epoch, emitted);
-            life.top = life.top.max(emitted);
+            let (incarnation, settled) = source.incarnation(epoch, emitted);
+            incarnation.top = incarnation.top.max(emitted);
             self.settled = self.settled.saturating_add(settled);
         }
     }
 
     /// Expected events that have not arrived so far.
     pub(crate) fn lost(&self) -> u64 {
-        let open = self.sources.values().flat_map(|source| source.lives.iter().flatten()).map(Life::lost);
+        let open = self.sources.values().flat_map(|source| source.incarnations.iter().flatten()).map(Incarnation::lost);
         open.fold(self.settled, u64::saturating_add)
     }
 
@@ -86,7 +86,8 @@ impl Sources {
             self.sources.retain(|_, source| {
                 let kept = now.saturating_duration_since(source.heard) < KEPT;
                 if !kept {
-                    *settled = source.lives.iter().flatten().map(Life::lost).fold(*settled, u64::saturating_add);
+                    *settled =
+                        source.incarnations.iter().flatten().map(Incarnation::lost).fold(*settled, u64::saturating_add);
                 }
                 kept
             });
@@ -94,7 +95,7 @@ impl Sources {
         let room = self.sources.len() < MAX_NODES;
         if room {
             let text = Arc::from(from.to_string());
-            self.sources.insert(from, Source { text, lives: [None, None], heard: now });
+            self.sources.insert(from, Source { text, incarnations: [None, None], heard: now });
         }
         room
     }
@@ -103,30 +104,31 @@ impl Sources {
 impl Source {
     /// Counts newly received events of an incarnation.
     pub(crate) fn received(&mut self, epoch: u64, events: u64) {
-        if let Some(life) = self.lives.iter_mut().flatten().find(|life| life.epoch == epoch) {
-            life.received = life.received.saturating_add(events);
+        if let Some(incarnation) = self.incarnations.iter_mut().flatten().find(|incarnation| incarnation.epoch == epoch)
+        {
+            incarnation.received = incarnation.received.saturating_add(events);
         }
     }
 
     /// Finds the incarnation of `epoch`, or starts one at sequence number `base`, evicting the oldest. Also returns the
     /// evicted one's lost events.
-    fn life(&mut self, epoch: u64, base: u64) -> (&mut Life, u64) {
-        let [now, before] = &mut self.lives;
-        if before.as_ref().is_some_and(|life| life.epoch == epoch)
-            && let Some(life) = before
+    fn incarnation(&mut self, epoch: u64, base: u64) -> (&mut Incarnation, u64) {
+        let [now, before] = &mut self.incarnations;
+        if before.as_ref().is_some_and(|incarnation| incarnation.epoch == epoch)
+            && let Some(incarnation) = before
         {
-            return (life, 0);
+            return (incarnation, 0);
         }
         let mut settled = 0;
-        if now.as_ref().is_some_and(|life| life.epoch != epoch) {
-            settled = before.as_ref().map_or(0, Life::lost);
+        if now.as_ref().is_some_and(|incarnation| incarnation.epoch != epoch) {
+            settled = before.as_ref().map_or(0, Incarnation::lost);
             *before = now.take();
         }
-        (now.get_or_insert(Life { epoch, base, top: base, received: 0 }), settled)
+        (now.get_or_insert(Incarnation { epoch, base, top: base, received: 0 }), settled)
     }
 }
 
-impl Life {
+impl Incarnation {
     const fn lost(&self) -> u64 {
         self.top.saturating_sub(self.base).saturating_sub(self.received)
     }

@@ -33,13 +33,16 @@ mod advertise;
 mod cgroup;
 mod compose;
 mod config;
+mod drain;
+mod error;
+mod handles;
 mod health;
 mod live;
 mod memory;
+mod metrics;
 mod node;
 #[cfg(feature = "otlp")]
 mod otlp;
-mod patience;
 mod processors;
 mod realm;
 mod storage;
@@ -50,9 +53,10 @@ pub use config::{
     Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Trace, UseRelays, format_duration, format_size,
     parse_duration, parse_size,
 };
+pub use error::StartError;
 #[doc(hidden)]
 pub use live::LiveProbe;
-pub use node::{Drained, Node, StartError};
+pub use node::{Drained, Node};
 pub use sinew_link::{Address, DEFAULT_PORT};
 pub use sinew_observe::count_lost_log_line;
 pub use sinew_wire::{PROTOCOL_VERSION, PeerId};

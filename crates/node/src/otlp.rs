@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::future::{Future, pending};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use opentelemetry::trace::{SpanContext, SpanKind as Kind, Status, TraceFlags, TraceState};
@@ -17,34 +16,29 @@ use opentelemetry::{InstrumentationScope, KeyValue, SpanId, TraceId};
 use opentelemetry_otlp::{ExporterBuildError, RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
-use sinew_observe::{Beats, Health, Pulse, Queues, Readings, Span, SpanKind, Spans};
-use sinew_wire::PeerId;
+use sinew_observe::{Beats, Counter, Gauge, Pulse, Queues, Readings, Span, SpanKind, Spans};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, timeout};
 use tracing::warn;
 
 use self::collector::{Collector, Refused};
+use crate::StartError;
+use crate::handles::Handles;
 use crate::health::Tasks;
+use crate::metrics::reader;
 
 /// Interval of polling for new spans.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Spans in one request.
 const BATCH: usize = 512;
 
 /// How long a collector may take for one request, retries included.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long shutdown waits for the last spans to be exported.
-const FAREWELL: Duration = Duration::from_secs(2);
-
-/// What every span says of the node that made it.
-pub(crate) struct About {
-    pub(crate) node: PeerId,
-    pub(crate) realm: String,
-    pub(crate) region: String,
-}
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handle of the export task. Dropping it aborts the task.
 #[derive(Debug)]
@@ -57,29 +51,31 @@ pub(crate) struct Otlp {
 /// Span counts for metrics.
 #[derive(Debug, Default)]
 struct Counts {
-    exported: AtomicU64,
-    failed: AtomicU64,
-    waiting: AtomicU64,
+    exported: Counter,
+    failed: Counter,
+    waiting: Gauge,
 }
 
 impl Otlp {
     /// Begins to export to the collector at `endpoint`, `http://host:port`.
     pub(crate) fn start(
         endpoint: &str,
-        about: &About,
-        spans: &Spans,
-        (health, tasks): (&Health, &mut Tasks),
-        (queues, readings): (&Queues, &Readings),
-    ) -> Result<Self, ExporterBuildError> {
+        handles: &Handles,
+        readings: &Readings,
+        tasks: &mut Tasks,
+    ) -> Result<Self, StartError> {
+        let failed =
+            |error: ExporterBuildError| StartError::Trace { url: endpoint.to_owned(), problem: error.to_string() };
+        let spans = &handles.metrics.spans;
         let (stop, stopped) = watch::channel(false);
-        let (tell_done, done) = watch::channel(false);
+        let (set_done, done) = watch::channel(false);
         let pulse = Pulse::new();
-        tasks.add(health, "trace export", vec![pulse.clone()]);
-        let counts = Arc::new(Counts::default());
-        show(spans, &counts, queues, readings);
+        tasks.add(&handles.health, "trace export", vec![pulse.clone()]);
+        let counts = Counts::default();
+        register_metrics(spans, &counts, &handles.queues, readings);
         let refused = Refused::default();
-        let exporting = Exporting {
-            exporter: Arc::new(exporter(endpoint, about, refused.clone())?),
+        let exporting = ExportTask {
+            exporter: Arc::new(exporter(endpoint, handles, refused.clone()).map_err(failed)?),
             refused,
             spans: spans.clone(),
             backlog: VecDeque::new(),
@@ -87,7 +83,7 @@ impl Otlp {
             counts,
         };
         spans.want(true);
-        let task = tokio::spawn(exporting.run(stopped, tell_done, pulse.beats()));
+        let task = tokio::spawn(exporting.run(stopped, set_done, pulse.beats()));
         Ok(Self { stop, done, task })
     }
 
@@ -95,7 +91,7 @@ impl Otlp {
     pub(crate) async fn finish(&self) {
         self.stop.send_replace(true);
         let mut done = self.done.clone();
-        let _late_or_ended = timeout(FAREWELL, done.wait_for(|done| *done)).await;
+        let _late_or_ended = timeout(FINISH_TIMEOUT, done.wait_for(|done| *done)).await;
     }
 }
 
@@ -106,22 +102,22 @@ impl Drop for Otlp {
 }
 
 /// Sends one batch at a time. New spans collect in the ring buffer, which drops the oldest when full.
-struct Exporting {
+struct ExportTask {
     exporter: Arc<SpanExporter>,
     /// Spans that the collector rejected in the current request.
     refused: Refused,
     spans: Spans,
     backlog: VecDeque<Span>,
     request: Option<Request>,
-    counts: Arc<Counts>,
+    counts: Counts,
 }
 
 /// A request in flight: its span count and its future result.
 type Request = (usize, Pin<Box<dyn Future<Output = Result<(), String>> + Send>>);
 
-impl Exporting {
+impl ExportTask {
     async fn run(mut self, mut stopped: watch::Receiver<bool>, done: watch::Sender<bool>, mut beats: Beats) {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut ending = false;
         loop {
@@ -157,15 +153,15 @@ impl Exporting {
             let batch: Vec<SpanData> = self.backlog.drain(..BATCH.min(self.backlog.len())).map(data).collect();
             let (spans, exporter) = (batch.len(), Arc::clone(&self.exporter));
             let request = async move {
-                match timeout(PATIENCE, exporter.export(batch)).await {
+                match timeout(REQUEST_TIMEOUT, exporter.export(batch)).await {
                     Ok(outcome) => outcome.map_err(|error| error.to_string()),
-                    Err(_elapsed) => Err(format!("no answer within {} s", PATIENCE.as_secs())),
+                    Err(_elapsed) => Err(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs())),
                 }
             };
             self.request = Some((spans, Box::pin(request)));
         }
         let waiting = self.backlog.len() + self.request.as_ref().map_or(0, |(spans, _)| *spans);
-        self.counts.waiting.store(waiting as u64, Ordering::Relaxed);
+        self.counts.waiting.set(waiting as i64);
         waiting
     }
 
@@ -173,12 +169,12 @@ impl Exporting {
         match outcome {
             Ok(()) => {
                 let refused = self.refused.take().min(spans as u64);
-                self.counts.failed.fetch_add(refused, Ordering::Relaxed);
-                self.counts.exported.fetch_add(spans as u64 - refused, Ordering::Relaxed)
+                self.counts.failed.inc_by(refused);
+                self.counts.exported.inc_by(spans as u64 - refused)
             }
             Err(problem) => {
                 warn!(spans, problem, "the collector of traces did not take spans; they are lost");
-                self.counts.failed.fetch_add(spans as u64, Ordering::Relaxed)
+                self.counts.failed.inc_by(spans as u64)
             }
         };
     }
@@ -192,7 +188,7 @@ async fn answer(request: &mut Option<Request>) -> (usize, Result<(), String>) {
     }
 }
 
-fn exporter(endpoint: &str, about: &About, refused: Refused) -> Result<SpanExporter, ExporterBuildError> {
+fn exporter(endpoint: &str, handles: &Handles, refused: Refused) -> Result<SpanExporter, ExporterBuildError> {
     // Use the standard path unless the endpoint has one.
     let has_path = endpoint.trim_start_matches("http://").trim_end_matches('/').contains('/');
     let url = if has_path { endpoint.to_owned() } else { format!("{}/v1/traces", endpoint.trim_end_matches('/')) };
@@ -200,17 +196,17 @@ fn exporter(endpoint: &str, about: &About, refused: Refused) -> Result<SpanExpor
     let retries = RetryPolicy::recommended().with_max_retries(usize::MAX);
     let mut exporter = SpanExporter::builder()
         .with_http()
-        .with_http_client(Collector::new(PATIENCE, refused))
+        .with_http_client(Collector::new(REQUEST_TIMEOUT, refused))
         .with_retry_policy(retries)
         .with_endpoint(url)
-        .with_timeout(PATIENCE)
+        .with_timeout(REQUEST_TIMEOUT)
         .build()?;
     let resource = Resource::builder_empty()
         .with_service_name("sinew")
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
-        .with_attribute(KeyValue::new("service.instance.id", about.node.to_string()))
-        .with_attribute(KeyValue::new("sinew.realm", about.realm.clone()))
-        .with_attribute(KeyValue::new("sinew.region", about.region.clone()));
+        .with_attribute(KeyValue::new("service.instance.id", handles.node.to_string()))
+        .with_attribute(KeyValue::new("sinew.realm", handles.realm_name.clone()))
+        .with_attribute(KeyValue::new("sinew.region", handles.region.clone()));
     exporter.set_resource(&resource.build());
     Ok(exporter)
 }
@@ -262,14 +258,11 @@ fn data(span: Span) -> SpanData {
     }
 }
 
-fn show(spans: &Spans, counts: &Arc<Counts>, queues: &Queues, readings: &Readings) {
-    let (made, dropped, depth) = (spans.clone(), spans.clone(), spans.clone());
-    readings.counter("trace_spans", "Spans made for traces of applications", move || made.emitted());
-    readings.counter("trace_dropped", "Spans given up because the ring was full", move || dropped.dropped());
-    queues.add_aside("trace_spans", Spans::CAPACITY as u64, move || depth.depth());
-    let (exported, failed, waiting) = (Arc::clone(counts), Arc::clone(counts), Arc::clone(counts));
-    let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-    readings.counter("trace_exported", "Spans that the collector took", move || read(&exported.exported));
-    readings.counter("trace_failed", "Spans that the collector did not take", move || read(&failed.failed));
-    readings.gauge("trace_waiting", "Spans on their way to the collector", move || read(&waiting.waiting));
+fn register_metrics(spans: &Spans, counts: &Counts, queues: &Queues, readings: &Readings) {
+    readings.counter("trace_spans", "Spans recorded", reader(spans, Spans::emitted));
+    readings.counter("trace_dropped", "Spans dropped because the ring buffer was full", reader(spans, Spans::dropped));
+    queues.add_unchecked("trace_spans", Spans::CAPACITY as u64, reader(spans, Spans::depth));
+    readings.counter("trace_exported", "Spans that the collector accepted", reader(&counts.exported, Counter::get));
+    readings.counter("trace_failed", "Spans that the collector did not accept", reader(&counts.failed, Counter::get));
+    readings.gauge("trace_waiting", "Spans being exported", reader(&counts.waiting, |n| n.get() as u64));
 }

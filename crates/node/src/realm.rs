@@ -17,7 +17,7 @@ use sinew_wire::Features;
 use crate::{Config, MESH_PORT, advertise, compose};
 
 /// How often a drain checks for open calls.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The components that work across the realm. A standalone node has no overlay or mesh, and discovers only its own
 /// clients' services.
@@ -88,20 +88,20 @@ impl Realm {
     }
 
     /// Refuses new calls and waits up to `timeout` for open ones to finish.
-    pub(crate) async fn finish_calls(&self, patience: Duration) {
+    pub(crate) async fn finish_calls(&self, timeout: Duration) {
         self.calls.drain();
         let finished = async {
             while self.calls.open() > 0 {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let _out_of_patience = tokio::time::timeout(patience, finished).await;
+        let _timed_out = tokio::time::timeout(timeout, finished).await;
     }
 
     /// Announces the node's departure, flushes the queues to other nodes and closes all links.
-    pub(crate) async fn leave(&self, patience: Duration) {
+    pub(crate) async fn leave(&self, timeout: Duration) {
         if let Some(Others { overlay, mesh }) = &self.others {
-            mesh.drain(patience).await;
+            mesh.drain(timeout).await;
             overlay.clone().shutdown().await;
         }
     }

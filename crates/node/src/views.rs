@@ -1,21 +1,17 @@
 //! The JSON snapshots under `/api/v1/`.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use serde_json::{Map, Value, json};
-use sinew_core::Budget;
-use sinew_link::Address;
-use sinew_observe::{Metrics, Viewers, Views};
-use sinew_peers::Gateway;
+use sinew_observe::Views;
 use sinew_peers::pool::Closed;
 use sinew_peers::{LostPeer, Path, PeerInfo};
-use sinew_pubsub::PubSub;
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureView, ProviderView};
-use sinew_wire::{PeerId, ProviderHealth};
+use sinew_wire::ProviderHealth;
 use tokio::runtime::Handle;
 
-use crate::realm::{Others, Realm};
+use crate::handles::Handles;
+use crate::realm::Others;
 
 /// Maximum services in a response.
 const MAX_SERVICES: usize = 10_000;
@@ -23,29 +19,10 @@ const MAX_SERVICES: usize = 10_000;
 /// Maximum instances listed per procedure.
 const MAX_INSTANCES: usize = 256;
 
-/// What the views read. They hold handles only, and ask for a snapshot when somebody looks.
-#[derive(Debug, Clone)]
-pub(crate) struct Sources {
-    pub(crate) node: PeerId,
-    pub(crate) name: String,
-    pub(crate) realm: String,
-    pub(crate) open: bool,
-    pub(crate) addresses: Vec<Address>,
-    pub(crate) started: Instant,
-    pub(crate) budget: Arc<Budget>,
-    pub(crate) metrics: Metrics,
-    pub(crate) pubsub: PubSub,
-    pub(crate) gateway: Gateway,
-    pub(crate) plane: Realm,
-    pub(crate) viewers: Viewers,
-}
-
-pub(crate) fn views(sources: Sources) -> Views {
-    let sources = Arc::new(sources);
-    let live = sources.viewers.clone();
-    let view = |show: fn(&Sources) -> Value| {
-        let sources = Arc::clone(&sources);
-        Arc::new(move || show(&sources)) as sinew_observe::View
+pub(crate) fn views(handles: &Arc<Handles>) -> Views {
+    let view = |show: fn(&Handles) -> Value| {
+        let handles = Arc::clone(handles);
+        Arc::new(move || show(&handles)) as sinew_observe::View
     };
     Views {
         node: view(node),
@@ -55,29 +32,29 @@ pub(crate) fn views(sources: Sources) -> Views {
         topics: view(topics),
         calls: view(calls),
         pool: view(pool),
-        live,
+        live: handles.viewers.clone(),
     }
 }
 
-fn node(sources: &Sources) -> Value {
-    let metrics = &sources.metrics;
+fn node(handles: &Handles) -> Value {
+    let metrics = &handles.metrics;
     json!({
-        "node": sources.node.to_string(),
-        "name": sources.name,
+        "node": handles.node.to_string(),
+        "name": handles.name,
         "version": env!("CARGO_PKG_VERSION"),
         "protocol": sinew_wire::PROTOCOL_VERSION,
-        "realm": sources.realm,
-        "open": sources.open,
-        "client": sources.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "mesh": sources.plane.others.as_ref().map(overlay),
-        "uptime_seconds": sources.started.elapsed().as_secs(),
-        "clients": sources.gateway.client_count(),
+        "realm": handles.realm_name,
+        "open": handles.open,
+        "client": handles.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "mesh": handles.realm.others.as_ref().map(overlay),
+        "uptime_seconds": handles.started.elapsed().as_secs(),
+        "clients": handles.gateway.client_count(),
         "subscriptions": metrics.subscriptions.get(),
-        "retained_values": sources.pubsub.retained_values(),
+        "retained_values": handles.pubsub.retained_values(),
         "published": metrics.published.get(),
         "delivered": metrics.delivered.get(),
         "dropped": metrics.dropped_sum(),
-        "queue_memory": { "used": sources.budget.used(), "limit": sources.budget.limit() },
+        "queue_memory": { "used": handles.budget.used(), "limit": handles.budget.limit() },
     })
 }
 
@@ -105,8 +82,8 @@ fn overlay(others: &Others) -> Value {
     })
 }
 
-fn peers(sources: &Sources) -> Value {
-    let Some(others) = &sources.plane.others else { return json!([]) };
+fn peers(handles: &Handles) -> Value {
+    let Some(others) = &handles.realm.others else { return json!([]) };
     let blocked = others.mesh.blocked();
     let row = |peer: PeerInfo| {
         let blocked = blocked.iter().find(|blocked| blocked.peer == peer.info.peer);
@@ -158,8 +135,8 @@ pub(crate) fn path(peer: &PeerInfo) -> &'static str {
     }
 }
 
-fn services(sources: &Sources) -> Value {
-    let (rows, more) = sources.plane.discovery.list(None, MAX_SERVICES);
+fn services(handles: &Handles) -> Value {
+    let (rows, more) = handles.realm.discovery.list(None, MAX_SERVICES);
     let rows: Vec<_> = rows
         .into_iter()
         .map(|row| json!({ "name": row.name, "instances": row.instances, "nodes": row.nodes }))
@@ -167,8 +144,8 @@ fn services(sources: &Sources) -> Value {
     json!({ "services": rows, "more": more })
 }
 
-fn calls(sources: &Sources) -> Value {
-    let view = sources.plane.calls.view();
+fn calls(handles: &Handles) -> Value {
+    let view = handles.realm.calls.view();
     let instance = |instance: &InstanceView| {
         json!({
             "node": instance.id.node.to_string(),
@@ -221,8 +198,8 @@ const fn breaker(state: BreakerState) -> &'static str {
     }
 }
 
-fn pool(sources: &Sources) -> Value {
-    let Some(others) = &sources.plane.others else { return Value::Null };
+fn pool(handles: &Handles) -> Value {
+    let Some(others) = &handles.realm.others else { return Value::Null };
     // Views run on the blocking thread pool.
     let pool = Handle::current().block_on(others.mesh.pool());
     let closed = Closed::ALL.iter().map(|reason| (reason.as_str().to_owned(), json!(pool.counters.closed(*reason))));
@@ -237,7 +214,7 @@ fn pool(sources: &Sources) -> Value {
     })
 }
 
-fn clients(sources: &Sources) -> Value {
+fn clients(handles: &Handles) -> Value {
     let slow = |slow: &sinew_peers::SlowSubscription| {
         json!({
             "pattern": slow.pattern.as_str(),
@@ -261,11 +238,11 @@ fn clients(sources: &Sources) -> Value {
             "busiest": client.busiest.map(|(pattern, count)| json!({ "pattern": pattern.as_str(), "messages": count })),
         })
     };
-    sources.gateway.clients().into_iter().map(row).collect()
+    handles.gateway.clients().into_iter().map(row).collect()
 }
 
-fn topics(sources: &Sources) -> Value {
-    let mut topics = sources.pubsub.topics();
+fn topics(handles: &Handles) -> Value {
+    let mut topics = handles.pubsub.topics();
     topics.sort_by(|a, b| a.topic.as_str().cmp(b.topic.as_str()));
     let row = |topic: sinew_pubsub::TopicInfo| {
         json!({

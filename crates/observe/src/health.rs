@@ -13,10 +13,9 @@ use prometheus_client::registry::Registry;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Named checks of one node, fed by the tasks that own what is checked. Cloning it shares the checks.
+/// A node's named health checks. Clones share them.
 ///
-/// Every check fails until its owner says otherwise, and fails again when its owner is gone: health is reported by
-/// those who are alive, never assumed.
+/// Health is never assumed: a check fails until its task first reports, and again once that task has ended.
 #[derive(Debug, Clone, Default)]
 pub struct Health(Arc<Inner>);
 
@@ -29,9 +28,9 @@ struct Inner {
 /// Which question a check answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// Is the process worth keeping? A failure asks for a restart. Counts for readiness too.
+    /// Liveness: a failure calls for a restart. Counts for readiness too.
     Live,
-    /// Should clients be sent here now?
+    /// Readiness: whether clients should be sent to this node.
     Ready,
 }
 
@@ -48,7 +47,7 @@ enum Source {
     Reported,
     /// The owner reports through a [`Heartbeat`], at least this often.
     Heartbeat(Duration),
-    /// Asked at every report.
+    /// Evaluated for every report.
     Probe(Box<dyn Fn() -> Result<(), String> + Send + Sync>),
 }
 
@@ -67,10 +66,10 @@ struct State {
     failure: Option<Cow<'static, str>>,
     since: Instant,
     last_beat: Instant,
-    /// Its owner has said something.
+    /// Whether a result has been reported yet.
     reported: bool,
-    /// How it stood when [`Health::turns`] last looked; unknown before that.
-    told_ok: Option<bool>,
+    /// Its status at the last call of [`Health::changes`].
+    previous_ok: Option<bool>,
 }
 
 impl State {
@@ -83,19 +82,24 @@ impl State {
     }
 }
 
-/// One check, held by the task that owns what it is about. Fails for good when it is dropped.
+/// The handle through which a task reports one check. Dropping it fails the check permanently.
 #[derive(Debug)]
 pub struct Check {
     state: Arc<Mutex<State>>,
 }
 
 impl Check {
-    /// All is well.
+    /// Reports a result.
+    pub fn report(&self, result: Result<(), String>) {
+        self.state.lock().set(result.err().map(Cow::from));
+    }
+
+    /// Reports success.
     pub fn pass(&self) {
         self.state.lock().set(None);
     }
 
-    /// It is not, because of `reason`.
+    /// Reports a failure.
     pub fn fail(&self, reason: impl Into<Cow<'static, str>>) {
         self.state.lock().set(Some(reason.into()));
     }
@@ -107,14 +111,14 @@ impl Drop for Check {
     }
 }
 
-/// A check that passes while its owner comes round often enough. Fails for good when it is dropped.
+/// A check that passes while heartbeats arrive often enough. Dropping it fails the check permanently.
 #[derive(Debug)]
 pub struct Heartbeat {
     check: Check,
 }
 
 impl Heartbeat {
-    /// The owner came round.
+    /// Records a heartbeat.
     pub fn beat(&self) {
         let mut state = self.check.state.lock();
         state.last_beat = Instant::now();
@@ -123,7 +127,7 @@ impl Heartbeat {
 }
 
 impl Health {
-    /// Without any check: live and ready.
+    /// An empty set of checks, which is live and ready.
     pub fn new() -> Self {
         Self::default()
     }
@@ -174,21 +178,21 @@ impl Health {
 
     /// The checks whose status changed since the last call; on the first call, those that fail. Skips checks that have
     /// not reported yet. Calling it regularly also keeps `for_seconds` accurate between reports.
-    pub fn turns(&self) -> Vec<Turn> {
-        let mut turns = Vec::new();
+    pub fn changes(&self) -> Vec<StatusChange> {
+        let mut changes = Vec::new();
         for row in self.0.rows.lock().iter() {
             let now = row.evaluate();
             let mut state = row.state.lock();
             if !state.reported {
                 continue;
             }
-            let told = state.told_ok.replace(now.ok);
+            let previous = state.previous_ok.replace(now.ok);
             drop(state);
-            if now.ok != told.unwrap_or(true) {
-                turns.push(Turn { check: now.check, reason: now.reason });
+            if now.ok != previous.unwrap_or(true) {
+                changes.push(StatusChange { check: now.check, reason: now.reason });
             }
         }
-        turns
+        changes
     }
 
     /// Registers `sinew_health`: a row for each check, 1 while it passes. Call it once per registry.
@@ -203,7 +207,7 @@ impl Health {
             since: now,
             last_beat: now,
             reported: false,
-            told_ok: None,
+            previous_ok: None,
         };
         let state = Arc::new(Mutex::new(state));
         self.0.rows.lock().push(Row { name, scope, source, state: Arc::clone(&state) });
@@ -291,7 +295,7 @@ pub struct CheckState {
 
 /// A check that has started to fail or passes again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Turn {
+pub struct StatusChange {
     /// Its name.
     pub check: Cow<'static, str>,
     /// Why it fails; `None` when it passes again.

@@ -5,14 +5,9 @@
 
 #![warn(missing_docs)]
 
-mod access;
 mod admin;
-mod connection;
-mod dashboard;
-mod door;
 mod events;
 mod gzip;
-mod head;
 mod health;
 mod metrics;
 mod outlet;
@@ -25,7 +20,7 @@ mod viewers;
 
 pub use admin::{Admin, AdminConfig, View, Views};
 pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
-pub use health::{Check, CheckState, Failing, Health, Heartbeat, Report, Scope, Turn};
+pub use health::{Check, CheckState, Failing, Health, Heartbeat, Report, Scope, StatusChange};
 pub use metrics::{
     CacheCounters, Fill, Handles, Histogram, Metrics, Queues, Reading, Readings, Registry, encode, register_node_info,
     resident_bytes,

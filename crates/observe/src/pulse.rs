@@ -82,7 +82,7 @@ impl Pulse {
     /// Checks that the last heartbeat is at most `silence` old.
     ///
     /// # Errors
-    /// Why not, in words.
+    /// The task has ended or is stuck.
     pub fn alive(&self, silence: Duration) -> Result<(), String> {
         if self.0.ended.load(Ordering::Relaxed) {
             return Err("its task has ended".to_owned());

@@ -18,10 +18,10 @@ use tokio::runtime::{Handle, RuntimeMetrics};
 use crate::run_queue::RunQueue;
 
 /// Interval between scheduling delay probes.
-const TRY: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Delay that the timer itself can add: both it and the system call under it round to milliseconds.
-const COARSE: Duration = Duration::from_millis(2);
+const TIMER_SLACK: Duration = Duration::from_millis(2);
 
 /// The window of [`UsageMeter::now`].
 const SHORT: Duration = Duration::from_secs(10);
@@ -85,7 +85,7 @@ impl UsageMeter {
     pub fn now(&self) -> Usage {
         let Inner { runtime, allowance, history } = &*self.0;
         let (now, totals) = (Instant::now(), Totals::read(runtime));
-        let Span { cpu, cpu_wait, busy, wait } = history.lock().span(SHORT, now, totals);
+        let Averages { cpu, cpu_wait, busy, wait } = history.lock().span(SHORT, now, totals);
         let thousandths = |share: f64| (share * 1000.0).round() as u64;
         Usage {
             cpu_millis: cpu.map(thousandths),
@@ -102,14 +102,14 @@ impl UsageMeter {
 /// Sleeps repeatedly and records how late it wakes. It waits for a worker just like a task woken by a socket.
 async fn probe(meter: Weak<Inner>) {
     loop {
-        let due = Instant::now() + TRY;
+        let due = Instant::now() + PROBE_INTERVAL;
         match meter.upgrade() {
             Some(inner) => inner.history.lock().due = due,
             None => return,
         }
         tokio::time::sleep_until(due.into()).await;
         let Some(inner) = meter.upgrade() else { return };
-        inner.history.lock().came(Instant::now(), || Totals::read(&inner.runtime));
+        inner.history.lock().record(Instant::now(), || Totals::read(&inner.runtime));
     }
 }
 
@@ -159,7 +159,7 @@ struct Second {
 
 /// Average usage over a window.
 #[derive(Debug, PartialEq)]
-struct Span {
+struct Averages {
     /// Processors in use.
     cpu: Option<f64>,
     /// Threads that waited for a processor.
@@ -172,12 +172,12 @@ struct Span {
 
 impl History {
     fn new(now: Instant, totals: Totals) -> Self {
-        Self { seconds: [Second { begin: now, totals, wait: Duration::ZERO }].into(), due: now + TRY }
+        Self { seconds: [Second { begin: now, totals, wait: Duration::ZERO }].into(), due: now + PROBE_INTERVAL }
     }
 
     /// Records a probe. The totals are read only once a second, since that opens a file per thread.
-    fn came(&mut self, now: Instant, totals: impl FnOnce() -> Totals) {
-        let wait = self.waits(now);
+    fn record(&mut self, now: Instant, totals: impl FnOnce() -> Totals) {
+        let wait = self.delay(now);
         match self.seconds.back_mut() {
             Some(last) if now.saturating_duration_since(last.begin) < Duration::from_secs(1) => {
                 last.wait = last.wait.max(wait);
@@ -191,23 +191,23 @@ impl History {
     }
 
     /// How late the probe is.
-    fn waits(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.due).saturating_sub(COARSE)
+    fn delay(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.due).saturating_sub(TIMER_SLACK)
     }
 
     /// The usage over the last `span`, which may be extended by up to a second.
-    fn span(&self, span: Duration, now: Instant, totals: Totals) -> Span {
+    fn span(&self, span: Duration, now: Instant, totals: Totals) -> Averages {
         let since = |second: &Second| now.saturating_duration_since(second.begin);
         let from = self.seconds.iter().rposition(|second| since(second) >= span).unwrap_or(0);
         let seconds = self.seconds.range(from..);
-        let wait = seconds.map(|second| second.wait).fold(self.waits(now), Duration::max);
+        let wait = seconds.map(|second| second.wait).fold(self.delay(now), Duration::max);
         let first = &self.seconds[from];
         let elapsed = since(first).as_secs_f64().max(f64::MIN_POSITIVE);
         let rate = |(now, then): (Duration, Duration)| now.saturating_sub(then).as_secs_f64() / elapsed;
         let cpu = totals.cpu.zip(first.totals.cpu).map(rate);
         let cpu_wait = totals.cpu_wait.zip(first.totals.cpu_wait).map(rate);
         let busy = rate((totals.busy, first.totals.busy));
-        Span { cpu, cpu_wait, busy, wait }
+        Averages { cpu, cpu_wait, busy, wait }
     }
 }
 
@@ -256,12 +256,12 @@ mod tests {
     fn history(start: Instant, tries: u32, late: &[(u32, Duration)]) -> (History, Instant) {
         let (mut now, mut history) = (start, History::new(start, used(Duration::ZERO)));
         for n in 0..tries {
-            history.due = now + TRY;
+            history.due = now + PROBE_INTERVAL;
             let late = late.iter().find(|(at, _)| *at == n).map_or(Duration::ZERO, |(_, late)| *late);
             now = history.due + late;
-            history.came(now, || used(now - start));
+            history.record(now, || used(now - start));
         }
-        history.due = now + TRY;
+        history.due = now + PROBE_INTERVAL;
         (history, now)
     }
 
@@ -290,7 +290,7 @@ mod tests {
     fn a_wait_that_still_lasts_counts() {
         let (history, now) = history(Instant::now(), 5, &[]);
         assert_eq!(history.span(SHORT, now, Totals::default()).wait, Duration::ZERO);
-        assert_eq!(history.span(SHORT, now + TRY + 502 * MS, Totals::default()).wait, 500 * MS);
+        assert_eq!(history.span(SHORT, now + PROBE_INTERVAL + 502 * MS, Totals::default()).wait, 500 * MS);
     }
 
     #[test]
@@ -319,7 +319,7 @@ mod tests {
         // The probe starts first.
         tokio::task::yield_now().await;
         let begin = Instant::now();
-        while begin.elapsed() < 3 * TRY / 2 {
+        while begin.elapsed() < 3 * PROBE_INTERVAL / 2 {
             std::hint::spin_loop();
         }
         meter.now().wait_us > Some(10_000)

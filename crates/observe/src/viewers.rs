@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
@@ -17,14 +17,14 @@ use crate::gzip::{Encoding, Piece};
 #[derive(Debug, Clone)]
 pub struct Viewers(Arc<Inner>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Inner {
     max: usize,
     count: watch::Sender<usize>,
     frame: watch::Sender<Frame>,
     sent: AtomicU64,
     skipped: AtomicU64,
-    refused: AtomicUsize,
+    refused: AtomicU64,
 }
 
 /// An encoded server-sent event.
@@ -61,10 +61,7 @@ impl Viewers {
 
     /// Allows up to `max` viewers.
     pub fn new(max: usize) -> Self {
-        let (count, _) = watch::channel(0);
-        let (frame, _) = watch::channel(Frame::default());
-        let (sent, skipped, refused) = (AtomicU64::new(0), AtomicU64::new(0), AtomicUsize::new(0));
-        Self(Arc::new(Inner { max, count, frame, sent, skipped, refused }))
+        Self(Arc::new(Inner { max, ..Inner::default() }))
     }
 
     /// Connected viewers.
@@ -96,7 +93,7 @@ impl Viewers {
             viewers: self.count(),
             sent: self.0.sent.load(Ordering::Relaxed),
             skipped: self.0.skipped.load(Ordering::Relaxed),
-            refused: self.0.refused.load(Ordering::Relaxed) as u64,
+            refused: self.0.refused.load(Ordering::Relaxed),
         }
     }
 

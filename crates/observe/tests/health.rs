@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use sinew_observe::{Health, Registry, Scope, Turn, encode};
+use sinew_observe::{Health, Registry, Scope, StatusChange, encode};
 
 fn failing(health: &Health, scope: Scope) -> Vec<String> {
     health.report(scope).failing.into_iter().map(|row| format!("{}: {}", row.check, row.reason)).collect()
@@ -41,18 +41,18 @@ fn readiness_includes_liveness_but_not_the_other_way_round() {
 fn a_report_has_every_check_with_its_time_and_what_turned_is_told_once() {
     let health = Health::new();
     let check = health.check("clock", Scope::Ready);
-    assert_eq!(health.turns(), [], "it has not reported");
+    assert_eq!(health.changes(), [], "it has not reported");
     check.pass();
-    assert_eq!(health.turns(), [], "what passes from the start is no news");
+    assert_eq!(health.changes(), [], "what passes from the start is no news");
     check.fail("it jumped");
-    let turn = |reason: Option<&'static str>| Turn { check: "clock".into(), reason: reason.map(Into::into) };
-    assert_eq!(health.turns(), [turn(Some("it jumped"))]);
-    assert_eq!(health.turns(), []);
+    let change = |reason: Option<&'static str>| StatusChange { check: "clock".into(), reason: reason.map(Into::into) };
+    assert_eq!(health.changes(), [change(Some("it jumped"))]);
+    assert_eq!(health.changes(), []);
     let report = serde_json::to_value(health.report(Scope::Ready)).expect("is JSON");
     assert_eq!(report["checks"][0]["reason"], "it jumped");
     assert_eq!(report["checks"][0]["ok"], false);
     check.pass();
-    assert_eq!(health.turns(), [turn(None)]);
+    assert_eq!(health.changes(), [change(None)]);
     let report = serde_json::to_value(health.report(Scope::Ready)).expect("is JSON");
     assert!(report["checks"][0]["for_seconds"].is_f64() && report["checks"][0]["reason"].is_null(), "{report}");
 }

@@ -170,7 +170,7 @@ pub struct Event {
 }
 
 /// Consecutive events of one node, except those that its ring buffer dropped.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Batch {
     /// The node's start as Unix time in milliseconds. Distinguishes its incarnations.
     pub epoch: u64,
@@ -262,7 +262,7 @@ pub struct Totals {
 }
 
 /// How full a queue is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Queue {
     /// Its name in metrics.
     pub queue: String,

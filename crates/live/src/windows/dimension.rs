@@ -82,10 +82,7 @@ impl<K: Eq + Hash + Ord + Clone + ToString> Dimension<K> {
             return ALL;
         }
         let counts = Counts::new(Some(key.to_owned()));
-        let row = match self.free.pop() {
-            Some(row) => row,
-            None => self.counts.len() as u16,
-        };
+        let row = self.free.pop().unwrap_or(self.counts.len() as u16);
         match self.counts.get_mut(usize::from(row)) {
             Some(free) => *free = counts,
             None => self.counts.push(counts),

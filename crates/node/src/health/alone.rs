@@ -8,24 +8,24 @@ use tracing::{info, warn};
 
 /// How long a node with bootstrap addresses but no peers stays unready. After that it serves alone: other nodes may be
 /// waiting for it to be ready before they start, and a partial realm is better for clients than none.
-const PATIENCE: Duration = Duration::from_secs(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Name of the check.
 pub(super) const CHECK: &str = "overlay";
 
 /// Checks that the node is connected to at least one other node.
 #[derive(Debug)]
-pub(super) struct Company {
+pub(super) struct PeerCheck {
     overlay: Overlay,
     health: Health,
-    loneliness: Loneliness,
+    isolation: Isolation,
     /// The node has had a peer at some point.
-    met: bool,
+    had_peers: bool,
     /// The grace period is over and the node serves alone.
     alone: Arc<AtomicBool>,
 }
 
-impl Company {
+impl PeerCheck {
     /// The check fails while there are no peers, until the grace period is over.
     pub(super) fn new(health: &Health, overlay: Overlay) -> Self {
         let alone = Arc::new(AtomicBool::new(false));
@@ -35,14 +35,14 @@ impl Company {
             _ => Ok(()),
         });
         health.state_fact("alone", false);
-        Self { overlay, health: health.clone(), loneliness: Loneliness::default(), met: false, alone }
+        Self { overlay, health: health.clone(), isolation: Isolation::default(), had_peers: false, alone }
     }
 
-    pub(super) fn look(&mut self, now: Instant) {
+    pub(super) fn evaluate(&mut self, now: Instant) {
         let status = self.overlay.status();
         let why = status.alone();
-        self.met |= status.peers > 0;
-        let alone = self.loneliness.lasts(why.is_some(), now);
+        self.had_peers |= status.peers > 0;
+        let alone = self.isolation.lasts(why.is_some(), now);
         if alone == self.alone.load(Ordering::Relaxed) {
             return;
         }
@@ -50,26 +50,26 @@ impl Company {
         self.health.state_fact("alone", alone);
         self.alone.store(alone, Ordering::Relaxed);
         match why {
-            Some(_) if self.met => {
-                warn!("all other nodes are lost: this one serves alone, and goes on looking for them")
+            Some(_) if self.had_peers => {
+                warn!("all other nodes are lost: this one serves alone and keeps retrying")
             }
-            Some(reason) => warn!(%reason, "no other node is met: this one serves alone, and goes on looking"),
-            None => info!("another node is met"),
+            Some(reason) => warn!(%reason, "no other node is reachable: this one serves alone and keeps retrying"),
+            None => info!("connected to another node"),
         }
     }
 }
 
 /// Tracks how long the node has had no peers.
 #[derive(Debug, Default)]
-struct Loneliness {
+struct Isolation {
     since: Option<Instant>,
 }
 
-impl Loneliness {
+impl Isolation {
     /// Whether the node has had no peers for the whole grace period.
     fn lasts(&mut self, alone: bool, now: Instant) -> bool {
         self.since = alone.then(|| self.since.unwrap_or(now));
-        self.since.is_some_and(|since| now.saturating_duration_since(since) >= PATIENCE)
+        self.since.is_some_and(|since| now.saturating_duration_since(since) >= GRACE_PERIOD)
     }
 }
 
@@ -79,8 +79,8 @@ mod tests {
 
     #[test]
     fn a_node_serves_alone_after_a_while_and_each_loss_begins_anew() {
-        let (mut loneliness, begin) = (Loneliness::default(), Instant::now());
-        let mut lasts = |alone, seconds| loneliness.lasts(alone, begin + Duration::from_secs(seconds));
+        let (mut isolation, begin) = (Isolation::default(), Instant::now());
+        let mut lasts = |alone, seconds| isolation.lasts(alone, begin + Duration::from_secs(seconds));
         assert!(!lasts(true, 0) && !lasts(true, 9) && lasts(true, 10) && lasts(true, 1_000));
         assert!(!lasts(false, 1_001));
         assert!(!lasts(true, 1_002) && !lasts(true, 1_011) && lasts(true, 1_012));

@@ -1,6 +1,6 @@
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
+
+use sinew_observe::Counter;
 
 /// Maximum drift between the wall clock and the monotonic clock from one check to the next.
 const MAX_JUMP: Duration = Duration::from_secs(5);
@@ -18,31 +18,18 @@ const NEVER_SET: u64 = 1_735_689_600;
 pub(crate) struct Clock {
     last: Option<(Instant, SystemTime)>,
     jumped: Option<(Instant, String)>,
-    jumps: Jumps,
-}
-
-/// How often the clock has jumped since the start.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Jumps(Arc<AtomicU64>);
-
-impl Jumps {
-    pub(crate) fn count(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
+    /// Jumps since the start.
+    pub(crate) jumps: Counter,
 }
 
 impl Clock {
-    pub(crate) fn jumps(&self) -> Jumps {
-        self.jumps.clone()
-    }
-
     /// Takes a reading of both clocks. Fails if the wall clock is unset or has jumped recently.
-    pub(crate) fn look(&mut self, now: Instant, wall: SystemTime) -> Result<(), String> {
+    pub(crate) fn evaluate(&mut self, now: Instant, wall: SystemTime) -> Result<(), String> {
         if let Some((then, wall_then)) = self.last.replace((now, wall)) {
             // Saturates in case the caller passes an earlier instant.
             let expected = wall_then + now.saturating_duration_since(then);
             if let Some(jump) = jump(expected, wall) {
-                self.jumps.0.fetch_add(1, Ordering::Relaxed);
+                self.jumps.inc();
                 self.jumped = Some((now, jump));
             }
         }
@@ -79,18 +66,18 @@ mod tests {
     fn begun() -> (Clock, Instant, SystemTime) {
         let (mut clock, now) = (Clock::default(), Instant::now());
         let wall = SystemTime::UNIX_EPOCH + secs(NEVER_SET);
-        assert_eq!(clock.look(now, wall), Ok(()));
+        assert_eq!(clock.evaluate(now, wall), Ok(()));
         (clock, now, wall)
     }
 
     #[test]
     fn clocks_that_go_together_are_sane_however_long_nobody_looked() {
         let (mut clock, now, wall) = begun();
-        assert_eq!(clock.look(now + secs(3_600), wall + secs(3_600)), Ok(()));
+        assert_eq!(clock.evaluate(now + secs(3_600), wall + secs(3_600)), Ok(()));
         // Slewed by less than would matter.
-        assert_eq!(clock.look(now + secs(3_601), wall + secs(3_606)), Ok(()));
-        assert_eq!(clock.look(now + secs(3_602), wall + secs(3_602)), Ok(()));
-        assert_eq!(clock.jumps().count(), 0);
+        assert_eq!(clock.evaluate(now + secs(3_601), wall + secs(3_606)), Ok(()));
+        assert_eq!(clock.evaluate(now + secs(3_602), wall + secs(3_602)), Ok(()));
+        assert_eq!(clock.jumps.get(), 0);
     }
 
     #[test]
@@ -99,14 +86,14 @@ mod tests {
             let (mut clock, begin, wall) = begun();
             // An hour later, so that going back does not lead to before 2025.
             let (begin, wall) = (begin + secs(3_600), wall + secs(3_600));
-            assert_eq!(clock.look(begin, wall), Ok(()));
+            assert_eq!(clock.evaluate(begin, wall), Ok(()));
             let moved = if forward { wall + secs(60) } else { wall - secs(60) };
-            let mut look = |later: u64| clock.look(begin + secs(later), moved + secs(later));
+            let mut evaluate = |later: u64| clock.evaluate(begin + secs(later), moved + secs(later));
             let reported = Err(format!("the wall clock jumped {words}"));
-            assert_eq!(look(1), reported);
-            assert_eq!(look(60), reported, "still");
-            assert_eq!(look(61), Ok(()), "and then no more");
-            assert_eq!(clock.jumps().count(), 1);
+            assert_eq!(evaluate(1), reported);
+            assert_eq!(evaluate(60), reported, "still");
+            assert_eq!(evaluate(61), Ok(()), "and then no more");
+            assert_eq!(clock.jumps.get(), 1);
         }
     }
 
@@ -114,11 +101,11 @@ mod tests {
     fn a_clock_that_was_never_set_is_not_sane_until_it_is() {
         let (mut clock, now) = (Clock::default(), Instant::now());
         let text = Err("the wall clock is before 2025: it was never set".to_owned());
-        assert_eq!(clock.look(now, SystemTime::UNIX_EPOCH - secs(1)), text);
+        assert_eq!(clock.evaluate(now, SystemTime::UNIX_EPOCH - secs(1)), text);
         let (now, wall) = (now + secs(1), SystemTime::UNIX_EPOCH);
-        assert_eq!(clock.look(now, wall), text);
+        assert_eq!(clock.evaluate(now, wall), text);
         let (now, wall) = (now + secs(1), SystemTime::UNIX_EPOCH + secs(NEVER_SET));
-        assert!(clock.look(now, wall).is_err_and(|error| error.contains("forward")), "setting it is a jump");
-        assert_eq!(clock.look(now + secs(60), wall + secs(60)), Ok(()));
+        assert!(clock.evaluate(now, wall).is_err_and(|error| error.contains("forward")), "setting it is a jump");
+        assert_eq!(clock.evaluate(now + secs(60), wall + secs(60)), Ok(()));
     }
 }

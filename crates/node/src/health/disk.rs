@@ -9,13 +9,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 /// Interval between write probes.
-const EVERY: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Shorter interval after a failure, so that a repair is noticed soon.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Timeout of one probe.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Name of the file that is written.
 const PROBE_NAME: &str = "probe";
@@ -31,29 +31,18 @@ pub(crate) async fn watch(dir: PathBuf, check: Check, first: oneshot::Sender<()>
     loop {
         let tried = dir.clone();
         let mut trying = spawn_blocking(move || write(&tried));
-        let written = match timeout(PATIENCE, &mut trying).await {
+        let written = match timeout(TIMEOUT, &mut trying).await {
             Ok(written) => written,
             Err(_) => {
-                check.fail(format!("{}: no file was written within {} s", dir.display(), PATIENCE.as_secs()));
+                check.fail(format!("{}: no file was written within {} s", dir.display(), TIMEOUT.as_secs()));
                 reported();
                 // Never run two probes at once.
                 trying.await
             }
         };
-        let pause = match written {
-            Ok(Ok(())) => {
-                check.pass();
-                EVERY
-            }
-            Ok(Err(error)) => {
-                check.fail(format!("{}: {error}", dir.display()));
-                AGAIN
-            }
-            Err(ended) => {
-                check.fail(format!("{}: {ended}", dir.display()));
-                AGAIN
-            }
-        };
+        let written = written.unwrap_or_else(|panic| Err(io::Error::other(panic)));
+        let pause = if written.is_ok() { INTERVAL } else { RETRY_INTERVAL };
+        check.report(written.map_err(|error| format!("{}: {error}", dir.display())));
         reported();
         sleep(pause).await;
     }

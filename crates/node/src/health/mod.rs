@@ -21,18 +21,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use sinew_observe::{Check, Health, Heartbeat, Metrics, Queues, Readings, Scope, Turn};
+use sinew_observe::{Check, Health, Heartbeat, Readings, Scope, StatusChange};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
-use self::alone::Company;
+use self::alone::PeerCheck;
 use self::clock::Clock;
-use self::links::Links;
-use self::queues::Levels;
+use self::links::LinkCheck;
+use self::queues::QueueChecks;
 pub(crate) use self::tasks::Tasks;
-use crate::realm::Others;
+use crate::handles::Handles;
 
 /// Interval of the runtime heartbeat and the periodic checks.
 const BEAT: Duration = Duration::from_millis(500);
@@ -42,102 +42,88 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// Handle of the health check tasks. Dropping it aborts them.
 #[derive(Debug)]
-pub(crate) struct Watch {
-    heart: JoinHandle<()>,
-    disk: Option<JoinHandle<()>>,
-}
+pub(crate) struct HealthMonitor(JoinSet<()>);
 
-impl Watch {
+impl HealthMonitor {
     /// Starts checking the queues registered so far, the clock, the peers and the data directory. Every check has run
     /// once when this returns.
     pub(crate) async fn start(
-        health: &Health,
-        (queues, readings): (&Queues, &Readings),
-        others: Option<(&Others, &Metrics)>,
+        handles: &Handles,
+        readings: &Readings,
         draining: Arc<AtomicBool>,
         data_dir: Option<PathBuf>,
     ) -> Self {
+        let (Handles { health, queues, metrics, .. }, others) = (handles, handles.realm.others.as_ref());
         let clock = Clock::default();
-        let jumps = clock.jumps();
-        readings.counter("clock_jumps", "Jumps of the wall clock by more than 5 s", move || jumps.count());
-        let mut heart = Heart {
+        let jumps = clock.jumps.clone();
+        readings.counter("clock_jumps", "Jumps of the wall clock by more than 5 s", move || jumps.get());
+        let mut checks = PeriodicChecks {
             beat: health.heartbeat("runtime", Scope::Live, MAX_SILENCE),
-            levels: Levels::new(health, queues),
+            queues: QueueChecks::new(health, queues),
             clock,
             clock_check: health.check("clock", Scope::Ready),
-            company: others.map(|(others, _)| Company::new(health, others.overlay.clone())),
-            links: others.map(|(others, metrics)| Links::new(health, others.mesh.clone(), metrics.clone())),
+            peers: others.map(|others| PeerCheck::new(health, others.overlay.clone())),
+            links: others.map(|others| LinkCheck::new(health, others.mesh.clone(), metrics.clone())),
             health: health.clone(),
             draining,
         };
-        heart.look();
-        let heart = tokio::spawn(heart.run());
-        let Some(dir) = data_dir else { return Self { heart, disk: None } };
-        let (first, looked) = oneshot::channel();
-        let disk = tokio::spawn(disk::watch(dir, health.check("data directory", Scope::Ready), first));
-        let watch = Self { heart, disk: Some(disk) };
-        let _looked = looked.await;
-        watch
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.heart.abort();
-        if let Some(disk) = &self.disk {
-            disk.abort();
+        checks.evaluate();
+        let mut monitor = Self(JoinSet::new());
+        monitor.0.spawn(checks.run());
+        if let Some(dir) = data_dir {
+            let (first, probed) = oneshot::channel();
+            monitor.0.spawn(disk::watch(dir, health.check("data directory", Scope::Ready), first));
+            let _ = probed.await;
         }
+        monitor
     }
 }
 
 /// The periodic checks. Their heartbeat also shows that the runtime is making progress.
-struct Heart {
+struct PeriodicChecks {
     beat: Heartbeat,
-    levels: Levels,
+    queues: QueueChecks,
     clock: Clock,
     clock_check: Check,
-    company: Option<Company>,
-    links: Option<Links>,
+    peers: Option<PeerCheck>,
+    links: Option<LinkCheck>,
     health: Health,
     draining: Arc<AtomicBool>,
 }
 
-impl Heart {
+impl PeriodicChecks {
     async fn run(mut self) {
         let mut ticks = tokio::time::interval(BEAT);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            self.look();
+            self.evaluate();
             // Checks are expected to fail during a drain, so don't log them.
             if !self.draining.load(Ordering::Relaxed) {
                 // This check fails briefly at every cluster start, and logs a lasting failure itself.
-                self.health.turns().iter().filter(|turn| turn.check != alone::CHECK).for_each(tell);
+                self.health.changes().iter().filter(|change| change.check != alone::CHECK).for_each(log_change);
             }
         }
     }
 
-    fn look(&mut self) {
+    fn evaluate(&mut self) {
         self.beat.beat();
         let now = Instant::now();
-        self.levels.look(now);
-        match self.clock.look(now, SystemTime::now()) {
-            Ok(()) => self.clock_check.pass(),
-            Err(problem) => self.clock_check.fail(problem),
-        }
-        if let Some(company) = &mut self.company {
-            company.look(now);
+        self.queues.evaluate(now);
+        self.clock_check.report(self.clock.evaluate(now, SystemTime::now()));
+        if let Some(peers) = &mut self.peers {
+            peers.evaluate(now);
         }
         if let Some(links) = &mut self.links {
-            links.look(now);
+            links.evaluate(now);
         }
     }
 }
 
 /// Logs a change of a check's status.
-fn tell(turn: &Turn) {
-    match &turn.reason {
-        Some(reason) => warn!(check = %turn.check, %reason, "a check of the node's health fails"),
-        None => info!(check = %turn.check, "a check of the node's health passes again"),
+fn log_change(change: &StatusChange) {
+    match &change.reason {
+        Some(reason) => warn!(check = %change.check, %reason, "a health check fails"),
+        None => info!(check = %change.check, "a health check passes again"),
     }
 }

@@ -10,12 +10,12 @@ const LASTING: Duration = Duration::from_secs(2);
 
 /// A check for each queue, by its name.
 #[derive(Debug)]
-pub(crate) struct Levels {
+pub(crate) struct QueueChecks {
     queues: Queues,
     rows: Vec<(Check, Level)>,
 }
 
-impl Levels {
+impl QueueChecks {
     /// Registers checks for the queues added so far.
     pub(crate) fn new(health: &Health, queues: &Queues) -> Self {
         let check = |fill: &Fill| health.check(format!("queue {}", fill.queue), Scope::Ready);
@@ -24,14 +24,11 @@ impl Levels {
         Self { queues: queues.clone(), rows }
     }
 
-    pub(crate) fn look(&mut self, now: Instant) {
+    pub(crate) fn evaluate(&mut self, now: Instant) {
         for ((check, level), fill) in
             self.rows.iter_mut().zip(self.queues.fills().into_iter().filter(|fill| fill.watched))
         {
-            match level.look(fill.depth, fill.capacity, now) {
-                Ok(()) => check.pass(),
-                Err(problem) => check.fail(problem),
-            }
+            check.report(level.evaluate(fill.depth, fill.capacity, now));
         }
     }
 }
@@ -43,7 +40,7 @@ struct Level {
 }
 
 impl Level {
-    fn look(&mut self, depth: u64, capacity: u64, now: Instant) -> Result<(), String> {
+    fn evaluate(&mut self, depth: u64, capacity: u64, now: Instant) -> Result<(), String> {
         let percent = depth.saturating_mul(100) / capacity.max(1);
         if percent < CRITICAL_PERCENT {
             self.critical_since = None;
@@ -64,19 +61,19 @@ mod tests {
     #[test]
     fn a_queue_has_to_stay_full_and_one_look_below_makes_it_well() {
         let (mut level, begin) = (Level::default(), Instant::now());
-        let mut look = |depth, millis| level.look(depth, 1_000, begin + Duration::from_millis(millis));
-        assert_eq!(look(1_000, 0), Ok(()));
-        assert_eq!(look(900, 1_999), Ok(()));
-        assert_eq!(look(900, 2_000), Err("90 % full, 900 of 1000".to_owned()));
-        assert_eq!(look(899, 2_001), Ok(()));
-        assert_eq!(look(2_000, 2_002), Ok(()), "the time begins anew");
-        assert_eq!(look(u64::MAX, 4_002).map_err(|error| error.ends_with("of 1000")), Err(true));
+        let mut evaluate = |depth, millis| level.evaluate(depth, 1_000, begin + Duration::from_millis(millis));
+        assert_eq!(evaluate(1_000, 0), Ok(()));
+        assert_eq!(evaluate(900, 1_999), Ok(()));
+        assert_eq!(evaluate(900, 2_000), Err("90 % full, 900 of 1000".to_owned()));
+        assert_eq!(evaluate(899, 2_001), Ok(()));
+        assert_eq!(evaluate(2_000, 2_002), Ok(()), "the time begins anew");
+        assert_eq!(evaluate(u64::MAX, 4_002).map_err(|error| error.ends_with("of 1000")), Err(true));
     }
 
     #[test]
     fn a_queue_without_room_is_well_while_nothing_is_in_it() {
         let (mut level, begin) = (Level::default(), Instant::now());
-        assert_eq!(level.look(0, 0, begin), Ok(()));
-        assert_eq!(level.look(0, 0, begin + LASTING), Ok(()));
+        assert_eq!(level.evaluate(0, 0, begin), Ok(()));
+        assert_eq!(level.evaluate(0, 0, begin + LASTING), Ok(()));
     }
 }

@@ -1,60 +1,10 @@
-use std::sync::Arc;
-use std::time::Instant;
-
-use parking_lot::Mutex;
-use sinew_observe::{Health, Metrics, Queues, Scope, UsageMeter, resident_bytes};
-use sinew_peers::PeerInfo;
-use sinew_peers::{ClientInfo, Gateway, SlowSubscription};
-use sinew_pubsub::PubSub;
-use sinew_wire::PeerId;
+use sinew_observe::{Scope, resident_bytes};
+use sinew_peers::{ClientInfo, PeerInfo, SlowSubscription};
 use sinew_wire::live::{LinkState, MAX_LIST, MAX_SLOW, Queue, Slow, State, Totals};
 
-use crate::realm::Realm;
+use crate::handles::Handles;
 
-/// What the live view reads. Handles only.
-#[derive(Debug, Clone)]
-pub(crate) struct Facts {
-    pub(crate) node: PeerId,
-    pub(crate) name: String,
-    pub(crate) realm_name: String,
-    pub(crate) region: String,
-    /// When the node started: milliseconds since 1970.
-    pub(crate) epoch: u64,
-    pub(crate) started: Instant,
-    pub(crate) metrics: Metrics,
-    pub(crate) usage: UsageMeter,
-    pub(crate) health: Health,
-    pub(crate) queues: Queues,
-    pub(crate) pubsub: PubSub,
-    pub(crate) gateway: Gateway,
-    pub(crate) realm: Realm,
-    pub(crate) intake: Intake,
-}
-
-/// Reads the depth of the queue of incoming reports, which exists only while there are viewers.
-#[derive(Clone, Default)]
-pub(crate) struct Intake(Arc<Mutex<Option<Depth>>>);
-
-type Depth = Box<dyn Fn() -> usize + Send + Sync>;
-
-impl Intake {
-    pub(super) fn set(&self, depth: Option<Depth>) {
-        *self.0.lock() = depth;
-    }
-
-    /// Queued messages.
-    pub(super) fn depth(&self) -> u64 {
-        self.0.lock().as_ref().map_or(0, |depth| depth() as u64)
-    }
-}
-
-impl std::fmt::Debug for Intake {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Intake").finish_non_exhaustive()
-    }
-}
-
-impl Facts {
+impl Handles {
     /// The node's current state. Visits every subscription, so call it on a blocking thread.
     pub(super) fn state(&self) -> State {
         let metrics = &self.metrics;

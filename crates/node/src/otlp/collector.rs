@@ -30,8 +30,8 @@ impl Refused {
 }
 
 impl Collector {
-    pub(super) fn new(patience: Duration, refused: Refused) -> Self {
-        Self { http: HyperClient::with_default_connector(patience, None), refused }
+    pub(super) fn new(timeout: Duration, refused: Refused) -> Self {
+        Self { http: HyperClient::with_default_connector(timeout, None), refused }
     }
 }
 

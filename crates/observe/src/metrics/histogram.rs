@@ -7,24 +7,14 @@ use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 
 /// Upper bounds of the buckets in nanoseconds, from 50 us to 10 s. A last, unbounded bucket follows.
-const BOUNDS: [u64; 16] = [
-    50_000,
-    100_000,
-    200_000,
-    500_000,
-    1_000_000,
-    2_000_000,
-    5_000_000,
-    10_000_000,
-    20_000_000,
-    50_000_000,
-    100_000_000,
-    200_000_000,
-    500_000_000,
-    1_000_000_000,
-    5_000_000_000,
-    10_000_000_000,
-];
+const BOUNDS: [u64; 16] = {
+    let (mut bounds, mut bucket) = (sinew_wire::live::DELIVER_BOUNDS_US, 0);
+    while bucket < bounds.len() {
+        bounds[bucket] *= 1_000;
+        bucket += 1;
+    }
+    bounds
+};
 
 /// A latency histogram for hot paths: no lock, and one call for all messages of a run.
 ///

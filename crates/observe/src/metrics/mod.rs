@@ -14,7 +14,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 pub use prometheus_client::registry::Registry;
-use prometheus_client::registry::Unit;
+use prometheus_client::registry::{Metric, Unit};
 use sinew_wire::call::Status;
 use sinew_wire::{Limit, PeerId};
 
@@ -54,7 +54,7 @@ pub struct Handles {
     pub delivered: Counter,
     /// Messages written towards other nodes: one for each node that got it.
     pub forwarded: Counter,
-    /// Messages whose id had been seen before, and which therefore went to nobody.
+    /// Messages discarded because their id had been seen before.
     pub duplicates: Counter,
     /// Retained values forgotten because their bound was reached.
     pub retained_evicted: Counter,
@@ -82,7 +82,7 @@ pub struct Handles {
     pub handshakes_failed: Counter,
     /// Other nodes of the realm that are up.
     pub peers: Gauge,
-    /// Links to other nodes there are now.
+    /// Open links to other nodes.
     pub pool_links: Gauge,
     /// Links to other nodes that came up, dialled or accepted.
     pub pool_opened: Counter,
@@ -90,13 +90,13 @@ pub struct Handles {
     pub pool_dials_failed: Counter,
     /// Time from the request of a client of this node to its answer.
     pub call_seconds: Histogram,
-    /// Events of what this node routes.
+    /// Routing events for the live view.
     pub events: Events,
-    /// What this node did for traces of applications.
+    /// Spans for the trace exporter.
     pub spans: Spans,
-    /// Messages of the live view that did not reach a node that watches.
+    /// Live view reports that did not reach a node with viewers.
     pub live_lost: Counter,
-    /// Messages that came over a link as the live view's, and were not of the node at its other end.
+    /// Live view reports whose publisher was not the node at the other end of their link.
     pub live_forged: Counter,
     calls: [Counter; Status::ALL.len()],
     dropped: [Counter; DropReason::ALL.len()],
@@ -123,39 +123,39 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix(PREFIX);
         process::register(registry);
         let handles = Handles {
-            published: counter(registry, "published", "Messages accepted from publishers"),
-            delivered: counter(registry, "delivered", "Messages written to subscribers, one for each subscription"),
-            forwarded: counter(registry, "forwarded", "Messages written to other nodes, one for each node"),
-            duplicates: counter(registry, "duplicates", "Messages suppressed because their id had been seen before"),
-            retained_evicted: counter(registry, "retained_evicted", "Retained values forgotten at their bound"),
-            suspended_evicted: counter(
+            published: register(registry, "published", "Messages accepted from publishers"),
+            delivered: register(registry, "delivered", "Messages written to subscribers, one for each subscription"),
+            forwarded: register(registry, "forwarded", "Messages written to other nodes, one for each node"),
+            duplicates: register(registry, "duplicates", "Messages suppressed because their id had been seen before"),
+            retained_evicted: register(registry, "retained_evicted", "Retained values forgotten at their bound"),
+            suspended_evicted: register(
                 registry,
                 "suspended_evicted",
                 "Subscriptions of silent clients forgotten at their bound",
             ),
-            bytes_in: counter(registry, "bytes_in", "Bytes read from client links"),
-            bytes_out: counter(registry, "bytes_out", "Bytes written to client links"),
-            peer_bytes_in: counter(registry, "peer_bytes_in", "Bytes read from links to other nodes"),
-            peer_bytes_out: counter(registry, "peer_bytes_out", "Bytes written to links to other nodes"),
-            clients: gauge(registry, "clients", "Clients connected"),
-            subscriptions: gauge(registry, "subscriptions", "Subscriptions in place"),
-            open: gauge(registry, "open", "1 while the node admits anyone who names its realm"),
+            bytes_in: register(registry, "bytes_in", "Bytes read from client links"),
+            bytes_out: register(registry, "bytes_out", "Bytes written to client links"),
+            peer_bytes_in: register(registry, "peer_bytes_in", "Bytes read from links to other nodes"),
+            peer_bytes_out: register(registry, "peer_bytes_out", "Bytes written to links to other nodes"),
+            clients: register(registry, "clients", "Clients connected"),
+            subscriptions: register(registry, "subscriptions", "Subscriptions in place"),
+            open: register(registry, "open", "1 while the node admits anyone who names its realm"),
             deliver_seconds: histogram(
                 registry,
                 "deliver",
                 "Time from reading a message to writing it to a subscriber",
             ),
-            links_opened: counter(registry, "links_opened", "Client links that completed their handshake"),
-            handshakes_failed: counter(registry, "handshakes_failed", "Handshakes that failed or timed out"),
-            peers: gauge(registry, "peers", "Other nodes of the realm that are up"),
-            pool_links: gauge(registry, "pool_links", "Links to other nodes"),
-            pool_opened: counter(registry, "pool_opened", "Links to other nodes that came up"),
-            pool_dials_failed: counter(registry, "pool_dials_failed", "Dials of other nodes that failed"),
-            pool_closed: family(registry, "pool_closed", "Links to other nodes that ended, by reason"),
+            links_opened: register(registry, "links_opened", "Client links that completed their handshake"),
+            handshakes_failed: register(registry, "handshakes_failed", "Handshakes that failed or timed out"),
+            peers: register(registry, "peers", "Other nodes of the realm that are up"),
+            pool_links: register(registry, "pool_links", "Links to other nodes"),
+            pool_opened: register(registry, "pool_opened", "Links to other nodes that came up"),
+            pool_dials_failed: register(registry, "pool_dials_failed", "Dials of other nodes that failed"),
+            pool_closed: register(registry, "pool_closed", "Links to other nodes that ended, by reason"),
             events: Events::default(),
             spans: Spans::default(),
-            live_lost: counter(registry, "live_lost", "Messages of the live view that a node that watches did not get"),
-            live_forged: counter(registry, "live_forged", "Messages in the name of the live view of another node"),
+            live_lost: register(registry, "live_lost", "Live view reports that did not reach a node with viewers"),
+            live_forged: register(registry, "live_forged", "Live view reports with a forged publisher"),
             call_seconds: histogram(registry, "call", "Time from a client's request to its answer"),
             calls: rows(
                 registry,
@@ -181,8 +181,8 @@ impl Metrics {
                 "limit",
                 Limit::ALL.map(Limit::as_str),
             ),
-            cache_hits: family(registry, "cache_hits", "Look-ups answered by a cache"),
-            cache_misses: family(registry, "cache_misses", "Look-ups a cache could not answer"),
+            cache_hits: register(registry, "cache_hits", "Look-ups answered by a cache"),
+            cache_misses: register(registry, "cache_misses", "Look-ups a cache could not answer"),
         };
         Self(Arc::new(handles))
     }
@@ -248,32 +248,16 @@ impl Handles {
     }
 }
 
-fn counter(registry: &mut Registry, name: &str, help: &str) -> Counter {
-    let counter = Counter::default();
-    registry.register(name, help, counter.clone());
-    counter
-}
-
-fn gauge(registry: &mut Registry, name: &str, help: &str) -> Gauge {
-    let gauge = Gauge::default();
-    registry.register(name, help, gauge.clone());
-    gauge
+fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
 }
 
 fn histogram(registry: &mut Registry, name: &str, help: &str) -> Histogram {
     let histogram = Histogram::default();
     registry.register_with_unit(name, help, Unit::Seconds, histogram.clone());
     histogram
-}
-
-fn family<M>(registry: &mut Registry, name: &str, help: &str) -> Family<Label, M>
-where
-    M: prometheus_client::encoding::EncodeMetric + prometheus_client::metrics::TypedMetric + Default,
-    Family<Label, M>: prometheus_client::registry::Metric + Clone,
-{
-    let family = Family::default();
-    registry.register(name, help, family.clone());
-    family
 }
 
 /// Creates a counter for each label value up front. `rate()` would miss the first event of a series created on demand.
@@ -283,7 +267,7 @@ fn rows<const N: usize>(
     label: &'static str,
     values: [&'static str; N],
 ) -> [Counter; N] {
-    let family: Family<Label, Counter> = family(registry, name, help);
+    let family: Family<Label, Counter> = register(registry, name, help);
     values.map(|value| family.get_or_create_owned(&[(label, value)]))
 }
 
@@ -298,9 +282,4 @@ pub fn encode(registry: &Registry) -> String {
     let mut text = String::with_capacity(16 << 10);
     prometheus_client::encoding::text::encode(&mut text, registry).expect("a String takes every write");
     text
-}
-
-/// States what the node is; the value is always 1.
-pub(crate) fn build_info() -> Info<Label> {
-    Info::new([("version", env!("CARGO_PKG_VERSION"))])
 }

@@ -4,10 +4,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 pub(super) fn register(registry: &mut Registry) {
-    registry.register("build", "What the node is", super::build_info());
+    registry.register("build", "Version of the node", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
     let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let start_time: Gauge = Gauge::default();
     start_time.set(i64::try_from(started.as_secs()).unwrap_or(i64::MAX));

@@ -36,7 +36,7 @@ impl Queues {
     }
 
     /// Adds a queue that appears in metrics but does not affect readiness.
-    pub fn add_aside(&self, name: &'static str, capacity: u64, depth: impl Fn() -> u64 + Send + Sync + 'static) {
+    pub fn add_unchecked(&self, name: &'static str, capacity: u64, depth: impl Fn() -> u64 + Send + Sync + 'static) {
         self.0.lock().push(Queue { name, capacity, watched: false, depth: Box::new(depth) });
     }
 }

@@ -21,11 +21,13 @@ pub type Reading = (&'static str, u64);
 /// The label value of a metric with a single series.
 const UNLABELLED: &str = "";
 
+type Read = Box<dyn Fn() -> Vec<Reading> + Send + Sync>;
+
 struct Family {
     name: &'static str,
     help: &'static str,
     kind: MetricType,
-    read: Box<dyn Fn() -> Vec<Reading> + Send + Sync>,
+    read: Read,
 }
 
 impl Readings {
@@ -66,13 +68,7 @@ impl Readings {
         self.add(name, help, MetricType::Gauge, Box::new(move || vec![(UNLABELLED, read())]));
     }
 
-    fn add(
-        &self,
-        name: &'static str,
-        help: &'static str,
-        kind: MetricType,
-        read: Box<dyn Fn() -> Vec<Reading> + Send + Sync>,
-    ) {
+    fn add(&self, name: &'static str, help: &'static str, kind: MetricType, read: Read) {
         self.0.lock().push(Family { name, help, kind, read });
     }
 }

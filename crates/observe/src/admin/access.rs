@@ -5,7 +5,6 @@
 //! sites in a local browser (DNS rebinding).
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
@@ -14,7 +13,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use serde_json::json;
 use subtle::ConstantTimeEq;
 
-use crate::admin::error;
+use super::error::error;
 
 /// The health endpoints.
 pub(crate) const HEALTH: [&str; 2] = ["/livez", "/readyz"];
@@ -28,23 +27,20 @@ const DRAIN: &str = "/api/v1/drain";
 /// The cookie that holds the token.
 const COOKIE: &str = "sinew_token";
 
-/// The rule of one admin server.
+/// The access rule of one admin server.
 #[derive(Debug, Clone)]
-pub(crate) struct Access(Arc<Rule>);
-
-#[derive(Debug)]
-struct Rule {
-    token: Option<String>,
+pub(crate) struct Access {
+    pub(crate) token: Option<String>,
 }
 
 /// The remote and local address of a request's connection, stored as a request extension.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ends {
+pub(crate) struct Endpoints {
     from: IpAddr,
     to: IpAddr,
 }
 
-impl Ends {
+impl Endpoints {
     pub(crate) fn new(from: SocketAddr, to: SocketAddr) -> Self {
         Self { from: from.ip().to_canonical(), to: to.ip().to_canonical() }
     }
@@ -59,39 +55,33 @@ impl Ends {
 enum Verdict {
     Allowed,
     /// The URL carries the token, which is to be moved into a cookie.
-    Entered,
+    TokenInUrl,
     /// A local request whose `Host` header names another host.
-    Foreign,
+    WrongHost,
     /// The token is missing, or wrong (`tried`).
-    Unknown {
+    Unauthorized {
         tried: bool,
     },
 }
 
 impl Access {
-    pub(crate) fn new(token: Option<String>) -> Self {
-        Self(Arc::new(Rule { token }))
-    }
-}
-
-impl Rule {
-    fn judge(&self, ends: Option<Ends>, uri: &Uri, headers: &HeaderMap) -> Verdict {
+    fn evaluate(&self, ends: Option<Endpoints>, uri: &Uri, headers: &HeaderMap) -> Verdict {
         if OPEN.contains(&uri.path()) {
             return Verdict::Allowed;
         }
-        let asked = uri.query().filter(|_| uri.path() == "/").and_then(token_in_query);
-        if asked.is_some_and(|token| self.is_token(token)) {
-            return Verdict::Entered;
+        let in_url = uri.query().filter(|_| uri.path() == "/").and_then(token_in_query);
+        if in_url.is_some_and(|token| self.is_token(token)) {
+            return Verdict::TokenInUrl;
         }
-        let brought = bearer(headers).or_else(|| cookie(headers));
-        if brought.is_some_and(|token| self.is_token(token)) {
+        let in_header = bearer(headers).or_else(|| cookie(headers));
+        if in_header.is_some_and(|token| self.is_token(token)) {
             return Verdict::Allowed;
         }
-        let keeps_out = uri.path() == DRAIN && self.token.is_some();
-        match ends.filter(|ends| ends.are_on_one_host() && !keeps_out) {
+        let needs_token = uri.path() == DRAIN && self.token.is_some();
+        match ends.filter(|ends| ends.are_on_one_host() && !needs_token) {
             Some(ends) if is_own_name(headers, ends.to) => Verdict::Allowed,
-            Some(_) => Verdict::Foreign,
-            None => Verdict::Unknown { tried: asked.or(brought).is_some() },
+            Some(_) => Verdict::WrongHost,
+            None => Verdict::Unauthorized { tried: in_url.or(in_header).is_some() },
         }
     }
 
@@ -116,18 +106,18 @@ fn is_own_name(headers: &HeaderMap, own: IpAddr) -> bool {
 /// Middleware that passes a request on or rejects it.
 pub(crate) async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
     // A request without addresses is treated as remote.
-    let ends = request.extensions().get::<Ends>().copied();
+    let ends = request.extensions().get::<Endpoints>().copied();
     let is_page = request.uri().path() == "/";
-    match access.0.judge(ends, request.uri(), request.headers()) {
+    match access.evaluate(ends, request.uri(), request.headers()) {
         Verdict::Allowed => next.run(request).await,
-        Verdict::Entered => enter(access.0.token.as_deref().unwrap_or_default()),
-        Verdict::Foreign => {
+        Verdict::TokenInUrl => set_cookie(access.token.as_deref().unwrap_or_default()),
+        Verdict::WrongHost => {
             let own = ends.map(|ends| ends.to);
             let detail = json!({ "allowed": ["localhost", "127.0.0.1", "[::1]", own] });
             error(StatusCode::FORBIDDEN, "the request names another host than this one", detail)
         }
-        Verdict::Unknown { tried } if is_page => crate::dashboard::token_page(tried),
-        Verdict::Unknown { tried } => {
+        Verdict::Unauthorized { tried } if is_page => super::dashboard::token_page(tried),
+        Verdict::Unauthorized { tried } => {
             let problem = if tried { "not the admin token of this node" } else { "the admin token is missing" };
             let detail = json!({ "header": "Authorization: Bearer TOKEN", "cookie": COOKIE });
             let refused = error(StatusCode::UNAUTHORIZED, problem, detail);
@@ -137,7 +127,7 @@ pub(crate) async fn check(State(access): State<Access>, request: Request, next: 
 }
 
 /// Stores the token in a cookie hidden from scripts and other sites. The redirect keeps it out of the history.
-fn enter(token: &str) -> Response {
+fn set_cookie(token: &str) -> Response {
     let cookie = format!("{COOKIE}={token}; Path=/; HttpOnly; SameSite=Strict");
     let headers = [(header::SET_COOKIE, cookie), (header::CACHE_CONTROL, "no-store".to_owned())];
     (headers, Redirect::to("/")).into_response()
@@ -165,43 +155,47 @@ mod tests {
 
     const TOKEN: &str = "a-token-of-thirty-one-characters";
 
-    fn rule(token: Option<&str>) -> Rule {
-        Rule { token: token.map(str::to_owned) }
+    fn rule(token: Option<&str>) -> Access {
+        Access { token: token.map(str::to_owned) }
     }
 
-    fn ends(from: &str) -> Option<Ends> {
+    fn ends(from: &str) -> Option<Endpoints> {
         let from = SocketAddr::new(from.parse().expect("an address"), 50_000);
-        Some(Ends::new(from, SocketAddr::from(([10, 0, 0, 5], 4600))))
+        Some(Endpoints::new(from, SocketAddr::from(([10, 0, 0, 5], 4600))))
     }
 
-    fn judge(rule: &Rule, from: &str, path: &str, headers: &[(header::HeaderName, &str)]) -> Verdict {
+    fn evaluate(rule: &Access, from: &str, path: &str, headers: &[(header::HeaderName, &str)]) -> Verdict {
         let map = headers.iter().map(|(name, value)| (name.clone(), value.parse().expect("a header value")));
         let uri = path.parse().expect("a path");
-        rule.judge(ends(from), &uri, &map.collect())
+        rule.evaluate(ends(from), &uri, &map.collect())
     }
 
     #[test]
     fn from_this_host_it_takes_a_name_of_this_host() {
         let rule = rule(Some(TOKEN));
         for own in ["localhost:4600", "LOCALHOST", "127.0.0.1:4600", "127.9.9.9", "[::1]:4600", "[::1]", "10.0.0.5:1"] {
-            let verdict = judge(&rule, "127.0.0.1", "/api/v1/node", &[(header::HOST, own)]);
+            let verdict = evaluate(&rule, "127.0.0.1", "/api/v1/node", &[(header::HOST, own)]);
             assert_eq!(verdict, Verdict::Allowed, "{own}");
-            assert_eq!(judge(&rule, "::ffff:127.0.0.1", "/", &[(header::HOST, own)]), Verdict::Allowed, "{own}");
-            assert_eq!(judge(&rule, "10.0.0.5", "/", &[(header::HOST, own)]), Verdict::Allowed, "{own}, from itself");
+            assert_eq!(evaluate(&rule, "::ffff:127.0.0.1", "/", &[(header::HOST, own)]), Verdict::Allowed, "{own}");
+            assert_eq!(
+                evaluate(&rule, "10.0.0.5", "/", &[(header::HOST, own)]),
+                Verdict::Allowed,
+                "{own}, from itself"
+            );
         }
         for other in
             ["evil.example", "evil.example:4600", "localhost.evil.example", "10.0.0.6", "", "[", "127.0.0.1.nip.io"]
         {
-            let verdict = judge(&rule, "::1", "/api/v1/node", &[(header::HOST, other)]);
-            assert_eq!(verdict, Verdict::Foreign, "{other}");
+            let verdict = evaluate(&rule, "::1", "/api/v1/node", &[(header::HOST, other)]);
+            assert_eq!(verdict, Verdict::WrongHost, "{other}");
         }
-        assert_eq!(judge(&rule, "127.0.0.1", "/", &[]), Verdict::Foreign, "it names none");
+        assert_eq!(evaluate(&rule, "127.0.0.1", "/", &[]), Verdict::WrongHost, "it names none");
         let twice = [(header::HOST, "localhost"), (header::HOST, "evil.example")];
-        assert_eq!(judge(&rule, "127.0.0.1", "/", &twice[..1]), Verdict::Allowed);
+        assert_eq!(evaluate(&rule, "127.0.0.1", "/", &twice[..1]), Verdict::Allowed);
         let mut map: HeaderMap = HeaderMap::new();
         twice.iter().for_each(|(name, value)| _ = map.append(name, value.parse().expect("a header value")));
         let uri = Uri::from_static("/");
-        assert_eq!(rule.judge(ends("127.0.0.1"), &uri, &map), Verdict::Foreign, "two names");
+        assert_eq!(rule.evaluate(ends("127.0.0.1"), &uri, &map), Verdict::WrongHost, "two names");
     }
 
     #[test]
@@ -210,8 +204,8 @@ mod tests {
         let bearer = format!("Bearer {TOKEN}");
         let cookie = format!("theme=dark; {COOKIE}={TOKEN}");
         let own = (header::HOST, "localhost");
-        let unknown = |tried| Verdict::Unknown { tried };
-        let ask = |headers: &[(header::HeaderName, &str)]| judge(&with, "192.0.2.7", "/api/v1/node", headers);
+        let unknown = |tried| Verdict::Unauthorized { tried };
+        let ask = |headers: &[(header::HeaderName, &str)]| evaluate(&with, "192.0.2.7", "/api/v1/node", headers);
         assert_eq!(ask(std::slice::from_ref(&own)), unknown(false), "a name alone opens nothing");
         assert_eq!(ask(&[(header::AUTHORIZATION, &bearer)]), Verdict::Allowed);
         assert_eq!(ask(&[(header::COOKIE, &cookie)]), Verdict::Allowed);
@@ -221,44 +215,44 @@ mod tests {
         let longer_name = format!("x{COOKIE}={TOKEN}");
         assert_eq!(ask(&[(header::COOKIE, &longer_name)]), unknown(false));
         let none = rule(None);
-        assert_eq!(with.judge(None, &Uri::from_static("/"), &HeaderMap::new()), unknown(false), "from nowhere");
+        assert_eq!(with.evaluate(None, &Uri::from_static("/"), &HeaderMap::new()), unknown(false), "from nowhere");
         for path in ["/", "/api/v1/node", "/api/v1/live", "/dashboard/x"] {
-            assert_eq!(judge(&none, "192.0.2.7", path, &[]), unknown(false), "{path}");
-            let empty = judge(&none, "192.0.2.7", path, &[(header::AUTHORIZATION, "Bearer ")]);
+            assert_eq!(evaluate(&none, "192.0.2.7", path, &[]), unknown(false), "{path}");
+            let empty = evaluate(&none, "192.0.2.7", path, &[(header::AUTHORIZATION, "Bearer ")]);
             assert_ne!(empty, Verdict::Allowed, "{path}");
         }
         // With the token even a page that came through a proxy of another name.
         let through = [(header::HOST, "mesh.example"), (header::AUTHORIZATION, &*bearer)];
-        assert_eq!(judge(&with, "127.0.0.1", "/api/v1/node", &through), Verdict::Allowed);
+        assert_eq!(evaluate(&with, "127.0.0.1", "/api/v1/node", &through), Verdict::Allowed);
     }
 
     #[test]
     fn the_token_in_an_address_is_taken_for_the_page_only() {
         let rule = rule(Some(TOKEN));
-        let ask = |path: &str| judge(&rule, "192.0.2.7", path, &[]);
-        assert_eq!(ask(&format!("/?token={TOKEN}")), Verdict::Entered);
-        assert_eq!(ask(&format!("/?a=b&token={TOKEN}")), Verdict::Entered);
-        assert_eq!(ask("/?token=x"), Verdict::Unknown { tried: true });
-        assert_eq!(ask(&format!("/api/v1/node?token={TOKEN}")), Verdict::Unknown { tried: false });
+        let ask = |path: &str| evaluate(&rule, "192.0.2.7", path, &[]);
+        assert_eq!(ask(&format!("/?token={TOKEN}")), Verdict::TokenInUrl);
+        assert_eq!(ask(&format!("/?a=b&token={TOKEN}")), Verdict::TokenInUrl);
+        assert_eq!(ask("/?token=x"), Verdict::Unauthorized { tried: true });
+        assert_eq!(ask(&format!("/api/v1/node?token={TOKEN}")), Verdict::Unauthorized { tried: false });
     }
 
     #[test]
     fn who_would_end_the_node_brings_the_token_if_there_is_one() {
         let own = (header::HOST, "localhost");
         let bearer = format!("Bearer {TOKEN}");
-        assert_eq!(judge(&rule(None), "127.0.0.1", DRAIN, std::slice::from_ref(&own)), Verdict::Allowed);
+        assert_eq!(evaluate(&rule(None), "127.0.0.1", DRAIN, std::slice::from_ref(&own)), Verdict::Allowed);
         let locked = rule(Some(TOKEN));
-        let verdict = judge(&locked, "127.0.0.1", DRAIN, std::slice::from_ref(&own));
-        assert_eq!(verdict, Verdict::Unknown { tried: false });
-        assert_eq!(judge(&locked, "127.0.0.1", DRAIN, &[own, (header::AUTHORIZATION, &bearer)]), Verdict::Allowed);
+        let verdict = evaluate(&locked, "127.0.0.1", DRAIN, std::slice::from_ref(&own));
+        assert_eq!(verdict, Verdict::Unauthorized { tried: false });
+        assert_eq!(evaluate(&locked, "127.0.0.1", DRAIN, &[own, (header::AUTHORIZATION, &bearer)]), Verdict::Allowed);
     }
 
     #[test]
     fn whether_the_node_is_well_is_told_to_anybody() {
         for path in OPEN {
-            assert_eq!(judge(&rule(None), "192.0.2.7", path, &[]), Verdict::Allowed);
-            assert_eq!(judge(&rule(None), "127.0.0.1", path, &[(header::HOST, "evil.example")]), Verdict::Allowed);
+            assert_eq!(evaluate(&rule(None), "192.0.2.7", path, &[]), Verdict::Allowed);
+            assert_eq!(evaluate(&rule(None), "127.0.0.1", path, &[(header::HOST, "evil.example")]), Verdict::Allowed);
         }
-        assert_ne!(judge(&rule(None), "192.0.2.7", "/metrics/", &[]), Verdict::Allowed);
+        assert_ne!(evaluate(&rule(None), "192.0.2.7", "/metrics/", &[]), Verdict::Allowed);
     }
 }

@@ -1,17 +1,21 @@
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use sinew_live::frame::{MAX_SERVICES, MAX_TOPICS, Service, Topic};
 use sinew_live::{Aggregate, Local};
-use sinew_observe::{Beats, Viewers, wall_clock_ms};
+use sinew_observe::{Beats, wall_clock_ms};
 use sinew_pubsub::{Heard, Tap};
+use sinew_topic::Pattern;
 use sinew_wire::live::{Batch, EVENTS_TOPIC, State, Usage};
 use sinew_wire::{Headers, PeerId};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::debug;
 
-use super::state::Facts;
+use crate::handles::Handles;
+use crate::metrics::reader;
 
 /// How often viewers see a new frame.
 const FRAME: Duration = Duration::from_millis(500);
@@ -20,41 +24,46 @@ const FRAME: Duration = Duration::from_millis(500);
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Capacity of the queue of incoming reports, in messages.
-pub(super) const INTAKE: usize = 4_096;
+const INTAKE: usize = 4_096;
 
 /// The task that produces frames for this node's viewers.
-pub(super) struct Show {
-    facts: Facts,
-    viewers: Viewers,
+pub(super) struct ViewTask {
+    handles: Arc<Handles>,
+    /// Reads the depth of the queue of incoming reports; 0 without viewers.
+    depth: Arc<Mutex<ReadDepth>>,
 }
 
+type ReadDepth = Box<dyn Fn() -> usize + Send>;
+
 /// State that exists only while there are viewers.
-struct Scene {
+struct ActiveView {
     tap: Tap,
     aggregate: Aggregate,
     /// The nodes of the realm at the last frame.
     peers: HashSet<PeerId>,
     forged_before: u64,
-    unread: u64,
+    malformed: u64,
     empty_since: Option<Instant>,
 }
 
-impl Show {
-    pub(super) const fn new(facts: Facts, viewers: Viewers) -> Self {
-        Self { facts, viewers }
+impl ViewTask {
+    pub(super) fn new(handles: Arc<Handles>) -> Self {
+        let depth: Arc<Mutex<ReadDepth>> = Arc::new(Mutex::new(Box::new(|| 0)));
+        handles.queues.add_unchecked("live_intake", INTAKE as u64, reader(&depth, |depth| depth.lock()() as u64));
+        Self { handles, depth }
     }
 
     pub(super) async fn run(self, mut beats: Beats) {
-        let mut count = self.viewers.watch();
+        let mut count = self.handles.viewers.watch();
         loop {
             tokio::select! {
-                come = first(&mut count) => {
-                    if !come {
+                connected = first_viewer(&mut count) => {
+                    if !connected {
                         return;
                     }
-                    debug!("the first viewer has come");
-                    self.play(&mut count, &mut beats).await;
-                    debug!("the last viewer has gone");
+                    debug!("the first viewer connected");
+                    self.serve_viewers(&mut count, &mut beats).await;
+                    debug!("the last viewer disconnected");
                 }
                 () = beats.due() => beats.beat().await,
             }
@@ -62,69 +71,69 @@ impl Show {
     }
 
     /// Produces frames until the last viewer has left.
-    async fn play(&self, count: &mut watch::Receiver<usize>, beats: &mut Beats) {
-        let mut scene = Scene::open(&self.facts);
+    async fn serve_viewers(&self, count: &mut watch::Receiver<usize>, beats: &mut Beats) {
+        let mut view = ActiveView::open(&self.handles);
+        *self.depth.lock() = Box::new(view.tap.depth());
         let mut frames = tokio::time::interval(FRAME);
         frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                () = scene.tap.ready() => {
-                    scene.take_in();
+                () = view.tap.ready() => {
+                    view.read_reports();
                     tokio::task::consume_budget().await;
                 }
                 _ = frames.tick() => {
                     let viewers = *count.borrow();
-                    if scene.is_over(viewers, Instant::now()) {
+                    if view.is_over(viewers, Instant::now()) {
                         break;
                     }
-                    scene = self.frame(scene).await;
+                    view = self.frame(view).await;
                 }
                 () = beats.due() => beats.beat().await,
             }
         }
-        self.facts.intake.set(None);
+        *self.depth.lock() = Box::new(|| 0);
     }
 
     /// Computes and sends a frame. Uses a blocking thread, since many topics and nodes can take milliseconds.
-    async fn frame(&self, mut scene: Scene) -> Scene {
-        let (facts, viewers) = (self.facts.clone(), self.viewers.clone());
+    async fn frame(&self, mut view: ActiveView) -> ActiveView {
+        let handles = Arc::clone(&self.handles);
         let work = move || {
             let now = Instant::now();
-            scene.look_for_the_dead(&facts, now);
-            let local = scene.local(&facts, viewers.count());
-            let frame = scene.aggregate.frame(&local, now, wall_clock_ms());
+            view.sync_members(&handles, now);
+            let local = view.local(&handles, handles.viewers.count());
+            let frame = view.aggregate.frame(&local, now, wall_clock_ms());
             let json = serde_json::to_vec(&frame).expect("a frame has only texts for keys");
-            viewers.show(&json);
-            scene
+            handles.viewers.show(&json);
+            view
         };
         match tokio::task::spawn_blocking(work).await {
-            Ok(scene) => scene,
+            Ok(view) => view,
             Err(failed) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
             Err(_the_runtime_ends) => std::future::pending().await,
         }
     }
 }
 
-impl Scene {
-    fn open(facts: &Facts) -> Self {
+impl ActiveView {
+    fn open(handles: &Handles) -> Self {
         let now = Instant::now();
-        let tap = facts.pubsub.tap(super::everything(), INTAKE, now);
-        facts.intake.set(Some(Box::new(tap.depth())));
+        let tap = handles.pubsub.tap(Pattern::parse("$live.>").expect("a valid pattern"), INTAKE, now);
         Self {
             tap,
-            aggregate: Aggregate::new(facts.node, &facts.realm_name, now),
+            aggregate: Aggregate::new(handles.node, &handles.realm_name, now),
             peers: HashSet::new(),
-            forged_before: facts.metrics.live_forged.get(),
-            unread: 0,
+            forged_before: handles.metrics.live_forged.get(),
+            malformed: 0,
             empty_since: None,
         }
     }
 
-    fn take_in(&mut self) {
+    fn read_reports(&mut self) {
         let now = Instant::now();
-        let Self { tap, aggregate, unread, .. } = self;
+        let Self { tap, aggregate, malformed, .. } = self;
         // The tap's drop count is not needed: the aggregate detects losses from sequence numbers.
-        tap.take(now, |heard| *unread += u64::from(take(aggregate, &heard, now).is_none()));
+        tap.take(now, |heard| *malformed += u64::from(take(aggregate, &heard, now).is_none()));
     }
 
     fn is_over(&mut self, viewers: usize, now: Instant) -> bool {
@@ -136,9 +145,9 @@ impl Scene {
     }
 
     /// Updates names, and marks nodes that left the membership as lost without waiting for their reports to time out.
-    fn look_for_the_dead(&mut self, facts: &Facts, now: Instant) {
-        self.aggregate.set_name(facts.node, Some(&facts.name));
-        let Some(others) = &facts.realm.others else { return };
+    fn sync_members(&mut self, handles: &Handles, now: Instant) {
+        self.aggregate.set_name(handles.node, Some(&handles.name));
+        let Some(others) = &handles.realm.others else { return };
         let peers: HashSet<PeerId> = others.mesh.peers().iter().map(|peer| peer.info.peer).collect();
         for dead in self.peers.difference(&peers) {
             self.aggregate.gone(*dead, now);
@@ -146,14 +155,14 @@ impl Scene {
         self.peers = peers;
     }
 
-    fn local(&self, facts: &Facts, viewers: usize) -> Local {
-        let (services, _more) = facts.realm.discovery.list(None, MAX_SERVICES);
+    fn local(&self, handles: &Handles, viewers: usize) -> Local {
+        let (services, _more) = handles.realm.discovery.list(None, MAX_SERVICES);
         let service = |row: sinew_wire::ServiceSummaryRow| Service {
             name: row.name,
             instances: row.instances.into(),
             nodes: row.nodes.into(),
         };
-        let mut topics = facts.pubsub.topics();
+        let mut topics = handles.pubsub.topics();
         topics.sort_by(|a, b| b.published.cmp(&a.published).then_with(|| a.topic.cmp(&b.topic)));
         let topic = |row: sinew_pubsub::TopicInfo| Topic {
             topic: row.topic.to_string(),
@@ -163,8 +172,8 @@ impl Scene {
         };
         Local {
             viewers: u32::try_from(viewers).unwrap_or(u32::MAX),
-            forged: facts.metrics.live_forged.get().saturating_sub(self.forged_before) + self.unread,
-            depth: facts.intake.depth(),
+            forged: handles.metrics.live_forged.get().saturating_sub(self.forged_before) + self.malformed,
+            depth: self.tap.depth()() as u64,
             capacity: INTAKE as u64,
             services: services.into_iter().map(service).collect(),
             topics: topics.into_iter().take(MAX_TOPICS).map(topic).collect(),
@@ -173,7 +182,7 @@ impl Scene {
 }
 
 /// Waits for the first viewer. `false` if the channel is closed. Cancel safe.
-async fn first(count: &mut watch::Receiver<usize>) -> bool {
+async fn first_viewer(count: &mut watch::Receiver<usize>) -> bool {
     count.wait_for(|count| *count > 0).await.is_ok()
 }
 

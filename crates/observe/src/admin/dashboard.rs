@@ -20,7 +20,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const TOKEN_POLICY: &str = "default-src 'none'; style-src 'sha256-adAVp6WaPWRfMVMXQ+DAWtzmygZzgiPzVXSI+mbQTXo='; \
                             base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
-const TOKEN_PAGE: &str = include_str!("../dashboard/token.html");
+const TOKEN_PAGE: &str = include_str!("../../dashboard/token.html");
 
 /// Security headers sent with every file.
 const HEADERS: [(HeaderName, &str); 3] = [
@@ -42,7 +42,7 @@ struct File {
 
 macro_rules! files {
     ($($kind:ident $path:literal,)*) => {
-        [$(File { path: $path, kind: $kind, bytes: include_bytes!(concat!("../dashboard/", $path)) },)*]
+        [$(File { path: $path, kind: $kind, bytes: include_bytes!(concat!("../../dashboard/", $path)) },)*]
     };
 }
 
@@ -84,12 +84,11 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
 }
 
 /// The form shown at `/` if the token is missing or wrong (`refused`). It submits to `/?token=T`.
-#[allow(dead_code, reason = "until the admin server asks for tokens")]
 pub(crate) fn token_page(refused: bool) -> Response {
     let message = if refused {
         "That is not the token of this node."
     } else {
-        "This node shows its live view to those who have its admin token."
+        "Enter this node's admin token to open its live view."
     };
     let page = Html(TOKEN_PAGE.replace("<!--message-->", message));
     let own = [(header::CONTENT_SECURITY_POLICY, TOKEN_POLICY), (header::CACHE_CONTROL, "no-store")];

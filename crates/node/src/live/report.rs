@@ -1,3 +1,4 @@
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_live::{Batcher, Routed};
@@ -5,57 +6,57 @@ use sinew_observe::{Beats, Recorded};
 use sinew_pubsub::Announcer;
 use sinew_topic::Topic;
 use sinew_wire::PeerId;
-use sinew_wire::live::{Batch, State};
+use sinew_wire::live::{Batch, EVENTS_TOPIC, STATE_TOPIC, State};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::debug;
 
-use super::state::Facts;
+use crate::handles::Handles;
 
 /// Interval of checking for viewers and sending events.
-const LOOK: Duration = Duration::from_millis(100);
+const TICK: Duration = Duration::from_millis(100);
 
 /// Ticks between two state reports.
-const LOOKS_PER_STATE: u32 = 5;
+const TICKS_PER_STATE: u32 = 5;
 
 /// The task that publishes this node's events and state.
-pub(super) struct Teller {
-    facts: Facts,
+pub(super) struct ReportTask {
+    handles: Arc<Handles>,
     announcer: Announcer,
     events: Topic,
     states: Topic,
     /// Maximum events per batch, so that a batch fits `limits.max_message_bytes`.
-    most: usize,
-    looks: u32,
+    max_events: usize,
+    ticks: u32,
     leaving: bool,
     /// Set once the `leaving` state is published.
-    told: watch::Sender<bool>,
+    announced: watch::Sender<bool>,
 }
 
-impl Teller {
-    pub(super) fn new(facts: Facts, told: watch::Sender<bool>) -> Self {
-        let announcer = facts.pubsub.announcer(facts.node);
+impl ReportTask {
+    pub(super) fn new(handles: Arc<Handles>, announced: watch::Sender<bool>) -> Self {
+        let announcer = handles.pubsub.announcer(handles.node);
         let largest = Batch::EVENT_BYTES + Batch::name_bytes("") + sinew_wire::MAX_TOPIC + PeerId::LEN;
-        let room = announcer.max_payload().saturating_sub(Batch::empty_bytes(&facts.region));
-        let most = (room / largest).max(1);
-        let (events, states) = (super::events_topic(), super::state_topic());
-        Self { facts, announcer, events, states, most, looks: 0, leaving: false, told }
+        let room = announcer.max_payload().saturating_sub(Batch::empty_bytes(&handles.region));
+        let max_events = (room / largest).max(1);
+        let [events, states] = [EVENTS_TOPIC, STATE_TOPIC].map(|name| Topic::parse(name).expect("a valid topic"));
+        Self { handles, announcer, events, states, max_events, ticks: 0, leaving: false, announced }
     }
 
     pub(super) async fn run(mut self, mut left: watch::Receiver<bool>, mut beats: Beats) {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = ticks.tick() => self.look().await,
-                leaves = until(&mut left), if !self.leaving => {
+                _ = ticks.tick() => self.tick().await,
+                leaves = drain_started(&mut left), if !self.leaving => {
                     if !leaves {
                         return;
                     }
                     self.leaving = true;
-                    self.looks = 0;
-                    self.look().await;
-                    self.told.send_replace(true);
+                    self.ticks = 0;
+                    self.tick().await;
+                    self.announced.send_replace(true);
                 }
                 () = beats.due() => beats.beat().await,
             }
@@ -63,30 +64,30 @@ impl Teller {
     }
 
     /// Publishes the reports that are due, if any node has viewers.
-    async fn look(&mut self) {
-        let events = &self.facts.metrics.events;
-        let (wanted, before) = (self.facts.pubsub.is_wanted(&self.events), events.wanted());
+    async fn tick(&mut self) {
+        let events = &self.handles.metrics.events;
+        let (wanted, before) = (self.handles.pubsub.is_wanted(&self.events), events.wanted());
         if wanted != before {
-            debug!(wanted, "the live view");
+            debug!(wanted, "demand for live view reports changed");
             events.want(wanted);
-            self.looks = 0;
+            self.ticks = 0;
         }
         if !wanted && !before {
             return;
         }
         self.send_events();
-        if wanted && self.looks == 0 {
+        if wanted && self.ticks == 0 {
             self.send_state().await;
         }
-        self.looks = (self.looks + 1) % LOOKS_PER_STATE;
+        self.ticks = (self.ticks + 1) % TICKS_PER_STATE;
     }
 
     fn send_events(&mut self) {
-        let taken = self.facts.metrics.events.take();
-        let mut batcher = Batcher::new(self.facts.epoch, &self.facts.region, taken.dropped);
+        let taken = self.handles.metrics.events.take();
+        let mut batcher = Batcher::new(self.handles.epoch, &self.handles.region, taken.dropped);
         let mut open = 0;
         for (seq, recorded) in taken.numbered() {
-            let full = if open >= self.most { batcher.finish() } else { None };
+            let full = if open >= self.max_events { batcher.finish() } else { None };
             let before = batcher.push(seq, &routed(&recorded));
             open = if full.is_some() || before.is_some() { 1 } else { open + 1 };
             full.into_iter().chain(before).for_each(|batch| self.send(true, b"", &batch.encode()));
@@ -97,11 +98,11 @@ impl Teller {
     }
 
     async fn send_state(&mut self) {
-        let (facts, leaving) = (self.facts.clone(), self.leaving);
+        let (handles, leaving) = (self.handles.clone(), self.leaving);
         // The snapshot visits every subscription.
-        match tokio::task::spawn_blocking(move || State { leaving, ..facts.state() }.encode()).await {
+        match tokio::task::spawn_blocking(move || State { leaving, ..handles.state() }.encode()).await {
             Ok(state) => {
-                let mut usage = self.facts.usage.now().encode();
+                let mut usage = self.handles.usage.now().encode();
                 if usage.len() > self.announcer.max_headers() {
                     usage.clear();
                 }
@@ -115,14 +116,14 @@ impl Teller {
     fn send(&mut self, events: bool, headers: &[u8], payload: &[u8]) {
         let topic = if events { &self.events } else { &self.states };
         if let Err(refusal) = self.announcer.publish_with(topic, headers, payload, Instant::now()) {
-            self.facts.metrics.live_lost.inc();
-            debug!(%topic, %refusal, "the live view loses a message");
+            self.handles.metrics.live_lost.inc();
+            debug!(%topic, %refusal, "a live view report was dropped");
         }
     }
 }
 
 /// Waits until the node starts to drain. `false` if the channel is closed. Cancel safe.
-async fn until(left: &mut watch::Receiver<bool>) -> bool {
+async fn drain_started(left: &mut watch::Receiver<bool>) -> bool {
     left.wait_for(|left| *left).await.is_ok()
 }
 

@@ -22,10 +22,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use crate::AdminConfig;
-use crate::access::{Ends, HEALTH};
-use crate::admin::error;
-use crate::head::{self, Head};
+use super::AdminConfig;
+use super::access::{Endpoints, HEALTH};
+use super::error::error;
+use super::head::{self, Head};
 
 /// How long a connection may take to finish its answer while the server shuts down.
 const GRACE: Duration = Duration::from_secs(1);
@@ -34,92 +34,92 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Caller {
     /// Its response slot. Health checks and viewers need none.
-    place: Mutex<Option<OwnedSemaphorePermit>>,
+    slot: Mutex<Option<OwnedSemaphorePermit>>,
     /// Its request is being handled.
     served: AtomicBool,
     since: Instant,
     /// When it last read a frame, in milliseconds after `since`; 0 if it is not a viewer.
-    took: AtomicU64,
-    leave: Notify,
+    last_read: AtomicU64,
+    evicted: Notify,
 }
 
 impl Caller {
     pub(crate) fn new() -> Self {
         Self {
-            place: Mutex::new(None),
+            slot: Mutex::new(None),
             served: AtomicBool::new(false),
             since: Instant::now(),
-            took: AtomicU64::new(0),
-            leave: Notify::new(),
+            last_read: AtomicU64::new(0),
+            evicted: Notify::new(),
         }
     }
 
     /// How long it has been waiting; `None` once its request is being handled.
-    pub(crate) fn unserved(&self) -> Option<Duration> {
+    pub(crate) fn waiting_for(&self) -> Option<Duration> {
         (!self.served.load(Ordering::Relaxed)).then(|| self.since.elapsed())
     }
 
     /// Asks the connection to close, to admit a new one.
-    pub(crate) fn make_room(&self) {
-        self.leave.notify_one();
+    pub(crate) fn evict(&self) {
+        self.evicted.notify_one();
     }
 
     /// Turns the connection into a viewer and releases its slot.
-    pub(crate) fn watches(&self) {
-        self.place.lock().take();
-        self.took();
+    pub(crate) fn become_viewer(&self) {
+        self.slot.lock().take();
+        self.record_read();
     }
 
-    pub(crate) fn is_watching(&self) -> bool {
-        self.took.load(Ordering::Relaxed) > 0
+    pub(crate) fn is_viewer(&self) -> bool {
+        self.last_read.load(Ordering::Relaxed) > 0
     }
 
     /// Records that the viewer read a frame.
-    pub(crate) fn took(&self) {
+    pub(crate) fn record_read(&self) {
         let now = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.took.store(now.max(1), Ordering::Relaxed);
+        self.last_read.store(now.max(1), Ordering::Relaxed);
     }
 
-    fn is_served(&self, place: Option<OwnedSemaphorePermit>) {
-        *self.place.lock() = place;
+    fn begin_serving(&self, slot: Option<OwnedSemaphorePermit>) {
+        *self.slot.lock() = slot;
         self.served.store(true, Ordering::Relaxed);
     }
 
     /// When the connection expires: at its maximum age or, for a viewer, at its read timeout.
-    fn look_at(&self, config: &AdminConfig) -> Instant {
-        match self.took.load(Ordering::Relaxed) {
+    fn deadline(&self, config: &AdminConfig) -> Instant {
+        match self.last_read.load(Ordering::Relaxed) {
             0 => self.since + config.max_age,
-            took => self.since + Duration::from_millis(took) + config.viewer_silence,
+            last_read => self.since + Duration::from_millis(last_read) + config.viewer_silence,
         }
     }
 }
 
 /// Limits concurrent responses. Health checks bypass the limit, so that they work under overload.
 #[derive(Debug, Clone)]
-pub(crate) struct Places {
+pub(crate) struct Slots {
     free: Arc<Semaphore>,
-    patience: Duration,
+    timeout: Duration,
 }
 
-impl Places {
+impl Slots {
     pub(crate) fn new(config: &AdminConfig) -> Self {
-        Self { free: Arc::new(Semaphore::new(config.max_connections)), patience: config.answer_timeout }
+        Self { free: Arc::new(Semaphore::new(config.max_connections)), timeout: config.answer_timeout }
     }
 }
 
 /// Middleware that waits for a response slot.
-pub(crate) async fn serve_in_place(State(places): State<Places>, request: Request, next: Next) -> Response {
+pub(crate) async fn limit_concurrency(State(slots): State<Slots>, request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Arc<Caller>>().cloned();
     let is_health = HEALTH.contains(&request.uri().path());
     if let Some(caller) = caller {
-        let place = tokio::select! {
+        let slot = tokio::select! {
             biased;
-            place = Arc::clone(&places.free).acquire_owned(), if !is_health => place.ok(),
+            slot = Arc::clone(&slots.free).acquire_owned(), if !is_health => slot.ok(),
             () = async {}, if is_health => None,
-            () = caller.leave.notified() => return busy(),
-            () = sleep(places.patience) => return busy(),
+            () = caller.evicted.notified() => return busy(),
+            () = sleep(slots.timeout) => return busy(),
         };
-        caller.is_served(place);
+        caller.begin_serving(slot);
     }
     next.run(request).await
 }
@@ -138,10 +138,10 @@ pub(crate) async fn serve(
     config: AdminConfig,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let ends = stream.local_addr().ok().map(|to| Ends::new(from, to));
+    let ends = stream.local_addr().ok().map(|to| Endpoints::new(from, to));
     let head = tokio::select! {
         head = timeout(config.head_timeout, head::read(&mut stream)) => head,
-        () = caller.leave.notified() => return,
+        () = caller.evicted.notified() => return,
         _ = stopped.wait_for(|stop| *stop) => return,
     };
     let head = match head {
@@ -175,14 +175,14 @@ pub(crate) async fn serve(
         }
     };
     if let Err(error) = result {
-        debug!(%error, "an admin connection ended badly");
+        debug!(%error, "an admin connection failed");
     }
 }
 
 /// Returns when the connection expires.
 async fn ended(caller: &Caller, config: &AdminConfig) {
     loop {
-        let left = caller.look_at(config).saturating_duration_since(Instant::now());
+        let left = caller.deadline(config).saturating_duration_since(Instant::now());
         if left.is_zero() {
             return;
         }

@@ -42,7 +42,7 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<He
         if stream.read_buf(&mut head).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        match judge(&head) {
+        match evaluate(&head) {
             None => {}
             Some(Ok(())) => return Ok(Head::Whole(head)),
             Some(Err(refusal)) => return Ok(Head::Refused(refusal)),
@@ -51,7 +51,7 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<He
 }
 
 /// Checks the bytes read so far; `None` if more are needed.
-fn judge(head: &[u8]) -> Option<Result<(), Refusal>> {
+fn evaluate(head: &[u8]) -> Option<Result<(), Refusal>> {
     let too_large = |problem| Some(Err(Refusal { status: StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, problem }));
     let mut fields = [httparse::EMPTY_HEADER; MAX_FIELDS];
     match httparse::Request::new(&mut fields).parse(head) {
@@ -78,7 +78,7 @@ pub(crate) async fn refuse(mut stream: TcpStream, Refusal { status, problem }: &
         "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
         body.len()
     );
-    let told = async {
+    let respond = async {
         stream.write_all(answer.as_bytes()).await?;
         stream.shutdown().await?;
         let mut rest = [0; 4096];
@@ -86,7 +86,7 @@ pub(crate) async fn refuse(mut stream: TcpStream, Refusal { status, problem }: &
         io::Result::Ok(())
     };
     // Whoever hangs up or goes on sending has had his chance to read it.
-    let _gone_or_late = timeout(LINGER, told).await;
+    let _gone_or_late = timeout(LINGER, respond).await;
 }
 
 #[cfg(test)]
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     fn refused(head: &[u8]) -> (u16, String) {
-        match judge(head) {
+        match evaluate(head) {
             Some(Err(refusal)) => (refusal.status.as_u16(), refusal.problem),
             other => panic!("{other:?} of {}", String::from_utf8_lossy(head)),
         }
@@ -104,9 +104,9 @@ mod tests {
     fn a_head_is_whole_at_its_empty_line() {
         let head = b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n";
         for end in 0..head.len() {
-            assert_eq!(judge(&head[..end]), None, "{end} bytes");
+            assert_eq!(evaluate(&head[..end]), None, "{end} bytes");
         }
-        assert_eq!(judge(head), Some(Ok(())));
+        assert_eq!(evaluate(head), Some(Ok(())));
     }
 
     #[test]

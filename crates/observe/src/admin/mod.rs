@@ -1,5 +1,13 @@
 //! The admin HTTP server: health, metrics and snapshots of one node.
 
+mod accept;
+mod access;
+mod config;
+mod connection;
+mod dashboard;
+mod error;
+mod head;
+
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,9 +26,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::access::{self, Access};
-use crate::connection::{Caller, Places, serve_in_place};
-use crate::door::accept;
+use self::accept::accept;
+use self::access::Access;
+pub use self::config::AdminConfig;
+use self::connection::{Caller, Slots, limit_concurrency};
+use self::error::error;
 use crate::gzip::Encoding;
 use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
@@ -72,37 +82,6 @@ impl fmt::Debug for Views {
     }
 }
 
-/// Limits of the admin server.
-#[derive(Debug, Clone)]
-pub struct AdminConfig {
-    /// Maximum concurrent responses, not counting health checks and viewers; further requests wait. At twice this many
-    /// connections, the longest-waiting one is closed to admit a new one. Default 64.
-    pub max_connections: usize,
-    /// Time to send the head of a request. Default 10 s.
-    pub head_timeout: Duration,
-    /// Timeout for producing a response (504), and for waiting for a slot (503). Default 10 s.
-    pub answer_timeout: Duration,
-    /// Maximum lifetime of a connection, to get rid of stalled readers. Default 60 s.
-    pub max_age: Duration,
-    /// A viewer that reads no frame for this long is disconnected. Default 60 s.
-    pub viewer_silence: Duration,
-    /// The token for remote requests: letters, digits and `-._~`. The default, `None`, refuses them.
-    pub token: Option<String>,
-}
-
-impl Default for AdminConfig {
-    fn default() -> Self {
-        Self {
-            max_connections: 64,
-            head_timeout: Duration::from_secs(10),
-            answer_timeout: Duration::from_secs(10),
-            max_age: Duration::from_secs(60),
-            viewer_silence: Duration::from_secs(60),
-            token: None,
-        }
-    }
-}
-
 /// A running admin server. Stops when [`Admin::shutdown`] is called or it is dropped.
 #[derive(Debug)]
 pub struct Admin {
@@ -139,9 +118,9 @@ impl Admin {
         let answer_timeout = config.answer_timeout;
         let sources =
             Sources { registry, health, views, answer_timeout, drain: drain.clone(), stopped: stopped.clone() };
-        let access = Access::new(config.token.clone());
+        let access = Access { token: config.token.clone() };
         let routes = routes(Arc::new(sources))
-            .layer(from_fn_with_state(Places::new(&config), serve_in_place))
+            .layer(from_fn_with_state(Slots::new(&config), limit_concurrency))
             .layer(from_fn_with_state(access, access::check));
         let task = tokio::spawn(accept(listener, routes, config, stopped));
         Ok(Self { address, drain, stop, task })
@@ -162,7 +141,7 @@ impl Admin {
     pub async fn shutdown(mut self) {
         self.stop.send_replace(true);
         if let Err(error) = (&mut self.task).await {
-            warn!(%error, "the admin server ended badly");
+            warn!(%error, "the admin server failed");
         }
     }
 }
@@ -174,19 +153,23 @@ impl Drop for Admin {
 }
 
 fn routes(sources: Arc<Sources>) -> Router {
-    crate::dashboard::routes()
+    let view = |view: &View| {
+        let view = Arc::clone(view);
+        get(move |State(sources)| respond_blocking(sources, move |_| Json(view()).into_response()))
+    };
+    dashboard::routes()
         .route("/livez", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Live) }))
         .route("/readyz", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Ready) }))
         .route("/metrics", get(metrics))
-        .route("/api/v1/node", get(|State(sources): State<Arc<Sources>>| view(sources, |views| &views.node)))
-        .route("/api/v1/peers", get(|State(sources): State<Arc<Sources>>| view(sources, |views| &views.peers)))
-        .route("/api/v1/services", get(|State(sources): State<Arc<Sources>>| view(sources, |views| &views.services)))
-        .route("/api/v1/calls", get(|State(sources): State<Arc<Sources>>| view(sources, |views| &views.calls)))
-        .route("/api/v1/pool", get(|State(sources): State<Arc<Sources>>| view(sources, |views| &views.pool)))
-        .route("/api/v1/clients", get(|State(sources): State<Arc<Sources>>| view(sources, |views| &views.clients)))
+        .route("/api/v1/node", view(&sources.views.node))
+        .route("/api/v1/peers", view(&sources.views.peers))
+        .route("/api/v1/services", view(&sources.views.services))
+        .route("/api/v1/calls", view(&sources.views.calls))
+        .route("/api/v1/pool", view(&sources.views.pool))
+        .route("/api/v1/clients", view(&sources.views.clients))
         .route("/api/v1/live", get(live))
         .route("/api/v1/drain", post(drain))
-        .route("/api/v1/topics", get(|State(sources): State<Arc<Sources>>| view(sources, |views| &views.topics)))
+        .route("/api/v1/topics", view(&sources.views.topics))
         .fallback(|| async { error(StatusCode::NOT_FOUND, "no such path", json!(PATHS)) })
         .with_state(sources)
 }
@@ -202,7 +185,7 @@ impl Sources {
 async fn metrics(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Response {
     let accept: Vec<&str> = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
     let open = text::takes_open_metrics(&accept.join(","));
-    aside(sources, move |sources| {
+    respond_blocking(sources, move |sources| {
         let open_metrics = crate::encode(&sources.registry);
         let (kind, body) = match open {
             true => (text::OPEN_METRICS, open_metrics),
@@ -216,13 +199,15 @@ async fn metrics(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Res
 /// Passes a drain request to the program that runs the node. Browser requests are refused: any site could send one.
 async fn drain(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Response {
     if headers.contains_key(header::ORIGIN) {
-        return error(StatusCode::FORBIDDEN, "pages can't have a node drained", Value::Null);
+        return error(StatusCode::FORBIDDEN, "a web page can't request a drain", Value::Null);
     }
     match sources.drain.send(true) {
         Ok(()) => (StatusCode::ACCEPTED, Json(json!({ "draining": true }))).into_response(),
-        Err(_) => {
-            error(StatusCode::NOT_IMPLEMENTED, "the program that runs this node ends it by itself only", Value::Null)
-        }
+        Err(_) => error(
+            StatusCode::NOT_IMPLEMENTED,
+            "the program that runs this node does not accept drain requests",
+            Value::Null,
+        ),
     }
 }
 
@@ -235,9 +220,9 @@ async fn live(
     let viewers = &sources.views.live;
     let Some(viewer) = viewers.join() else {
         let detail = json!({ "limit": "viewers", "max": viewers.max() });
-        return error(StatusCode::SERVICE_UNAVAILABLE, "as many viewers as there may be", detail);
+        return error(StatusCode::SERVICE_UNAVAILABLE, "too many viewers", detail);
     };
-    caller.watches();
+    caller.become_viewer();
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
@@ -246,16 +231,15 @@ async fn live(
     let accepted = request.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
     let encoding = Encoding::accepted(accepted.unwrap_or_default());
     let gzip = matches!(encoding, Encoding::Gzip(_)).then_some([(header::CONTENT_ENCODING, "gzip")]);
-    let frames = viewer.stream(encoding, sources.stopped.clone(), move || caller.took());
+    let frames = viewer.stream(encoding, sources.stopped.clone(), move || caller.record_read());
     (headers, gzip, Body::from_stream(frames)).into_response()
 }
 
-async fn view(sources: Arc<Sources>, pick: fn(&Views) -> &View) -> Response {
-    aside(sources, move |sources| Json(pick(&sources.views)()).into_response()).await
-}
-
 /// Builds a response on a blocking thread, so that a large snapshot does not delay messages.
-async fn aside(sources: Arc<Sources>, answer: impl FnOnce(&Sources) -> Response + Send + 'static) -> Response {
+async fn respond_blocking(
+    sources: Arc<Sources>,
+    answer: impl FnOnce(&Sources) -> Response + Send + 'static,
+) -> Response {
     let limit = sources.answer_timeout;
     match timeout(limit, tokio::task::spawn_blocking(move || answer(&sources))).await {
         Ok(Ok(response)) => response,
@@ -267,8 +251,4 @@ async fn aside(sources: Arc<Sources>, answer: impl FnOnce(&Sources) -> Response 
             error(StatusCode::GATEWAY_TIMEOUT, "no answer in time", json!({ "limit_ms": limit.as_millis() as u64 }))
         }
     }
-}
-
-pub(crate) fn error(status: StatusCode, error: &str, detail: Value) -> Response {
-    (status, Json(json!({ "error": error, "detail": detail }))).into_response()
 }

@@ -1,11 +1,11 @@
 use std::time::{Duration, Instant};
 
 /// Maximum time reserved for each later step of a drain.
-const KEPT: Duration = Duration::from_secs(2);
+const RESERVE: Duration = Duration::from_secs(2);
 
 /// Divides the drain timeout among the steps. Each step may use the remaining time minus a reserve for later steps.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub(crate) struct DrainBudget {
     total: Duration,
     begun: Instant,
 }
@@ -21,7 +21,7 @@ pub(crate) enum Step {
     Links,
 }
 
-impl Patience {
+impl DrainBudget {
     pub(crate) const fn new(total: Duration, begun: Instant) -> Self {
         Self { total, begun }
     }
@@ -33,7 +33,7 @@ impl Patience {
             Step::Clients => 1,
             Step::Links => 0,
         };
-        let kept = (self.total / 5).min(KEPT) * later;
+        let kept = (self.total / 5).min(RESERVE) * later;
         self.total.saturating_sub(kept).saturating_sub(now.saturating_duration_since(self.begun))
     }
 }
@@ -49,11 +49,11 @@ mod tests {
     #[test]
     fn a_step_may_use_what_the_ones_before_it_left() {
         let begun = Instant::now();
-        let patience = Patience::new(Duration::from_secs(8), begun);
-        let left = |step, millis| patience.left(step, begun + Duration::from_millis(millis)).as_millis();
+        let budget = DrainBudget::new(Duration::from_secs(8), begun);
+        let left = |step, millis| budget.left(step, begun + Duration::from_millis(millis)).as_millis();
         assert_eq!((left(Step::Calls, 0), left(Step::Clients, 0), left(Step::Links, 0)), (4_800, 6_400, 8_000));
         assert_eq!((left(Step::Clients, 4_800), left(Step::Links, 6_400)), (1_600, 1_600));
-        assert_eq!(Patience::new(Duration::from_secs(60), begun).left(Step::Calls, begun), Duration::from_secs(56));
+        assert_eq!(DrainBudget::new(Duration::from_secs(60), begun).left(Step::Calls, begun), Duration::from_secs(56));
     }
 
     proptest! {
@@ -64,11 +64,11 @@ mod tests {
             used in [0_u32..=100, 0..=100, 0..=100],
         ) {
             let (begun, total) = (Instant::now(), Duration::from_millis(total));
-            let patience = Patience::new(total, begun);
+            let budget = DrainBudget::new(total, begun);
             let mut now = begun;
             for (step, percent) in STEPS.into_iter().zip(used) {
-                let left = patience.left(step, now);
-                prop_assert!(left >= (total / 5).min(KEPT) - Duration::from_nanos(10), "{step:?} gets {left:?}");
+                let left = budget.left(step, now);
+                prop_assert!(left >= (total / 5).min(RESERVE) - Duration::from_nanos(10), "{step:?} gets {left:?}");
                 now += left * percent / 100;
             }
             prop_assert!(now - begun <= total);

@@ -13,14 +13,14 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::AdminConfig;
-use crate::connection::{self, Caller};
+use super::AdminConfig;
+use super::connection::{self, Caller};
 
 /// A new connection is not evicted for this long, so that its request can arrive.
-const UNDISTURBED: Duration = Duration::from_millis(250);
+const MIN_AGE: Duration = Duration::from_millis(250);
 
 /// Backoff after an accept error.
-const PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts until the server stops, and returns when the last connection has ended.
 pub(crate) async fn accept(
@@ -29,11 +29,11 @@ pub(crate) async fn accept(
     config: AdminConfig,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let mut door = Door { connections: JoinSet::new(), callers: Vec::new(), reserve: Reserve::new() };
+    let mut acceptor = Acceptor { connections: JoinSet::new(), callers: Vec::new(), reserve: Reserve::new() };
     loop {
         let next = async {
-            let (stream, from) = door.next(&listener).await;
-            door.make_room(config.max_connections.saturating_mul(2)).await;
+            let (stream, from) = acceptor.next(&listener).await;
+            acceptor.make_room(config.max_connections.saturating_mul(2)).await;
             (stream, from)
         };
         let (stream, from) = tokio::select! {
@@ -41,22 +41,22 @@ pub(crate) async fn accept(
             _ = stopped.wait_for(|stop| *stop) => break,
         };
         let caller = Arc::new(Caller::new());
-        door.callers.push(Arc::downgrade(&caller));
+        acceptor.callers.push(Arc::downgrade(&caller));
         let served = connection::serve(stream, from, caller, routes.clone(), config.clone(), stopped.clone());
-        door.connections.spawn(served);
+        acceptor.connections.spawn(served);
     }
     drop(listener);
-    while door.connections.join_next().await.is_some() {}
+    while acceptor.connections.join_next().await.is_some() {}
 }
 
-struct Door {
+struct Acceptor {
     connections: JoinSet<()>,
     /// Oldest first. Each is owned by its connection's task.
     callers: Vec<Weak<Caller>>,
     reserve: Reserve,
 }
 
-impl Door {
+impl Acceptor {
     async fn next(&mut self, listener: &TcpListener) -> (TcpStream, SocketAddr) {
         loop {
             let accepted = tokio::select! {
@@ -68,10 +68,10 @@ impl Door {
             };
             match accepted {
                 Ok(accepted) => return accepted,
-                Err(error) if is_out_of_files(&error) && self.reserve.give() => {}
+                Err(error) if is_out_of_files(&error) && self.reserve.release() => {}
                 Err(error) => {
                     warn!(%error, "the admin server can't accept");
-                    sleep(PAUSE).await;
+                    sleep(BACKOFF).await;
                     self.reserve.refill();
                 }
             }
@@ -80,7 +80,7 @@ impl Door {
 
     /// Returns when there are fewer connections than `max`, viewers not counted.
     async fn make_room(&mut self, max: usize) {
-        while let Some(wait) = self.ask_for_room(max) {
+        while let Some(wait) = self.evict_oldest(max) {
             tokio::select! {
                 Some(_) = self.connections.join_next() => self.reserve.refill(),
                 () = sleep(wait) => {}
@@ -89,19 +89,19 @@ impl Door {
     }
 
     /// At the limit, evicts the longest-waiting connection and returns how long to wait before checking again.
-    fn ask_for_room(&mut self, max: usize) -> Option<Duration> {
+    fn evict_oldest(&mut self, max: usize) -> Option<Duration> {
         self.callers.retain(|caller| caller.strong_count() > 0);
         let callers: Vec<Arc<Caller>> = self.callers.iter().filter_map(Weak::upgrade).collect();
-        if callers.iter().filter(|caller| !caller.is_watching()).count() < max.max(1) {
+        if callers.iter().filter(|caller| !caller.is_viewer()).count() < max.max(1) {
             return None;
         }
-        match callers.iter().find_map(|caller| Some((caller, caller.unserved()?))) {
-            Some((_, waited)) if waited < UNDISTURBED => Some(UNDISTURBED - waited),
+        match callers.iter().find_map(|caller| Some((caller, caller.waiting_for()?))) {
+            Some((_, waited)) if waited < MIN_AGE => Some(MIN_AGE - waited),
             Some((caller, _)) => {
-                caller.make_room();
-                Some(UNDISTURBED)
+                caller.evict();
+                Some(MIN_AGE)
             }
-            None => Some(UNDISTURBED),
+            None => Some(MIN_AGE),
         }
     }
 }
@@ -128,7 +128,7 @@ impl Reserve {
     }
 
     /// Closes one, if there is one.
-    fn give(&mut self) -> bool {
+    fn release(&mut self) -> bool {
         self.0.pop().is_some()
     }
 }

@@ -1,0 +1,62 @@
+use std::io;
+use std::net::SocketAddr;
+
+use sinew_link::BindError;
+use sinew_overlay::OverlayError;
+
+use crate::{Invalid, StorageError};
+
+/// Why a node did not start. A failed start leaves no task running.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The configuration is invalid.
+    #[error(transparent)]
+    Config(#[from] Invalid),
+    /// The data directory or the identity can't be used.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// A client listener can't be opened.
+    #[error("can't listen for clients: {0}")]
+    Listen(BindError),
+    /// A mesh listener can't be opened.
+    #[error("can't listen for other nodes: {0}")]
+    Mesh(OverlayError),
+    /// The trace exporter can't be created.
+    #[error("can't export traces to {url}: {problem}")]
+    Trace {
+        /// The collector's URL.
+        url: String,
+        /// Why.
+        problem: String,
+    },
+    /// The admin server can't be opened.
+    #[error("can't listen on {address} for the admin server: {}", why(.source))]
+    Admin {
+        /// The configured address.
+        address: SocketAddr,
+        /// Why.
+        r#source: io::Error,
+    },
+}
+
+impl From<BindError> for StartError {
+    fn from(error: BindError) -> Self {
+        Self::Listen(error)
+    }
+}
+
+impl From<OverlayError> for StartError {
+    fn from(error: OverlayError) -> Self {
+        Self::Mesh(error)
+    }
+}
+
+/// Explains the common bind errors.
+fn why(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => "it is in use by another process".to_owned(),
+        io::ErrorKind::AddrNotAvailable => "it is not an address of this host".to_owned(),
+        _ => error.to_string(),
+    }
+}

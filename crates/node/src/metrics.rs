@@ -1,0 +1,34 @@
+//! Registers the metrics that are read from the node's components at each scrape.
+
+use sinew_observe::Readings;
+
+use crate::handles::Handles;
+use crate::realm::Others;
+
+/// A callback that applies `read` to its own clone of `source`.
+pub(crate) fn reader<S: Clone, T>(source: &S, read: fn(&S) -> T) -> impl Fn() -> T + use<S, T> {
+    let source = source.clone();
+    move || read(&source)
+}
+
+pub(crate) fn register(handles: &Handles, readings: &Readings, pool_max: u64) {
+    let Handles { queues, budget, pubsub, realm, .. } = handles;
+    queues.add("memory_bytes", budget.limit() as u64, reader(budget, |b| b.used() as u64));
+    queues.add("delivery_jobs", pubsub.delivery_backlog().1 as u64, reader(pubsub, |p| p.delivery_backlog().0 as u64));
+    let discovery = &realm.discovery;
+    readings.gauge("registry_services", "Services announced here", reader(discovery, |d| d.stats().leases as u64));
+    readings.counter("registry_expired", "Leases that were not renewed", reader(discovery, |d| d.stats().expired));
+    readings.gauges("discovery_now", "Discovery table sizes", reader(discovery, |d| d.stats().gauges().to_vec()));
+    readings.counters("discovery", "Discovery events", reader(discovery, |d| d.stats().counters().to_vec()));
+    realm.calls.export(readings);
+
+    let Some(Others { overlay, mesh }) = &realm.others else { return };
+    let commands = reader(overlay, |o| o.status().commands_queued as u64);
+    queues.add("overlay_commands", overlay.status().commands_capacity as u64, commands);
+    let messages = reader(overlay, |o| o.status().messages_queued_bytes as u64);
+    queues.add("overlay_message_bytes", overlay.status().messages_capacity_bytes as u64, messages);
+    mesh.export(readings);
+    let blocked = reader(mesh, |m| m.blocked().len() as u64);
+    readings.gauge("peers_blocked", "Nodes with pending traffic to which no link can be opened", blocked);
+    readings.gauge("pool_max", "Maximum open links to other nodes", move || pool_max);
+}
