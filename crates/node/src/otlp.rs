@@ -205,6 +205,7 @@ fn exporter(endpoint: &str, handles: &Handles, refused: Refused) -> Result<SpanE
         .with_service_name("sinew")
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
         .with_attribute(KeyValue::new("service.instance.id", handles.node.to_string()))
+        .with_attribute(KeyValue::new("sinew.node.name", handles.name.clone()))
         .with_attribute(KeyValue::new("sinew.realm", handles.realm_name.clone()))
         .with_attribute(KeyValue::new("sinew.region", handles.region.clone()));
     exporter.set_resource(&resource.build());

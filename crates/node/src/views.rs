@@ -89,6 +89,7 @@ fn peers(handles: &Handles) -> Value {
         let blocked = blocked.iter().find(|blocked| blocked.peer == peer.info.peer);
         json!({
             "node": peer.info.peer.to_string(),
+            "name": peer.name,
             "state": if peer.suspect { "suspect" } else { "up" },
             "path": path(&peer),
             "region": peer.info.region,
@@ -110,6 +111,7 @@ fn peers(handles: &Handles) -> Value {
     let lost = |peer: LostPeer| {
         json!({
             "node": peer.info.peer.to_string(),
+            "name": peer.name,
             "state": "down",
             "path": "none",
             "region": peer.info.region,

@@ -148,7 +148,11 @@ impl ActiveView {
     fn sync_members(&mut self, handles: &Handles, now: Instant) {
         self.aggregate.set_name(handles.node, Some(&handles.name));
         let Some(others) = &handles.realm.others else { return };
-        let peers: HashSet<PeerId> = others.mesh.peers().iter().map(|peer| peer.info.peer).collect();
+        let mut peers = HashSet::new();
+        for peer in others.mesh.peers() {
+            self.aggregate.set_name(peer.info.peer, peer.name.as_deref());
+            peers.insert(peer.info.peer);
+        }
         for dead in self.peers.difference(&peers) {
             self.aggregate.gone(*dead, now);
         }
