@@ -292,3 +292,31 @@ async fn the_token_is_not_shown() -> Result<()> {
     ensure!(short.code != Some(0) && short.stderr.contains("admin_token"), "{short:?}");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_first_viewer_sees_the_names_clients_unheard_topics_and_past_of_other_nodes() -> Result<()> {
+    let cluster = Cluster::joined(2, &["--set", "name=hall"]).await?;
+    let [watched, other] = &cluster.nodes[..] else { bail!("two nodes") };
+    let _subscriber = Running::start(&["sub", "a.>", "--server", &other.server(), "--quiet"])?;
+    publish_to(other, "nobody", 25).await?;
+    let recorded = async {
+        loop {
+            let history = watched.api("/api/v1/history").await?;
+            let points = history["points"].as_array().context("points")?;
+            let rates: f64 = points.iter().filter_map(|point| point["published"].as_f64()).sum();
+            if (rates * 5.0).round() == 25.0 {
+                return anyhow::Ok(());
+            }
+        }
+    };
+    soon("the other node's messages in the history", recorded).await??;
+    ensure!(other.metric("sinew_live_emitted_total").await? == 0.0, "the history needs no events");
+    ensure!(watched.api("/api/v1/peers").await?[0]["name"] == "hall");
+
+    let mut viewer = Viewer::open(watched).await?;
+    let frame = viewer.sees("the subscriber", |frame| frame["clients"][0]["subscriptions"] == 1).await?;
+    ensure!(frame["clients"][0]["node"] == other.id() && frame["clients"][0]["remote"] != "", "{frame:#}");
+    ensure!(frame["unheard"][0]["topic"] == "nobody" && number(&frame, "/unheard/0/messages") == 25, "{frame:#}");
+    ensure!(row(&frame, other.id()).is_some_and(|node| node["name"] == "hall"), "{frame:#}");
+    Ok(())
+}

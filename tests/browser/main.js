@@ -46,6 +46,7 @@ async function checks(world) {
   await check('all five nodes', shows.nodes, world);
   await check('the traffic', shows.traffic, world);
   await check('the charts', shows.charts, world);
+  await check('names, clients and unheard topics', shows.inventory, world);
   await check('hostile names stay text', shows.hostile, world);
   await check('windows', shows.windows, world);
   await check('sorting', shows.sorting, world);
@@ -58,6 +59,7 @@ async function checks(world) {
   await check('390 pixels', access.phone, world);
   await check('little motion', access.motion, world);
   await check('memory', flat, world);
+  await check('the past on a new page', shows.history, world);
   await check('a slow subscriber', trouble.slowSubscriber, world);
   await check('a killed node', trouble.killed, world);
   await check('a node that leaves', trouble.leaving, world);

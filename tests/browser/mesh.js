@@ -47,9 +47,11 @@ export class Mesh {
       `/ip4/${ip}/tcp/4500`,
       ...bootstrap,
       '--set',
+      `name=host-${i}`,
+      '--set',
       `mesh.region=${region}`,
     ]);
-    const line = await this.#says(child, /ready: node (\S+)/);
+    const line = await this.#says(child, /ready: .*?(12D3KooW\w+)/);
     this.nodes.set(i, { child, id: line[1] });
     return line[1];
   }

@@ -1,9 +1,9 @@
 use std::time::Instant;
 
 use sinew_wire::PeerId;
-use sinew_wire::live::{Batch, State, Usage};
+use sinew_wire::live::{Batch, Inventory, State, Usage};
 
-use crate::frame::{FRAME_VERSION, Frame, Intake, MAX_SERVICES, MAX_TOPICS, Service, Topic};
+use crate::frame::{FRAME_VERSION, Frame, Intake, MAX_CLIENTS, MAX_SERVICES, MAX_TOPICS, Service, Topic};
 use crate::nodes::Nodes;
 use crate::sample::Sampler;
 use crate::seen::Seen;
@@ -104,7 +104,14 @@ impl Aggregate {
     /// Updates a node's state.
     pub fn state(&mut self, from: PeerId, state: State, now: Instant) {
         self.sources.state(from, state.epoch, state.emitted, now);
-        self.nodes.state(from, state, now);
+        if let Some(deliveries) = self.nodes.state(from, state, now) {
+            self.windows.add_deliveries(deliveries, now);
+        }
+    }
+
+    /// Replaces the inventory of a node that has sent a state.
+    pub fn set_inventory(&mut self, from: PeerId, inventory: Inventory) {
+        self.nodes.set_inventory(from, inventory);
     }
 
     /// Sets the usage that came with a node's last [state](Self::state). Older releases send an empty one.
@@ -135,6 +142,8 @@ impl Aggregate {
             nodes: self.nodes.frame(now),
             services: local.services.iter().take(MAX_SERVICES).cloned().collect(),
             topics: local.topics.iter().take(MAX_TOPICS).cloned().collect(),
+            clients: self.nodes.top(|node| &node.clients, |client| (client.missed, client.queued), MAX_CLIENTS, now),
+            unheard: self.nodes.top(|node| &node.unheard, |topic| topic.messages, MAX_TOPICS, now),
             sample: self.sampler.frame(),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-pub use sinew_wire::live::{Kind, Queue, Totals};
+pub use sinew_wire::live::{Client, Kind, Queue, Totals, Unheard};
 
 /// Version of the frame's layout: [`Frame::v`].
 pub const FRAME_VERSION: u32 = 1;
@@ -16,6 +16,9 @@ pub const MAX_SERVICES: usize = 50;
 
 /// Maximum topics in a frame.
 pub const MAX_TOPICS: usize = 50;
+
+/// Maximum clients in a frame.
+pub const MAX_CLIENTS: usize = 100;
 
 /// Maximum events in the sample.
 pub const MAX_SAMPLE: usize = 50;
@@ -46,8 +49,24 @@ pub struct Frame {
     pub services: Vec<Service>,
     /// Topics that clients of this node publish on.
     pub topics: Vec<Topic>,
+    /// Clients of all nodes, those furthest behind first: at most [`MAX_CLIENTS`].
+    #[serde(default)]
+    pub clients: Vec<OnNode<Client>>,
+    /// Topics without subscribers on all nodes, those with the most messages first: at most [`MAX_TOPICS`].
+    #[serde(default)]
+    pub unheard: Vec<OnNode<Unheard>>,
     /// A sample of recent events, newest last. Consecutive frames may overlap.
     pub sample: Vec<Sample>,
+}
+
+/// A row of one node in a list that covers all nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OnNode<T> {
+    /// The node's id.
+    pub node: String,
+    /// The row. In JSON its fields are next to `node`.
+    #[serde(flatten)]
+    pub row: T,
 }
 
 /// Counters of the reports received since the node's first viewer connected.
@@ -100,6 +119,9 @@ pub struct Window {
     pub failed: u64,
     /// Share of successful events, 0 to 1; `None` without events.
     pub success: Option<f64>,
+    /// Share of successful deliveries and calls, 0 to 1. Unlike `success`, it counts messages dropped after they were
+    /// queued, except those replaced under policy `latest`. Equals `success` in a window without deliveries or calls.
+    pub overall_success: Option<f64>,
     /// Events per second.
     pub rate: f64,
     /// Messages per second.

@@ -11,6 +11,8 @@
 mod aggregate;
 mod batcher;
 pub mod frame;
+mod histogram;
+pub mod history;
 mod nodes;
 mod ring;
 mod sample;

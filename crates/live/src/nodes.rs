@@ -3,9 +3,11 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use sinew_wire::PeerId;
-use sinew_wire::live::{DELIVER_BOUNDS_US, DELIVER_BUCKETS, LinkState, State, Totals, Usage};
+use sinew_wire::live::{DELIVER_BUCKETS, Inventory, LinkState, State, Totals, Usage};
 
-use crate::frame::{self, NodeState};
+use crate::frame::{self, NodeState, OnNode};
+use crate::histogram::histogram_quantile;
+use crate::windows::Outcomes;
 
 /// Maximum nodes tracked. States from further nodes are counted and ignored.
 pub const MAX_NODES: usize = 1000;
@@ -41,6 +43,7 @@ struct TrackedNode {
     gone: Option<Instant>,
     state: State,
     usage: Usage,
+    inventory: Inventory,
     /// The counters of the previous state, for rates.
     before: Option<PreviousState>,
     /// Epoch of the previous incarnation, whose late reports are ignored.
@@ -57,7 +60,8 @@ struct PreviousState {
 }
 
 impl Nodes {
-    pub(crate) fn state(&mut self, from: PeerId, state: State, now: Instant) {
+    /// Stores a state. Returns the deliveries since the node's previous state, if there was one.
+    pub(crate) fn state(&mut self, from: PeerId, state: State, now: Instant) -> Option<Outcomes> {
         if let Some(known) = self.nodes.get_mut(&from) {
             return known.update(state, now);
         }
@@ -66,9 +70,10 @@ impl Nodes {
         }
         if self.nodes.len() >= MAX_NODES && !self.evict_lost(now) {
             self.refused += 1;
-            return;
+            return None;
         }
         self.nodes.insert(from, TrackedNode::new(from, state, now));
+        None
     }
 
     pub(crate) fn usage(&mut self, from: PeerId, usage: Usage) {
@@ -81,6 +86,30 @@ impl Nodes {
         if let Some(known) = self.nodes.get_mut(&node) {
             known.name = name.map(str::to_owned);
         }
+    }
+
+    pub(crate) fn set_inventory(&mut self, from: PeerId, inventory: Inventory) {
+        if let Some(known) = self.nodes.get_mut(&from) {
+            known.inventory = inventory;
+        }
+    }
+
+    /// Merges one inventory list of all nodes that are not lost, and returns the `max` rows of highest rank.
+    pub(crate) fn top<T: Clone, R: Ord>(
+        &self,
+        list: fn(&Inventory) -> &[T],
+        rank: fn(&T) -> R,
+        max: usize,
+        now: Instant,
+    ) -> Vec<OnNode<T>> {
+        let nodes = self.nodes.values().filter(|node| node.status(now).0 != NodeState::Lost);
+        let mut rows = Vec::new();
+        for node in nodes {
+            rows.extend(list(&node.inventory).iter().enumerate().map(|(index, row)| (index, &node.text, row)));
+        }
+        // Among rows of equal rank the nodes take turns, so that one node can't fill the list.
+        rows.sort_unstable_by_key(|&(index, node, row)| (std::cmp::Reverse(rank(row)), index, node));
+        rows.into_iter().take(max).map(|(_, node, row)| OnNode { node: node.clone(), row: row.clone() }).collect()
     }
 
     pub(crate) fn gone(&mut self, peer: PeerId, now: Instant) {
@@ -130,20 +159,21 @@ impl TrackedNode {
             gone: None,
             state,
             usage: Usage::default(),
+            inventory: Inventory::default(),
             before: None,
             previous_epoch: None,
             delivered,
         }
     }
 
-    fn update(&mut self, state: State, now: Instant) {
+    fn update(&mut self, state: State, now: Instant) -> Option<Outcomes> {
         let same_epoch = state.epoch == self.state.epoch;
         // The `leaving` state may have the same timestamp as the state before it.
         let order = |state: &State| (state.uptime_ms, state.leaving);
         let late =
             if same_epoch { order(&state) <= order(&self.state) } else { self.previous_epoch == Some(state.epoch) };
         if late {
-            return;
+            return None;
         }
         let old = std::mem::replace(&mut self.state, state);
         if same_epoch {
@@ -153,6 +183,7 @@ impl TrackedNode {
             self.previous_epoch = Some(old.epoch);
             self.before = None;
             self.delivered.clear();
+            self.inventory = Inventory::default();
         }
         (self.heard, self.gone) = (now, None);
         self.delivered.push_back((self.state.uptime_ms, self.state.deliver.clone()));
@@ -160,6 +191,10 @@ impl TrackedNode {
         while self.delivered.len() > HISTORY || self.delivered.get(1).is_some_and(|(uptime_ms, _)| *uptime_ms <= from) {
             self.delivered.pop_front();
         }
+        same_epoch.then(|| Outcomes {
+            succeeded: self.state.totals.delivered.saturating_sub(old.totals.delivered),
+            failed: failed_deliveries(&self.state).saturating_sub(failed_deliveries(&old)),
+        })
     }
 
     /// The node's status, and how long it has been lost or silent while leaving.
@@ -244,22 +279,9 @@ impl TrackedNode {
     }
 }
 
-/// A quantile of a histogram over [`DELIVER_BOUNDS_US`], interpolated linearly within its bucket. The last bucket
-/// yields its lower bound. `None` if the histogram is empty.
-fn histogram_quantile(counts: &[u64], share: f64) -> Option<u64> {
-    let total = counts.iter().copied().fold(0, u64::saturating_add);
-    let rank = (share * total as f64).ceil().max(1.0);
-    let mut below = 0.0;
-    for (place, n) in counts.iter().enumerate().filter(|(_, n)| **n > 0) {
-        let low = place.checked_sub(1).and_then(|place| DELIVER_BOUNDS_US.get(place)).copied().unwrap_or(0);
-        let high = DELIVER_BOUNDS_US.get(place).copied().unwrap_or(low);
-        let n = *n as f64;
-        if below + n >= rank || place + 1 == counts.len() {
-            return Some(low + ((rank - below).min(n) / n * (high - low) as f64) as u64);
-        }
-        below += n;
-    }
-    None
+/// All drops except conflation, which a subscriber with policy `latest` asks for.
+fn failed_deliveries(state: &State) -> u64 {
+    state.dropped.iter().filter(|(reason, _)| reason != "conflated").fold(0, |sum, (_, n)| sum.saturating_add(*n))
 }
 
 fn usage(usage: Usage) -> frame::Usage {

@@ -7,7 +7,9 @@ use sinew_live::frame::{Frame, Node, NodeState, Service, Topic};
 use sinew_live::{Aggregate, Local};
 use sinew_wire::PeerId;
 use sinew_wire::call::Status;
-use sinew_wire::live::{Batch, DELIVER_BUCKETS, Event, Kind, LinkState, Outcome, State, Totals};
+use sinew_wire::live::{
+    Batch, Client, DELIVER_BUCKETS, Event, Inventory, Kind, LinkState, Outcome, State, Totals, Unheard,
+};
 
 fn peer(n: u8) -> PeerId {
     PeerId::from_public_key([n; 32])
@@ -325,4 +327,42 @@ fn nodes_are_listed_by_id() {
     (0..50).rev().for_each(|n| realm.state(n, state(1), 0));
     let nodes: Vec<Node> = realm.frame(1).nodes;
     assert!(nodes.len() == 50 && nodes.is_sorted_by(|a, b| a.node < b.node));
+}
+
+#[test]
+fn overall_success_counts_drops_and_failed_calls_within_the_window() {
+    let mut realm = Realm::new();
+    let report = |ms, delivered, full, conflated| State {
+        totals: Totals { delivered, ..Totals::default() },
+        dropped: vec![("queue_full".to_owned(), full), ("conflated".to_owned(), conflated)],
+        ..state(ms)
+    };
+    let mut events = batch(1, 0..2, 0);
+    events.events[1] = Event { kind: Kind::Call, outcome: Outcome::Failed(Status::TimedOut), ..event(1) };
+    realm.take(2, &events);
+    realm.state(2, report(1_000, 500, 7_000, 0), 0);
+    realm.state(2, report(1_500, 525, 7_074, 900), 500);
+    realm.state(2, report(1_500, 525, 7_074, 900), 600);
+    let windows = realm.frame(2_000).windows;
+    assert_eq!((windows.ten.success, windows.ten.overall_success), (Some(0.5), Some(0.25)));
+    assert_eq!(windows.one.overall_success, None);
+}
+
+#[test]
+fn inventories_are_merged_and_bounded_and_a_lost_node_keeps_only_its_name() {
+    let mut realm = Realm::new();
+    for n in 1..=3 {
+        realm.state(n, state(0), 0);
+        let clients = vec![Client { missed: n.into(), ..Client::default() }; 50];
+        let unheard = vec![Unheard { topic: format!("t{n}"), messages: n.into() }; 50];
+        realm.aggregate.set_inventory(peer(n), Inventory { clients, unheard });
+        realm.aggregate.set_name(peer(n), Some("host"));
+    }
+    let frame = realm.frame(0);
+    assert_eq!((frame.clients.len(), frame.unheard.len()), (100, 50));
+    assert_eq!((frame.clients[0].row.missed, &frame.unheard[0].node), (3, &peer(3).to_string()));
+    realm.aggregate.gone(peer(3), realm.start);
+    let frame = realm.frame(1);
+    assert_eq!((frame.clients[0].row.missed, &*frame.unheard[0].row.topic), (2, "t2"));
+    assert!(frame.nodes.iter().all(|node| node.name.as_deref() == Some("host")));
 }

@@ -11,6 +11,7 @@ use sinew_wire::ProviderHealth;
 use tokio::runtime::Handle;
 
 use crate::handles::Handles;
+use crate::live::collect_history;
 use crate::realm::Others;
 
 /// Maximum services in a response.
@@ -32,6 +33,7 @@ pub(crate) fn views(handles: &Arc<Handles>) -> Views {
         topics: view(topics),
         calls: view(calls),
         pool: view(pool),
+        history: view(|handles| Handle::current().block_on(collect_history(handles))),
         live: handles.viewers.clone(),
     }
 }

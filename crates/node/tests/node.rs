@@ -49,6 +49,10 @@ async fn a_started_node_is_ready_and_shows_itself() {
 
     let (_, body) = get(&node, "/api/v1/node").await;
     assert_eq!(body["node"], node.peer_id().to_string());
+    assert_eq!(body["name"], node.name());
+    let info = format!(r#"sinew_node_info{{name="{}",node="{}",realm="default"}} 1"#, node.name(), node.peer_id());
+    assert!(page(&node, "/metrics").await.1.contains(&info), "{info}");
+    assert_eq!(get(&node, "/api/v1/history").await.1["missing"], Value::Array(Vec::new()));
     assert_eq!(body["client"].as_array().map(Vec::len), Some(3));
     assert!(node.client_addresses().iter().all(|address| !address.to_string().ends_with(":0")));
     assert_eq!(get(&node, "/api/v1/clients").await.1, Value::Array(Vec::new()));

@@ -20,6 +20,7 @@ fn views() -> Views {
         services: Arc::new(|| json!({ "services": [] })),
         calls: Arc::new(|| json!({ "open": 0 })),
         pool: Arc::new(|| json!({ "links": 0 })),
+        history: Arc::new(|| json!({ "points": [] })),
         topics: Arc::new(|| panic!("this view is broken")),
         live: Viewers::new(2),
     }

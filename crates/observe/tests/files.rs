@@ -26,6 +26,7 @@ async fn health_is_told_when_the_process_has_used_up_its_open_files() {
         services: view(),
         calls: view(),
         topics: view(),
+        history: view(),
         pool: view(),
         live: Viewers::default(),
     };

@@ -3,16 +3,25 @@
 //! They are messages on reserved topics and go only to nodes with viewers: a [`Batch`] of [`Event`]s ten times a second
 //! on [`EVENTS_TOPIC`], a [`State`] twice a second on [`STATE_TOPIC`]. Decoding checks the size before allocating and
 //! then validates the contents, so every index in a decoded batch is in range.
+//!
+//! [`Inventory`] and [`History`] have topics outside `$live.>`, because older nodes count every unknown message there as
+//! forged.
 
+mod bounds;
+mod history;
+mod inventory;
 mod usage;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::history::{History, Step};
+pub use self::inventory::{Client, Inventory, Unheard};
 pub use self::usage::Usage;
 
+use self::bounds::{at_most, bounded, clean};
 use crate::call::Status;
 use crate::label::{check_name, check_region, check_text, check_topic};
-use crate::{DecodeError, Limit, MAX_TOPIC, PeerId, codec};
+use crate::{DecodeError, MAX_TOPIC, PeerId, codec};
 
 /// Where nodes publish their [`Batch`]es.
 pub const EVENTS_TOPIC: &str = "$live.events";
@@ -397,22 +406,4 @@ impl State {
             check_text("pattern", &slow.pattern, MAX_TOPIC)
         })
     }
-}
-
-/// Truncates a string and removes control characters, so that it passes the receiver's validation.
-fn clean(text: &mut String, longest: usize) {
-    let mut end = text.len().min(longest);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.truncate(end);
-    text.retain(|c| !c.is_control());
-}
-
-const fn bounded(bytes: &[u8], allowed: usize) -> Result<(), DecodeError> {
-    if bytes.len() > allowed { Err(DecodeError::too_large(Limit::FrameBytes, bytes.len(), allowed)) } else { Ok(()) }
-}
-
-const fn at_most(field: &'static str, actual: usize, allowed: usize) -> Result<(), DecodeError> {
-    if actual > allowed { Err(DecodeError::TooLong { field, actual, allowed }) } else { Ok(()) }
 }

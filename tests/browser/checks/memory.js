@@ -5,8 +5,8 @@ import assert from 'node:assert/strict';
 import { until } from '../browser.js';
 
 const SAMPLES = 20;
-/** Charts and events are filled by then: they span five minutes. */
-const FILLED_MS = 6 * 60_000;
+/** Charts and events are filled by then: they span 15 minutes. */
+const FILLED_MS = 16 * 60_000;
 const BYTES = 1 << 20;
 
 /** Bytes of the heap and numbers of elements after a collection, some twenty times; the last as much as the first. */

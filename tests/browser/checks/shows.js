@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-import { until } from '../browser.js';
+import { openPage, until } from '../browser.js';
 
 const rowsOf = (id) =>
   [...document.querySelectorAll(`#${id} tbody tr`)].map((tr) => [...tr.cells].map((td) => td.textContent));
@@ -95,8 +95,33 @@ export async function charts({ page }) {
       id,
     );
     const values = await page.$$eval(`#${id}-legend .value`, (all) => all.map((value) => value.textContent));
-    assert.equal(values.filter((value) => /^[<\d]/.test(value)).length, 3, `${id}: ${values}`);
+    assert.equal(values.filter((value) => /^[<\d]/.test(value)).length, id === 'latency' ? 3 : 4, `${id}: ${values}`);
   }
+}
+
+/** Node names, and the clients and unheard topics of other nodes. */
+export async function inventory({ page }) {
+  const listed = () => ['unheard', 'client-table'].every((id) => /host-2/.test(document.getElementById(id).textContent));
+  await until(page, 'the inventory of node 2', listed);
+  assert.equal(await page.textContent('#asked'), 'host-1');
+  const unheard = await page.evaluate(rowsOf, 'unheard');
+  assert.equal(unheard.find(([topic]) => topic === 'nobody.listens')[1], 'host-2');
+  const [client, address] = (await page.evaluate(rowsOf, 'client-table')).find((row) => row[3] === 'host-2');
+  assert.match(client, /sinew/);
+  assert.match(address, /127\.[\d.]+:\d+/);
+  return `${client} at ${address}`;
+}
+
+/** A new page on a node that never had a viewer charts the traffic from before it was opened. */
+export async function history({ browser, mesh }) {
+  const opened = Date.now() / 1000;
+  const { page } = await openPage(browser, `${mesh.page(3)}/`);
+  const hasPast = (before) => {
+    const [time, messages] = globalThis.uPlot?.sync('sinew').plots[0]?.data ?? [[]];
+    // Node 3 itself publishes only 40 messages a second.
+    return time.some((at, row) => at < before && messages[row] > 100);
+  };
+  await until(page, 'traffic of the whole realm, 15 s ago', hasPast, opened - 15).finally(() => page.close());
 }
 
 /** The window is chosen by pointer and by key. */
@@ -136,7 +161,7 @@ export async function sorting({ page }) {
 
 /** Names are text: nothing in the page came to be from one. */
 export async function hostile({ page, hostile }) {
-  for (const id of ['by-topic', 'event-table']) {
+  for (const id of ['by-topic', 'event-table', 'unheard']) {
     await until(
       page,
       `the hostile topic in ${id}`,

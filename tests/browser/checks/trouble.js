@@ -15,8 +15,9 @@ export async function slowSubscriber({ page, stalled }) {
     30_000,
   );
   const row = await page.$eval('#slow tbody tr', (tr) => [...tr.cells].map((td) => td.textContent));
-  stalled.kill('SIGCONT');
-  assert.match(row[2], /^eu-west …/);
+  const falls = () => Number.parseFloat(document.querySelector('#figures div:nth-child(4) dd').textContent) < 90;
+  await until(page, 'a success figure that counts the drops', falls).finally(() => stalled.kill('SIGCONT'));
+  assert.match(row[2], /^host-2$/);
   return `listed after ${(took / 1000).toFixed(1)} s as ${row.join(', ')}`;
 }
 
@@ -48,7 +49,7 @@ export async function killed({ page, mesh, ids }) {
       [...document.querySelectorAll('#alarms li[data-level=critical]')].some(
         (li) => li.textContent.includes(end) && li.textContent.includes('lost'),
       ),
-    ids[4].slice(-6),
+    'host-5',
   );
   assert.match(await page.textContent('#alarm-news'), /is lost/);
   assert.equal(await page.textContent('#figures div:nth-child(8) dd'), '4 of 5');

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { History, SPAN_S } from '../../../crates/observe/dashboard/js/history.js';
+import { History, ROWS, SPAN_S } from '../../../crates/observe/dashboard/js/history.js';
 
 const frame = (time_ms, rate = 1) => ({
   time_ms,
@@ -18,10 +18,10 @@ const columns = (history) => [
   ...Object.values(history.windows).flatMap(Object.values),
 ];
 
-test('an hour of frames is five minutes of rows, in columns of one length', () => {
+test('an hour of frames is 15 minutes of rows, in columns of one length', () => {
   const history = new History();
   for (let i = 0; i < 7200; i += 1) history.add(frame(i * 500, i));
-  assert.ok(history.time.length <= 640);
+  assert.ok(history.time.length <= ROWS);
   assert.ok(history.time.at(-1) - history.time[0] >= SPAN_S);
   assert.equal(new Set(columns(history).map((column) => column.length)).size, 1);
   assert.equal(history.windows[10].events.at(-1), 7199);
@@ -31,7 +31,7 @@ test('an hour of frames is five minutes of rows, in columns of one length', () =
 test("frames as fast as they may come don't grow it", () => {
   const history = new History();
   for (let i = 0; i < 5000; i += 1) history.add(frame(i * 10));
-  assert.ok(history.time.length <= 640);
+  assert.ok(history.time.length <= ROWS);
 });
 
 test('a pause is a gap, not a line', () => {
@@ -54,4 +54,14 @@ test('time only goes on', () => {
   assert.deepEqual(history.time, [5, 5.5, 6], 'a frame of the past is left out');
   history.add(frame(1000));
   assert.deepEqual(history.time, [1], 'a clock set back begins anew');
+});
+
+test('the recorded past fills the start and gaps, once, and never replaces frames', () => {
+  const history = new History();
+  for (const at of [20_000, 35_000]) history.add(frame(at));
+  const points = [10, 15, 20, 25, 30].map((s) => ({ time_ms: s * 1000, published: 3, calls: 1, delivered: 7 }));
+  for (let i = 0; i < 2; i += 1) history.backfill({ step_seconds: 5, points });
+  assert.deepEqual(history.time, [10, 15, 20, 25, 30, 35]);
+  assert.deepEqual(history.delivered, [7, 7, 2, 7, 7, 2]);
+  assert.equal(history.windows[60].messages[0], 4);
 });

@@ -13,6 +13,7 @@ use sinew_wire::live::{Batch, Event, Kind};
 use self::dimension::Dimension;
 pub use self::dimension::MAX_KEYS;
 use self::overall::Overall;
+pub(crate) use self::tally::Outcomes;
 use self::tally::{Hit, SIXTY, TEN};
 use crate::frame;
 
@@ -97,6 +98,12 @@ impl Windows {
             let row = *row.get_or_insert_with(|| self.providers.row(peer));
             self.providers.record(row, &hit);
         }
+    }
+
+    /// Counts deliveries and drops in the second of `now`.
+    pub(crate) fn add_deliveries(&mut self, deliveries: Outcomes, now: Instant) {
+        self.advance(now);
+        self.overall.add_outcomes(deliveries);
     }
 
     /// The sums over the last whole seconds before `now`.

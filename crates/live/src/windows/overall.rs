@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
 
-use super::tally::{Hit, SIXTY, Span, Sums, TEN, Tally};
-use crate::frame::Window;
+use super::tally::{Hit, Outcomes, SIXTY, Span, Sums, TEN, Tally};
+use crate::frame::{Kind, Window};
 use crate::sketch::{Packed, Sketch};
 
 /// Bits of the sketch of all latencies.
@@ -12,6 +12,7 @@ const BITS: u32 = 11;
 pub(crate) struct Overall {
     tally: Tally,
     span: Span,
+    outcomes: Outcomes,
     sketch: Sketch<BITS>,
     /// The last whole seconds, newest last: at most sixty.
     slots: VecDeque<Slot>,
@@ -25,22 +26,31 @@ pub(crate) struct Overall {
 struct Slot {
     tally: Tally,
     span: Span,
+    outcomes: Outcomes,
     latencies: Packed,
 }
 
 impl Overall {
     pub(crate) fn record(&mut self, hit: &Hit) {
         self.tally.count(hit);
+        if hit.kind == Kind::Call {
+            self.add_outcomes(Outcomes { succeeded: u64::from(!hit.failed), failed: u64::from(hit.failed) });
+        }
         if let Some(latency) = hit.latency_us {
             self.span.cover(latency);
             self.sketch.record(latency);
         }
     }
 
+    pub(crate) const fn add_outcomes(&mut self, outcomes: Outcomes) {
+        self.outcomes = self.outcomes.plus(outcomes);
+    }
+
     /// Ends the second.
     pub(crate) fn seal(&mut self) {
         let tally = std::mem::take(&mut self.tally);
-        let slot = Slot { tally, span: std::mem::take(&mut self.span), latencies: self.sketch.pack() };
+        let outcomes = std::mem::take(&mut self.outcomes);
+        let slot = Slot { tally, outcomes, span: std::mem::take(&mut self.span), latencies: self.sketch.pack() };
         self.sketch.clear();
         if let Some(expired) = self.slots.len().checked_sub(TEN).and_then(|place| self.slots.get(place)) {
             self.sums.ten.subtract(&expired.tally);
@@ -70,6 +80,8 @@ impl Overall {
         self.slots.iter().rev().take(secs).for_each(|slot| span.join(&slot.span));
         let quantiles = sketch.quantiles([0.5, 0.95, 0.99], span.least, span.most);
         let Tally { events, messages, calls, failed } = tally;
+        let success = Outcomes { succeeded: events - failed, failed }.success();
+        let outcomes = self.slots.iter().rev().take(secs).map(|slot| slot.outcomes).reduce(Outcomes::plus);
         Window {
             secs: covered,
             events,
@@ -77,7 +89,8 @@ impl Overall {
             publishes: events - calls,
             calls,
             failed,
-            success: (events > 0).then(|| (events - failed) as f64 / events as f64),
+            success,
+            overall_success: outcomes.and_then(Outcomes::success).or(success),
             rate: per_second(events, covered),
             message_rate: per_second(messages, covered),
             p50_us: quantiles.map(|[p50, _, _]| p50),

@@ -53,6 +53,27 @@ impl Tally {
     }
 }
 
+/// How many deliveries or calls succeeded and failed. Sums saturate, since other nodes supply the numbers.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Outcomes {
+    pub(crate) succeeded: u64,
+    pub(crate) failed: u64,
+}
+
+impl Outcomes {
+    pub(crate) const fn plus(self, other: Self) -> Self {
+        Self {
+            succeeded: self.succeeded.saturating_add(other.succeeded),
+            failed: self.failed.saturating_add(other.failed),
+        }
+    }
+
+    pub(crate) fn success(self) -> Option<f64> {
+        let total = self.succeeded as f64 + self.failed as f64;
+        (total > 0.0).then(|| self.succeeded as f64 / total)
+    }
+}
+
 /// Counts of the last ten and sixty seconds.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Sums {

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `report` | publishes this node's events and state while any node has viewers |
 //! | `state` | takes a snapshot of this node's state |
+//! | `history` | collects all nodes' last 15 minutes on request |
 //! | `view` | aggregates all nodes' reports into frames while this node has viewers |
 //!
 //! Reports are ordinary messages on reserved topics. A node with viewers subscribes to them, which is what makes the
 //! other nodes report. `docs/paths/observe.md` follows an event through the code.
 
+mod history;
 mod report;
 mod state;
 mod view;
@@ -22,6 +24,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+pub(crate) use self::history::collect_history;
 use self::report::ReportTask;
 use self::view::ViewTask;
 use crate::handles::Handles;

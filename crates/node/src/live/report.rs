@@ -1,12 +1,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_live::history::Recorder;
 use sinew_live::{Batcher, Routed};
 use sinew_observe::{Beats, Recorded};
 use sinew_pubsub::Announcer;
 use sinew_topic::Topic;
 use sinew_wire::PeerId;
-use sinew_wire::live::{Batch, EVENTS_TOPIC, STATE_TOPIC, State};
+use sinew_wire::live::{Batch, EVENTS_TOPIC, History, Inventory, STATE_TOPIC, State};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::debug;
@@ -19,12 +20,36 @@ const TICK: Duration = Duration::from_millis(100);
 /// Ticks between two state reports.
 const TICKS_PER_STATE: u32 = 5;
 
-/// The task that publishes this node's events and state.
+/// A report that is sent as soon as its topic has a subscriber, and then repeated at an interval.
+struct Schedule {
+    topic: Topic,
+    interval: Duration,
+    next: Instant,
+}
+
+impl Schedule {
+    fn new(topic: &str, interval: Duration) -> Self {
+        Self { topic: Topic::parse(topic).expect("a valid topic"), interval, next: Instant::now() }
+    }
+
+    /// The topic, if a report is to be sent now.
+    fn due(&mut self, handles: &Handles, now: Instant) -> Option<Topic> {
+        (now >= self.next && handles.pubsub.is_wanted(&self.topic)).then(|| {
+            self.next = now + self.interval;
+            self.topic.clone()
+        })
+    }
+}
+
+/// The task that records this node's history and publishes its reports.
 pub(super) struct ReportTask {
     handles: Arc<Handles>,
     announcer: Announcer,
     events: Topic,
     states: Topic,
+    inventory: Schedule,
+    history: Schedule,
+    recorder: Recorder,
     /// Maximum events per batch, so that a batch fits `limits.max_message_bytes`.
     max_events: usize,
     ticks: u32,
@@ -40,7 +65,19 @@ impl ReportTask {
         let room = announcer.max_payload().saturating_sub(Batch::empty_bytes(&handles.region));
         let max_events = (room / largest).max(1);
         let [events, states] = [EVENTS_TOPIC, STATE_TOPIC].map(|name| Topic::parse(name).expect("a valid topic"));
-        Self { handles, announcer, events, states, max_events, ticks: 0, leaving: false, announced }
+        Self {
+            handles,
+            announcer,
+            events,
+            states,
+            max_events,
+            inventory: Schedule::new(Inventory::TOPIC, Duration::from_secs(2)),
+            history: Schedule::new(History::TOPIC, Duration::from_millis(500)),
+            recorder: Recorder::default(),
+            ticks: 0,
+            leaving: false,
+            announced,
+        }
     }
 
     pub(super) async fn run(mut self, mut left: watch::Receiver<bool>, mut beats: Beats) {
@@ -63,8 +100,13 @@ impl ReportTask {
         }
     }
 
-    /// Publishes the reports that are due, if any node has viewers.
+    /// Records the history, and publishes the reports that are due and have a subscriber.
     async fn tick(&mut self) {
+        let (handles, now) = (&self.handles, Instant::now());
+        self.recorder.advance(now - handles.started, || (handles.totals(), handles.metrics.call_seconds.buckets()));
+        if let Some(topic) = self.history.due(handles, now) {
+            self.send(&topic, b"", &self.recorder.history().encode());
+        }
         let events = &self.handles.metrics.events;
         let (wanted, before) = (self.handles.pubsub.is_wanted(&self.events), events.wanted());
         if wanted != before {
@@ -79,46 +121,53 @@ impl ReportTask {
         if wanted && self.ticks == 0 {
             self.send_state().await;
         }
+        if let Some(topic) = self.inventory.due(&self.handles, now)
+            && let Some(inventory) = snapshot(&self.handles, Handles::inventory).await
+        {
+            self.send(&topic, b"", &inventory.encode());
+        }
         self.ticks = (self.ticks + 1) % TICKS_PER_STATE;
     }
 
     fn send_events(&mut self) {
         let taken = self.handles.metrics.events.take();
         let mut batcher = Batcher::new(self.handles.epoch, &self.handles.region, taken.dropped);
+        let topic = self.events.clone();
         let mut open = 0;
         for (seq, recorded) in taken.numbered() {
             let full = if open >= self.max_events { batcher.finish() } else { None };
             let before = batcher.push(seq, &routed(&recorded));
             open = if full.is_some() || before.is_some() { 1 } else { open + 1 };
-            full.into_iter().chain(before).for_each(|batch| self.send(true, b"", &batch.encode()));
+            full.into_iter().chain(before).for_each(|batch| self.send(&topic, b"", &batch.encode()));
         }
         if let Some(batch) = batcher.finish() {
-            self.send(true, b"", &batch.encode());
+            self.send(&topic, b"", &batch.encode());
         }
     }
 
     async fn send_state(&mut self) {
-        let (handles, leaving) = (self.handles.clone(), self.leaving);
-        // The snapshot visits every subscription.
-        match tokio::task::spawn_blocking(move || State { leaving, ..handles.state() }.encode()).await {
-            Ok(state) => {
-                let mut usage = self.handles.usage.now().encode();
-                if usage.len() > self.announcer.max_headers() {
-                    usage.clear();
-                }
-                self.send(false, &usage, &state);
-            }
-            Err(failed) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
-            Err(_the_runtime_ends) => {}
+        let Some(state) = snapshot(&self.handles, Handles::state).await else { return };
+        let mut usage = self.handles.usage.now().encode();
+        if usage.len() > self.announcer.max_headers() {
+            usage.clear();
         }
+        self.send(&self.states.clone(), &usage, &State { leaving: self.leaving, ..state }.encode());
     }
 
-    fn send(&mut self, events: bool, headers: &[u8], payload: &[u8]) {
-        let topic = if events { &self.events } else { &self.states };
+    fn send(&mut self, topic: &Topic, headers: &[u8], payload: &[u8]) {
         if let Err(refusal) = self.announcer.publish_with(topic, headers, payload, Instant::now()) {
             self.handles.metrics.live_lost.inc();
             debug!(%topic, %refusal, "a live view report was dropped");
         }
+    }
+}
+
+/// Runs `take` on a blocking thread. `None` if the runtime is shutting down.
+async fn snapshot<T: Send + 'static>(handles: &Arc<Handles>, take: fn(&Handles) -> T) -> Option<T> {
+    let handles = Arc::clone(handles);
+    match tokio::task::spawn_blocking(move || take(&handles)).await {
+        Err(failed) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
+        result => result.ok(),
     }
 }
 

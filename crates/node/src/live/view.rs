@@ -8,7 +8,7 @@ use sinew_live::{Aggregate, Local};
 use sinew_observe::{Beats, wall_clock_ms};
 use sinew_pubsub::{Heard, Tap};
 use sinew_topic::Pattern;
-use sinew_wire::live::{Batch, EVENTS_TOPIC, State, Usage};
+use sinew_wire::live::{Batch, EVENTS_TOPIC, Inventory, State, Usage};
 use sinew_wire::{Headers, PeerId};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -38,6 +38,7 @@ type ReadDepth = Box<dyn Fn() -> usize + Send>;
 /// State that exists only while there are viewers.
 struct ActiveView {
     tap: Tap,
+    inventories: Tap,
     aggregate: Aggregate,
     /// The nodes of the realm at the last frame.
     peers: HashSet<PeerId>,
@@ -82,6 +83,10 @@ impl ViewTask {
                     view.read_reports();
                     tokio::task::consume_budget().await;
                 }
+                () = view.inventories.ready() => {
+                    view.read_reports();
+                    tokio::task::consume_budget().await;
+                }
                 _ = frames.tick() => {
                     let viewers = *count.borrow();
                     if view.is_over(viewers, Instant::now()) {
@@ -118,9 +123,10 @@ impl ViewTask {
 impl ActiveView {
     fn open(handles: &Handles) -> Self {
         let now = Instant::now();
-        let tap = handles.pubsub.tap(Pattern::parse("$live.>").expect("a valid pattern"), INTAKE, now);
+        let tap = |pattern| handles.pubsub.tap(Pattern::parse(pattern).expect("a valid pattern"), INTAKE, now);
         Self {
-            tap,
+            tap: tap("$live.>"),
+            inventories: tap(Inventory::TOPIC),
             aggregate: Aggregate::new(handles.node, &handles.realm_name, now),
             peers: HashSet::new(),
             forged_before: handles.metrics.live_forged.get(),
@@ -131,9 +137,11 @@ impl ActiveView {
 
     fn read_reports(&mut self) {
         let now = Instant::now();
-        let Self { tap, aggregate, malformed, .. } = self;
+        let Self { tap, inventories, aggregate, malformed, .. } = self;
         // The tap's drop count is not needed: the aggregate detects losses from sequence numbers.
-        tap.take(now, |heard| *malformed += u64::from(take(aggregate, &heard, now).is_none()));
+        for tap in [tap, inventories] {
+            tap.take(now, |heard| *malformed += u64::from(take(aggregate, &heard, now).is_none()));
+        }
     }
 
     fn is_over(&mut self, viewers: usize, now: Instant) -> bool {
@@ -194,6 +202,8 @@ async fn first_viewer(count: &mut watch::Receiver<usize>) -> bool {
 fn take(aggregate: &mut Aggregate, heard: &Heard, now: Instant) -> Option<()> {
     if heard.topic.as_str() == EVENTS_TOPIC {
         aggregate.take(heard.from, &Batch::decode(&heard.payload).ok()?, now);
+    } else if heard.topic.as_str() == Inventory::TOPIC {
+        aggregate.set_inventory(heard.from, Inventory::decode(&heard.payload).ok()?);
     } else {
         aggregate.state(heard.from, State::decode(&heard.payload).ok()?, now);
         aggregate.usage(heard.from, Usage::from_headers(Headers::decode(&heard.headers).ok()?));

@@ -1,7 +1,8 @@
 // Derives alarms from frames and shows them, worst first.
 
 import { Keyed, byId, el, say } from './dom.js';
-import { bytes, count, percent, processors, share, short } from './format.js';
+import { bytes, count, percent, processors, share } from './format.js';
+import { nameOf } from './names.js';
 
 export const QUEUE_WARNING = 0.5;
 export const QUEUE_CRITICAL = 0.9;
@@ -47,7 +48,7 @@ export function watchAlarms() {
 const weight = ({ level, lost }) => (lost ? 0 : level === 'critical' ? 1 : 2);
 
 function ofNode(node, rising) {
-  const name = node.region ? `${node.region} ${short(node.node)}` : short(node.node);
+  const name = node.region ? `${nameOf(node.node)} (${node.region})` : nameOf(node.node);
   const key = (what) => `${node.node} ${what}`;
   if (node.state === 'lost') {
     return [{ key: key('lost'), level: 'critical', lost: true, text: `Node ${name} is lost` }];
@@ -94,7 +95,7 @@ function ofIntake(intake, rising) {
   const alarms = [];
   if (intake.depth >= INTAKE_WARNING) {
     const level = intake.depth >= INTAKE_CRITICAL ? 'critical' : 'warning';
-    const text = `This view lags: ${count(intake.depth)} wait in its intake queue`;
+    const text = `This view lags: ${count(intake.depth)} reports are queued`;
     alarms.push({ key: `intake ${level}`, level, text });
   }
   if (rising('intake dropped', intake.dropped ?? 0)) {
@@ -102,7 +103,7 @@ function ofIntake(intake, rising) {
     alarms.push({ key: 'intake dropped', level: 'warning', text });
   }
   if (rising('intake forged', intake.forged ?? 0)) {
-    const text = `Somebody who is no node of the realm sends events (${count(intake.forged)} refused)`;
+    const text = `Forged or malformed reports are arriving (${count(intake.forged)} refused)`;
     alarms.push({ key: 'intake forged', level: 'warning', text });
   }
   return alarms;

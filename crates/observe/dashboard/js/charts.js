@@ -9,7 +9,8 @@ import { SPAN_S } from './history.js';
 const SPANS = [
   [60, 15],
   [120, 30],
-  [SPAN_S, 60],
+  [300, 60],
+  [SPAN_S, 300],
 ];
 const clock = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', second: '2-digit' });
 
@@ -18,9 +19,10 @@ const THROUGHPUT = {
   format: rate,
   scale: { range: (_, __, max) => [0, Math.max(1, (max ?? 0) * 1.1)] },
   series: [
-    { label: 'Events', column: 'events' },
-    { label: 'Messages', column: 'messages', dash: [6, 3] },
+    { label: 'Messages', column: 'messages' },
+    { label: 'Events', column: 'events', dash: [6, 3] },
     { label: 'Delivered', column: 'delivered', dash: [2, 3] },
+    { label: 'Dropped', column: 'dropped', dash: [10, 3] },
   ],
 };
 
@@ -56,7 +58,7 @@ function makeChart(kind) {
   return {
     draw(history, secs) {
       const columns = history.windows[secs];
-      plot.setData([history.time, ...series.map((one) => columns[one.column] ?? history.delivered)]);
+      plot.setData([history.time, ...series.map((one) => columns[one.column] ?? history[one.column])]);
       if (plot.cursor.idx === null || plot.cursor.idx === undefined) showLatest(plot, legend, format);
     },
     restyle() {

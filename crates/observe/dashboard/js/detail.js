@@ -5,20 +5,21 @@ import { bytes, count, duration, latency, processors, rate, wholePercent } from 
 import { badge, stateOf } from './panels.js';
 
 const ROWS = [
-  ['Node', (node) => node.node],
+  ['Name', (node) => node.name ?? '–'],
+  ['Id', (node) => node.node],
   ['Region', (node) => node.region || '–'],
   ['Up for', (node) => duration(node.uptime_s)],
-  ['Last heard', (node) => `${count(node.heard_ms)} ms ago`],
+  ['Last report', (node) => `${count(node.heard_ms)} ms ago`],
   ['Clients', (node) => `${count(node.clients)}, ${count(node.subscriptions)} subscriptions`],
   ['Memory', (node) => beside(bytes, node.memory, node.usage?.memory_limit)],
   ['Processors', (node) => beside(processors, node.usage?.cpu, node.usage?.cpu_limit)],
   ['CPU wait', (node) => `${processors(node.usage?.cpu_wait)} threads without a processor`],
   ['Workers', (node) => workers(node.usage ?? {})],
-  ['Published', (node) => `${rate(node.rates?.published)}/s, ${count(node.totals?.published)} in all`],
-  ['Delivered', (node) => `${rate(node.rates?.delivered)}/s, ${count(node.totals?.delivered)} in all`],
-  ['Forwarded', (node) => `${rate(node.rates?.forwarded)}/s, ${count(node.totals?.forwarded)} in all`],
-  ['Calls', (node) => `${rate(node.rates?.calls)}/s, ${count(node.totals?.calls)} in all`],
-  ['Dropped', (node) => `${rate(node.rates?.dropped)}/s, ${count(node.totals?.dropped)} in all`],
+  ['Published', (node) => `${rate(node.rates?.published)}/s, ${count(node.totals?.published)} total`],
+  ['Delivered', (node) => `${rate(node.rates?.delivered)}/s, ${count(node.totals?.delivered)} total`],
+  ['Forwarded', (node) => `${rate(node.rates?.forwarded)}/s, ${count(node.totals?.forwarded)} total`],
+  ['Calls', (node) => `${rate(node.rates?.calls)}/s, ${count(node.totals?.calls)} total`],
+  ['Dropped', (node) => `${rate(node.rates?.dropped)}/s, ${count(node.totals?.dropped)} total`],
   [
     'Delivery',
     (node) => (node.deliver_us ? `p50 ${latency(node.deliver_us.p50)}, p99 ${latency(node.deliver_us.p99)}` : '–'),

@@ -1,14 +1,15 @@
 // The table of the newest 500 sampled events, with filter and pause.
 
 import { Keyed, byId, el, say, set } from './dom.js';
-import { count, latency, short, time } from './format.js';
+import { count, latency, time } from './format.js';
+import { nameOf } from './names.js';
 
 const KEPT = 500;
 const COLUMNS = [
   ['Time', (event) => time(event.time_ms)],
   ['Kind', (event) => event.kind, 'wide'],
   ['Name', (event) => event.name, 'name'],
-  ['From', (event) => `${event.region || ''} ${short(event.node)}`.trim(), 'wide'],
+  ['From', (event) => nameOf(event.node), 'wide'],
   ['To', (event) => target(event), 'wide'],
   ['Messages', (event) => count(event.messages), 'num wide'],
   ['Outcome', (event) => event.outcome, 'outcome'],
@@ -48,11 +49,12 @@ export function passes(event, { text, kind, outcome }) {
   if (!isOutcome(event.outcome, outcome)) return false;
   if (text === '') return true;
   const all = [event.name, event.node, event.region, event.provider, event.outcome, event.kind];
+  all.push(...[event.node, event.provider].filter(Boolean).map(nameOf));
   return all.some((field) => typeof field === 'string' && field.toLowerCase().includes(text));
 }
 
 function target(event) {
-  if (event.kind === 'call') return short(event.provider);
+  if (event.kind === 'call') return nameOf(event.provider);
   if (event.nodes > 0) return event.nodes === 1 ? '1 other node' : `${event.nodes} other nodes`;
   return event.outcome === 'unheard' ? 'nobody' : 'here';
 }

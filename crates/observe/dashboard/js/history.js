@@ -1,8 +1,8 @@
-// What the charts show: the last five minutes, in columns of a fixed length.
+// The data of the charts: the last 15 minutes, in columns of equal length.
 
-export const SPAN_S = 300;
-/** Frames of five minutes, and a gap now and then. */
-const ROWS = 640;
+export const SPAN_S = 900;
+/** Two frames a second, plus a margin for gap markers. */
+export const ROWS = 2 * SPAN_S + 40;
 /** Seconds without a frame after which a line is broken. */
 const GAP_S = 3;
 
@@ -15,39 +15,61 @@ const positive = (us) => (Number.isFinite(us) ? Math.max(us, 1) : null);
 export class History {
   time = [];
   delivered = [];
+  dropped = [];
   windows = Object.fromEntries(WINDOWS.map((secs) => [secs, { events: [], messages: [], p50: [], p95: [], p99: [] }]));
 
   get #columns() {
-    return [this.time, this.delivered, ...Object.values(this.windows).flatMap(Object.values)];
+    return [this.time, this.delivered, this.dropped, ...Object.values(this.windows).flatMap(Object.values)];
   }
 
   /** Adds a frame. Starts over if the clock was set back, since the time axis must increase. */
   add(frame) {
+    // A view that has just started has no complete second yet. Its zeros would look like an outage.
+    if (frame.windows?.[1]?.secs === 0) return;
     const at = frame.time_ms / 1000;
     const last = this.time.at(-1);
     if (last !== undefined && at <= last) {
       if (last - at < 1) return;
       for (const column of this.#columns) column.length = 0;
     } else if (last !== undefined && at - last > GAP_S) {
-      this.#row(last + 0.001, null, () => null);
+      this.#insert(this.time.length, last + 0.001, {}, () => null);
     }
-    let delivered = 0;
-    for (const node of frame.nodes ?? []) if (node.state !== 'lost') delivered += node.rates?.delivered ?? 0;
-    this.#row(at, delivered, (secs) => frame.windows?.[secs] ?? null);
+    const nodes = (frame.nodes ?? []).filter((node) => node.state !== 'lost');
+    const sum = (field) => nodes.reduce((total, node) => total + (node.rates?.[field] ?? 0), 0);
+    const rates = { delivered: sum('delivered'), dropped: sum('dropped') };
+    this.#insert(this.time.length, at, rates, (secs) => frame.windows?.[secs]);
     this.#forget(at - SPAN_S - 5);
   }
 
-  #row(at, delivered, windowOf) {
-    this.time.push(at);
-    this.delivered.push(delivered);
+  /** Adds the points of `/api/v1/history` wherever there is no data yet. */
+  backfill({ step_seconds: step, points }) {
+    for (const point of points) {
+      const at = point.time_ms / 1000;
+      if (this.time.some((time) => Math.abs(time - at) < 0.9 * step)) continue;
+      let index = this.time.findLastIndex((time) => time < at) + 1;
+      if (this.delivered[index - 1] === null && at - this.time[index - 1] < 2 * step) {
+        // The point continues a broken line: remove the gap marker.
+        index -= 1;
+        for (const column of this.#columns) column.splice(index, 1);
+      }
+      this.#insert(index, at, point, () => ({ ...point, message_rate: point.published + point.calls }));
+    }
+    this.#forget(this.time.at(-1) - SPAN_S - 5);
+  }
+
+  #insert(index, at, rates, windowOf) {
+    const put = (column, value) => column.splice(index, 0, value ?? null);
+    put(this.time, at);
+    put(this.delivered, rates.delivered);
+    put(this.dropped, rates.dropped);
     for (const secs of WINDOWS) {
       const columns = this.windows[secs];
       const from = windowOf(secs);
-      columns.events.push(from?.rate ?? null);
-      columns.messages.push(from?.message_rate ?? null);
-      columns.p50.push(positive(from?.p50_us));
-      columns.p95.push(positive(from?.p95_us));
-      columns.p99.push(positive(from?.p99_us));
+      put(columns.events, from?.rate);
+      put(columns.messages, from?.message_rate);
+      put(columns.p50, positive(from?.p50_us));
+      put(columns.p95, positive(from?.p95_us));
+      put(columns.p99, positive(from?.p99_us));
     }
   }
 

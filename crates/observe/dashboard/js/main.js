@@ -7,7 +7,8 @@ import { byId, say } from './dom.js';
 import { makeEvents } from './events.js';
 import { follow } from './feed.js';
 import { makeFigures } from './figures.js';
-import { count, short } from './format.js';
+import { count } from './format.js';
+import { nameOf, updateNames } from './names.js';
 import { History, WINDOWS } from './history.js';
 import { makeKeys } from './keys.js';
 import { makePanels } from './panels.js';
@@ -17,11 +18,11 @@ import { makeTopology } from './topology.js';
 const STATES = {
   connecting: 'Connecting',
   live: 'Live',
-  stale: 'Stale: no word from the node',
-  offline: 'Offline: trying again',
-  full: 'This node has as many viewers as it takes: trying again',
-  token: 'Not allowed: reload the page to give the token',
-  unseen: 'Resting: nobody looked',
+  stale: 'Stale: no data from the node',
+  offline: 'Offline: retrying',
+  full: 'Too many viewers on this node: retrying',
+  token: 'Not allowed: reload the page to enter the token',
+  unseen: 'Paused: the tab was hidden',
   version: 'The node is newer than this page: reload it',
 };
 
@@ -47,7 +48,7 @@ function draw() {
   if (!frame) return;
   const secs = document.querySelector('input[name=window]:checked').value;
   say(byId('realm'), frame.realm);
-  say(byId('asked'), short(frame.node));
+  say(byId('asked')(frame.node));
   byId('asked').title = frame.node;
   say(byId('viewers'), count(frame.viewers));
   figures(frame, secs);
@@ -69,6 +70,7 @@ function repaint() {
 
 function take(next) {
   frame = next;
+  updateNames(next.nodes ?? []);
   history.add(next);
   alarms = alarmsOf(next);
   events.add(next.sample ?? []);
@@ -79,6 +81,22 @@ function link(state) {
   byId('link').dataset.state = state;
   say(byId('link-text'), STATES[state]);
   document.body.classList.toggle('old', state !== 'live');
+  if (state === 'live') loadHistory();
+}
+
+/** Fills the charts for the time before the page was opened, or while it was disconnected. */
+async function loadHistory() {
+  let note = '';
+  try {
+    const past = await (await fetch('/api/v1/history')).json();
+    history.backfill(past);
+    const missing = past.missing.length;
+    if (missing > 0) note = `The history lacks ${missing === 1 ? nameOf(past.missing[0]) : `${missing} nodes`}.`;
+  } catch {
+    note = 'The history could not be loaded.';
+  }
+  say(byId('history-note'), note);
+  repaint();
 }
 
 function choose(secs) {

@@ -2,7 +2,8 @@
 
 import { queueLevel } from './alarms.js';
 import { byId, el, say, set } from './dom.js';
-import { bytes, count, duration, latency, processors, rate, share, short } from './format.js';
+import { bytes, count, duration, latency, processors, rate, share } from './format.js';
+import { nameOf } from './names.js';
 import { Table } from './tables.js';
 
 const text = (label, pick, more = {}) => ({
@@ -22,26 +23,19 @@ const number = (label, pick, format = count, more = {}) => ({
 });
 const node = (label, pick, more = {}) => ({
   label,
-  value: pick,
-  text: (row) => short(pick(row)),
+  value: (row) => nameOf(pick(row)),
+  text: (row) => nameOf(pick(row)),
   title: pick,
   ...more,
 });
 const wide = { wide: true };
 
 const of = (nodes, field) => nodes.flatMap((one) => (one[field] ?? []).map((row) => ({ ...row, of: one })));
-const whose = (one) => (one.region ? `${one.region} ${short(one.node)}` : short(one.node));
-const place = (label, more = {}) => ({
-  ...more,
-  label,
-  value: (row) => whose(row.of),
-  text: (row) => whose(row.of),
-  title: (row) => row.of.node,
-});
+const place = (label, more) => node(label, (row) => row.of.node, more);
 
 /** Creates all tables and returns `show(frame, window)`. */
 export function makePanels() {
-  const panels = [...traffic(), services(), listeners(), nodes(), slow(), queues(), drops()];
+  const panels = [...traffic(), services(), listeners(), unheard(), nodes(), clients(), slow(), queues(), drops()];
   return (frame, secs) => {
     const window = frame.windows?.[secs] ?? {};
     for (const [table, rows] of panels) table.update(rows(frame, window));
@@ -71,7 +65,7 @@ function traffic() {
       'Procedures by events',
       text('Procedure', key),
       'by_procedure',
-      'Nobody called in this window.',
+      'No calls in this window.',
     ),
     one(
       'by-provider',
@@ -116,9 +110,9 @@ function service(one, calls) {
   const row = { key: one.name, instances: one.instances, nodes: one.nodes, calls };
   if (one.instances === 0) return { ...row, state: 'no instance', mark: 'critical' };
   if (!calls || calls.events === 0) return { ...row, state: 'idle', mark: 'none' };
-  if (calls.failed === calls.events) return { ...row, state: 'fails', mark: 'critical' };
-  if (calls.failed > 0) return { ...row, state: 'fails at times', mark: 'warning' };
-  return { ...row, state: 'answers', mark: 'good' };
+  if (calls.failed === calls.events) return { ...row, state: 'failing', mark: 'critical' };
+  if (calls.failed > 0) return { ...row, state: 'some calls fail', mark: 'warning' };
+  return { ...row, state: 'ok', mark: 'good' };
 }
 
 function listeners() {
@@ -132,9 +126,34 @@ function listeners() {
     (frame.topics ?? []).map((row) => ({ ...row, key: row.topic, level: row.matched === 0 ? 'warning' : null }));
   return panel(
     'topics',
-    { name: 'Topics and who listens', columns, sort: 2, empty: 'Nothing was published through this node.' },
+    { name: 'Subscriptions by topic', columns, sort: 2, empty: 'Nothing was published through this node.' },
     rows,
   );
+}
+
+function unheard() {
+  const columns = [
+    text('Topic', (row) => row.topic),
+    node('Published on', (row) => row.node),
+    number('Messages', (row) => row.messages),
+  ];
+  const rows = (frame) => (frame.unheard ?? []).map((row) => ({ ...row, key: `${row.node} ${row.topic}` }));
+  return panel('unheard', { name: 'Unheard topics', columns, sort: 2, empty: 'Every topic has a subscriber.' }, rows);
+}
+
+function clients() {
+  const columns = [
+    text('Client', (row) => row.name || `#${row.session}`),
+    text('Address', (row) => row.remote),
+    text('Transport', (row) => row.transport, { wide: true, name: false }),
+    node('Node', (row) => row.node),
+    number('Connected', (row) => row.connected_s, duration, wide),
+    number('Subscriptions', (row) => row.subscriptions, count, wide),
+    number('Queued', (row) => row.queued, count, wide),
+    number('Missed', (row) => row.missed),
+  ];
+  const rows = (frame) => (frame.clients ?? []).map((row) => ({ ...row, key: `${row.node} ${row.session}` }));
+  return panel('client-table', { name: 'Clients', columns, sort: 7, empty: 'No clients.', limit: 100 }, rows);
 }
 
 function nodes() {
@@ -165,7 +184,7 @@ function nodes() {
   const rows = (frame) => (frame.nodes ?? []).map((row) => ({ ...row, key: row.node }));
   return panel(
     'node-table',
-    { name: 'Nodes', columns, sort: 1, descending: false, empty: 'No node was heard yet.', limit: 200 },
+    { name: 'Nodes', columns, sort: 1, descending: false, empty: 'No node has reported yet.', limit: 200 },
     rows,
   );
 }
@@ -209,13 +228,6 @@ function queues() {
   ];
   const rows = (frame) => {
     const all = of(frame.nodes ?? [], 'queues').filter((row) => row.of.state !== 'lost');
-    const intake = frame.intake ?? {};
-    all.push({
-      queue: 'live_intake',
-      depth: intake.depth,
-      capacity: intake.capacity,
-      of: { node: frame.node, region: '' },
-    });
     all.sort((a, b) => share(b.depth, b.capacity) - share(a.depth, a.capacity));
     return all.slice(0, 10).map((row) => ({ ...row, key: `${row.of.node} ${row.queue}` }));
   };

@@ -1,11 +1,12 @@
 // The drawing of the mesh. Nodes are coloured (and marked) by their state, edges carry moving dots where messages go.
 
 import { Keyed, byId, say, set, svg } from './dom.js';
-import { latency, rate, short } from './format.js';
+import { latency, rate } from './format.js';
+import { abbreviate, nameOf } from './names.js';
 import { NAMED, curve, inOrder, pairs, radius, ring } from './layout.js';
 import { stateOf } from './panels.js';
 
-const HINT = 'Dots go with the messages. A ring marks the node asked. Point at a node or a link for more.';
+const HINT = 'Dots show message flow. The ringed node serves this page. Point at a node or link for details.';
 /** Maximum animated flows in a small and in a large mesh. Every link also gets a plain line. */
 const FLOWS = { few: 120, many: 40 };
 /** In a mesh larger than this, selecting a node hides the flows of all other nodes. */
@@ -126,8 +127,8 @@ function makeHit(pair) {
     hit.classList.add('on');
     say(
       byId('edge-note'),
-      `${short(pair.a)} ⇄ ${short(pair.b)}, ${pair.path ?? 'unknown path'}, ${latency(pair.rtt_us)}: ` +
-        `${rate(pair.ab)}/s there, ${rate(pair.ba)}/s back`,
+      `${nameOf(pair.a)} ⇄ ${nameOf(pair.b)}, ${pair.path ?? 'unknown path'}, ${latency(pair.rtt_us)}: ` +
+        `${rate(pair.ab)}/s out, ${rate(pair.ba)}/s back`,
     );
   });
   hit.addEventListener('pointerleave', () => {
@@ -170,14 +171,14 @@ function updateNode(group, node, view) {
   set(group, 'data-node', node.node);
   set(group, 'data-mark', state.mark);
   set(group, 'data-state', node.state);
-  set(group, 'aria-label', `${node.region || ''} ${short(node.node)}: ${state.text}`.trim());
+  set(group, 'aria-label', `${node.region || ''} ${nameOf(node.node)}: ${state.text}`.trim());
   set(group, 'aria-pressed', view.chosen === node.node);
   set(group, 'tabindex', view.tab === node.node ? 0 : -1);
   group.classList.toggle('asked', node.node === view.frame.node);
   say(mark, size < 9 ? '' : MARKS[state.mark]);
   const named = view.order.length <= NAMED;
   say(region, named ? node.region || '' : '');
-  say(name, named ? short(node.node) : '');
+  say(name, named ? abbreviate(nameOf(node.node), 12) : '');
   placeNames(place, size, region, name, node.region ? 0 : -7);
 }
 

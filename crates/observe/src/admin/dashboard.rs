@@ -64,6 +64,7 @@ static FILES: &[File] = &files![
     SCRIPT "js/keys.js",
     SCRIPT "js/layout.js",
     SCRIPT "js/main.js",
+    SCRIPT "js/names.js",
     SCRIPT "js/panels.js",
     SCRIPT "js/tables.js",
     SCRIPT "js/theme.js",

@@ -36,7 +36,7 @@ use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
 
 /// The known paths, listed in the 404 response.
-const PATHS: [&str; 13] = [
+const PATHS: [&str; 14] = [
     "/",
     "/livez",
     "/readyz",
@@ -48,6 +48,7 @@ const PATHS: [&str; 13] = [
     "/api/v1/calls",
     "/api/v1/topics",
     "/api/v1/pool",
+    "/api/v1/history",
     "/api/v1/live",
     "/api/v1/drain",
 ];
@@ -72,6 +73,8 @@ pub struct Views {
     pub topics: View,
     /// Links to other nodes.
     pub pool: View,
+    /// The realm's traffic over the last 15 minutes.
+    pub history: View,
     /// The viewers of the live view.
     pub live: Viewers,
 }
@@ -167,6 +170,7 @@ fn routes(sources: Arc<Sources>) -> Router {
         .route("/api/v1/calls", view(&sources.views.calls))
         .route("/api/v1/pool", view(&sources.views.pool))
         .route("/api/v1/clients", view(&sources.views.clients))
+        .route("/api/v1/history", view(&sources.views.history))
         .route("/api/v1/live", get(live))
         .route("/api/v1/drain", post(drain))
         .route("/api/v1/topics", view(&sources.views.topics))

@@ -128,7 +128,7 @@ pub(super) fn figures(seen: &Seen, span: Span) -> String {
         count(clients as f64),
         count(window.message_rate),
         count(window.rate),
-        percent(window.success),
+        percent(window.overall_success.or(window.success)),
         latency(window.p50_us),
         latency(window.p95_us),
         latency(window.p99_us),

@@ -14,6 +14,7 @@ pub(super) fn frame() -> Frame {
         calls: 234,
         failed: 3,
         success: Some(0.9975),
+        overall_success: None,
         rate: 123.4,
         message_rate: 567.8,
         p50_us: Some(90),
@@ -32,6 +33,8 @@ pub(super) fn frame() -> Frame {
         node: "12D3KooWnode-one".to_owned(),
         realm: "default".to_owned(),
         viewers: 1,
+        clients: Vec::new(),
+        unheard: Vec::new(),
         intake: Intake { events: 99, dropped: 2, depth: 1, capacity: 64, ..Intake::default() },
         windows: Windows { one: window.clone(), ten: window.clone(), sixty: window },
         nodes: vec![

@@ -1,0 +1,41 @@
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use sinew_live::MAX_NODES;
+use sinew_live::history::RealmHistory;
+use sinew_observe::wall_clock_ms;
+use sinew_topic::Pattern;
+use sinew_wire::live::History;
+use tokio::time::timeout;
+
+use crate::handles::Handles;
+
+/// How long to wait for the other nodes. Those of older releases never answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The response of `/api/v1/history`. Subscribing to the history topic makes every node publish its history.
+pub(crate) async fn collect_history(handles: &Handles) -> Value {
+    let peers = handles.realm.others.iter().flat_map(|others| others.mesh.peers());
+    let mut missing: HashSet<_> = peers.map(|peer| peer.info.peer).chain([handles.node]).collect();
+    let (mut sum, wall_ms) = (RealmHistory::default(), wall_clock_ms());
+    let pattern = Pattern::parse(History::TOPIC).expect("a valid pattern");
+    let mut tap = handles.pubsub.tap(pattern, MAX_NODES, Instant::now());
+    let collect = async {
+        while !missing.is_empty() {
+            tap.ready().await;
+            tap.take(Instant::now(), |report| {
+                if let Ok(history) = History::decode(&report.payload)
+                    && missing.remove(&report.from)
+                {
+                    sum.add(&history);
+                }
+            });
+            // Lets the timeout fire even if reports never stop.
+            tokio::task::yield_now().await;
+        }
+    };
+    let _timed_out = timeout(TIMEOUT, collect).await;
+    let missing: Vec<_> = missing.iter().map(ToString::to_string).collect();
+    json!({ "step_seconds": History::STEP_SECS, "points": sum.points(wall_ms), "missing": missing })
+}
