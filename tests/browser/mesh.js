@@ -1,4 +1,4 @@
-// A mesh of real nodes, each a process with a place of its own, and the clients that make its traffic.
+// A mesh of node processes, each with its own address and directory, and their clients.
 
 import { spawn } from 'node:child_process';
 import { mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
@@ -7,7 +7,7 @@ import { join } from 'node:path';
 
 const START_MS = 20_000;
 
-/** Processes that end with this one, in a directory that goes with them. */
+/** Child processes and their temporary directory. */
 export class Mesh {
   constructor(sinew) {
     this.sinew = sinew;
@@ -74,7 +74,7 @@ export class Mesh {
     return (await this.#says(child, /admin on (http:[^\s,]+)/))[1];
   }
 
-  /** Starts a client program at node `i`. Its output is kept only where `ready` tells what it says when it is there. */
+  /** Starts a client of node `i`. With `ready`, keeps its output and waits for that pattern. */
   async client(i, name, args, ready) {
     const child = this.#run(name, [...args, '--server', this.server(i)], ready);
     if (ready) await this.#says(child, ready);
@@ -94,7 +94,7 @@ export class Mesh {
     rmSync(this.directory, { recursive: true, force: true });
   }
 
-  /** What the processes said last, for whoever looks for the cause of a failure. */
+  /** The end of each node's log, for diagnosing a failure. */
   lastWords() {
     return [...this.nodes.keys()].map((i) => `--- node ${i}\n${this.#read(`node-${i}`).slice(-800)}`).join('\n');
   }
@@ -102,7 +102,7 @@ export class Mesh {
   #run(name, args, kept = name.startsWith('node')) {
     const out = kept ? openSync(join(this.directory, name), 'w') : 'ignore';
     const child = spawn(this.sinew, args, {
-      // What subscribers print is more than a slow disk takes; what they say is on stderr.
+      // A subscriber's stdout would overwhelm a slow disk; its status lines are on stderr.
       stdio: ['ignore', args[0] === 'sub' ? 'ignore' : out, out],
       env: { ...process.env, RUST_BACKTRACE: '0' },
     });

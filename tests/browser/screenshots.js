@@ -9,7 +9,7 @@ const LOOKS = [
   { name: 'dark', viewport: DESK, colorScheme: 'dark' },
   { name: 'phone', viewport: { width: 390, height: 844 }, colorScheme: 'light' },
 ];
-/** Until the charts have something to show; and until the page is drawn anew. */
+/** Time for the charts to fill, and for a redraw. */
 const SETTLE_MS = 55_000;
 const REDRAW_MS = 2000;
 

@@ -2,7 +2,7 @@
 
 const FOREVER = '100000000';
 
-/** Starts the clients; gives the subscriber that is to be stopped. */
+/** Starts the clients and returns the subscriber that a check will suspend. */
 export async function traffic(mesh, hostile) {
   const ready = /ready|serv/i;
   await mesh.client(2, 'sub-sensors', ['sub', 'sensors.>', '--settle', '--json'], ready);
@@ -28,7 +28,7 @@ export async function traffic(mesh, hostile) {
   await publish(1, 'sensors.roof.wind', 40, '--level', 'acked');
   await publish(3, 'sensors.garden.rain', 25);
   await publish(4, 'orders.created', 60);
-  // Back to where those of the orders come from, so that there is a link with traffic both ways.
+  // Flows against the orders, so that one link has traffic in both directions.
   await publish(3, 'sensors.kitchen.light', 15);
   await publish(5, 'orders.paid', 20, '--level', 'acked');
   await publish(2, 'nobody.listens', 10);
@@ -39,7 +39,7 @@ export async function traffic(mesh, hostile) {
   return { stalled };
 }
 
-/** Calls of a procedure that nobody provides; the program ends with each. */
+/** Calls a procedure without a provider, restarting the command each time it exits. */
 async function failing(mesh) {
   const child = await mesh.client(3, 'call-nobody', ['call', 'nobody.provides', '--deadline', '300ms']);
   child.once('exit', () => {

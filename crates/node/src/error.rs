@@ -27,7 +27,7 @@ pub enum StartError {
     Trace {
         /// The collector's URL.
         url: String,
-        /// Why.
+        /// The cause.
         problem: String,
     },
     /// The admin server can't be opened.
@@ -35,7 +35,7 @@ pub enum StartError {
     Admin {
         /// The configured address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         r#source: io::Error,
     },
 }

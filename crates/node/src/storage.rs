@@ -21,7 +21,7 @@ pub enum StorageError {
     Directory {
         /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         r#source: io::Error,
     },
     /// Another node uses the data directory.
@@ -35,7 +35,7 @@ pub enum StorageError {
     AdminToken {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         r#source: io::Error,
     },
     /// The identity can't be read or made.

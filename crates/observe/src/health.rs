@@ -273,7 +273,7 @@ pub struct Report {
 pub struct Failing {
     /// Its name.
     pub check: Cow<'static, str>,
-    /// Why.
+    /// The cause.
     pub reason: Cow<'static, str>,
     /// For how long.
     pub for_seconds: f64,

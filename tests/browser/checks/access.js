@@ -1,4 +1,4 @@
-// For everybody: keyboard, contrast, narrow screens, little motion.
+// Accessibility: keyboard, contrast, narrow screens, reduced motion.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -9,7 +9,7 @@ const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 const WCAG = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa'];
 const CONTRAST = ['color-contrast'];
 
-/** What Tab reaches, and that each of it shows that it has the focus. */
+/** Tab reaches every control, and the focus is visible. */
 export async function keyboard({ page }) {
   await page.reload({ waitUntil: 'domcontentloaded' });
   await page.waitForFunction(() => document.querySelectorAll('#by-topic tbody tr').length > 0);
@@ -31,7 +31,7 @@ export async function keyboard({ page }) {
   assert.equal(reached.filter((name) => String(name).startsWith('node')).length, 1, 'the mesh is one stop');
 }
 
-/** In the page: notes what gets the focus, and whether that is to be seen. */
+/** Runs in the page: records each focused element and whether its focus is visible. */
 function noteFocus() {
   globalThis.focused = [];
   const isVisible = (at) => {

@@ -9,7 +9,7 @@ const SAMPLES = 20;
 const FILLED_MS = 16 * 60_000;
 const BYTES = 1 << 20;
 
-/** Bytes of the heap and numbers of elements after a collection, some twenty times; the last as much as the first. */
+/** Samples heap size and element count after garbage collection, and checks that neither grows. */
 export async function flat({ page, context }) {
   const all = Number(process.env.BROWSER_MINUTES ?? 1 / 3) * 60_000;
   const session = await context.newCDPSession(page);
@@ -30,7 +30,7 @@ export async function flat({ page, context }) {
     `${mib(median(samples.slice(0, quarter), 'heap'))} to ${mib(median(samples.slice(-quarter), 'heap'))} ` +
     `of heap, ${samples[0].nodes} to ${samples.at(-1).nodes} nodes in ${(all / 60_000).toFixed(1)} min`;
   assert.ok(grown('heap') < BYTES, words);
-  // A frame that comes before the count has made up to 850; one that kept its own would make 34,000 in 20 s.
+  // A frame drawn just before a sample adds up to 850 nodes; a leak would add 34,000 in 20 s.
   assert.ok(grown('nodes') < 3000, words);
   assert.ok(grown('listeners') < 50, words);
   return words;

@@ -1,4 +1,4 @@
-// What the page must not have done, all the while.
+// Checks on the console output and requests of the whole run.
 
 import assert from 'node:assert/strict';
 
@@ -7,7 +7,7 @@ export async function console({ console: said }) {
   assert.deepEqual(said, []);
 }
 
-/** Not one request to anybody but the node asked. */
+/** Every request goes to the node that serves the page. */
 export async function requests({ requests: asked, origin }) {
   assert.ok(asked.length > 10);
   assert.ok(asked.some((url) => url.endsWith('/api/v1/live')));

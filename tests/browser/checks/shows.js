@@ -1,4 +1,4 @@
-// What the page shows of a mesh that is well.
+// Checks on a healthy mesh.
 
 import assert from 'node:assert/strict';
 
@@ -159,7 +159,7 @@ export async function sorting({ page }) {
   await page.locator('#by-topic thead th:nth-child(2) button').click();
 }
 
-/** Names are text: nothing in the page came to be from one. */
+/** Names that contain HTML create no elements. */
 export async function hostile({ page, hostile }) {
   for (const id of ['by-topic', 'event-table', 'unheard']) {
     await until(

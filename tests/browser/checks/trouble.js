@@ -1,4 +1,4 @@
-// What the page shows of a mesh that is not well.
+// Checks on a mesh with failures.
 
 import assert from 'node:assert/strict';
 
@@ -21,7 +21,7 @@ export async function slowSubscriber({ page, stalled }) {
   return `listed after ${(took / 1000).toFixed(1)} s as ${row.join(', ')}`;
 }
 
-/** One that goes on is listed no more, ten seconds after it missed the last. */
+/** A resumed subscriber leaves the list ten seconds after its last missed message. */
 export async function recovered({ page }) {
   const none = () => document.querySelectorAll('#slow tbody tr').length === 0;
   await until(page, 'no slow subscriber any more', none, null, 30_000);
@@ -56,7 +56,7 @@ export async function killed({ page, mesh, ids }) {
   return `red after ${(took / 1000).toFixed(1)} s`;
 }
 
-/** A node that was told to end says that it leaves, and is gone. */
+/** A draining node is shown as leaving, then removed. */
 export async function leaving({ page, mesh, ids }) {
   mesh.signal(4, 'SIGTERM');
   const said = until(
@@ -82,7 +82,7 @@ export async function leaving({ page, mesh, ids }) {
   return `gone ${((performance.now() - begin) / 1000).toFixed(1)} s after it said so`;
 }
 
-/** The node asked does not answer, then it is no more: the page says so each time, and dims what it shows. */
+/** The serving node stalls and then dies: the page reports both and dims its data. */
 export async function offline({ page, mesh }) {
   mesh.signal(1, 'SIGSTOP');
   await until(page, 'stale', () => document.querySelector('#link').dataset.state === 'stale', null, 8000);
@@ -93,7 +93,7 @@ export async function offline({ page, mesh }) {
   assert.ok(await page.evaluate(() => document.body.classList.contains('old')));
 }
 
-/** ... and goes on by itself when the node is back. */
+/** The page reconnects when the node is back. */
 export async function backAgain({ page, mesh }) {
   await mesh.start(1, 'eu-west');
   await until(page, 'live again', () => document.querySelector('#link').dataset.state === 'live', null, 20_000);

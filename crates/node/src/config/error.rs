@@ -37,7 +37,7 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         r#source: std::io::Error,
     },
     /// The file is not TOML.
