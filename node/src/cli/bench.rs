@@ -1,5 +1,6 @@
 //! Flags of `bench`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -52,6 +53,9 @@ pub(crate) struct BenchPublish {
     /// What success means
     #[arg(long, default_value = "fire")]
     pub(crate) level: Level,
+    /// Run a node with this configuration file inside the process, and use it in place of --server
+    #[arg(long, value_name = "FILE")]
+    pub(crate) embed: Option<PathBuf>,
 }
 
 const BENCH_SUB_HELP: &str = "\
@@ -78,6 +82,9 @@ pub(crate) struct BenchSubscribe {
     /// What the node does when a subscriber reads too slowly
     #[arg(long, default_value = "block")]
     pub(crate) policy: Policy,
+    /// Run a node with this configuration file inside the process, and use it in place of --server
+    #[arg(long, value_name = "FILE")]
+    pub(crate) embed: Option<PathBuf>,
 }
 
 const BENCH_CALL_HELP: &str = "\

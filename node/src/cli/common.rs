@@ -16,7 +16,7 @@ pub(crate) struct Common {
     /// Node to connect to: quic://host:port, tls://host:port or unix:///path; several, comma separated, are tried in turn
     /// [default: quic://127.0.0.1:4400]
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = parse_server)]
-    server: Vec<Address>,
+    pub(crate) server: Vec<Address>,
     /// Realm to join or to serve [default: default]
     #[arg(long, global = true)]
     pub(crate) realm: Option<String>,

@@ -26,6 +26,7 @@ mod up;
 
 use clap::ArgMatches;
 
+use self::bench::embedded::with_node;
 use crate::cli::{Bench, Cli, Command};
 use crate::exit::Code;
 use crate::logging;
@@ -51,8 +52,14 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Serve(serve) => block_on(serve::run(serve, common, output)),
         Command::Bench(Bench::Call(call)) => block_on(bench::call::run(&call, &common, output)),
         Command::Bench(Bench::Serve(serve)) => block_on(bench::serve::run(&serve, &common, output)),
-        Command::Bench(Bench::Pub(publish)) => block_on(bench::publish::run(&publish, &common, output)),
-        Command::Bench(Bench::Sub(subscribe)) => block_on(bench::subscribe::run(&subscribe, &common, output)),
+        Command::Bench(Bench::Pub(publish)) => block_on(with_node(publish.embed.as_deref(), common, async |common| {
+            bench::publish::run(&publish, common, output).await
+        })),
+        Command::Bench(Bench::Sub(subscribe)) => {
+            block_on(with_node(subscribe.embed.as_deref(), common, async |common| {
+                bench::subscribe::run(&subscribe, common, output).await
+            }))
+        }
         Command::Healthcheck(check) => block_on(healthcheck::run(check, common, output)),
         Command::Check(check) => block_on(check::run(check, common, output)),
         Command::Drain(drain) => block_on(drain::run(drain, common, output)),

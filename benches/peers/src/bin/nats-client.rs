@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use clap::{Parser, Subcommand};
 use futures::StreamExt;
 use futures::stream::{self, select_all};
-use sinew_peers::{
+use sinew_peer_drivers::{
     CallOptions, CallTally, Pace, PublishOptions, Receipts, SILENCE, ServeOptions, SubscribeOptions, now_ns,
     print_ready, print_sent, write_stamp,
 };

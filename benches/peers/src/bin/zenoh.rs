@@ -11,7 +11,7 @@ use clap::{Args, Parser, Subcommand};
 use futures::StreamExt;
 use futures::stream;
 use parking_lot::Mutex;
-use sinew_peers::{
+use sinew_peer_drivers::{
     CallOptions, CallTally, Pace, PublishOptions, Receipts, ServeOptions, SubscribeOptions, now_ns, print_ready,
     print_sent, write_stamp,
 };

@@ -2,6 +2,7 @@
 
 mod arrivals;
 pub(super) mod call;
+pub(super) mod embedded;
 mod pace;
 mod payload;
 pub(super) mod publish;

@@ -7,6 +7,7 @@ use serde::Serialize;
 use sinew_client::{Client, PublishError, Publisher, Report};
 use tokio::task::coop::{Unconstrained, unconstrained};
 
+use super::embedded::wait_for_subscriber;
 use super::pace::Schedule;
 use super::payload::{self, now_ns};
 use super::report::{grouped, rates, round};
@@ -31,6 +32,9 @@ pub(crate) async fn run(bench: &BenchPublish, common: &Common, output: Output) -
     check_deadline(bench.level, common)?;
     let clients = super::connections(common, bench.publishers, "sinew bench pub").await?;
     let publishers = clients.iter().map(|client| client.publisher(&bench.topic)).collect::<Result<Vec<_>, _>>()?;
+    if bench.embed.is_some() {
+        wait_for_subscriber(&publishers[0], common.timeout()).await?;
+    }
     let bar = output.shows_progress().then(|| ProgressBar::new(bench.count));
     let load = Load { bench, timeout: common.timeout(), bar: bar.as_ref() };
 

@@ -7,7 +7,7 @@ mod subscribe;
 mod wire;
 
 use clap::{Parser, Subcommand};
-use sinew_peers::{PublishOptions, SubscribeOptions};
+use sinew_peer_drivers::{PublishOptions, SubscribeOptions};
 
 #[derive(Debug, Parser)]
 #[command(about = "the workload of `sinew bench` on NATS, raw protocol")]

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::thread;
 
 use anyhow::anyhow;
-use sinew_peers::{Pace, PublishOptions, now_ns, print_sent, write_stamp};
+use sinew_peer_drivers::{Pace, PublishOptions, now_ns, print_sent, write_stamp};
 
 use crate::wire;
 

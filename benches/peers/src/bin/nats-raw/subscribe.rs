@@ -3,7 +3,7 @@ use std::io::{ErrorKind, Read, Write};
 use anyhow::{bail, ensure};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
-use sinew_peers::{Receipts, SILENCE, SubscribeOptions, now_ns, print_ready};
+use sinew_peer_drivers::{Receipts, SILENCE, SubscribeOptions, now_ns, print_ready};
 
 use crate::wire::{self, Op};
 
