@@ -1,8 +1,8 @@
 """Two builds of Sinew in turn: is the new one slower than the old one?
 
-Each pair is a run of either build in fresh processes, one right after the other, and the one that begins alternates: what the
-machine's mood does to both cancels out in their ratio. In the rows on one core both builds run at once and the scheduler gives them
-turns of milliseconds, which cancels far more: these resolve a few percent, also on a busy machine.
+A pair is one run of each build in fresh processes, back to back and in alternating order, so that drift in the machine's speed
+cancels out in their ratio. In the one-core rows both builds run at once and the scheduler alternates them every few
+milliseconds. That cancels more noise: these rows resolve a few percent even on a busy machine.
 """
 
 import dataclasses
@@ -17,13 +17,13 @@ from .process import Failed, allow_many_files, foreign_secs, say
 from .report import number
 from .sinew import Sinew
 
-# How long a run takes, and how many deliveries tell what takes so long.
+# The target duration of a run, and the number of deliveries in the run that calibrates it.
 SECS, TRIAL = 1.5, 100_000
 # A pair is repeated when the host took more than this share of the cores' time from one of its runs ...
 STOLEN = 0.01
-# ... but no more than half of a row's pairs are, lest it never end: then those that lost least are taken.
+# ... but at most half of a row's pairs are repeated. After that, the least disturbed pairs are used.
 REPEATED = 0.5
-# From this share of the cores on, other programs on the machine are worth a warning.
+# Warn if other programs use at least this share of the cores.
 FOREIGN = 0.1
 
 
@@ -58,7 +58,7 @@ class Row:
 
 
 class Builds:
-    """The two programs, and whose `bench sub` and `bench pub` load each of them."""
+    """The two binaries, and the choice of client binary for each."""
 
     def __init__(self, old, new, clients):
         self.programs = {"old": old, "new": new}
@@ -81,7 +81,7 @@ class Builds:
         """The pairs of a row that the host disturbed least."""
         if row.one_core:
             return [self.on_one_core(("old", "new") if n % 2 else ("new", "old"), row) for n in range(wanted)]
-        # The first pair brings the programs into memory and says how long a message takes; it is not one of them.
+        # The first pair warms the caches and calibrates the message count. It is not counted.
         count = TRIAL // row.load.subscribers
         pair, done, calm = self.pair(("old", "new"), row, count), [], 0
         while calm < wanted and len(done) < wanted * (1 + REPEATED):

@@ -1,4 +1,4 @@
-"""One publisher, some subscribers: what a system makes of it."""
+"""Measures a system with one publisher and some subscribers."""
 
 import dataclasses
 
@@ -22,7 +22,7 @@ class Load:
 
 
 def measure(system, load):
-    """What the subscriber printed, and what the servers used. Publisher, subscribers and servers are processes of their own."""
+    """Returns the subscriber's result and the servers' resource use. Publisher, subscribers and servers are separate processes."""
     with Run() as run:
         servers = system.start(run)
         common = [system.topic, "--count", load.count]

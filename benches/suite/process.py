@@ -1,4 +1,4 @@
-"""Processes that are measured, and what the host says of them."""
+"""Starts processes and reads their resource use."""
 
 import contextlib
 import json
@@ -15,10 +15,12 @@ import tempfile
 import time
 
 READY_SECS = 15
+# A saved default context would change the realm or identity of the clients.
+os.environ["SINEW_CONTEXT"] = "none"
 
 
 class Failed(Exception):
-    """One run came to nothing; the text says why."""
+    """A run failed; the text says why."""
 
 
 def say(text):
@@ -65,7 +67,7 @@ class Process:
         """Waits until a line of stdout or stderr matches; returns the match."""
         deadline = time.monotonic() + secs
         while time.monotonic() < deadline:
-            # Asked first: what it wrote before it ended is read then.
+            # Poll before reading, so that output written just before the exit is not missed.
             code = self.child.poll()
             for stream in (self.out, self.err):
                 match = re.search(pattern, self.text(stream), re.MULTILINE)
@@ -107,7 +109,7 @@ class Process:
                 time.sleep(0.01)
 
     def memory_mb(self, which="VmHWM"):
-        """The most memory that was ever resident; with `VmRSS`, what is now."""
+        """Peak resident memory, or current resident memory with `VmRSS`."""
         status = pathlib.Path(f"/proc/{self.child.pid}/status").read_text()
         found = re.search(rf"^{which}:\s+(\d+) kB", status, re.MULTILINE)
         if not found:
@@ -118,7 +120,7 @@ class Process:
         return len(os.listdir(f"/proc/{self.child.pid}/fd"))
 
     def cpu_secs(self):
-        """What it has used. `/proc/PID/stat` counts ticks of 10 ms; this clock of the process counts nanoseconds."""
+        """CPU time used, from the process's nanosecond clock. `/proc/PID/stat` only counts ticks of 10 ms."""
         return time.clock_gettime((~self.child.pid << 3) | 2)  # clock_getcpuclockid(3), which Python lacks
 
     def signal(self, name):
@@ -143,19 +145,19 @@ class Process:
 
 
 class Servers:
-    """What is under test: `processes`, and the addresses where clients connect in `servers`. Who sends uses the first one, who receives the last."""
+    """The servers under test: their `processes`, and their client addresses in `servers`. Senders use the first, receivers the last."""
 
     def settled(self, topic):
         """Waits until the first server knows of a subscription at the last one."""
 
     def check(self):
-        """Refuses a measurement that was not of what it says."""
+        """Raises Failed if the measurement did not use the intended setup."""
 
     def cpu_secs(self):
         return sum(process.cpu_secs() for process in self.processes)
 
     def peak_mb(self):
-        """Of the largest one."""
+        """Peak memory of the largest process."""
         return max(process.memory_mb() for process in self.processes)
 
 
@@ -168,18 +170,18 @@ def wait_until(what, condition, secs=READY_SECS):
 
 
 def stolen_secs():
-    """Time in which the host of a virtual machine gave its cores to others: a pause for every system alike."""
+    """Steal time: how long the host of this virtual machine gave its cores to other guests."""
     return core_secs(8)
 
 
 def foreign_secs():
-    """Time of the cores that went to programs that are no children of this one. Children count when they have ended."""
+    """CPU time used by programs other than this one's finished children."""
     ours = resource.getrusage(resource.RUSAGE_CHILDREN)
     return core_secs(1, 2, 3) - ours.ru_utime - ours.ru_stime
 
 
 def core_secs(*columns):
-    """Of all cores together, by the columns of proc_stat(5)."""
+    """CPU time of all cores, summed over these columns of proc_stat(5)."""
     cpu = pathlib.Path("/proc/stat").read_text().partition("\n")[0].split()
     return sum(int(cpu[column]) for column in columns) / os.sysconf("SC_CLK_TCK")
 

@@ -1,6 +1,6 @@
-"""Statistics of two builds that were measured in pairs: the median of the ratios, and how sure it is.
+"""Statistics of two builds measured in pairs: the median ratio and its confidence interval.
 
-Pure: no clock, no chance. Every figure is one of which less or more is better, and a ratio is that of the new build to the old.
+Uses no clock and no randomness. A ratio is the new build's figure divided by the old build's.
 """
 
 import dataclasses
@@ -8,7 +8,7 @@ import math
 import statistics
 
 SURE = 0.95
-# With fewer the whole range of the ratios is no interval of 95 %.
+# With fewer pairs, even the full range of the ratios covers less than 95 %.
 LEAST_PAIRS = 6
 
 
@@ -23,7 +23,7 @@ class Verdict:
 
 
 def coverage(n, rank):
-    """How often the median lies between the values of this rank from below and from above (from 1), whatever they are spread like."""
+    """The probability that the median lies between the rank-th smallest and rank-th largest value, for any distribution."""
     return 1 - 2 * sum(math.comb(n, less) for less in range(rank)) / 2**n
 
 
@@ -37,7 +37,7 @@ def interval(values):
     if n < LEAST_PAIRS:
         raise ValueError(f"{n} values are too few for an interval of 95 %: {LEAST_PAIRS} at least")
     rank = max(rank for rank in range(1, n // 2 + 1) if coverage(n, rank) >= SURE)
-    # How far it is from the wider pair to the narrower one.
+    # The interpolation weight between the wider interval and the narrower one.
     share = (coverage(n, rank) - SURE) / (coverage(n, rank) - coverage(n, rank + 1))
     inward = (n - rank) * share / (rank + (n - 2 * rank) * share)
     low = ordered[rank - 1] + inward * (ordered[rank] - ordered[rank - 1])

@@ -1,4 +1,4 @@
-"""What a benchmark says in the end: its tables, and a line for each figure with its aim and PASS or FAIL."""
+"""The report of a benchmark: its tables, and a line for each figure with its aim and PASS or FAIL."""
 
 import argparse
 import json
@@ -34,7 +34,7 @@ def parser(doc, runs=None, rows=None):
 
 
 def parse(made):
-    """The options as they are meant, with room for many connections."""
+    """Parses the options and raises the limit on open files."""
     options = made.parse_args()
     if options.default_runs:
         options.runs = options.runs or (1 if options.quick else options.default_runs)
@@ -67,7 +67,7 @@ class Report:
         self.add(figure, value, None, unit, "", None)
 
     def holds(self, figure, ok, fault=""):
-        """Something that is so or is not; `fault` says what is wrong."""
+        """A pass-or-fail check; `fault` describes the failure."""
         self.in_words(figure, "" if ok else fault, "", bool(ok))
 
     def in_words(self, figure, found, aim, ok):
@@ -82,7 +82,7 @@ class Report:
         self.texts.append(text)
 
     def finish(self, options):
-        """Prints it all, writes what is wanted; returns the exit code."""
+        """Prints the report, writes the requested files and returns the exit code."""
         text = "\n\n".join(self.texts)
         print(f"{text}\n", flush=True)
         for one in self.lines:
@@ -95,7 +95,7 @@ class Report:
 
 
 def number(value):
-    """None is what could not be measured."""
+    """A value of None means that the measurement failed."""
     if value is None:
         return "nothing"
     return f"{value:,.0f}" if abs(value) >= 100 or value == int(value) else f"{value:,.2f}"

@@ -25,7 +25,7 @@ class Sinew:
 
 
 class Mesh(Servers):
-    """`count` nodes in processes of their own, linked by QUIC. A single one has no mesh, unless others shall join it (`meshed`)."""
+    """`count` nodes in separate processes, linked by QUIC. A single node listens for other nodes only if `meshed` is set."""
 
     def __init__(self, run, binary, transport, count=1, meshed=False, settings=("log.level=warn",)):
         self.processes, self.servers, self.listeners, self.admins, self.seeds = [], [], [], [], []

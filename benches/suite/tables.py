@@ -24,7 +24,7 @@ def machine(*versions):
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
     kernel = ".".join(platform.release().split(".")[:2])
     sinew = first_line(["git", "-C", str(ROOT), "describe", "--always"])
-    # Tables that an earlier benchmark has written change no figure.
+    # Ignore changes to the tables that an earlier benchmark wrote.
     if first_line(["git", "-C", str(ROOT), "status", "--porcelain", "--", "*.rs", "*.toml", "Cargo.lock"]):
         sinew += " with changes"
     return (f"{datetime.date.today()}, {os.cpu_count()} cores, {memory:.0f} GiB, Linux {kernel}, loopback; "

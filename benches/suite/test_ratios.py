@@ -10,7 +10,7 @@ TRIALS = 1_000
 
 
 def pairs(chance, slower, n=11, noise=0.05):
-    """Two builds on a machine whose speed drifts: what a pair shares cancels out, what each run has for itself does not."""
+    """Two builds on a machine whose speed drifts. Noise common to a pair cancels out; the noise of each run does not."""
     for _ in range(n):
         mood = chance.lognormvariate(0, 0.3)
         yield tuple(1e6 * mood * speed * chance.lognormvariate(0, noise / 2**0.5) for speed in (1, 1 - slower))

@@ -1,4 +1,4 @@
-"""Systems that take turns, and the table of what they reached."""
+"""Runs several systems in turn and tabulates their results."""
 
 import statistics
 
@@ -7,7 +7,7 @@ from .process import Failed, say
 
 
 class Turns:
-    """What each system made of one load: its results, and the texts of the runs that failed."""
+    """Each system's results for one load, and the errors of its failed runs."""
 
     def __init__(self, title, systems, runs, measure, tell):
         """`measure(system)` gives a result, `tell(result)` says it in a few words."""
@@ -16,7 +16,7 @@ class Turns:
         self.failures = {system.name: [] for system in systems}
         say(f"\n{title}")
         for turn in range(runs):
-            # Another one begins each time, so that nobody always runs on a rested machine.
+            # Rotate the order, so that no system always runs first.
             for system in systems[turn % len(systems):] + systems[:turn % len(systems)]:
                 try:
                     result = measure(system)
@@ -34,12 +34,12 @@ class Turns:
         return harmed + [failure for name, failures in self.failures.items() if name.startswith("Sinew") for failure in failures]
 
     def median(self, name, key):
-        """None where there is nothing."""
+        """None if the system has no result."""
         done = self.results.get(name)
         return statistics.median(result[key] for result in done) if done else None
 
     def table(self, figures, base, unit):
-        """`figures` are (heading, key); the first one is also given by that of the system `base`. `unit` is what CPU is counted for."""
+        """`figures` are (heading, key); the first is also shown relative to the system `base`. CPU time is shown per `unit`."""
         key = figures[0][1]
         harmed, compared = unit == "message", bool(self.results.get(base))
         head = ["system", *(title for title, _ in figures), *([f"of {base}"] if compared else []), "least - most", *(["lost / duplicated / reordered"] if harmed else []),
