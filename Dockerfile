@@ -1,4 +1,4 @@
-# Builds the node from source.
+# Builds an image from source, on Debian and with a shell. packaging/release builds the smaller image of a release.
 FROM rust:1-slim-bookworm AS build
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends build-essential \
@@ -8,7 +8,7 @@ COPY . .
 RUN cargo build --release --locked --package sinew
 
 FROM debian:bookworm-slim
-# Nobody's: it owns the data and nothing else.
+# An unprivileged user that owns only the data directory.
 RUN mkdir --mode=700 /data && chown 65532:65532 /data
 COPY --from=build /src/target/release/sinew /usr/local/bin/sinew
 USER 65532:65532

@@ -1,5 +1,5 @@
 # A mesh of five nodes on this host: docker compose up --build (or docker-compose, from version 1.28 on).
-# docs/cluster.md says what to expect of it.
+# See docs/cluster.md.
 #
 # Clients on the host connect to quic://127.0.0.1:4401 ... 4405 (or tls://), admin servers are on 127.0.0.1:4601 ... 4605.
 # The nodes listen on all interfaces of their containers, and therefore admit anyone who can reach the published ports:
@@ -19,7 +19,7 @@ x-node: &node
     - --mesh=/ip4/0.0.0.0/udp/4500/quic-v1
     - --mesh=/ip4/0.0.0.0/tcp/4500
     - --admin=0.0.0.0:4600
-    # Where everybody begins. Any one that is up is enough, and the list need not be whole.
+    # Seed nodes. One reachable seed is enough, and the list need not name every node.
     - --bootstrap=/dns4/node1/udp/4500/quic-v1
     - --bootstrap=/dns4/node1/tcp/4500
     - --bootstrap=/dns4/node2/udp/4500/quic-v1
@@ -31,8 +31,8 @@ x-node: &node
     - --bootstrap=/dns4/node5/udp/4500/quic-v1
     - --bootstrap=/dns4/node5/tcp/4500
   environment:
-    # For the admin servers: requests of the host come from the network of the containers. Give another one where the
-    # published ports are bound to other addresses than the host's own.
+    # The admin servers need a token because requests from the host do not arrive on the container's loopback address.
+    # Choose a secret one before you publish the ports on other addresses.
     SINEW_ADMIN_TOKEN: ${SINEW_ADMIN_TOKEN:-sinew-on-this-host}
     # Only messages and calls with a `traceparent` header make spans. Without Jaeger these are counted as failed.
     SINEW_TRACE_OTLP: ${SINEW_TRACE_OTLP:-http://jaeger:4318}
@@ -41,8 +41,8 @@ x-node: &node
     interval: 2s
     timeout: 5s
     retries: 15
-  # A node that crashes comes back; one that was drained (sinew drain) stays away. With `unless-stopped` nodes also come back with
-  # the host, and drained ones at once.
+  # Restarts a node that crashed, but not one stopped by `sinew drain`. `unless-stopped` would also start nodes after a
+  # reboot, but it restarts drained ones too.
   restart: on-failure
 
 services:
@@ -91,7 +91,7 @@ services:
     volumes:
       - node5:/data
 
-  # As many more as wanted; each has an identity of its own in a volume without a name, and no port of the host.
+  # Additional nodes, for --scale. Each keeps its identity in an anonymous volume and publishes no port.
   more:
     <<: *node
     profiles: ["more"]
@@ -110,7 +110,7 @@ services:
       - prometheus:/prometheus
     restart: unless-stopped
 
-  # Asks the nodes for Prometheus whether they are ready.
+  # Probes the nodes' readiness for Prometheus.
   blackbox:
     image: ${BLACKBOX_IMAGE:-prom/blackbox-exporter:v0.25.0}
     profiles: ["monitoring"]
@@ -142,7 +142,7 @@ services:
       - "127.0.0.1:4318:4318/tcp"
     restart: unless-stopped
 
-# The identities: a node that comes back with its volume is the node it was. And what Prometheus has seen.
+# The nodes' identity keys, and the data of Prometheus.
 volumes:
   node1:
   node2:

@@ -211,7 +211,7 @@ fn image() -> Result<()> {
         copy(&library, &root.join(library.strip_prefix("/")?))?;
     }
     std::fs::create_dir(context.path().join("data"))?;
-    let file = repository().join("tests/compose/Dockerfile");
+    let file = repository().join("packaging/Dockerfile");
     run(Command::new("docker").args(["build", "--quiet", "--tag", IMAGE, "--file"]).arg(file).arg(context.path()))?;
     Ok(())
 }

@@ -1,0 +1,68 @@
+# shellcheck shell=bash
+# Shared by the scripts in .ci: the build environment, a scratch directory and helper functions.
+set -euo pipefail
+repository=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+export CARGO_TARGET_DIR=${SINEW_CI_TARGET:-${HOME:-/root}/.cache/sinew-ci/target}
+export CARGO_INCREMENTAL=0 CARGO_TERM_COLOR=never GIT_TERMINAL_PROMPT=0
+# Panics show their location without debug information, and sixty test binaries link faster.
+export CARGO_PROFILE_DEV_DEBUG=false
+# CI checks that a release installs and works, not how fast it is, so it is built without optimisation.
+export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
+export CARGO_PROFILE_RELEASE_OPT_LEVEL=0
+export PATH=${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
+export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
+static_target=x86_64-unknown-linux-gnu
+
+# like_release COMMAND...: runs it with the target and flags of packaging/release, so that cargo reuses its dependencies.
+like_release() {
+  CARGO_BUILD_TARGET=$static_target RUSTFLAGS='-C target-feature=+crt-static' "$@"
+}
+
+fail() {
+  echo "$*" >&2
+  exit 1
+}
+
+# wait_for SECONDS COMMAND...: retries until it succeeds.
+wait_for() {
+  local until=$((SECONDS + $1))
+  shift
+  until "$@"; do
+    [ $SECONDS -lt $until ] || return 1
+    sleep 0.1
+  done
+}
+
+# apt_install PACKAGE...: waits if another step is installing packages.
+apt_install() {
+  [ $# -gt 0 ] || return 0
+  wait_for 60 apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install -y -qq --no-install-recommends "$@"
+}
+
+# tool CRATE@VERSION: installs it unless it is installed.
+tool() {
+  command -v "${1%@*}" >/dev/null || env -u CARGO_TARGET_DIR cargo install --locked --quiet "$1"
+}
+
+# Starts a private Docker daemon if none is running. Call it in a subshell: the daemon ends with that shell.
+need_dockerd() {
+  command -v docker >/dev/null && command -v dockerd >/dev/null || apt_install docker.io
+  if docker info >/dev/null 2>&1; then return; fi
+  export DOCKER_HOST=unix://$scratch/docker.sock
+  dockerd --host "$DOCKER_HOST" --data-root "$scratch/docker" --exec-root "$scratch/docker-run" \
+    --pidfile "$scratch/docker.pid" >"$scratch/docker.log" 2>&1 &
+  # shellcheck disable=SC2064 # expand the process id now
+  trap "kill $! 2>/dev/null && wait $! 2>/dev/null || true" EXIT
+  wait_for 30 docker info >/dev/null 2>&1 || fail "$(tail -n 40 "$scratch/docker.log")"
+}
+
+# copy_work_tree DIR: copies the repository's files, with uncommitted changes.
+copy_work_tree() {
+  mkdir -p "$1"
+  git -C "$repository" ls-files -z --cached --others --exclude-standard |
+    tar -C "$repository" --create --null --ignore-failed-read --files-from=- | tar -C "$1" --extract --touch
+}
