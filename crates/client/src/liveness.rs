@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use sinew_core::Unanswered;
-use sinew_link::{LinkReader, Probe, Signs};
+use sinew_connection::Liveness;
+use sinew_link::{LinkReader, Signs};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep_until};
 
@@ -91,7 +91,7 @@ impl ResponseTimer {
     }
 }
 
-/// The result of [`Liveness::due`].
+/// The result of [`NodeMonitor::due`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LivenessEvent {
     /// A write got no response, so the session should probe the node.
@@ -106,25 +106,20 @@ pub(crate) enum LivenessEvent {
 
 /// Runs in the session, and tracks how long a probe has been unanswered.
 #[derive(Debug)]
-pub(crate) struct Liveness {
+pub(crate) struct NodeMonitor {
     signs: Signs,
     activity: Arc<WriteActivity>,
-    /// Detects a dead process over QUIC. On other transports the operating system reports it.
-    probe: Option<Probe>,
-    unanswered: Unanswered,
+    liveness: Liveness,
     /// The counters at the time of the unanswered probe.
     asked: Option<Counters>,
     next_check: Instant,
 }
 
-impl Liveness {
+impl NodeMonitor {
     pub(crate) fn new(reader: &LinkReader, activity: Arc<WriteActivity>) -> Self {
-        let mut probe = reader.probe();
-        if let (Some(probe), Some(rtt)) = (&mut probe, reader.rtt()) {
-            probe.learn(rtt);
-        }
-        let (unanswered, next_check) = (Unanswered::default(), Instant::now());
-        Self { signs: reader.signs(), activity, probe, unanswered, asked: None, next_check }
+        let mut liveness = Liveness::default();
+        liveness.enable_probe(reader, None);
+        Self { signs: reader.signs(), activity, liveness, asked: None, next_check: Instant::now() }
     }
 
     /// Whether a probe is unanswered.
@@ -135,10 +130,10 @@ impl Liveness {
     /// Records a probe. `silent` means that a write has already gone unanswered.
     pub(crate) fn ask(&mut self, silent: bool, now: Instant) {
         self.asked = Some(counters(&self.signs));
-        self.unanswered.ask(now);
+        self.liveness.pinged(now);
         self.next_check = now + CHECK_INTERVAL;
-        if silent && let Some(probe) = &mut self.probe {
-            probe.ask();
+        if silent {
+            self.liveness.set_probing(true);
         }
     }
 
@@ -147,16 +142,13 @@ impl Liveness {
         if self.asked.take().is_none() {
             return false;
         }
-        self.unanswered.heard();
-        if let Some(probe) = &mut self.probe {
-            probe.heard();
-        }
+        self.liveness.reset();
         true
     }
 
     /// How long the probe has been unanswered.
     pub(crate) fn silence(&mut self, now: Instant) -> Duration {
-        self.unanswered.look(now).unwrap_or_default()
+        self.liveness.unanswered(now).unwrap_or_default()
     }
 
     /// Bytes received on the link.
@@ -170,15 +162,8 @@ impl Liveness {
             self.activity.unanswered.notified().await;
             return LivenessEvent::Unanswered;
         };
-        let probe = self.probe.as_ref();
-        let closed = async {
-            match probe {
-                Some(probe) => probe.closed().await,
-                None => std::future::pending().await,
-            }
-        };
         let is_closed = tokio::select! {
-            () = closed => true,
+            () = self.liveness.port_closed() => true,
             () = sleep_until(self.next_check.into()) => false,
         };
         if counters(&self.signs) != asked {
@@ -190,9 +175,7 @@ impl Liveness {
         }
         let now = Instant::now();
         self.next_check = now + CHECK_INTERVAL;
-        if let Some(probe) = &mut self.probe {
-            probe.ask();
-        }
+        self.liveness.set_probing(true);
         LivenessEvent::Silent(self.silence(now))
     }
 }

@@ -18,7 +18,7 @@ use crate::dial::{Established, hang_up, writer_end};
 use crate::events::{Connection, ConnectionEvent, DisconnectReason};
 use crate::in_place::split_task;
 use crate::inbox::Inbox;
-use crate::liveness::{Liveness, LivenessEvent, ResponseTimer, WriteActivity};
+use crate::liveness::{LivenessEvent, NodeMonitor, ResponseTimer, WriteActivity};
 use crate::outgoing::write_loop;
 use crate::received::RunData;
 use crate::standby::{SEARCH_AFTER, Standby};
@@ -48,7 +48,7 @@ pub(crate) struct Session {
     connection: sinew_connection::Connection,
     handler: FrameHandler,
     activity: Arc<WriteActivity>,
-    liveness: Liveness,
+    liveness: NodeMonitor,
     /// When the last frame arrived.
     heard: Instant,
     /// The time of the last heartbeat check, and the bytes received until then.
@@ -96,7 +96,7 @@ pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> S
     let keep_alive = Duration::from_millis(welcome.keep_alive_ms).clamp(MIN_KEEP_ALIVE, MAX_KEEP_ALIVE);
     Session {
         shared: Arc::clone(shared),
-        liveness: Liveness::new(&reader, Arc::clone(&activity)),
+        liveness: NodeMonitor::new(&reader, Arc::clone(&activity)),
         heard: now,
         last_heartbeat: (now, 0),
         connection: sinew_connection::Connection::new(reader, async { writer_end(writing.await) }),
