@@ -1,3 +1,4 @@
+use std::path::Path;
 use std::time::Duration;
 
 use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig};
@@ -40,7 +41,7 @@ impl Client {
         Builder {
             servers: Ok(Vec::new()),
             realm: "default".to_owned(),
-            name: String::new(),
+            name: process_name(),
             identity: None,
             dialer: None,
             config: Config {
@@ -48,6 +49,7 @@ impl Client {
                 connect_timeout: Duration::from_secs(5),
                 close_timeout: Duration::from_secs(5),
                 reconnect: Reconnect::default(),
+                retry_first: false,
                 max_in_flight: 4096,
                 max_calls: 256,
                 max_call_bytes: 64 << 20,
@@ -86,7 +88,8 @@ impl Builder {
         self
     }
 
-    /// The name shown in lists of clients, up to 128 bytes.
+    /// The name shown in lists of clients, up to 128 bytes. Default: the program's name and process id, such as
+    /// `billing[4711]`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
@@ -127,9 +130,18 @@ impl Builder {
         self
     }
 
-    /// How to reconnect after a lost connection. The first connection is tried only once.
+    /// How to reconnect after a lost connection. The first connection is retried only with [`Builder::retry_first`].
     pub const fn reconnect(mut self, reconnect: Reconnect) -> Self {
         self.config.reconnect = reconnect;
+        self
+    }
+
+    /// Makes [`Builder::connect`] wait for a node that is not up yet. It retries with the delays and the attempt limit of
+    /// [`Builder::reconnect`], and logs each failure as a warning. A [permanent error](ConnectError::is_final) still
+    /// fails immediately.
+    #[doc(alias = "retry_on_initial_connect")]
+    pub const fn retry_first(mut self) -> Self {
+        self.config.retry_first = true;
         self
     }
 
@@ -199,3 +211,32 @@ impl Builder {
 }
 
 debug_fields!(Builder, servers, realm);
+
+/// The default name of a client: `program[pid]`.
+fn process_name() -> String {
+    name_for(Path::new(&std::env::args_os().next().unwrap_or_default()), std::process::id())
+}
+
+/// Shortens and cleans the program's name, so that the hello is valid whatever the file is called.
+fn name_for(program: &Path, pid: u32) -> String {
+    let pid = format!("[{pid}]");
+    let mut name = program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, "?");
+    while name.len() + pid.len() > sinew_wire::MAX_NAME {
+        name.pop();
+    }
+    name + &pid
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_program_gets_a_valid_name() {
+        assert_eq!(name_for(Path::new("/opt/shop/billing"), 4711), "billing[4711]");
+        for program in ["", "a\nb", &"ä".repeat(200)] {
+            let name = name_for(Path::new(program), 123);
+            assert!(sinew_wire::check_name(&name).is_ok() && name.ends_with("[123]"), "{name}");
+        }
+    }
+}

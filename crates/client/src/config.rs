@@ -11,6 +11,7 @@ pub(crate) struct Config {
     pub(crate) connect_timeout: Duration,
     pub(crate) close_timeout: Duration,
     pub(crate) reconnect: Reconnect,
+    pub(crate) retry_first: bool,
     pub(crate) max_in_flight: usize,
     pub(crate) max_calls: usize,
     pub(crate) max_call_bytes: usize,

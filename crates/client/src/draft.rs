@@ -102,12 +102,14 @@ impl<P> Draft<P> {
 
     /// Sets an id of up to 255 bytes. The node suppresses a message whose id it saw in the last two minutes, which
     /// makes it safe to publish again after an uncertain outcome.
+    #[doc(alias = "dedup")]
     pub fn id(mut self, id: impl AsRef<[u8]>) -> Self {
         self.id = id.as_ref().to_vec();
         self
     }
 
     /// Drops the message if it is queued for a subscriber longer than this: from 1 ms to 49 days.
+    #[doc(alias = "expiry")]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl_ms = millis(ttl);
         self
@@ -143,6 +145,19 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
         self.client.shared().publish(&publication).await
     }
 
+    /// Publishes the message at level fire without waiting, like [`Publisher::try_publish`]. It borrows the draft, so
+    /// you can try again after [`PublishError::Full`].
+    ///
+    /// # Errors
+    /// Those of [`Draft::publish`], and [`PublishError::Full`] where that would wait. With
+    /// [`Draft::require_subscribers`] it always fails with [`PublishError::NeedsAnswer`].
+    pub fn try_publish(&self) -> Result<(), PublishError> {
+        if self.options.wants_result() {
+            return Err(PublishError::NeedsAnswer);
+        }
+        self.client.shared().try_publish(&self.publication(self.options, &self.entry()?))
+    }
+
     /// Publishes the message at level fire, and reports how many subscribers matched and for how many it was queued.
     /// Deliveries still open after 2 s count as [`Report::unknown`]. That happens when another node does not answer, or
     /// a subscriber with policy `block` is full.
@@ -172,6 +187,7 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
     /// # Errors
     /// Those of [`Draft::report`]; [`PublishError::NotSent`] if the deadline passed before sending;
     /// [`PublishError::Unanswered`] if the node has not answered 5 s after the deadline.
+    #[doc(alias = "qos", alias = "at_least_once", alias = "confirm")]
     pub async fn acked(self, deadline: Duration) -> Result<Report, PublishError> {
         let entry = self.entry()?;
         publish_acked(self.client.shared(), &self.publication(self.options, &entry), deadline).await

@@ -97,6 +97,25 @@ pub enum ConnectionEvent {
     Missed(u64),
 }
 
+impl fmt::Display for ConnectionEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Connected { server, .. } => write!(f, "connected to {server}"),
+            Self::Disconnected { reason, unconfirmed: 0 } => write!(f, "disconnected: {reason}"),
+            Self::Disconnected { reason, unconfirmed } => {
+                write!(f, "disconnected: {reason}; messages that may be lost: {unconfirmed}")
+            }
+            Self::Reconnecting { attempt, delay } => write!(f, "reconnecting in {delay:.1?} (attempt {attempt})"),
+            Self::Resubscribed { subscriptions } => write!(f, "subscriptions restored: {subscriptions}"),
+            Self::SubscriptionLost { pattern, reason } => write!(f, "subscription to {pattern} ended: {reason}"),
+            Self::ServiceLost { name, reason } => write!(f, "service {name} is no longer announced: {reason}"),
+            Self::Lost { error } => write!(f, "gave up reconnecting: {error}"),
+            Self::Closed => f.write_str("closed"),
+            Self::Missed(events) => write!(f, "connection events missed: {events}"),
+        }
+    }
+}
+
 /// Why a connection has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

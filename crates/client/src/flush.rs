@@ -36,6 +36,7 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::flush`], and [`FlushError::Timeout`]. The connection has ended in any case.
+    #[doc(alias = "drain", alias = "disconnect", alias = "shutdown")]
     pub async fn close(&self) -> Result<(), FlushError> {
         let shared = self.shared();
         let limit = shared.config.close_timeout;
@@ -59,6 +60,13 @@ impl Shared {
         match ping? {
             Some(ping) => self.wait_for_pong(ping).await,
             None => Ok(()),
+        }
+    }
+
+    /// Waits until the node has processed all earlier frames, or the link has ended. Unlike a flush, it reports no losses.
+    pub(crate) async fn round_trip(&self) {
+        if let Some(ping) = self.with(|state| (state.phase == LinkPhase::Up).then(|| state.ping())) {
+            wait_for(&self.pong, || (self.state.lock().last_pong >= ping.nonce).then_some(())).await;
         }
     }
 

@@ -163,8 +163,8 @@ impl Inbox {
     }
 
     /// Ends the subscription and discards its queue.
-    pub(crate) fn abandon(&self) -> Phase {
-        let was = self.end(SubscribeError::Closed);
+    pub(crate) fn abandon(&self, reason: SubscribeError) -> Phase {
+        let was = self.end(reason);
         let mut state = self.state.lock();
         state.queue = VecDeque::new();
         state.queued = 0;
@@ -238,6 +238,13 @@ impl Inbox {
         InboxPoll::Nothing(credit.map(|bytes| (state.link, self.credit(&mut state, bytes))))
     }
 
+    /// Appends all queued items to `into`.
+    pub(crate) fn take_all(&self, into: &mut VecDeque<InboxItem>) {
+        let mut state = self.state.lock();
+        into.append(&mut state.queue);
+        state.queued = 0;
+    }
+
     /// Records that the application has read `bytes` received on `link`. Returns a credit frame once enough has
     /// accumulated.
     pub(crate) fn consume(&self, link: u64, bytes: u64) -> Option<Control> {
@@ -255,9 +262,8 @@ impl Inbox {
         self.options.group.is_some()
     }
 
-    /// For a queue group member, returns all outstanding credit, however small.
+    /// Returns all outstanding credit, however small.
     pub(crate) fn flush_credit(&self) -> Option<Control> {
-        self.options.group.as_ref()?;
         let mut state = self.state.lock();
         let bytes = state.window.flush()?;
         Some(self.credit(&mut state, bytes))

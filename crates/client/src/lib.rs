@@ -38,8 +38,23 @@
 //! | announce and find services | [`Client::announce`], [`Client::lookup`], [`Client::services`], [`Client::watch_services`] |
 //! | use JSON | [`Draft::json`], [`Message::json`], [`Client::call_typed`], [`Request::json`], [`Response::json`] |
 //! | wait until other nodes know a subscription | [`Client::settle`], [`Subscription::ready`] |
+//! | shut down gracefully | [`Subscription::stop`], [`Serving::stop`], [`Client::close`] |
+//! | test code without a node | [`Request::new`], [`Message::new`] |
+//! | do without `async` | the module [`blocking`] |
 //!
 //! Each operation has its own error type, and `?` converts all of them to [`Error`].
+//!
+//! # Topics and wildcards
+//!
+//! A topic is a list of tokens separated by dots, such as `sensors.kitchen.temp`. A subscription's pattern can use two
+//! wildcards, each as a whole token: `*` matches exactly one token, and a final `>` matches one or more.
+//!
+//! | pattern | matches | does not match |
+//! |---|---|---|
+//! | `sensors.*.temp` | `sensors.kitchen.temp` | `sensors.temp`, `sensors.hall.east.temp` |
+//! | `sensors.>` | `sensors.kitchen`, `sensors.hall.east.temp` | `sensors` |
+//!
+//! A topic has at most 512 bytes and 32 tokens, and no white space. Topics that start with `$` are reserved.
 //!
 //! # What success means
 //!
@@ -75,6 +90,11 @@
 //! A client runs two tasks on the tokio runtime in which it connected: one reads and reconnects, the other writes.
 //! While that runtime runs, you can use the client from any thread and with any executor. Making a call spawns no task.
 //! Handlers run in their own tasks, so a slow one delays nothing else.
+//!
+//! # Tracing
+//!
+//! Each call has a `tracing` span at level `DEBUG`: `call{procedure}` at the caller, and `serve{procedure, caller}`
+//! around the handler. While that level is disabled, a span costs one level check and allocates nothing.
 
 #![warn(missing_docs)]
 
@@ -103,6 +123,7 @@ macro_rules! debug_fields {
 }
 
 mod backoff;
+pub mod blocking;
 mod builder;
 mod calls;
 mod client;
@@ -136,7 +157,7 @@ mod subscribe;
 mod subscription;
 
 pub use builder::Builder;
-pub use calls::{Answers, CallBuilder, CallSender, Gathered, GatheredAnswer, Reply};
+pub use calls::{Answers, CallBuilder, CallSender, Exchange, Gathered, GatheredAnswer, Reply};
 pub use client::Client;
 pub use config::Reconnect;
 pub use draft::Draft;

@@ -4,6 +4,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::{Stream, StreamExt};
 
+use crate::error::messages::SubscribeError;
 use crate::received::Message;
 use crate::subscription::{Event, Subscription};
 
@@ -34,6 +35,11 @@ impl Messages {
     /// Returns the next message, or `None` after the subscription has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
         StreamExt::next(self).await
+    }
+
+    /// Unsubscribes gracefully. See [`Subscription::stop`], also for the errors.
+    pub async fn stop(&mut self) -> Result<(), SubscribeError> {
+        self.subscription.stop().await
     }
 
     /// The sum of all [`Event::Lagged`] so far. It may exclude messages published while the client was disconnected:

@@ -4,11 +4,13 @@ use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use sinew_topic::Topic;
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::{Headers, PeerId};
+use sinew_wire::{Headers, PeerId, encode_header};
+
+use crate::error::messages::PublishError;
 
 /// A received run, validated and copied once.
 #[derive(Debug)]
@@ -43,6 +45,45 @@ pub struct Message {
 }
 
 impl Message {
+    /// Creates a message without a node, for testing code that takes one. Its sequence number is 1, and its publisher
+    /// is a placeholder.
+    ///
+    /// ```
+    /// let message = sinew_client::Message::new("sensors.kitchen", "21.5")?.with_header("unit", "celsius")?;
+    /// assert_eq!(message.json::<f64>()?, 21.5);
+    /// # Ok::<(), sinew_client::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// The topic is invalid.
+    pub fn new(topic: impl AsRef<str>, payload: impl Into<Bytes>) -> Result<Self, PublishError> {
+        let data = RunData {
+            topic: Topic::parse(topic.as_ref())?,
+            publisher: PeerId::from_public_key([0; 32]),
+            instance: 0,
+            first_seq: 1,
+            retained: false,
+            messages: 1,
+            entries: Bytes::new(),
+            ack: 0,
+            link: 0,
+        };
+        Ok(Self { data: Arc::new(data), payload: payload.into(), seq: 1, id_at: 0, id_len: 0, headers_len: 0 })
+    }
+
+    /// Adds a header to this copy of the message, for tests.
+    ///
+    /// # Errors
+    /// The header exceeds the limits of [`Draft::header`](crate::Draft::header).
+    pub fn with_header(self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Result<Self, PublishError> {
+        let mut headers = BytesMut::from(self.headers().as_bytes());
+        encode_header(key.as_ref(), value.as_ref(), &mut headers).map_err(PublishError::Header)?;
+        // A message reads only its id and its headers from `entries`.
+        let entries = [self.id().unwrap_or_default(), &headers].concat().into();
+        let data = Arc::new(RunData { topic: self.data.topic.clone(), entries, ..*self.data });
+        Ok(Self { data, id_at: 0, headers_len: headers.len() as u16, ..self })
+    }
+
     /// The topic it was published to.
     pub fn topic(&self) -> &str {
         self.data.topic.as_str()

@@ -6,7 +6,7 @@ use sinew_link::Dialer;
 use sinew_wire::{Hello, Refusal};
 
 use crate::backoff::Backoff;
-use crate::config::Config;
+use crate::config::{Config, Reconnect};
 use crate::dial::{Connector, Established};
 use crate::error::messages::ConnectError;
 use crate::events::{ConnectionEvent, DisconnectReason};
@@ -39,7 +39,18 @@ pub(crate) fn connect_and_spawn(
 ) -> BoxFuture<'static, Result<Arc<Shared>, ConnectError>> {
     Box::pin(async move {
         let connector = Arc::new(Connector { dialer, hello, limit: config.connect_timeout });
-        let established = servers.search(&connector).found().await?;
+        let mut backoff = Backoff::new(if config.retry_first { config.reconnect } else { Reconnect::never() });
+        let established = loop {
+            let error = match servers.search(&connector).found().await {
+                Ok(established) => break established,
+                Err(error) => error,
+            };
+            let Some((attempt, delay)) = backoff.after(Some(&error)).filter(|_| !error.is_final()) else {
+                return Err(error);
+            };
+            tracing::warn!(%error, attempt, ?delay, "cannot connect yet, retrying");
+            tokio::time::sleep(delay).await;
+        };
         servers.connected(&established.server);
         let shared = Shared::new(config);
         let session = start_session(established, &shared);

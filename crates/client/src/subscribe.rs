@@ -24,6 +24,7 @@ const MAX_WINDOW: u64 = 8 << 20;
 impl Client {
     /// Subscribes with the defaults: see [`Client::subscription`] for options, and [`SubscriptionBuilder::subscribe`]
     /// for errors and cancellation.
+    #[doc(alias = "wildcard", alias = "subject")]
     pub async fn subscribe(&self, pattern: impl AsRef<str> + Send) -> Result<Subscription, SubscribeError> {
         self.subscription(pattern).subscribe().await
     }
@@ -58,12 +59,14 @@ pub struct SubscriptionBuilder {
 impl SubscriptionBuilder {
     /// Joins a queue group. Each message goes to one member, the least busy. The name alone identifies a group, so
     /// members may have different patterns.
+    #[doc(alias = "queue_subscribe", alias = "consumer_group", alias = "shared_subscription")]
     pub fn queue_group(mut self, name: impl Into<String>) -> Self {
         self.group = Some(name.into());
         self
     }
 
     /// What the node does when the subscription's queue is full. Default: [`Policy::DropOldest`].
+    #[doc(alias = "backpressure", alias = "slow_consumer")]
     pub const fn policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
         self

@@ -11,12 +11,19 @@ use sinew_topic::Pattern;
 use sinew_wire::Control;
 
 use crate::client::Client;
+use crate::clock::deadline_in;
 use crate::error::messages::SubscribeError;
 use crate::events::ConnectionEvent;
 use crate::inbox::{Inbox, InboxItem, InboxPoll};
-use crate::received::{Message, Run};
+use crate::received::{Message, Run, RunData};
 use crate::standing::Phase;
 use crate::state::{LinkPhase, Shared};
+
+/// The most bytes that `stop` fetches from the node: twice a subscription's default queue limit.
+const MAX_STOP_BYTES: u64 = 8 << 20;
+
+/// If a round of `stop` brings less than this, and does not fill the window, the node has no backlog.
+const BACKLOG_BYTES: u64 = 16 << 10;
 
 /// An item of a [`Subscription`].
 ///
@@ -64,11 +71,13 @@ pub struct Subscription {
     local: VecDeque<InboxItem>,
     current: Option<Run>,
     ended: bool,
+    /// How many unread runs `stop` has confirmed already. They are the first ones in `current` and `local`.
+    confirmed: usize,
 }
 
 impl Subscription {
     pub(crate) const fn new(client: Client, inbox: Arc<Inbox>) -> Self {
-        Self { inbox, client, local: VecDeque::new(), current: None, ended: false }
+        Self { inbox, client, local: VecDeque::new(), current: None, ended: false, confirmed: 0 }
     }
 
     /// The pattern that was subscribed to.
@@ -90,6 +99,74 @@ impl Subscription {
     /// safe.
     pub async fn next_run(&mut self) -> Option<RunEvent> {
         poll_fn(|cx| self.poll_run(cx)).await
+    }
+
+    /// Unsubscribes gracefully: the stream yields the messages received so far, and then ends. The client stays open.
+    ///
+    /// ```no_run
+    /// # async fn example(mut jobs: sinew_client::Subscription) -> Result<(), sinew_client::Error> {
+    /// jobs.stop().await?;
+    /// while let Some(event) = jobs.next().await {
+    ///     println!("{event:?}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// It first fetches the messages still queued at the node, up to about 8 MiB and within [`Builder::close_timeout`](crate::Builder::close_timeout).
+    /// The node drops and counts any rest. A queue group member fetches nothing: the node hands its queue to the
+    /// other members, or drops it if there are none.
+    ///
+    /// All received messages count as delivered from now on, so read the stream to its end. Cancel safe: no message is
+    /// lost, but the subscription may still be active.
+    ///
+    /// # Errors
+    /// The subscription had ended for another reason. Its remaining messages can still be read.
+    #[doc(alias = "drain", alias = "unsubscribe")]
+    pub async fn stop(&mut self) -> Result<(), SubscribeError> {
+        if self.end_reason().is_none() {
+            let shared = Arc::clone(self.client.shared());
+            let until = deadline_in(shared.config.close_timeout);
+            let _timed_out = shared.clock.timeout_at(until, self.fetch_backlog()).await;
+            self.confirm_received();
+            shared.unsubscribe(&self.inbox, SubscribeError::Stopped);
+            let _timed_out = shared.clock.timeout_at(until, shared.round_trip()).await;
+        }
+        self.end_reason().filter(|reason| *reason != SubscribeError::Stopped).map_or(Ok(()), Err)
+    }
+
+    /// Returns credit for unread runs until the node has sent its whole queue.
+    async fn fetch_backlog(&mut self) {
+        let mut fetched = 0;
+        while fetched < MAX_STOP_BYTES {
+            // A pong can overtake the runs of the same write, but the next pong cannot.
+            self.shared().round_trip().await;
+            self.shared().round_trip().await;
+            if self.inbox.is_member() {
+                return;
+            }
+            let bytes = self.confirm_received();
+            if bytes == 0 || (fetched > 0 && bytes < BACKLOG_BYTES.min(self.inbox.options.window / 2)) {
+                return;
+            }
+            fetched += bytes;
+        }
+    }
+
+    /// Empties the inbox, and confirms all unread runs as if they had been read. Returns the newly confirmed bytes.
+    fn confirm_received(&mut self) -> u64 {
+        self.inbox.take_all(&mut self.local);
+        let queued =
+            self.local.iter().filter_map(|item| if let InboxItem::Run(data) = item { Some(data) } else { None });
+        let mut bytes = 0;
+        for data in self.current.iter().map(|run| &run.data).chain(queued).skip(self.confirmed) {
+            self.confirm(data);
+            self.confirmed += 1;
+            bytes += data.entries.len() as u64;
+        }
+        // The node may have granted a smaller window than requested, so return even a small remainder.
+        self.shared().with(|state| self.inbox.flush_credit().map(|credit| state.send_if_up(&credit)));
+        bytes
     }
 
     /// Why the subscription has ended; `None` while it has not.
@@ -155,8 +232,15 @@ impl Subscription {
     }
 
     /// Confirms a run that the application has read, and returns its credit.
-    fn taken(&self, run: &Run) {
-        let data = &run.data;
+    fn taken(&mut self, run: &Run) {
+        if self.confirmed > 0 {
+            self.confirmed -= 1;
+        } else {
+            self.confirm(&run.data);
+        }
+    }
+
+    fn confirm(&self, data: &RunData) {
         let shared = self.client.shared();
         if data.ack != 0 {
             shared.urgent(data.link, &Control::DeliverAck { token: data.ack });
@@ -173,11 +257,12 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         // Return the credit for the messages already read from an unfinished run.
         if let Some(run) = &self.current
+            && self.confirmed == 0
             && let Some(credit) = self.inbox.consume(run.data.link, run.offset as u64)
         {
             self.shared().urgent(run.data.link, &credit);
         }
-        self.shared().unsubscribe(&self.inbox);
+        self.shared().unsubscribe(&self.inbox, SubscribeError::Closed);
     }
 }
 
@@ -196,17 +281,19 @@ impl fmt::Debug for Subscription {
 }
 
 impl Shared {
-    fn unsubscribe(&self, inbox: &Inbox) {
+    fn unsubscribe(&self, inbox: &Inbox, reason: SubscribeError) {
         self.with(|state| {
             if state.inboxes.remove(&inbox.number).is_some() && state.phase == LinkPhase::Up {
                 // The node gives all uncredited messages to the other members of the queue group.
-                if let Some(credit) = inbox.flush_credit() {
+                if inbox.is_member()
+                    && let Some(credit) = inbox.flush_credit()
+                {
                     state.batch.control(&credit);
                 }
                 state.batch.control(&Control::Unsubscribe { subscription: inbox.number });
             }
         });
-        if inbox.abandon() == Phase::Resuming {
+        if inbox.abandon(reason) == Phase::Resuming {
             self.count_resubscription();
         }
     }

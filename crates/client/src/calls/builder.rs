@@ -1,9 +1,7 @@
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::{Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_topic::validate_topic;
@@ -15,7 +13,7 @@ use crate::calls::reply::Reply;
 use crate::calls::stream::{Answers, CallSender, Gathered};
 use crate::client::Client;
 use crate::clock::deadline_in;
-use crate::error::calls::{CallError, SendError};
+use crate::error::calls::CallError;
 
 /// Smallest window, in bytes.
 const MIN_WINDOW: u32 = 4 << 10;
@@ -43,7 +41,7 @@ const MAX_WINDOW: u32 = 1 << 20;
 #[must_use = "does nothing until sent"]
 #[derive(Clone)]
 pub struct CallBuilder {
-    client: Client,
+    pub(crate) client: Client,
     name: String,
     options: CallOptions,
     key: Bytes,
@@ -65,12 +63,13 @@ impl Client {
     /// ```
     ///
     /// See [`CallBuilder::send`] for waiting, errors and cancellation.
+    #[doc(alias = "request", alias = "rpc")]
     pub async fn call(&self, name: impl AsRef<str> + Send, body: impl Into<Bytes> + Send) -> Result<Reply, CallError> {
         let name = name.as_ref();
         check_procedure(name)?;
         let options = CallOptions::default();
         let until = deadline_in(self.shared().config.call_deadline);
-        CallSpec { name, key: &[], headers: &[], options, body: body.into(), until }.unary(self).await
+        CallSpec { name, key: &[], headers: &[], options, body: body.into(), until, span: span(name) }.unary(self).await
     }
 
     /// Returns a builder for a call with a deadline, headers, a strategy or streams.
@@ -116,6 +115,7 @@ impl CallBuilder {
     /// starts when the call is sent, and the provider sees it. Default: [`Builder::call_deadline`](crate::Builder::call_deadline).
     ///
     /// The node enforces the deadline. If the node does not answer, the client gives up half a second later.
+    #[doc(alias = "timeout")]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.options.deadline = Some(deadline);
         self
@@ -164,6 +164,19 @@ impl CallBuilder {
     /// Marks the call as safe to execute twice, so that it is retried even if it may have been executed.
     pub const fn idempotent(mut self) -> Self {
         self.options.flags = self.options.flags.with(Flags::IDEMPOTENT);
+        self
+    }
+
+    /// Waits for a provider within the deadline, instead of failing immediately.
+    ///
+    /// The call is retried with backoff after [`CallError::NoProvider`], [`CallError::NoPeers`],
+    /// [`CallError::Overloaded`] and [`CallError::NotSent`]. The procedure did not run in those cases, so it need not be
+    /// idempotent. If the next retry would come after the deadline, the last error is returned.
+    ///
+    /// A streaming call cannot be resent. It waits until a provider exists, and is then sent once.
+    #[doc(alias = "retry", alias = "wait_for_ready")]
+    pub const fn patient(mut self) -> Self {
+        self.options.patient = true;
         self
     }
 
@@ -232,7 +245,7 @@ impl CallBuilder {
     /// As [`CallBuilder::send`]. Failures after the request was sent arrive through [`Answers`].
     pub async fn stream(self, body: impl Into<Bytes> + Send) -> Result<Answers, CallError> {
         let spec = self.spec(Flags::ITEMS_OUT, body.into())?;
-        let open = spec.open(&self.client, false).await?;
+        let open = spec.open_stream(&self.client).await?;
         open.send_rest(&spec.body).await;
         Ok(Answers::new(open))
     }
@@ -246,45 +259,8 @@ impl CallBuilder {
     /// As [`CallBuilder::send`]. Failures after the request was sent arrive through [`Answers`].
     pub async fn open(self) -> Result<(CallSender, Answers), CallError> {
         let flags = Flags::ITEMS_IN.with(Flags::ITEMS_OUT);
-        let open = self.spec(flags, Bytes::new())?.open(&self.client, false).await?;
+        let open = self.spec(flags, Bytes::new())?.open_stream(&self.client).await?;
         Ok((CallSender::new(Arc::clone(&open)), Answers::new(open)))
-    }
-
-    /// Sends a stream of items and waits for one result. If the procedure answers early, the rest of the stream is not
-    /// read.
-    ///
-    /// Waiting and cancellation are as for [`CallBuilder::send`]. Streaming calls are never resent.
-    ///
-    /// # Errors
-    /// As [`CallBuilder::send`].
-    pub async fn upload<S>(self, items: S) -> Result<Reply, CallError>
-    where
-        S: Stream + Send,
-        S::Item: Into<Bytes>,
-    {
-        let open = self.spec(Flags::ITEMS_IN, Bytes::new())?.open(&self.client, false).await?;
-        let mut sender = open.writer();
-        let sending = async {
-            let mut items = pin!(items);
-            while let Some(item) = items.next().await {
-                match sender.item(item.into()).await {
-                    Err(SendError::TooLarge { actual, limit }) => {
-                        return Err(CallError::ItemTooLarge { actual, limit });
-                    }
-                    Err(_ended) => break,
-                    Ok(()) => {}
-                }
-            }
-            // If the call has ended, its result has the reason.
-            let _ended = sender.last(Bytes::new()).await;
-            // Everything is sent. The other branch waits for the result.
-            std::future::pending().await
-        };
-        tokio::select! {
-            biased;
-            result = open.result() => result,
-            invalid = sending => invalid,
-        }
     }
 
     /// Calls all providers at once ([`Strategy::All`]) and yields their answers as they arrive. The stream ends when
@@ -294,20 +270,34 @@ impl CallBuilder {
     ///
     /// # Errors
     /// As [`CallBuilder::stream`].
+    #[doc(alias = "scatter", alias = "broadcast")]
     pub async fn gather(mut self, body: impl Into<Bytes> + Send) -> Result<Gathered, CallError> {
         self.options.strategy = Strategy::All;
         self.stream(body).await.map(|answers| Gathered { answers })
     }
 
-    fn spec(&self, flags: Flags, body: Bytes) -> Result<CallSpec<'_>, CallError> {
+    pub(crate) fn spec(&self, flags: Flags, body: Bytes) -> Result<CallSpec<'_>, CallError> {
         if let Some(invalid) = &self.invalid {
             return Err(invalid.clone());
         }
         check_procedure(&self.name)?;
         let options = CallOptions { flags: self.options.flags.with(flags), ..self.options };
         let until = deadline_in(options.deadline.unwrap_or(self.client.shared().config.call_deadline));
-        Ok(CallSpec { name: &self.name, key: &self.key, headers: &self.headers, options, body, until })
+        Ok(CallSpec {
+            name: &self.name,
+            key: &self.key,
+            headers: &self.headers,
+            options,
+            body,
+            until,
+            span: span(&self.name),
+        })
     }
+}
+
+/// The span of a call, which lasts through all its attempts.
+fn span(procedure: &str) -> tracing::Span {
+    tracing::debug_span!("call", procedure)
 }
 
 fn json<T: Serialize + ?Sized>(request: &T) -> Result<Vec<u8>, CallError> {

@@ -80,7 +80,9 @@ impl Shared {
             }
             state.expire_served(now);
             if self.credit_due.swap(false, Ordering::Relaxed) && state.phase == LinkPhase::Up {
-                for credit in state.inboxes.values().filter_map(|inbox| inbox.flush_credit()) {
+                for credit in
+                    state.inboxes.values().filter(|inbox| inbox.is_member()).filter_map(|inbox| inbox.flush_credit())
+                {
                     encode_control(&credit, &mut state.urgent);
                 }
             }

@@ -10,7 +10,9 @@ pub(crate) mod slots;
 pub(crate) mod stream;
 pub(crate) mod table;
 pub(crate) mod transfer;
+pub(crate) mod upload;
 
 pub use builder::CallBuilder;
 pub use reply::Reply;
 pub use stream::{Answers, CallSender, Gathered, GatheredAnswer};
+pub use upload::Exchange;

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use sinew_wire::call::{Flags, INITIAL_WINDOW, MAX_CHUNK, Request, Strategy, encode_cancel};
 use sinew_wire::{Headers, Limit, PeerId, Refusal};
 use tokio::time::Instant;
+use tracing::Span;
 
 use crate::calls::pipe::Pipe;
 use crate::calls::reply::Reply;
@@ -13,12 +14,17 @@ use crate::calls::slots::CallSlot;
 use crate::calls::table::{CallEnd, CallEntry, CallerPipe};
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
 use crate::client::Client;
-use crate::clock::{millis, wait_for};
+use crate::clock::{deadline_in, millis, wait_for};
 use crate::error::calls::CallError;
+use crate::error::services::LookupError;
 use crate::state::{LinkPhase, Shared, State};
 
 /// The default limit on answer bytes that are in transit or unread.
 const WINDOW: u32 = 256 << 10;
+
+/// The delay before a patient call's first retry. It doubles up to [`MAX_RETRY_DELAY`].
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The fixed-size options of a call.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +33,7 @@ pub(crate) struct CallOptions {
     pub(crate) strategy: Strategy,
     pub(crate) priority: u8,
     pub(crate) answers: u16,
+    pub(crate) patient: bool,
     pub(crate) window: u32,
     /// `None` for the client's default.
     pub(crate) deadline: Option<Duration>,
@@ -39,6 +46,7 @@ impl Default for CallOptions {
             strategy: Strategy::Balanced,
             priority: 128,
             answers: 0,
+            patient: false,
             window: WINDOW,
             deadline: None,
         }
@@ -54,12 +62,14 @@ pub(crate) struct CallSpec<'a> {
     pub(crate) options: CallOptions,
     pub(crate) body: Bytes,
     pub(crate) until: Instant,
+    pub(crate) span: Span,
 }
 
 impl CallSpec<'_> {
     /// Makes the call and waits for its result. Resends it after a lost link if that is safe.
     pub(crate) async fn unary(&self, client: &Client) -> Result<Reply, CallError> {
         let mut maybe_executed = false;
+        let mut delay = FIRST_RETRY_DELAY;
         loop {
             let open = self.open(client, maybe_executed).await?;
             open.send_rest(&self.body).await;
@@ -80,13 +90,51 @@ impl CallSpec<'_> {
                 Err(CallError::Disconnected { .. }) if self.options.flags.contains(Flags::IDEMPOTENT) => {
                     maybe_executed = true;
                 }
+                Err(error) if self.options.patient => {
+                    // Frees the slot for other calls during the delay.
+                    drop(open);
+                    self.wait_to_retry(client, error, &mut delay).await?;
+                }
                 result => return result,
             }
         }
     }
 
+    /// Sleeps before a patient call's next attempt. Returns `error` if waiting cannot help or would pass the deadline.
+    async fn wait_to_retry(&self, client: &Client, error: CallError, delay: &mut Duration) -> Result<(), CallError> {
+        let wait = match error {
+            CallError::Overloaded { retry_after } => retry_after.max(*delay),
+            CallError::NoProvider | CallError::NoPeers | CallError::NotSent(_) => *delay,
+            _ => return Err(error),
+        };
+        *delay = (*delay * 2).min(MAX_RETRY_DELAY);
+        // Jitter keeps calls that failed together from retrying together.
+        let retry_at = deadline_in(wait.mul_f64(rand::random_range(1.0..1.5)));
+        if retry_at >= self.until {
+            return Err(error);
+        }
+        client.shared().clock.sleep_until(retry_at).await;
+        Ok(())
+    }
+
+    /// Opens a streaming call. A stream cannot be resent, so a patient one first waits until a lookup finds a provider.
+    pub(crate) async fn open_stream(&self, client: &Client) -> Result<Arc<OpenCall>, CallError> {
+        let mut delay = FIRST_RETRY_DELAY;
+        if self.options.patient {
+            loop {
+                let error = match client.lookup_within(self.name, self.until - Instant::now()).await {
+                    Err(LookupError::NotFound) => CallError::NoProvider,
+                    Err(LookupError::NoPeers) => CallError::NoPeers,
+                    _ => break,
+                };
+                self.wait_to_retry(client, error, &mut delay).await?;
+            }
+        }
+        self.open(client, false).await
+    }
+
     /// Sends the request as soon as there is room for it, within the deadline.
-    pub(crate) async fn open(&self, client: &Client, maybe_executed: bool) -> Result<Arc<OpenCall>, CallError> {
+    async fn open(&self, client: &Client, maybe_executed: bool) -> Result<Arc<OpenCall>, CallError> {
         let shared = client.shared();
         let limit = shared.config.max_call_bytes;
         if self.body.len() > limit {
@@ -95,16 +143,20 @@ impl CallSpec<'_> {
         if let Some(slot) = shared.call_slots.try_take()
             && let Some(pipe) = self.try_send(shared)?
         {
-            return Ok(OpenCall::new(client, pipe, slot));
+            return Ok(self.opened(client, pipe, slot));
         }
         // Only this slow path needs a timer. The session's tick covers open calls.
         let opening = async {
             let slot = shared.call_slots.take().await;
             let pipe = wait_for(&shared.call_room, || self.try_send(shared).transpose()).await?;
-            Ok(OpenCall::new(client, pipe, slot))
+            Ok(self.opened(client, pipe, slot))
         };
         let timed_out = |_| Err(CallError::TimedOut { maybe_executed });
         shared.clock.timeout_at(self.until, opening).await.unwrap_or_else(timed_out)
+    }
+
+    fn opened(&self, client: &Client, pipe: Arc<CallerPipe>, slot: CallSlot) -> Arc<OpenCall> {
+        Arc::new(OpenCall { client: client.clone(), pipe, _slot: slot, span: self.span.clone() })
     }
 
     /// Sends the request now. Returns `None` if there is no room or no connection.
@@ -122,13 +174,10 @@ pub(crate) struct OpenCall {
     client: Client,
     pub(crate) pipe: Arc<CallerPipe>,
     _slot: CallSlot,
+    span: Span,
 }
 
 impl OpenCall {
-    fn new(client: &Client, pipe: Arc<CallerPipe>, slot: CallSlot) -> Arc<Self> {
-        Arc::new(Self { client: client.clone(), pipe, _slot: slot })
-    }
-
     pub(crate) fn reader(&self) -> ItemReader<CallEnd> {
         ItemReader::new(Arc::clone(self.client.shared()), Arc::clone(&self.pipe), 0)
     }
@@ -174,12 +223,13 @@ impl OpenCall {
 
     /// The result of a call that has ended. `front` holds the bytes received after the last item.
     pub(crate) fn end_of_stream(&self, front: Bytes) -> Result<Reply, CallError> {
-        match self.pipe.take_end() {
+        let result = match self.pipe.take_end() {
             Some(CallEnd::RawReply(answer)) => answer.result(front, self.limit()),
             Some(CallEnd::Lost { written }) => Err(CallError::Disconnected { maybe_executed: written }),
             Some(CallEnd::TimedOut) => Err(CallError::TimedOut { maybe_executed: true }),
             Some(CallEnd::Cancelled) | None => Err(CallError::Cancelled),
-        }
+        };
+        result.inspect_err(|error| tracing::debug!(parent: &self.span, %error, "call failed"))
     }
 
     pub(crate) fn limit(&self) -> usize {

@@ -21,7 +21,7 @@ use crate::error::calls::{CallError, SendError};
 pub struct Answers {
     reader: ItemReader<CallEnd>,
     /// `None` after the last item.
-    open: Option<Arc<OpenCall>>,
+    pub(crate) open: Option<Arc<OpenCall>>,
     headers: Bytes,
 }
 

@@ -118,6 +118,10 @@ pub enum CallError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
+    /// The stream passed to [`CallBuilder::try_upload`](crate::CallBuilder::try_upload) or [`CallBuilder::try_exchange`](crate::CallBuilder::try_exchange)
+    /// yielded this error. The call was cancelled.
+    #[error("cannot read the next item to send: {0}")]
+    Input(String),
 }
 
 impl CallError {
@@ -127,7 +131,7 @@ impl CallError {
             Self::Application { .. } | Self::Panicked(_) | Self::Decode(_) | Self::ResultTooLarge { .. } => {
                 Executed::Yes
             }
-            Self::Unknown(_) | Self::Cancelled | Self::ItemTooLarge { .. } => Executed::Maybe,
+            Self::Unknown(_) | Self::Cancelled | Self::Input(_) | Self::ItemTooLarge { .. } => Executed::Maybe,
             Self::TimedOut { maybe_executed } | Self::Disconnected { maybe_executed } if *maybe_executed => {
                 Executed::Maybe
             }

@@ -135,6 +135,9 @@ pub enum PublishError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
+    /// [`Draft::try_publish`](crate::Draft::try_publish) was combined with [`Draft::require_subscribers`](crate::Draft::require_subscribers).
+    #[error("require_subscribers needs the node's answer: use publish instead of try_publish")]
+    NeedsAnswer,
 }
 
 const fn refused(run: RefusedRun) -> &'static str {
@@ -163,6 +166,9 @@ pub enum SubscribeError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
+    /// The application called [`Subscription::stop`](crate::Subscription::stop).
+    #[error("the subscription was stopped")]
+    Stopped,
 }
 
 /// Why a flush could not confirm that all published messages reached the node.

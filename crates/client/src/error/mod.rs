@@ -67,7 +67,7 @@ pub enum Error {
     /// Services can't be watched.
     #[error(transparent)]
     Watch(#[from] WatchError),
-    /// [`Client::settle`] failed.
+    /// [`Client::settle`](crate::Client::settle) failed.
     #[error(transparent)]
     Settle(#[from] SettleError),
     /// A call failed.

@@ -76,12 +76,14 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         Disconnected => PublishError::Disconnected,
         Unanswered => PublishError::Unanswered(TIME),
         Closed => PublishError::Closed,
+        NeedsAnswer => PublishError::NeedsAnswer,
     });
     every!(SubscribeError {
         Pattern => SubscribeError::Pattern(name()),
         Group => SubscribeError::Group(malformed()),
         Refused => SubscribeError::Refused(refusal()),
         Closed => SubscribeError::Closed,
+        Stopped => SubscribeError::Stopped,
     });
     every!(FlushError {
         Disconnected => FlushError::Disconnected { unconfirmed: 1 },
@@ -155,5 +157,6 @@ fn errors_of_services_and_calls_say_their_cause_once() {
         Encode => CallError::Encode("not JSON".to_owned()),
         Decode => CallError::Decode("not JSON".to_owned()),
         Closed => CallError::Closed,
+        Input => CallError::Input("no such file".to_owned()),
     });
 }

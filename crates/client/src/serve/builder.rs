@@ -38,6 +38,7 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "reply", alias = "respond")]
     pub fn serve(&self, name: impl Into<String>) -> ServeBuilder {
         let procedure = sinew_wire::Procedure { concurrency: CONCURRENCY, ..sinew_wire::Procedure::default() };
         ServeBuilder { client: self.clone(), service: Service::new(name), procedure }
@@ -118,7 +119,7 @@ impl ServeBuilder {
         Fut: Future<Output = Result<R, AppError>> + Send + 'static,
         R: IntoResponse + 'static,
     {
-        let start = spawner(self.client.shared(), handler);
+        let start = spawner(self.client.shared(), &self.service.name, handler);
         self.serve(false, start).await
     }
 
@@ -186,7 +187,7 @@ impl ServeBuilder {
         Fut: Future<Output = Result<R, AppError>> + Send + 'static,
         R: IntoResponse + 'static,
     {
-        let start = spawner(self.client.shared(), handler);
+        let start = spawner(self.client.shared(), &self.service.name, handler);
         self.serve(true, start).await
     }
 

@@ -25,13 +25,13 @@ use crate::state::{Shared, State};
 const TOO_LARGE: u16 = 413;
 
 /// Returns a function that spawns a worker task for `handler`.
-pub(crate) fn spawner<F, Fut, R>(shared: &Arc<Shared>, handler: F) -> Spawn
+pub(crate) fn spawner<F, Fut, R>(shared: &Arc<Shared>, name: &str, handler: F) -> Spawn
 where
     F: Fn(Request) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<R, AppError>> + Send + 'static,
     R: IntoResponse + 'static,
 {
-    let handler = Arc::new(handler);
+    let handler = Arc::new((name.to_owned(), handler));
     // Weak, because the shared state owns the procedure.
     let shared = Arc::downgrade(shared);
     Box::new(move |procedure, call| {
@@ -41,17 +41,18 @@ where
 }
 
 /// Executes `first`, then queued calls until there are none.
-async fn work<F, Fut, R>(handler: Arc<F>, procedure: Arc<Procedure>, shared: Arc<Shared>, first: IncomingCall)
+async fn work<F, Fut, R>(named: Arc<(String, F)>, procedure: Arc<Procedure>, shared: Arc<Shared>, first: IncomingCall)
 where
     F: Fn(Request) -> Fut,
     Fut: Future<Output = Result<R, AppError>>,
     R: IntoResponse + 'static,
 {
     let mut working = WorkerGuard { procedure: &procedure, done: false };
+    let (name, handler) = &*named;
     let mut next = Some(first);
     while let Some(call) = next {
         let pipe = Arc::clone(&call.pipe);
-        let done = execute(&*handler, &shared, call).await;
+        let done = execute(name, handler, &shared, call).await;
         answer(&shared, &procedure, &pipe, done).await;
         pipe.end(ServeEnd::Answered);
         // Handlers that never wait must not starve other tasks.
@@ -88,7 +89,7 @@ enum Execution {
     NotBegun,
 }
 
-async fn execute<F, Fut, R>(handler: &F, shared: &Arc<Shared>, call: IncomingCall) -> Execution
+async fn execute<F, Fut, R>(name: &str, handler: &F, shared: &Arc<Shared>, call: IncomingCall) -> Execution
 where
     F: Fn(Request) -> Fut,
     Fut: Future<Output = Result<R, AppError>>,
@@ -102,10 +103,11 @@ where
         Ok(request) => request,
         Err(done) => return done,
     };
+    let span = tracing::debug_span!("serve", procedure = name, caller = %request.caller);
     let handling = async { handler(request).await.map(IntoResponse::into_response) };
     let mut handling = pin!(AssertUnwindSafe(handling).catch_unwind());
     poll_fn(|cx| {
-        if let Poll::Ready(result) = handling.as_mut().poll(cx) {
+        if let Poll::Ready(result) = span.in_scope(|| handling.as_mut().poll(cx)) {
             return Poll::Ready(match result {
                 Ok(Ok(response)) => Execution::Result(response),
                 Ok(Err(error)) => Execution::Error(error),
@@ -127,7 +129,7 @@ async fn request(shared: &Arc<Shared>, mut call: IncomingCall) -> Result<Request
             NextItem::Ended(_) | NextItem::Whole(_) => return Err(Execution::NotBegun),
         }
     }
-    Ok(Request::new(shared, call))
+    Ok(Request::from_call(shared, call))
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> String {

@@ -1,16 +1,19 @@
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use sinew_wire::call::Flags;
-use sinew_wire::{Headers, PeerId, TRACEPARENT};
+use sinew_wire::{Headers, PeerId, TRACEPARENT, encode_header};
+use tokio::sync::mpsc;
 
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
-use crate::error::calls::{AppError, SendError};
+use crate::clock::deadline_in;
+use crate::error::calls::{AppError, CallError, SendError};
 use crate::serve::procedure::{IncomingCall, ProviderPipe, ServeEnd};
 use crate::state::Shared;
 
@@ -36,13 +39,21 @@ pub struct Request {
 }
 
 impl Request {
-    pub(crate) fn new(shared: &Arc<Shared>, call: IncomingCall) -> Self {
+    pub(crate) fn from_call(shared: &Arc<Shared>, call: IncomingCall) -> Self {
         let IncomingCall { pipe, flags, until, caller, extra_credit, headers, body } = call;
         let items = flags
             .contains(Flags::ITEMS_IN)
             .then(|| ItemReader::new(Arc::clone(shared), Arc::clone(&pipe), extra_credit));
         let sender = flags.contains(Flags::ITEMS_OUT).then(|| ItemWriter::new(Arc::clone(shared), Arc::clone(&pipe)));
-        Self { body, caller, items: Items(items), sender: ItemSender(sender), headers, until, pipe }
+        Self {
+            body,
+            caller,
+            items: Items { reader: items, given: VecDeque::new() },
+            sender: ItemSender { writer: sender, capture: None },
+            headers,
+            until,
+            pipe,
+        }
     }
 
     /// Parses the argument as JSON.
@@ -91,7 +102,7 @@ impl Request {
 
     /// Whether the caller asked for a stream of items.
     pub const fn wants_items(&self) -> bool {
-        self.sender.0.is_some()
+        self.sender.writer.is_some() || self.sender.capture.is_some()
     }
 
     /// Resolves when the call ends. Use it to stop work in other tasks; the handler's own future is simply dropped.
@@ -101,11 +112,74 @@ impl Request {
     }
 }
 
+/// Constructors for testing a handler without a node.
+impl Request {
+    /// Creates a request with this argument, a deadline in 10 s and a placeholder [`Request::caller`]. It is never
+    /// cancelled.
+    ///
+    /// ```
+    /// use sinew_client::{AppError, Request};
+    ///
+    /// async fn double(request: Request) -> Result<String, AppError> {
+    ///     Ok((request.json::<i32>()? * 2).to_string())
+    /// }
+    ///
+    /// # futures::executor::block_on(async {
+    /// assert_eq!(double(Request::new("21")).await.unwrap(), "42");
+    /// # });
+    /// ```
+    pub fn new(body: impl Into<Bytes>) -> Self {
+        Self {
+            body: body.into(),
+            caller: PeerId::from_public_key([0; 32]),
+            items: Items { reader: None, given: VecDeque::new() },
+            sender: ItemSender { writer: None, capture: None },
+            headers: Bytes::new(),
+            until: deadline_in(Duration::from_secs(10)),
+            pipe: Arc::new(ProviderPipe::new(0, 0, false, 0, 0)),
+        }
+    }
+
+    /// Adds a header.
+    ///
+    /// # Errors
+    /// The header exceeds the limits of [`CallBuilder::header`](crate::CallBuilder::header).
+    pub fn with_header(self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Result<Self, CallError> {
+        let mut headers = BytesMut::from(self.headers);
+        encode_header(key.as_ref(), value.as_ref(), &mut headers).map_err(CallError::Header)?;
+        Ok(Self { headers: headers.freeze(), ..self })
+    }
+
+    /// Sets the value that [`Request::time_left`] counts down from. The deadline is not enforced.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Duration) -> Self {
+        Self { until: deadline_in(deadline), ..self }
+    }
+
+    /// Sets the items that [`Request::items`] yields.
+    #[must_use]
+    pub fn with_items(self, items: impl IntoIterator<Item = impl Into<Bytes>>) -> Self {
+        Self { items: Items { reader: None, given: items.into_iter().map(Into::into).collect() }, ..self }
+    }
+
+    /// Returns the items that the handler writes to [`Request::sender`]. The stream ends when the request is dropped.
+    /// It buffers 1,024 items; then the handler waits.
+    pub fn capture_items(&mut self) -> impl Stream<Item = Bytes> + Send + Unpin + use<> {
+        let (capture, mut items) = mpsc::channel(1_024);
+        self.sender.capture = Some(capture);
+        futures::stream::poll_fn(move |cx| items.poll_recv(cx))
+    }
+}
+
 /// The stream of a caller, as its provider sees it.
 ///
 /// The stream ends only if it is complete. If the caller is lost, the handler's future is dropped instead. A separate
 /// task that reads the stream would then wait forever, so it must also await [`Request::cancelled`].
-pub struct Items(Option<ItemReader<ServeEnd>>);
+pub struct Items {
+    reader: Option<ItemReader<ServeEnd>>,
+    /// Set by [`Request::with_items`].
+    given: VecDeque<Bytes>,
+}
 
 impl Items {
     /// Returns the next item, or `None` after the last. Cancel safe.
@@ -120,11 +194,11 @@ impl Stream for Items {
     type Item = Bytes;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let Some(reader) = &mut self.0 else { return Poll::Ready(None) };
+        let Some(reader) = &mut self.reader else { return Poll::Ready(self.given.pop_front()) };
         match ready!(reader.poll_item(cx)) {
             NextItem::Whole(item) => Poll::Ready(Some(item)),
             NextItem::Complete(rest) => {
-                self.0 = None;
+                self.reader = None;
                 // The last item may end with the stream.
                 Poll::Ready(if rest.is_empty() { None } else { Some(rest) })
             }
@@ -141,18 +215,25 @@ impl Stream for Items {
 debug_fields!(Items);
 
 /// Sends a caller the items of a stream. The stream ends when the handler returns.
-pub struct ItemSender(Option<ItemWriter<ServeEnd>>);
+pub struct ItemSender {
+    writer: Option<ItemWriter<ServeEnd>>,
+    /// Set by [`Request::capture_items`].
+    capture: Option<mpsc::Sender<Bytes>>,
+}
 
 impl ItemSender {
     /// Sends an item. Waits for credit from the caller and for room in the outgoing queue.
     ///
     /// Cancel safe: either nothing was sent, or the rest of the item is sent before the next one. If the handler
-    /// returns while an item is partly sent, the caller gets [`CallError::Unknown`](crate::CallError::Unknown).
+    /// returns while an item is partly sent, the caller gets [`CallError::Unknown`].
     ///
     /// # Errors
     /// The caller did not ask for a stream, the item is too large, or the call has ended.
     pub async fn send(&mut self, item: impl Into<Bytes> + Send) -> Result<(), SendError> {
-        let Some(writer) = &mut self.0 else { return Err(SendError::NotWanted) };
+        if let Some(capture) = &self.capture {
+            return capture.send(item.into()).await.map_err(|_| SendError::Ended);
+        }
+        let Some(writer) = &mut self.writer else { return Err(SendError::NotWanted) };
         writer.item(item.into()).await
     }
 }

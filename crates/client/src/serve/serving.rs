@@ -63,6 +63,7 @@ impl Serving {
     ///
     /// # Errors
     /// [`AnnounceError::Closed`]: the client was closed before the node had answered.
+    #[doc(alias = "drain")]
     pub async fn stop(self) -> Result<(), AnnounceError> {
         let withdrawn = self.client.shared().withdraw_and_wait(&self.lease).await;
         self.procedure.idle().await;

@@ -22,7 +22,7 @@ use crate::services::lease::{Lease, Offer};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "does nothing until announced"]
 pub struct Service {
-    name: String,
+    pub(crate) name: String,
     ttl: Duration,
     metadata: Vec<(String, String)>,
 }

@@ -1,0 +1,165 @@
+//! Calls that take their input from a [`Stream`].
+
+use std::fmt::Display;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{Stream, StreamExt};
+use sinew_wire::Headers;
+use sinew_wire::call::Flags;
+
+use crate::calls::builder::CallBuilder;
+use crate::calls::reply::Reply;
+use crate::calls::stream::Answers;
+use crate::calls::table::CallEnd;
+use crate::calls::transfer::ItemWriter;
+use crate::error::calls::{CallError, SendError};
+
+/// Converts an item of the application's stream to the bytes to send.
+type Convert<T> = fn(T) -> Result<Bytes, CallError>;
+
+impl CallBuilder {
+    /// Sends a stream of items and waits for one result. If the procedure answers early, the rest of the stream is not
+    /// read.
+    ///
+    /// Waiting and cancellation are as for [`CallBuilder::send`]. Streaming calls are never resent.
+    ///
+    /// # Errors
+    /// As [`CallBuilder::send`].
+    pub async fn upload<S>(self, items: S) -> Result<Reply, CallError>
+    where
+        S: Stream + Send,
+        S::Item: Into<Bytes>,
+    {
+        self.upload_with(items, |item| Ok(item.into())).await
+    }
+
+    /// Like [`CallBuilder::upload`], for a stream that can fail, such as `tokio_util::io::ReaderStream::new(file)`.
+    ///
+    /// # Errors
+    /// Those of [`CallBuilder::send`], and [`CallError::Input`] if the stream yields an error. That cancels the call, so
+    /// the provider never mistakes a truncated upload for a complete one.
+    pub async fn try_upload<T: Into<Bytes>, E: Display>(
+        self,
+        items: impl Stream<Item = Result<T, E>> + Send,
+    ) -> Result<Reply, CallError> {
+        self.upload_with(items, fallible).await
+    }
+
+    /// Sends a stream of items and receives a stream of answers at the same time.
+    ///
+    /// ```no_run
+    /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::CallError> {
+    /// let lines = futures::stream::iter(["one", "two"]);
+    /// let mut answers = client.calling("text.upper").exchange(lines).await?;
+    /// while let Some(line) = answers.next().await {
+    ///     println!("{:?}", line?);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Waiting and cancellation are as for [`CallBuilder::open`].
+    ///
+    /// # Errors
+    /// As [`CallBuilder::send`]. Later failures, in either direction, arrive through the [`Exchange`].
+    #[doc(alias = "bidirectional", alias = "duplex")]
+    pub async fn exchange<'a, T: Into<Bytes> + 'a>(
+        self,
+        items: impl Stream<Item = T> + Send + 'a,
+    ) -> Result<Exchange<'a>, CallError> {
+        self.exchange_with(items, |item| Ok(item.into())).await
+    }
+
+    /// Like [`CallBuilder::exchange`], for a stream that can fail. Its first error ends the call with [`CallError::Input`].
+    ///
+    /// # Errors
+    /// As [`CallBuilder::exchange`].
+    pub async fn try_exchange<'a, T: Into<Bytes> + 'a, E: Display + 'a>(
+        self,
+        items: impl Stream<Item = Result<T, E>> + Send + 'a,
+    ) -> Result<Exchange<'a>, CallError> {
+        self.exchange_with(items, fallible).await
+    }
+
+    async fn upload_with<S: Stream>(self, items: S, convert: Convert<S::Item>) -> Result<Reply, CallError> {
+        let open = self.spec(Flags::ITEMS_IN, Bytes::new())?.open_stream(&self.client).await?;
+        tokio::select! {
+            biased;
+            result = open.result() => result,
+            error = send_all(open.writer(), items, convert) => Err(error),
+        }
+    }
+
+    async fn exchange_with<'a, S: Stream + Send + 'a>(
+        self,
+        items: S,
+        convert: Convert<S::Item>,
+    ) -> Result<Exchange<'a>, CallError> {
+        let open = self.spec(Flags::ITEMS_IN.with(Flags::ITEMS_OUT), Bytes::new())?.open_stream(&self.client).await?;
+        Ok(Exchange { sending: Box::pin(send_all(open.writer(), items, convert)), answers: Answers::new(open) })
+    }
+}
+
+fn fallible(item: Result<impl Into<Bytes>, impl Display>) -> Result<Bytes, CallError> {
+    item.map(Into::into).map_err(|error| CallError::Input(error.to_string()))
+}
+
+/// Sends all items and the end of the stream. Resolves only on a local failure; the reply reports every other outcome.
+async fn send_all<S: Stream>(mut writer: ItemWriter<CallEnd>, items: S, convert: Convert<S::Item>) -> CallError {
+    let mut items = pin!(items);
+    loop {
+        let item = match items.next().await.map(convert) {
+            Some(Ok(item)) => item,
+            Some(Err(error)) => return error,
+            None => break,
+        };
+        match writer.item(item).await {
+            Ok(()) => {}
+            Err(SendError::TooLarge { actual, limit }) => return CallError::ItemTooLarge { actual, limit },
+            Err(_ended) => break,
+        }
+    }
+    let _ended = writer.last(Bytes::new()).await;
+    std::future::pending().await
+}
+
+/// The answers of [`CallBuilder::exchange`]: a [`Stream`] that ends with the call. An error is its last item.
+///
+/// Polling it also sends the caller's items, so nothing is sent while it is not read. Dropping it cancels the call.
+#[must_use = "sends nothing until polled"]
+pub struct Exchange<'a> {
+    answers: Answers,
+    sending: BoxFuture<'a, CallError>,
+}
+
+impl Exchange<'_> {
+    /// Returns the next answer, or `None` after the call has ended. Cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Bytes, CallError>> {
+        StreamExt::next(self).await
+    }
+
+    /// The headers of the final reply. Empty until the stream has ended.
+    pub fn headers(&self) -> Headers<'_> {
+        self.answers.headers()
+    }
+}
+
+impl Stream for Exchange<'_> {
+    type Item = Result<Bytes, CallError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.answers.open.is_some()
+            && let Poll::Ready(error) = self.sending.as_mut().poll(cx)
+        {
+            // Dropping the open call cancels it.
+            self.answers.open = None;
+            return Poll::Ready(Some(Err(error)));
+        }
+        self.answers.poll_next_unpin(cx)
+    }
+}
+
+debug_fields!(Exchange<'a>);
