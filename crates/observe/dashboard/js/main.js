@@ -48,7 +48,7 @@ function draw() {
   if (!frame) return;
   const secs = document.querySelector('input[name=window]:checked').value;
   say(byId('realm'), frame.realm);
-  say(byId('asked')(frame.node));
+  say(byId('asked'), nameOf(frame.node));
   byId('asked').title = frame.node;
   say(byId('viewers'), count(frame.viewers));
   figures(frame, secs);
