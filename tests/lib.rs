@@ -21,7 +21,7 @@ pub use cluster::{Cluster, Peer, Site, join, read_peers};
 pub use load::{Flow, Heard, Listener, Report, Server, chatter, matches, matches_everywhere, publish};
 pub use node::{COLLECTOR_KEY, Launch, Node, fetch, fetch_with};
 pub use place::Place;
-pub use process::{Finished, Running, binary, signal, sinew, sinew_at};
+pub use process::{Finished, Running, binary, program, signal, sinew, sinew_at};
 pub use terminal::Terminal;
 
 /// How long any single event may take before a test says what it waited for. Generous: a passing test never sees it.

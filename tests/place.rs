@@ -38,6 +38,7 @@ impl Place {
                 command
             }
         };
+        command.env("SINEW_CONTEXT", "none");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).env_remove("RUST_LOG").kill_on_drop(true);
         command
     }

@@ -23,6 +23,13 @@ pub fn binary() -> PathBuf {
     binary
 }
 
+/// A command that runs the binary without the developer's saved contexts.
+pub fn program() -> tokio::process::Command {
+    let mut command = tokio::process::Command::new(binary());
+    command.env("SINEW_CONTEXT", "none");
+    command
+}
+
 /// Sends a signal to a process.
 pub fn signal(pid: u32, signal: rustix::process::Signal) -> Result<()> {
     let pid = rustix::process::Pid::from_raw(i32::try_from(pid)?).context("a process id")?;

@@ -8,10 +8,10 @@ use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::watch;
 
-use crate::{binary, soon};
+use crate::{program, soon};
 
 const ROWS: u16 = 24;
 const COLUMNS: u16 = 80;
@@ -37,7 +37,7 @@ impl Terminal {
         let path = ptsname(&master, Vec::new())?.into_string()?;
         let line = File::options().read(true).write(true).open(path)?;
         tcsetwinsize(&line, Winsize { ws_row: ROWS, ws_col: COLUMNS, ws_xpixel: 0, ws_ypixel: 0 })?;
-        let mut command = Command::new(binary());
+        let mut command = program();
         command.args(arguments).env("TERM", "xterm-256color").kill_on_drop(true);
         let child = command.stdin(line.try_clone()?).stdout(line.try_clone()?).stderr(line.try_clone()?).spawn()?;
         let keyboard = File::from(master);

@@ -29,7 +29,7 @@ fn short(id: &str) -> &str {
 
 #[tokio::test]
 async fn one_look_has_the_nodes_and_the_rates_of_the_realm() -> Result<()> {
-    let cluster = Cluster::joined(3, &[]).await?;
+    let cluster = Cluster::joined(3, &["--name", "lab"]).await?;
     let server = cluster.nodes[1].url("unix");
     let mut subscriber =
         Running::start(&["sub", "load.t", "--settle", "--server", &cluster.nodes[2].url("unix"), "-q"])?;
@@ -53,14 +53,14 @@ async fn one_look_has_the_nodes_and_the_rates_of_the_realm() -> Result<()> {
     assert_eq!(words.code, Some(0), "{}", words.stderr);
     ensure!(words.stdout.contains("3/3 up") && words.stdout.contains("load.t"), "{}", words.stdout);
     for node in &cluster.nodes {
-        ensure!(words.stdout.contains(&format!("\n{}", short(node.id()))), "{}", words.stdout);
+        ensure!(words.stdout.contains(&format!("\nlab/{}", short(node.id()))), "{}", words.stdout);
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn a_killed_node_is_shown_lost_and_the_other_commands_say_so() -> Result<()> {
-    let mut cluster = Cluster::joined(3, &[]).await?;
+    let mut cluster = Cluster::joined(3, &["--name", "lab"]).await?;
     let asked = admin(&cluster.nodes[0])?;
     let mut top = Terminal::start(&["top", "--admin", &asked])?;
     top.shows("three nodes", |screen| screen.contains("3/3 up")).await?;
@@ -70,7 +70,7 @@ async fn a_killed_node_is_shown_lost_and_the_other_commands_say_so() -> Result<(
     let dead = cluster.nodes.pop().context("three nodes")?;
     let id = dead.id().to_owned();
     let _launch = dead.kill().await?;
-    let warning = format!("node lost: {}", short(&id));
+    let warning = format!("node lost: lab/{}", short(&id));
     top.shows("the node that is lost", |screen| screen.contains("2/3 up") && screen.contains(&warning)).await?;
     let look = once(&cluster.nodes[0]).await?;
     assert_eq!(state(&look.ok()?[0], &id), Some("lost"), "{}", look.stdout);

@@ -9,9 +9,15 @@ pub(crate) fn short(id: &str) -> String {
     clean(&id[start..])
 }
 
-/// Replaces control characters, because names come from other programs.
+/// The name of a node in the admin server's JSON, or its short id if it has none.
+pub(crate) fn node_name(node: &serde_json::Value) -> String {
+    let name = node["name"].as_str().filter(|name| !name.is_empty());
+    name.map_or_else(|| short(node["node"].as_str().unwrap_or("?")), clean)
+}
+
+/// Replaces control characters and overrides of the text direction, because names come from other programs.
 pub(crate) fn clean(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+    text.replace(|c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'), "\u{fffd}")
 }
 
 /// A count or a rate: `0`, `0.5`, `950`, `12.3k`, `4.56M`.

@@ -2,6 +2,7 @@
 
 mod cli;
 mod commands;
+mod contexts;
 mod escape;
 mod exit;
 mod human;
@@ -11,10 +12,9 @@ mod output;
 mod runtime;
 mod stdout;
 mod supervisor;
+mod template;
 
 use std::process::ExitCode;
-
-use clap::FromArgMatches;
 
 use crate::cli::Cli;
 use crate::output::Output;
@@ -22,7 +22,7 @@ use crate::output::Output;
 fn main() -> ExitCode {
     memory::use_small_pages();
     let matches = cli::definition().get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let cli = Cli::from_matches(&matches);
     let output = Output::new(&cli.common);
     match commands::run(cli, &matches, output) {
         Ok(code) => code.into(),

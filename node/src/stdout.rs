@@ -24,18 +24,18 @@ impl Stdout {
         Self { out: tokio::io::stdout(), buffer: BytesMut::new(), terminal: io::stdout().is_terminal() }
     }
 
-    /// Whether payloads must be escaped with [`Stdout::show`].
+    /// Whether payloads must be escaped with [`Stdout::put_untrusted`].
     pub(crate) const fn is_terminal(&self) -> bool {
         self.terminal
     }
 
-    /// Adds an escaped payload and ends the line.
-    pub(crate) fn show(&mut self, payload: &[u8]) {
-        let shown = escape::payload(payload);
-        self.put(shown.as_bytes());
-        if !shown.ends_with('\n') {
-            self.put(b"\n");
+    /// Adds bytes from another program. On a terminal they are escaped and lose a final newline.
+    pub(crate) fn put_untrusted(&mut self, bytes: &[u8]) {
+        if !self.terminal {
+            return self.put(bytes);
         }
+        let escaped = escape::payload(bytes);
+        self.put(escaped.strip_suffix('\n').unwrap_or(&escaped).as_bytes());
     }
 
     /// Adds bytes as they are.

@@ -7,9 +7,9 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use sinew_client::CallError;
-use sinew_tests::{Cluster, Finished, Node, PATIENCE, Running, binary, signal, sinew, soon};
+use sinew_tests::{Cluster, Finished, Node, PATIENCE, Running, program, signal, sinew, soon};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 /// Serves, and waits until the node has taken it.
 async fn serve(server: &str, name: &str, flags: &[&str]) -> Result<Running> {
@@ -25,7 +25,7 @@ async fn call(server: &str, name: &str, flags: &[&str]) -> Result<Finished> {
 
 /// A call that goes on beside the test.
 fn calling(server: &str, arguments: &[&str]) -> Result<Child> {
-    let mut command = Command::new(binary());
+    let mut command = program();
     command.arg("call").args(arguments).args(["--server", server]);
     Ok(command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?)
 }
@@ -290,7 +290,7 @@ async fn a_lease_that_is_too_short_is_refused_with_what_is_the_least() -> Result
     let server = node.url("unix");
     for command in [&["serve", "x", "--echo"][..], &["svc", "announce", "x"]] {
         let refused = sinew(&[command, &["--server", &server, "--ttl", "1s"]].concat()).await?;
-        assert_eq!(refused.code, Some(1), "{}", refused.stderr);
+        assert_eq!(refused.code, Some(2), "{}", refused.stderr);
         ensure!(
             refused.stderr.contains("--ttl 1s: the node grants at least 10s (limit lease_ttl)"),
             "{}",

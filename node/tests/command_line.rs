@@ -4,13 +4,12 @@ use std::process::{Output, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use sinew_tests::{Node, Running, binary, sinew, soon};
+use sinew_tests::{Node, Running, program, sinew, soon};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::process::Command;
 
 /// Runs the binary with these variables and no others of ours.
 async fn sinew_with(variables: &[(&str, &str)], arguments: &[&str]) -> Result<Output> {
-    let mut command = Command::new(binary());
+    let mut command = program();
     command.args(arguments).env_clear().envs(variables.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
     Ok(soon("the end of the command", command.output()).await??)
 }
@@ -155,7 +154,7 @@ async fn keys_are_made_once_and_shown() -> Result<()> {
     let (_, shown) = node.admin("/api/v1/node").await?;
     assert_eq!(serde_json::from_str::<Value>(&shown)?["node"], json!(text(&own.stdout).trim()));
 
-    let mut subscriber = Command::new(binary())
+    let mut subscriber = program()
         .args(["sub", "--server", &node.url("unix"), "a", "--count", "1", "--json"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -176,7 +175,7 @@ async fn a_reader_that_had_enough_ends_a_subscriber_quietly_and_at_once() -> Res
     let node = Node::start(&[]).await?;
     for scheme in ["unix", "quic"] {
         let server = node.url(scheme);
-        let mut subscriber = Command::new(binary())
+        let mut subscriber = program()
             .args(["sub", "--server", &server, "a"])
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -208,7 +207,7 @@ async fn a_measurement_that_is_cut_short_says_what_it_saw_and_that_it_was() -> R
     let node = Node::start(&[]).await?;
     let server = node.url("quic");
     let begin = || -> Result<_> {
-        Ok(Command::new(binary())
+        Ok(program()
             .args(["bench", "sub", "--server", &server, "b", "--count", "5", "--json"])
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -257,7 +256,7 @@ async fn a_payload_comes_from_standard_input() -> Result<()> {
     let server = node.url("unix");
     let file = node.data_dir().join("payload");
     std::fs::write(&file, "from afar")?;
-    let publish = Command::new(binary())
+    let publish = program()
         .args(["pub", "--server", &server, "a", "-", "--retain"])
         .stdin(std::fs::File::open(&file)?)
         .kill_on_drop(true)
@@ -294,7 +293,7 @@ async fn a_measurement_counts_everything() -> Result<()> {
         &["--level", "acked"],
         &["--level", "acked", "--rate", "5k"],
     ] {
-        let mut subscriber = Command::new(binary())
+        let mut subscriber = program()
             .args([
                 "bench",
                 "sub",

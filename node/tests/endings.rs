@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::ioctl_fionread;
 use rustix::process::Signal;
-use sinew_tests::{Node, Running, binary, signal, sinew, soon};
+use sinew_tests::{Node, Running, program, signal, sinew, soon};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 /// Far more than an end takes, and less than any of the timeouts that would bring it about by themselves.
 const AT_ONCE: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ fn pipe(dir: &Path) -> Result<String> {
 
 /// A subscriber whose output nobody has to read.
 async fn subscribe(server: &str, flags: &[&str]) -> Result<Child> {
-    let mut command = Command::new(binary());
+    let mut command = program();
     command.args(["sub", "--server", server]).args(flags).stdin(Stdio::null());
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
     let mut talk = BufReader::new(child.stderr.take().context("stderr is piped")?);
@@ -88,7 +88,7 @@ async fn a_node_whose_disk_hangs_ends_all_the_same() -> Result<()> {
 #[tokio::test]
 async fn a_name_server_that_hangs_holds_up_no_timeout() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut command = Command::new(binary());
+    let mut command = program();
     // The resolver reads the aliases of a host in this file first.
     command.env("HOSTALIASES", pipe(dir.path())?).kill_on_drop(true);
     command.args(["pub", "--server", "tls://sinew-nowhere:4400", "--timeout", "200ms", "a", "1"]);

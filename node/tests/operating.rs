@@ -201,7 +201,9 @@ async fn manual_pages_are_written_for_every_command() -> Result<()> {
     let path = dir.path().join("man1");
     let written = sinew(&["man", "--dir", path.to_str().context("a plain path")?]).await?;
     assert_eq!(written.code, Some(0), "{}", written.stderr);
-    for page in ["sinew.1", "sinew-up.1", "sinew-bench-pub.1", "sinew-config-check.1"] {
+    for page in
+        ["sinew.1", "sinew-up.1", "sinew-bench-pub.1", "sinew-config-check.1", "sinew-clients.1", "sinew-context-add.1"]
+    {
         ensure!(std::fs::read_to_string(path.join(page))?.contains(".SH"), "{page}");
     }
     let taken = dir.path().join("file");

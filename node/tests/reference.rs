@@ -36,12 +36,17 @@ async fn the_command_reference_is_the_help_of_the_program() -> Result<()> {
     let mut commands = vec![vec![]];
     while let Some(command) = commands.pop() {
         let help = help(&command).await?;
-        let inner = section(&help, "Commands:").lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-        let inner = inner.filter(|name| !name.is_empty() && *name != "help");
+        let rows = section(&help, "Commands:").lines().filter_map(|line| line.strip_prefix("  "));
+        let first = rows.clone().filter_map(|row| row.split(' ').next());
+        // The overview has a second column of commands.
+        let second = rows.filter_map(|row| row.split("  ").filter(|cell| !cell.is_empty()).nth(2)).map(str::trim);
+        let inner = first.chain(second).filter(|name| !name.is_empty() && *name != "help");
         commands.extend(inner.map(|name| [&command[..], &[name.to_owned()]].concat()).rev());
-        // They are the same for all.
-        let common = if command.is_empty() { "" } else { section(&help, "Common options:") };
-        let help = help.replace(common, "");
+        // The common options are printed once, below the overview.
+        let help = match command.is_empty() {
+            true => format!("{help}\n{}", section(&self::help(&["version".to_owned()]).await?, "Common options:")),
+            false => help.replace(section(&help, "Common options:"), ""),
+        };
         let name = [&["sinew".to_owned()], &command[..]].concat().join(" ");
         write!(made, "\n## {name}\n\n```text\n{}\n```\n", help.trim_end())?;
     }

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use sinew_tests::{Node, Running, Terminal, binary, sinew, soon};
+use sinew_tests::{Node, Running, Terminal, binary, program, sinew, soon};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
@@ -53,7 +53,7 @@ async fn a_retained_value_is_deleted_only_when_that_is_said() -> Result<()> {
         "printf 'one\\ntwo\\n' | while read -r name; do {} pub \"$name\" --server {server}; echo $name; done",
         binary().display()
     );
-    let looped = Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).output();
+    let looped = Command::new("sh").env("SINEW_CONTEXT", "none").args(["-c", &script]).stdin(Stdio::null()).output();
     assert_eq!(soon("the loop", looped).await??.stdout, b"one\ntwo\n");
     Ok(())
 }
@@ -68,7 +68,7 @@ async fn raw_is_what_was_sent_to_the_byte() -> Result<()> {
     let file = file.to_str().context("a plain path")?;
     sinew(&["pub", "bin.x", "--file", file, "--retain", "--server", &server]).await?;
     let run = async |arguments: &[&str]| {
-        let mut command = Command::new(binary());
+        let mut command = program();
         command.args(arguments).args(["--server", &server]).stdin(Stdio::null()).kill_on_drop(true);
         anyhow::Ok(soon("the end of the command", command.output()).await??)
     };
@@ -144,7 +144,7 @@ async fn the_doctor_looks_at_the_node_that_is_named() -> Result<()> {
 async fn a_subscriber_that_is_dead_is_not_called_confirmed() -> Result<()> {
     let node = Node::start(&[]).await?;
     let server = node.url("quic");
-    let mut command = Command::new(binary());
+    let mut command = program();
     command.args(["sub", "a", "--server", &server]).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut subscriber = command.spawn()?;
     let mut talk = BufReader::new(subscriber.stderr.take().context("stderr is piped")?).lines();

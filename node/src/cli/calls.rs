@@ -6,11 +6,13 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use sinew_node::parse_duration;
 
-use super::values::{parse_count, parse_pair, parse_topic};
+use super::values::{parse_count, parse_header, parse_pair, parse_short_header, parse_topic};
 
 const CALL_HELP: &str = "\
 Prints the result and ends it with a newline; --raw prints the exact bytes. Exit codes: 1 the procedure failed or refused, \
 3 timed out, 4 no provider, 5 cannot connect, 6 denied.
+
+Placeholders of --template: {{ n }} (1, 2, ...), {{time}}, {{unix_ms}}, {{uuid}}, {{int:MIN:MAX}}, {{random:LENGTH}}.
 
 Examples:
   sinew call math.square 12
@@ -47,8 +49,14 @@ pub(crate) struct Call {
     #[arg(long, conflicts_with = "count")]
     pub(crate) lines: bool,
     /// Header of the call; may be repeated
-    #[arg(long, value_name = "K=V", value_parser = parse_pair)]
+    #[arg(long, value_name = "K=V", value_parser = parse_header)]
     pub(crate) header: Vec<(String, String)>,
+    /// Header as K:V or K=V, split at the first : or =; may be repeated
+    #[arg(short = 'H', value_name = "K:V", value_parser = parse_short_header)]
+    pub(super) short_header: Vec<(String, String)>,
+    /// Expand placeholders in the argument and header values: see below
+    #[arg(long)]
+    pub(crate) template: bool,
     /// How to choose among several providers
     #[arg(long, default_value = "balanced", conflicts_with = "key")]
     pub(crate) strategy: Strategy,

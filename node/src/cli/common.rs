@@ -17,6 +17,9 @@ pub(crate) struct Common {
     /// [default: quic://127.0.0.1:4400]
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = parse_server)]
     pub(crate) server: Vec<Address>,
+    /// Saved connection settings to use, or "none" [default: the one set by `sinew context use`]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) context: Option<String>,
     /// Realm to join or to serve [default: default]
     #[arg(long, global = true)]
     pub(crate) realm: Option<String>,
@@ -64,7 +67,7 @@ impl Common {
 }
 
 /// Flags of the commands that use a node's admin server.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(crate) struct AdminFlags {
     /// Admin server of the node [default: that of the --server, or 127.0.0.1:4600]
     #[arg(long, value_name = "HOST:PORT")]
@@ -75,7 +78,7 @@ pub(crate) struct AdminFlags {
 }
 
 /// An admin token. `Debug` hides it.
-#[derive(Clone)]
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Token(String);
 
 impl Token {

@@ -6,17 +6,22 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use sinew_node::parse_duration;
 
-use super::values::{parse_count, parse_pair, parse_pattern, parse_rate, parse_topic};
+use super::values::{parse_count, parse_header, parse_pattern, parse_rate, parse_short_header, parse_topic};
+use crate::template::{Part, split};
 
+// clap replaces an n in braces with a line break, hence the spaces in that placeholder.
 const PUB_HELP: &str = "\
+Placeholders of --template: {{ n }} (1, 2, ...), {{time}}, {{unix_ms}}, {{uuid}}, {{int:MIN:MAX}}, {{random:LENGTH}}.
+
 Examples:
   sinew pub sensors.kitchen.temp 21.5
   date | sinew pub clock -                           payload from standard input
-  sinew pub images.cam1 --file frame.jpg --header type=image/jpeg
+  sinew pub images.cam1 --file frame.jpg -H type:image/jpeg
+  tail -f app.log | sinew pub logs.app --lines       one message per line
   sinew pub orders.new '{\"id\":7}' --level acked --id order-7 --json
   sinew pub config.limit 80 --retain                 subscribers that come later get it too, with --last
   sinew pub config.limit --clear                     delete the retained value
-  sinew pub test.load x --count 100000 --rate 20000";
+  sinew pub test.load 'job {{ n }}' --template --count 100000 --rate 20000";
 
 #[derive(Debug, Args)]
 #[command(after_help = PUB_HELP)]
@@ -30,6 +35,10 @@ pub(crate) struct Publish {
     /// Read the payload from a file
     #[arg(long)]
     pub(crate) file: Option<PathBuf>,
+    /// Publish each line of standard input, or of --file, as soon as it is read
+    // Scripts that set SINEW_LINES for `call` must not change `pub`.
+    #[arg(long, env = "SINEW_PUB_LINES", conflicts_with_all = ["count", "clear"])]
+    pub(crate) lines: bool,
     /// How many times to publish it
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count)]
     pub(crate) count: u64,
@@ -37,8 +46,14 @@ pub(crate) struct Publish {
     #[arg(long, value_name = "N", value_parser = parse_rate)]
     pub(crate) rate: Option<f64>,
     /// Header of every message; may be repeated
-    #[arg(long, value_name = "K=V", value_parser = parse_pair)]
+    #[arg(long, value_name = "K=V", value_parser = parse_header)]
     pub(crate) header: Vec<(String, String)>,
+    /// Header as K:V or K=V, split at the first : or =; may be repeated
+    #[arg(short = 'H', value_name = "K:V", value_parser = parse_short_header)]
+    pub(super) short_header: Vec<(String, String)>,
+    /// Expand placeholders in the topic, payload and header values: see below
+    #[arg(long)]
+    pub(crate) template: bool,
     /// What success means: fire = the node has it, acked = every subscriber confirmed
     #[arg(long, default_value = "fire")]
     pub(crate) level: Level,
@@ -62,6 +77,8 @@ pub(crate) struct Publish {
 
 const SUB_HELP: &str = "\
 A pattern is a topic in which * stands for one token, and > at the end for one or more.
+
+Placeholders of --format: {{topic}}, {{payload}}, {{header:KEY}}, {{size}}, {{seq}}, {{publisher}}, {{time}} (of arrival).
 
 Examples:
   sinew sub 'sensors.*.temp'
@@ -98,8 +115,8 @@ pub(crate) struct Subscribe {
     /// Stop after this time
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) duration: Option<Duration>,
-    /// Print a line with the payload of each message, or with topic and payload [default: topic on a terminal, else payload]
-    #[arg(long)]
+    /// Line to print per message: `payload`, `topic` (topic and payload) or a template [default: topic on a terminal, else payload]
+    #[arg(long, value_parser = parse_format)]
     pub(crate) format: Option<Format>,
     /// Print the exact bytes of the payloads, without separators
     #[arg(long)]
@@ -113,11 +130,51 @@ pub(crate) enum Level {
     Acked,
 }
 
-/// How `sub` prints a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
-    Payload,
+/// The line that `sub` prints for a message.
+#[derive(Debug, Clone)]
+pub(crate) struct Format(pub(crate) Vec<Part<Field>>);
+
+/// A placeholder of `sub --format`.
+#[derive(Debug, Clone)]
+pub(crate) enum Field {
     Topic,
+    Payload,
+    Header(String),
+    Size,
+    Seq,
+    Publisher,
+    Time,
+}
+
+impl Format {
+    /// The payload, after the topic if `with_topic`.
+    pub(crate) fn plain(with_topic: bool) -> Self {
+        let mut parts =
+            if with_topic { vec![Part::Field(Field::Topic), Part::Text(" ".to_owned())] } else { Vec::new() };
+        parts.push(Part::Field(Field::Payload));
+        Self(parts)
+    }
+}
+
+fn parse_format(text: &str) -> Result<Format, String> {
+    let field = |name: &str| {
+        Some(match name {
+            "topic" => Field::Topic,
+            "payload" => Field::Payload,
+            "size" => Field::Size,
+            "seq" => Field::Seq,
+            "publisher" => Field::Publisher,
+            "time" => Field::Time,
+            _ => Field::Header(name.strip_prefix("header:")?.trim().to_owned()),
+        })
+    };
+    match text {
+        "payload" | "topic" => Ok(Format::plain(text == "topic")),
+        _ if !text.contains("{{") => {
+            Err("use payload, topic, or a template such as '{{topic}}: {{payload}}'".to_owned())
+        }
+        _ => split(text, field, "topic, payload, header:KEY, size, seq, publisher or time").map(Format),
+    }
 }
 
 /// What a full queue does.

@@ -3,22 +3,51 @@
 mod bench;
 mod calls;
 mod common;
+mod context;
 mod messages;
 mod node;
 mod operate;
 mod values;
 
 use clap::builder::FalseyValueParser;
-use clap::{Arg, ArgAction, CommandFactory, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub(crate) use self::bench::{Bench, BenchCall, BenchPublish, BenchServe, BenchSubscribe};
 pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
 pub(crate) use self::common::{AdminFlags, Common, Token};
-pub(crate) use self::messages::{Format, Level, Publish, Subscribe};
+pub(crate) use self::context::ContextCommand;
+pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
-pub(crate) use self::operate::{Check, Doctor, Drain, Man, Top, Topics};
+pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
 
+/// What `sinew --help` prints. clap's own layout does not fit on 80 x 24.
+const OVERVIEW: &str = "\
+Peer-to-peer mesh messaging. Usage: sinew COMMAND [OPTIONS]
+
+Commands:
+  up       run a node                    top          watch the realm live
+  pub      publish messages              peers        list the other nodes
+  sub      print messages                clients      list connected clients
+  call     call a procedure (or: req)    topics       list recent topics
+  serve    serve a procedure             healthcheck  is the node ready?
+  svc      find and announce services    check        Nagios plugin
+  bench    measure a node                doctor       diagnose a node
+  context  save connection settings      drain        stop a node gracefully
+  key      create and show identities    completions  shell completion script
+  config   check a node's settings       man          manual pages
+  help     flags of a command            version      print the version
+
+Options: --server URL  --context NAME  --realm REALM  --identity FILE
+         --timeout TIME  --json  --quiet  --verbose
+Flags are also read from variables: --server is SINEW_SERVER.
+Exit codes: 0 ok, 1 failure, 2 usage, 3 timed out, 4 nobody there,
+            5 cannot connect, 6 denied
+
+In three terminals:  sinew up    sinew sub 'demo.>'    sinew pub demo.a hi";
+
+/// The end of the manual page.
 const AFTER_HELP: &str = "\
 Every flag has an environment variable: SINEW_ and its name (--data-dir is SINEW_DATA_DIR). A flag beats the \
 variable, the variable beats the configuration file.
@@ -34,7 +63,7 @@ Examples:
 
 /// Peer-to-peer mesh messaging: the node and its command line.
 #[derive(Debug, Parser)]
-#[command(name = "sinew", version, after_help = AFTER_HELP, max_term_width = 120)]
+#[command(name = "sinew", version, override_help = OVERVIEW, after_help = AFTER_HELP, max_term_width = 120)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) common: Common,
@@ -51,6 +80,7 @@ pub(crate) enum Command {
     /// Subscribe and print messages
     Sub(Subscribe),
     /// Call a procedure and print its result
+    #[command(visible_alias = "req")]
     Call(Call),
     /// Serve a procedure until interrupted
     Serve(Serve),
@@ -59,6 +89,8 @@ pub(crate) enum Command {
     Bench(Bench),
     /// List the other nodes of the realm and the paths to them
     Peers(AdminFlags),
+    /// List the clients of a node: who, from where, and how far behind
+    Clients(Clients),
     /// List recently published topics and their subscriber counts
     Topics(Topics),
     /// Watch the realm live in the terminal
@@ -77,6 +109,9 @@ pub(crate) enum Command {
     /// Create and show identities
     #[command(subcommand)]
     Key(Key),
+    /// Save connection settings under a name
+    #[command(subcommand)]
+    Context(ContextCommand),
     /// Show and check the configuration of a node
     #[command(subcommand)]
     Config(Config),
@@ -89,6 +124,24 @@ pub(crate) enum Command {
     Man(Man),
     /// Print the version
     Version,
+}
+
+impl Cli {
+    /// Reads the parsed arguments, or exits with a usage error.
+    pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
+        let mut cli = Self::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
+        if let Command::Pub(Publish { header, short_header, .. }) | Command::Call(Call { header, short_header, .. }) =
+            &mut cli.command
+        {
+            // Like --header, -H overrides SINEW_HEADER.
+            let source = matches.subcommand().and_then(|(_, inner)| inner.value_source("header"));
+            if source == Some(ValueSource::EnvVariable) && !short_header.is_empty() {
+                header.clear();
+            }
+            header.append(short_header);
+        }
+        cli
+    }
 }
 
 /// The complete definition of the command line.
@@ -133,12 +186,16 @@ mod tests {
     #[test]
     fn every_flag_has_its_variable() {
         // The settings of a node are read from the environment by the configuration loader.
-        let by_loader = ["data-dir", "listen", "mesh", "bootstrap", "admin", "admin-token", "open", "set"];
+        let by_loader = ["name", "data-dir", "listen", "mesh", "bootstrap", "admin", "admin-token", "open", "set"];
         fn check(command: &clap::Command, by_loader: &[&str]) {
             for arg in command.get_arguments() {
                 let Some(long) = arg.get_long().filter(|long| !["help", "version"].contains(long)) else { continue };
                 // SINEW_WORKERS is a setting of the node, and must not change how a command is run.
-                let name = if long == "workers" { "serve-workers" } else { long };
+                let name = match (command.get_name(), long) {
+                    (_, "workers") => "serve-workers",
+                    ("pub", "lines") => "pub-lines",
+                    _ => long,
+                };
                 let expected = format!("SINEW_{}", name.replace('-', "_").to_uppercase());
                 match arg.get_env() {
                     Some(variable) => assert_eq!(variable, expected.as_str()),
@@ -198,6 +255,18 @@ mod tests {
             ("sinew bench pub a --rate fast", ErrorKind::ValueValidation),
         ] {
             assert_eq!(parse(line).expect_err(line).kind(), kind, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_help_fits_one_screen_and_names_everything() {
+        let help = definition().render_long_help().to_string();
+        assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() < 80), "{help}");
+        for command in definition().get_subcommands() {
+            assert!(help.contains(&format!("  {}  ", command.get_name())), "{command}");
+        }
+        for flag in definition().get_arguments().filter_map(Arg::get_long) {
+            assert!(help.contains(&format!("--{flag}")), "{flag}");
         }
     }
 }

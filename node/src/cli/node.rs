@@ -36,6 +36,9 @@ pub(crate) struct NodeFlags {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Name of the node in the dashboard, `top`, `peers` and logs [default: the host name]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
     /// Directory for the identity and the client socket
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<String>,

@@ -45,6 +45,12 @@ pub(crate) struct Check {
     /// Critical when the pool of links to other nodes is fuller than this
     #[arg(long, value_name = "PERCENT", default_value = "95", value_parser = parse_threshold)]
     pub(crate) pool_critical: f64,
+    /// Warn when more deliveries per second are dropped because their node is lost
+    #[arg(long, value_name = "RATE", default_value = "1", value_parser = parse_threshold)]
+    pub(crate) away_warning: f64,
+    /// Warn when threads wait for a CPU for more than this share of the workers' time
+    #[arg(long, value_name = "PERCENT", default_value = "30", value_parser = parse_threshold)]
+    pub(crate) cpu_wait_warning: f64,
     /// Interval over which rates are measured
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_duration)]
     pub(crate) window: Duration,
@@ -57,6 +63,15 @@ pub(crate) struct Topics {
     /// List only topics that have no subscriber in the realm
     #[arg(long)]
     pub(crate) unheard: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Clients {
+    #[command(flatten)]
+    pub(crate) admin: AdminFlags,
+    /// List only clients that are falling behind or have missed messages
+    #[arg(long)]
+    pub(crate) slow: bool,
 }
 
 const DRAIN_HELP: &str = "\
@@ -91,6 +106,9 @@ Examples:
 pub(crate) struct Doctor {
     #[command(flatten)]
     pub(crate) node: NodeFlags,
+    /// The admin server of `--context`, if that selects the node.
+    #[arg(skip)]
+    pub(crate) saved: Option<AdminFlags>,
 }
 
 const TOP_HELP: &str = "\

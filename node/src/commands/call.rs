@@ -1,15 +1,13 @@
 //! `sinew call`: calls a procedure and prints the results.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead};
+use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::{StreamExt, stream};
 use serde::Serialize;
 use sinew_client::{CallBuilder, CallError, CallSender, Client, Executed, GatheredAnswer, Reply};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::connect::{CLOSE_TIMEOUT, connect, few_retries};
@@ -18,23 +16,22 @@ use crate::cli::{Call, Common, Strategy};
 use crate::exit::{Code, call_code};
 use crate::output::Output;
 use crate::stdout::{Stdout, stdout_closed};
-
-/// Lines of standard input that may wait for the provider to take them.
-const LINES: usize = 64;
+use crate::template::Template;
 
 pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::Result<Code> {
     let body = payload::read(call.payload.as_deref(), call.file.as_deref()).await?;
+    let (body, headers) = (Template::new(body, call.template)?, Template::headers(&call.header, call.template)?);
     let client = connect(&common, "sinew call", few_retries()).await?;
     let deadline = call.deadline.or_else(|| common.explicit_timeout());
     let job = Job {
-        builder: builder(&client, &call, deadline),
+        requests: Requests { builder: builder(&client, &call, deadline), headers, body },
         printer: Printer { name: &call.name, output, out: Stdout::new(), raw: call.raw, code: Code::Ok },
     };
     // A unary call may have side effects, so it continues when stdout is closed.
     let streams = call.stream || call.lines;
     let stdout_closed = async { if streams { stdout_closed().await } else { std::future::pending().await } };
     let code = tokio::select! {
-        code = job.run(Bytes::from(body), &call) => code?,
+        code = job.run(&call) => code?,
         () = stdout_closed => Code::Ok,
         interrupted = super::signals::interrupted() => {
             interrupted?;
@@ -50,9 +47,6 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
 
 fn builder(client: &Client, call: &Call, deadline: Option<Duration>) -> CallBuilder {
     let mut builder = client.calling(&call.name).strategy(call.strategy.into());
-    for (key, value) in &call.header {
-        builder = builder.header(key, value);
-    }
     if let Some(deadline) = deadline {
         builder = builder.deadline(deadline);
     }
@@ -88,27 +82,40 @@ impl From<Strategy> for sinew_client::Strategy {
     }
 }
 
-struct Job<'a> {
+/// The parts from which each call is made.
+struct Requests {
     builder: CallBuilder,
+    headers: Vec<(String, Template)>,
+    body: Template,
+}
+
+impl Requests {
+    fn builder(&self, index: u64) -> CallBuilder {
+        self.headers.iter().fold(self.builder.clone(), |builder, (key, value)| builder.header(key, value.render(index)))
+    }
+}
+
+struct Job<'a> {
+    requests: Requests,
     printer: Printer<'a>,
 }
 
 impl Job<'_> {
-    async fn run(mut self, body: Bytes, call: &Call) -> anyhow::Result<Code> {
+    async fn run(mut self, call: &Call) -> anyhow::Result<Code> {
         if call.lines {
             self.lines().await?;
         } else if call.strategy == Strategy::All {
-            self.gather(body, call.count).await?;
+            self.gather(call.count).await?;
         } else if call.stream {
-            self.stream(body, call.count).await?;
+            self.stream(call.count).await?;
         } else {
-            self.unary(body, call).await?;
+            self.unary(call).await?;
         }
         Ok(self.printer.code)
     }
 
-    async fn unary(&mut self, body: Bytes, call: &Call) -> io::Result<()> {
-        let one = |_| self.builder.clone().send(body.clone());
+    async fn unary(&mut self, call: &Call) -> io::Result<()> {
+        let one = |index| self.requests.builder(index).send(self.requests.body.render(index));
         let mut replies = pin!(stream::iter(0..call.count).map(one).buffered(call.parallel.into()));
         while let Some(reply) = replies.next().await {
             match reply {
@@ -119,9 +126,9 @@ impl Job<'_> {
         Ok(())
     }
 
-    async fn stream(&mut self, body: Bytes, count: u64) -> io::Result<()> {
-        for _ in 0..count {
-            match self.builder.clone().stream(body.clone()).await {
+    async fn stream(&mut self, count: u64) -> io::Result<()> {
+        for index in 0..count {
+            match self.requests.builder(index).stream(self.requests.body.render(index)).await {
                 Ok(answers) => self.printer.answers(answers).await?,
                 Err(error) => self.printer.failure(&error, Source::default()).await?,
             }
@@ -129,9 +136,9 @@ impl Job<'_> {
         Ok(())
     }
 
-    async fn gather(&mut self, body: Bytes, count: u64) -> io::Result<()> {
-        for _ in 0..count {
-            match self.builder.clone().gather(body.clone()).await {
+    async fn gather(&mut self, count: u64) -> io::Result<()> {
+        for index in 0..count {
+            match self.requests.builder(index).gather(self.requests.body.render(index)).await {
                 Ok(mut answers) => {
                     while let Some(answer) = answers.next().await {
                         self.printer.gathered(answer).await?;
@@ -145,7 +152,7 @@ impl Job<'_> {
 
     /// Streams standard input to the provider while printing its results.
     async fn lines(&mut self) -> io::Result<()> {
-        let (sender, answers) = match self.builder.clone().open().await {
+        let (sender, answers) = match self.requests.builder(0).open().await {
             Ok(open) => open,
             Err(error) => return self.printer.failure(&error, Source::default()).await,
         };
@@ -166,8 +173,8 @@ impl Job<'_> {
 }
 
 async fn send_lines(mut sender: CallSender) -> io::Result<()> {
-    let mut lines = standard_input()?;
-    while let Some(line) = lines.recv().await {
+    let mut lines = super::lines::raw(io::stdin())?;
+    while let Some(line) = lines.next().await {
         if sender.send(line?).await.is_err() {
             // The result stream reports the error.
             return Ok(());
@@ -175,19 +182,6 @@ async fn send_lines(mut sender: CallSender) -> io::Result<()> {
     }
     let _ended = sender.finish().await;
     Ok(())
-}
-
-/// Reads standard input by lines on a detached thread, because a read from a terminal may block forever.
-fn standard_input() -> io::Result<mpsc::Receiver<io::Result<Vec<u8>>>> {
-    let (lines, receiver) = mpsc::channel(LINES);
-    std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
-        for line in io::stdin().lock().split(b'\n') {
-            if lines.blocking_send(line).is_err() {
-                return;
-            }
-        }
-    })?;
-    Ok(receiver)
 }
 
 struct Printer<'a> {
@@ -245,7 +239,8 @@ impl Printer<'_> {
         if self.output.is_json() && !self.raw {
             self.out.json(&Answer { from, payload: Payload::of(body), headers })?;
         } else if self.out.is_terminal() && !self.raw {
-            self.out.show(body);
+            self.out.put_untrusted(body);
+            self.out.put(b"\n");
         } else {
             self.out.put(body);
             if !self.raw && !body.ends_with(b"\n") {

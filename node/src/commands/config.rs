@@ -71,6 +71,7 @@ fn given(flags: &NodeFlags, matches: &ArgMatches) -> Vec<(&'static str, &'static
         raw.map(|value| value.to_string_lossy().into_owned()).collect::<Vec<_>>()
     };
     let mut given = vec![
+        ("name", "--name", flags.name.iter().cloned().collect()),
         ("data_dir", "--data-dir", flags.data_dir.iter().cloned().collect()),
         ("listen", "--listen", flags.listen.clone()),
         ("mesh.listen", "--mesh", flags.mesh.clone()),

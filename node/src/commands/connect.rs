@@ -125,7 +125,7 @@ pub(super) fn lease_refused(error: AnnounceError, asked: Duration) -> anyhow::Er
             let allowed = Duration::from_millis(allowed);
             let (bound, key) = if asked < allowed { ("at least", "lease_min") } else { ("at most", "lease_max") };
             failure(
-                Code::Failure,
+                Code::Usage,
                 format!(
                     "--ttl {asked:?}: the node grants {bound} {allowed:?} (limit {}); see limits.{key}",
                     Limit::LeaseTtl

@@ -5,13 +5,16 @@ mod admin;
 mod bench;
 mod call;
 mod check;
+mod clients;
 mod config;
 mod connect;
+mod context;
 mod doctor;
 mod drain;
 mod healthcheck;
 mod hints;
 mod key;
+mod lines;
 mod payload;
 mod peers;
 mod publish;
@@ -35,7 +38,8 @@ use crate::runtime::block_on;
 
 /// Runs the command and gives its exit code.
 pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
-    let Cli { common, command } = cli;
+    let Cli { mut common, mut command } = cli;
+    context::apply(&mut common, &mut command, output)?;
     // A node takes its log settings from its configuration.
     if !matches!(command, Command::Up(_)) {
         logging::client(&common)?;
@@ -68,6 +72,8 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Topics(topics) => block_on(topics::run(topics, common, output)),
         Command::Top(top) => block_on(top::run(top, common, output)),
         Command::Svc(command) => block_on(services::run(command, common, output)),
+        Command::Clients(clients) => block_on(clients::run(clients, common, output)),
+        Command::Context(command) => context::run(command, &common, output),
         Command::Key(command) => key::run(&command, &common, output),
     }
 }

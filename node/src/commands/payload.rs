@@ -12,7 +12,7 @@ use sinew_client::Headers;
 use tokio::io::AsyncReadExt;
 
 /// No node or provider accepts more, so larger input is refused before it fills memory.
-const MAX_PAYLOAD: u64 = 64 << 20;
+pub(super) const MAX_PAYLOAD: u64 = 64 << 20;
 
 /// The payload that the arguments name: a text, `-` for standard input, or a file.
 pub(super) async fn read(text: Option<&str>, file: Option<&Path>) -> anyhow::Result<Vec<u8>> {

@@ -5,18 +5,23 @@ use std::io::{self, IsTerminal};
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use anyhow::Context;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use indicatif::ProgressBar;
 use serde::Serialize;
-use sinew_client::{Client, Draft, PublishError, Publisher, Report};
+use sinew_client::{Client, Draft, PublishError, Publisher, Reconnect, Report};
 use sinew_node::{Limits, format_duration};
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, few_retries, report_events, within};
-use super::{hints, payload};
+use super::{hints, lines, payload};
 use crate::cli::{Common, Level, Publish};
 use crate::exit::{Code, code_of, failure};
 use crate::output::Output;
+use crate::template::Template;
 
 /// Publishes whose results may be awaited at once.
 const IN_FLIGHT: usize = 256;
@@ -24,31 +29,33 @@ const IN_FLIGHT: usize = 256;
 /// Fewest messages for which a progress bar is shown.
 const LONG: u64 = 10_000;
 
+/// How far `--lines --rate` may catch up after its input paused. It covers the timer's resolution without allowing a burst.
+const CATCH_UP: Duration = Duration::from_millis(10);
+
+type Payloads = BoxStream<'static, io::Result<Bytes>>;
+
 pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) -> anyhow::Result<Code> {
     check(&publish, &common)?;
     publish.retain |= publish.clear;
     if let Some(hint) = hints::of_levels(&publish.topic) {
         output.hint(hint);
     }
-    let nothing = publish.payload.is_none() && publish.file.is_none() && !publish.clear;
-    if nothing && !io::stdin().is_terminal() {
-        output.hint("an empty message: write - to read the payload from standard input");
-    }
-    let payload = payload::read(publish.payload.as_deref(), publish.file.as_deref()).await?;
-    if publish.retain && !publish.clear && payload.is_empty() {
-        let words = "--retain with an empty payload would delete the topic's last value: use --clear to do that";
-        return Err(failure(Code::Usage, words));
-    }
-    let client = connect(&common, "sinew pub", few_retries()).await?;
+    let topic = publish.template.then(|| Template::new(publish.topic.clone(), true)).transpose()?;
+    let headers = Template::headers(&publish.header, publish.template)?;
+    let payloads = payloads(&publish, output).await?;
+    // A pipe such as `tail -f` has to outlast a restart of the node.
+    let reconnect = if publish.lines && publish.file.is_none() { Reconnect::default() } else { few_retries() };
+    let client = connect(&common, "sinew pub", reconnect).await?;
     tokio::spawn(report_events(client.events(), output));
     let progress = (publish.count >= LONG && output.shows_progress()).then(|| ProgressBar::new(publish.count));
-    let job = Job { payload, publish, timeout: common.timeout(), progress, done: Cell::new(0), begun: Cell::new(0) };
+    let job =
+        Job { topic, headers, publish, timeout: common.timeout(), progress, done: Cell::new(0), begun: Cell::new(0) };
     let wants_report = output.is_json() || job.publish.level == Level::Acked || job.publish.require_subscribers;
     let work = async {
         let code = if wants_report {
-            job.report(&client, output).await?
+            job.report(&client, payloads, output).await?
         } else {
-            job.without_reports(&client, output).await?
+            job.without_reports(&client, payloads, output).await?
         };
         client.close().await?;
         Ok(code)
@@ -68,15 +75,52 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     }
     let (done, count) = (job.done.get(), job.publish.count);
     code.map_err(|error| match job.begun.get().saturating_sub(done) {
+        0 | 1 if job.publish.lines => error.context(format!("after {done} lines")),
+        open if job.publish.lines => {
+            error.context(format!("after {done} lines, and up to {open} more without an answer"))
+        }
         _ if done == count || count == 1 => error,
         0 => error.context(format!("{done} of {count} sent")),
         open => error.context(format!("{done} of {count} sent, and up to {open} more without an answer")),
     })
 }
 
+/// The payloads to publish: the input's lines, or one payload `--count` times.
+async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads> {
+    if publish.lines {
+        let lines = match &publish.file {
+            Some(path) => lines::text(std::fs::File::open(path).with_context(|| path.display().to_string())?)?.boxed(),
+            None => lines::text(io::stdin())?.boxed(),
+        };
+        if publish.file.is_none() && io::stdin().is_terminal() {
+            output.hint("type one message per line; Ctrl-D ends");
+        }
+        // An empty retained message would delete the topic's last value.
+        let retain = publish.retain;
+        return Ok(lines.try_filter(move |line| future::ready(!(retain && line.is_empty()))).boxed());
+    }
+    let nothing = publish.payload.is_none() && publish.file.is_none() && !publish.clear;
+    if nothing && !io::stdin().is_terminal() {
+        output.hint("an empty message: write - to read the payload from standard input");
+    }
+    let payload = payload::read(publish.payload.as_deref(), publish.file.as_deref()).await?;
+    if publish.retain && !publish.clear && payload.is_empty() {
+        let words = "--retain with an empty payload would delete the topic's last value: use --clear to do that";
+        return Err(failure(Code::Usage, words));
+    }
+    if !publish.template && publish.count > 1 && publish.payload.as_ref().is_some_and(|text| text.contains("{{")) {
+        output.hint("the payload is sent literally: add --template to expand {{...}}");
+    }
+    let payload = Template::new(payload, publish.template)?;
+    Ok(stream::iter(0..publish.count).map(move |index| Ok(payload.render(index))).boxed())
+}
+
 /// Rejects contradictory flags before anything is sent.
 fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
-    if publish.retain && !publish.clear && publish.payload.is_none() && publish.file.is_none() {
+    if publish.lines && publish.payload.as_ref().is_some_and(|payload| payload != "-") {
+        return Err(failure(Code::Usage, "--lines reads standard input or --file: leave out the payload"));
+    }
+    if publish.retain && !publish.clear && !publish.lines && publish.payload.is_none() && publish.file.is_none() {
         let words = "--retain without a payload: name it, write - to read it from standard input, or delete the topic's \
                      last value with --clear";
         return Err(failure(Code::Usage, words));
@@ -105,7 +149,9 @@ pub(super) fn sum(mut total: Report, report: Report) -> Report {
 
 struct Job {
     publish: Publish,
-    payload: Vec<u8>,
+    /// Set with `--template`.
+    topic: Option<Template>,
+    headers: Vec<(String, Template)>,
     timeout: Duration,
     progress: Option<ProgressBar>,
     /// Messages known to be accepted.
@@ -116,9 +162,9 @@ struct Job {
 
 impl Job {
     /// Publishes and prints the delivery counts, including those before a failure.
-    async fn report(&self, client: &Client, output: Output) -> anyhow::Result<Code> {
+    async fn report(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Code> {
         let mut total = Report::default();
-        let published = self.with_reports(client, &mut total).await;
+        let published = self.with_reports(client, payloads, &mut total).await;
         let unheard = published.as_ref().is_err_and(|error| code_of(error) == Code::NobodyThere);
         if published.is_ok() || self.done.get() > 0 || total.unknown > 0 || unheard {
             let outcome = Outcome::of(&self.publish, &total);
@@ -130,22 +176,18 @@ impl Job {
 
     /// Publishes with a report per message. An unanswered message counts as one unknown delivery, because its number of
     /// subscribers is unknown too.
-    async fn with_reports(&self, client: &Client, total: &mut Report) -> anyhow::Result<()> {
-        let publisher = client.publisher(&self.publish.topic)?;
-        let start = Instant::now();
+    async fn with_reports(&self, client: &Client, payloads: Payloads, total: &mut Report) -> anyhow::Result<()> {
         let begun = &self.begun;
-        let one = |number: u64| {
-            let draft = self.draft(&publisher, number);
-            async move {
-                self.pace(start, number).await;
-                begun.set(begun.get() + 1);
-                match self.publish.level {
-                    Level::Fire => within(self.timeout, "publish", draft.report()).await,
-                    Level::Acked => Ok(draft.acked(self.timeout).await?),
-                }
+        let one = |draft: io::Result<Draft<Bytes>>| async move {
+            let draft = draft?;
+            begun.set(begun.get() + 1);
+            match self.publish.level {
+                Level::Fire => within(self.timeout, "publish", draft.report()).await,
+                Level::Acked => Ok(draft.acked(self.timeout).await?),
             }
         };
-        let reports = stream::iter(0..self.publish.count).map(one).buffered(IN_FLIGHT);
+        // A publish that yielded for lack of cooperative budget could be overtaken by the next one.
+        let reports = self.drafts(client, payloads)?.map(one).map(unconstrained).buffered(IN_FLIGHT);
         let mut reports = pin!(reports);
         let mut lost = None;
         while let Some(report) = reports.next().await {
@@ -171,32 +213,62 @@ impl Job {
     }
 
     /// Publishes without waiting for reports.
-    async fn without_reports(&self, client: &Client, output: Output) -> anyhow::Result<Code> {
-        let publisher = client.publisher(&self.publish.topic)?;
+    async fn without_reports(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Code> {
+        let mut drafts = pin!(self.drafts(client, payloads)?);
         // No hint for a retained message: later subscribers will get it.
-        if self.publish.count == 1 && !self.publish.retain && output.shows_progress() {
-            if within(self.timeout, "publish", self.draft(&publisher, 0).report()).await?.matched == 0 {
+        let hints = self.publish.count == 1 && !self.publish.retain && output.shows_progress();
+        while let Some(draft) = drafts.try_next().await? {
+            if !hints || self.done.get() > 0 {
+                draft.publish().await?;
+            } else if within(self.timeout, "publish", draft.report()).await?.matched == 0 {
                 output.hint(hints::of_unheard(&self.publish.topic));
             }
-            return Ok(Code::Ok);
-        }
-        let start = Instant::now();
-        for number in 0..self.publish.count {
-            self.pace(start, number).await;
-            self.draft(&publisher, number).publish().await?;
             self.step();
         }
         Ok(Code::Ok)
     }
 
-    fn draft<'a>(&'a self, publisher: &Publisher, number: u64) -> Draft<&'a [u8]> {
+    /// Yields each message when it is due. Templates are expanded only then, so that their times are those of sending.
+    fn drafts(
+        &self,
+        client: &Client,
+        payloads: Payloads,
+    ) -> Result<impl Stream<Item = io::Result<Draft<Bytes>>>, PublishError> {
+        let publisher = client.publisher(&self.publish.topic)?;
+        let Publish { rate, count, lines, .. } = self.publish;
+        let paced = stream::unfold((payloads, 0, Instant::now()), move |(mut payloads, index, mut start)| async move {
+            let due = rate
+                .filter(|_| lines || index < count)
+                .map(|rate| start + Duration::from_secs_f64(index as f64 / rate));
+            if let Some(due) = due {
+                tokio::time::sleep_until(due).await;
+            }
+            let payload = payloads.next().await?;
+            if let Some(due) = due
+                && lines
+            {
+                start += due.elapsed().saturating_sub(CATCH_UP);
+            }
+            Some(((index, payload), (payloads, index + 1, start)))
+        });
+        Ok(paced.map(move |(index, payload)| Ok(self.draft(client, &publisher, index).payload(payload?))))
+    }
+
+    fn draft(&self, client: &Client, publisher: &Publisher, index: u64) -> Draft {
         let publish = &self.publish;
-        let mut draft = publisher.message();
-        for (key, value) in &publish.header {
-            draft = draft.header(key, value);
+        let mut draft = match &self.topic {
+            Some(topic) => client.message(&*String::from_utf8_lossy(&topic.render(index))),
+            None => publisher.message(),
+        };
+        for (key, value) in &self.headers {
+            draft = draft.header(key, value.render(index));
         }
         if let Some(id) = &publish.id {
-            draft = if publish.count == 1 { draft.id(id) } else { draft.id(format!("{id}-{}", number + 1)) };
+            draft = if publish.count == 1 && !publish.lines {
+                draft.id(id)
+            } else {
+                draft.id(format!("{id}-{}", index + 1))
+            };
         }
         if let Some(ttl) = publish.ttl {
             draft = draft.ttl(ttl);
@@ -207,13 +279,7 @@ impl Job {
         if publish.require_subscribers {
             draft = draft.require_subscribers();
         }
-        draft.payload(&self.payload)
-    }
-
-    async fn pace(&self, start: Instant, number: u64) {
-        if let Some(rate) = self.publish.rate {
-            tokio::time::sleep_until(start + Duration::from_secs_f64(number as f64 / rate)).await;
-        }
+        draft
     }
 
     fn step(&self) {
@@ -237,9 +303,9 @@ struct Outcome<'a> {
     unknown: u64,
     #[serde(skip_serializing_if = "is_zero")]
     duplicates: u64,
-    /// What delivered means.
-    #[serde(skip)]
-    level: Level,
+    /// Whether subscribers acknowledged the deliveries. Absent if there were none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confirmed: Option<bool>,
 }
 
 fn is_zero(n: &u64) -> bool {
@@ -255,19 +321,19 @@ impl<'a> Outcome<'a> {
             dropped: total.dropped,
             unknown: total.unknown,
             duplicates: total.duplicates.into(),
-            level: publish.level,
+            confirmed: (total.delivered > 0).then_some(publish.level == Level::Acked),
         }
     }
 
     fn words(&self) -> String {
-        let Self { topic, matched, delivered, dropped, unknown, duplicates, level } = self;
+        let Self { topic, matched, delivered, dropped, unknown, duplicates, confirmed } = self;
         let mut words = format!("{topic}: {delivered} of {matched} delivered, {dropped} dropped");
         for (n, what) in [(unknown, "unknown"), (duplicates, "suppressed as duplicates")] {
             if *n > 0 {
                 words.push_str(&format!(", {n} {what}"));
             }
         }
-        if *level == Level::Fire && *delivered > 0 {
+        if *confirmed == Some(false) {
             words.push_str("; not confirmed (--level acked waits for that)");
         }
         words

@@ -6,6 +6,7 @@ use std::io;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::human::clean;
 use crate::output::Output;
 
 /// How a list is shown.
@@ -32,7 +33,7 @@ impl<const N: usize> Listing<'_, N> {
             output.say(self.nothing);
             return Ok(());
         }
-        let lines: Vec<_> = rows.map(|row| cells(&row)).collect();
+        let lines: Vec<_> = rows.map(|row| cells(&row).map(|cell| clean(&cell))).collect();
         output.result(&Value::Null, table(self.head, &lines))
     }
 }

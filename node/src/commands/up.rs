@@ -91,7 +91,7 @@ async fn run_until(node: Node, mut leave: watch::Receiver<bool>, is_only: bool) 
     tokio::select! {
         _ = leave.wait_for(|leave| *leave) => {}
         () = node.drain_requested() => {
-            info!(node = %node.peer_id(), "asked to drain");
+            info!(node = %node.peer_id(), name = node.name(), "asked to drain");
             if is_only {
                 supervisor::stopping();
             }
@@ -135,6 +135,7 @@ async fn met(nodes: &[Node]) {
 struct Ready {
     event: &'static str,
     node: String,
+    name: String,
     client: Vec<String>,
     mesh: Vec<String>,
     admin: Option<String>,
@@ -147,6 +148,7 @@ impl Ready {
         Self {
             event: "ready",
             node: node.peer_id().to_string(),
+            name: node.name().to_owned(),
             client: node.client_addresses().iter().map(ToString::to_string).collect(),
             mesh: node.mesh_addresses(),
             admin: node.admin_address().map(|address| format!("http://{address}")),
@@ -154,10 +156,11 @@ impl Ready {
         }
     }
 
-    /// The short form is for terminals: one client address and no mesh addresses.
+    /// The short form is for terminals: the name in place of the id, one client address and no mesh addresses.
     fn line(&self, short: bool) -> String {
         let client = if short { self.client.first().cloned().unwrap_or_default() } else { self.client.join(" ") };
-        let mut words = format!("ready: node {} serves clients on {client}", self.node);
+        let node = if short { &self.name } else { &self.node };
+        let mut words = format!("ready: node {node} serves clients on {client}");
         if !short && !self.mesh.is_empty() {
             words.push_str(&format!(", nodes on {}", self.mesh.join(" ")));
         }

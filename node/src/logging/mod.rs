@@ -2,6 +2,7 @@
 
 mod limit;
 mod queue;
+mod renamed;
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -67,7 +68,8 @@ pub(crate) fn node(common: &Common, log: &Log) -> anyhow::Result<NodeLog> {
 }
 
 fn start(log: &Log, writer: BoxMakeWriter) -> anyhow::Result<Suppressed> {
-    let filter = EnvFilter::try_new(&log.level).with_context(|| format!("log level {:?}", log.level))?;
+    let filter =
+        EnvFilter::try_new(renamed::translate(&log.level)).with_context(|| format!("log level {:?}", log.level))?;
     let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(colour);
     // It would report a failed write with `eprintln!`, which panics when standard error can't be written.

@@ -1,5 +1,6 @@
 //! Client for a node's admin server.
 
+mod find;
 mod http;
 mod live;
 mod server;

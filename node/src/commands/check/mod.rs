@@ -12,15 +12,17 @@ use super::admin::{self, Admin};
 use super::healthcheck;
 use crate::cli::{Check, Common};
 use crate::exit::{Code, code_of};
+use crate::human::node_name;
 use crate::output::Output;
 
-/// Drops that were requested or are part of a shutdown raise no alarm. `node_away` drops continue while a lost node may
-/// still return, even if its clients have moved, so they are not counted here either.
+/// A shorter total wait for a CPU is noise, however short the window is.
+const MIN_CPU_WAIT_SECONDS: f64 = 0.25;
+
+/// Drops that were requested or are part of a shutdown raise no alarm. [`away`] checks `node_away`.
 const EXPECTED_DROPS: [&str; 5] = ["conflated", "expired", "subscriber_gone", "draining", "node_away"];
 
 pub(crate) async fn run(check: Check, common: Common, output: Output) -> anyhow::Result<Code> {
-    let findings = look(&check, &common).await.unwrap_or_else(|error| vec![unanswered(&error)]);
-    let report = Report::new(findings);
+    let report = look(&check, &common).await.unwrap_or_else(|error| Report::new(vec![unanswered(&error)]));
     output.result(&report, &report)?;
     Ok(report.state.code())
 }
@@ -34,7 +36,7 @@ fn unanswered(error: &anyhow::Error) -> Finding {
     Finding::new("answers", state, format!("{error:#}"))
 }
 
-async fn look(check: &Check, common: &Common) -> anyhow::Result<Vec<Finding>> {
+async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     let (admin, limit) = (&Admin::find(check.admin.clone(), common).await?, common.timeout());
     let (status, readiness) = admin::get(admin, "/readyz", limit).await?;
     let before = admin::page(admin, "/metrics", limit).await?;
@@ -43,6 +45,8 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Vec<Finding>> {
     let after = admin::page(admin, "/metrics", limit).await?;
     let seconds = since.elapsed().as_secs_f64();
     let pool = admin::view(admin, "/api/v1/pool", limit).await?;
+    let node = admin::view(admin, "/api/v1/node", limit).await?;
+    let members = admin::view(admin, "/api/v1/peers", limit).await?;
     let (before, after) = (Samples::parse(&before), Samples::parse(&after));
     let mut findings = vec![
         ready(status, &readiness),
@@ -52,7 +56,53 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Vec<Finding>> {
     ];
     findings.extend(links(check, &pool));
     findings.extend(blocked(&after));
-    Ok(findings)
+    findings.extend(away(check, (&before, &after), seconds));
+    findings.extend(cpu_wait(check, (&before, &after), seconds));
+    findings.extend(lost_log_lines((&before, &after)));
+    findings.iter_mut().for_each(|finding| name_members(finding, &members));
+    Ok(Report { name: Some(node_name(&node)), ..Report::new(findings) })
+}
+
+/// Adds the names of the members that a problem is about.
+fn name_members(finding: &mut Finding, members: &Value) {
+    let (label, concerns): (_, fn(&Value) -> bool) = match finding.check {
+        "peers" | "away" => ("down", |member| member["state"] == "down"),
+        "blocked" => ("no link", |member| member["blocked"].is_string()),
+        _ => return,
+    };
+    let names: Vec<_> =
+        members.as_array().into_iter().flatten().filter(|member| concerns(member)).map(node_name).collect();
+    if finding.state != State::Ok && !names.is_empty() {
+        finding.detail += &format!(" ({label}: {})", names.join(", "));
+    }
+}
+
+/// Drops for the subscribers of lost nodes. They continue while such a node may return, even if its clients have moved to other
+/// nodes, so they are never critical.
+fn away(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Option<Finding> {
+    let count =
+        |samples: &Samples<'_>| Some(samples.rows("sinew_dropped_total", "reason").find(|row| row.0 == "node_away")?.1);
+    let rate = (count(after)? - count(before)?).max(0.0) / seconds;
+    let figure = Figure::at_most("away_per_s", rate, "", check.away_warning, None);
+    Some(Finding::measured("away", format!("{rate:.1} drops/s for lost nodes"), vec![figure]))
+}
+
+/// Time that runnable threads waited for a CPU, as a share of the workers' time.
+fn cpu_wait(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Option<Finding> {
+    let name = "sinew_process_cpu_wait_seconds_total";
+    let waited = (after.value(name)? - before.value(name)?).max(0.0);
+    let percent = 100.0 * waited / seconds / after.value("sinew_runtime_workers")?.max(1.0);
+    let figure = Figure::at_most("cpu_wait", percent, "%", check.cpu_wait_warning, None);
+    let finding = Finding::measured("cpu_wait", format!("CPU wait {percent:.0} %"), vec![figure]);
+    Some(if waited < MIN_CPU_WAIT_SECONDS { Finding { state: State::Ok, ..finding } } else { finding })
+}
+
+/// Warns while log lines are being lost. Earlier losses are only mentioned, or the warning would last until a restart.
+fn lost_log_lines((before, after): (&Samples<'_>, &Samples<'_>)) -> Option<Finding> {
+    let total = after.value("sinew_log_lost_total")?;
+    let lost = (total - before.value("sinew_log_lost_total")?).max(0.0);
+    let figure = Figure::at_most("log_lost", lost, "", 0.0, None);
+    Some(Finding::measured("log", format!("{total} log lines lost since the start"), vec![figure]))
 }
 
 fn ready(status: u16, readiness: &Value) -> Finding {
@@ -224,5 +274,27 @@ mod tests {
 
     fn links_state(pool: &Value) -> Option<State> {
         links(&check(""), pool).map(|finding| finding.state)
+    }
+
+    #[test]
+    fn lost_nodes_lost_log_lines_and_cpu_wait_warn_while_they_grow() {
+        let page = |n: u32| {
+            format!(
+                "sinew_dropped_total{{reason=\"node_away\"}} {n}\nsinew_log_lost_total {n}\n\
+                 sinew_process_cpu_wait_seconds_total {n}\nsinew_runtime_workers 2\n"
+            )
+        };
+        let states = |before: &str, after: &str| {
+            let pair = (&Samples::parse(before), &Samples::parse(after));
+            [away(&check(""), pair, 1.0), cpu_wait(&check(""), pair, 1.0), lost_log_lines(pair)]
+                .map(|found| Some(found?.state))
+        };
+        assert_eq!(states(&page(5), &page(500)), [Some(State::Warning); 3]);
+        assert_eq!(states(&page(5), &page(5)), [Some(State::Ok); 3]);
+        assert_eq!(states("", ""), [None; 3], "older nodes lack these metrics");
+        let mut finding = Finding::new("away", State::Warning, "drops");
+        let members = json!([{ "state": "down", "name": "hall" }, { "state": "down", "node": "12Dabcdefgh" }, {}]);
+        name_members(&mut finding, &members);
+        assert_eq!(finding.detail, "drops (down: hall, abcdefgh)");
     }
 }

@@ -109,13 +109,16 @@ impl fmt::Display for Figure {
 pub(super) struct Report {
     pub(super) state: State,
     pub(super) code: u8,
+    /// The name of the node, if it answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
     pub(super) findings: Vec<Finding>,
 }
 
 impl Report {
     pub(super) fn new(findings: Vec<Finding>) -> Self {
         let state = findings.iter().map(|finding| finding.state).max().unwrap_or(State::Unknown);
-        Self { state, code: state.code() as u8, findings }
+        Self { state, code: state.code() as u8, name: None, findings }
     }
 }
 
@@ -126,6 +129,9 @@ impl fmt::Display for Report {
         // In the plugin format, `|` starts the figures and a newline ends the status.
         let words = shown.map(|finding| finding.detail.replace(['|', '\n'], " ")).collect::<Vec<_>>();
         write!(f, "SINEW {}: {}", self.state.as_str(), words.join("; "))?;
+        if let Some(name) = &self.name {
+            write!(f, " (node {})", name.replace('|', " "))?;
+        }
         let figures = self.findings.iter().flat_map(|finding| &finding.figures).map(ToString::to_string);
         let figures = figures.collect::<Vec<_>>();
         if figures.is_empty() { Ok(()) } else { write!(f, " | {}", figures.join(" ")) }

@@ -22,6 +22,7 @@ use super::admin::{self, Admin};
 use super::{config, healthcheck};
 use crate::cli::{AdminFlags, Common, Doctor, Token};
 use crate::exit::{Code, code_of};
+use crate::human::node_name;
 use crate::output::Output;
 
 /// Most members whose listeners are probed.
@@ -34,7 +35,9 @@ pub(crate) async fn run(
     output: Output,
 ) -> anyhow::Result<Code> {
     let config = config::load(&doctor.node, matches)?.config;
-    common.realm = Some(config.realm.clone());
+    if doctor.saved.is_none() {
+        common.realm = Some(config.realm.clone());
+    }
     let lines = examine(&doctor, &config, &common).await;
     for line in &lines {
         output.result(line, line)?;
@@ -50,10 +53,10 @@ pub(crate) async fn run(
 async fn examine(doctor: &Doctor, config: &Config, common: &Common) -> Vec<Line> {
     let limit = common.timeout();
     // With --server and no --admin, ask that node for its admin address.
-    let named = doctor.node.admin.is_none() && !common.named_servers().is_empty();
+    let named = doctor.saved.is_some() || (doctor.node.admin.is_none() && !common.named_servers().is_empty());
     let mut lines = Vec::new();
     let admin = if named {
-        let flags = AdminFlags { admin: None, admin_token: token(config) };
+        let flags = doctor.saved.clone().unwrap_or_else(|| AdminFlags { admin: None, admin_token: token(config) });
         Admin::find(flags, common).await.map(Some)
     } else {
         Ok(config.admin.map(|address| Admin { address: from_here(address).to_string(), token: token(config) }))
@@ -110,14 +113,15 @@ async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<No
     };
     match asked.await {
         Ok(((200, _), node)) => {
-            lines.push(Line::passed("node", format!("{here} says that it is ready")));
+            lines
+                .push(Line::passed("node", format!("{here} says that it is ready (node {})", node_name(&node.status))));
             Some(node)
         }
         Ok(((_, report), node)) => {
             let failing = healthcheck::failing(&report);
             lines.push(Line::failed(
                 "node",
-                format!("{here} is not ready: {failing}"),
+                format!("{here} is not ready: {failing} (node {})", node_name(&node.status)),
                 "the lines below say more; /readyz says since when, and the log why",
             ));
             Some(node)
@@ -171,7 +175,8 @@ async fn listener(check: &'static str, address: &Address, limit: Duration) -> Li
 
 /// Probes a member's client listeners, which carry the messages between nodes.
 async fn peer(row: &Value, limit: Duration) -> Line {
-    let name = row["node"].as_str().unwrap_or("?");
+    let id = row["node"].as_str().unwrap_or("?");
+    let name = if row["name"].is_string() { format!("{id} ({})", node_name(row)) } else { id.to_owned() };
     if let Some(reason) = row["blocked"].as_str() {
         return Line::failed(
             "peer",
@@ -185,12 +190,23 @@ async fn peer(row: &Value, limit: Duration) -> Line {
         return Line::passed("peer", format!("{name} answers on {address}"));
     }
     let path = row["path"].as_str().unwrap_or("none");
+    // A member behind NAT, which has a relay address, is expected to have no reachable client port. For any other member, falling
+    // back to the mesh port points to a firewall or a wrong advertised address.
+    let behind_nat = texts(&row["mesh"]).any(|address| address.contains("/p2p-circuit"));
+    let route = match path {
+        "relayed" | "none, overlay relayed" => Some("a relay"),
+        "overlay direct" | "none, overlay direct" if behind_nat => Some("the mesh port"),
+        "quic" | "tls" => Some("an open link"),
+        _ => None,
+    };
+    if let Some(route) = route {
+        return Line::passed("peer", format!("{name} is reached through {route}; its client port does not answer"));
+    }
     let tried = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     Line::failed(
         "peer",
         format!("{name} (path: {path}) answers on none of its advertised addresses: {tried}"),
-        "open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it; \
-         until then messages go through the mesh port or a relay",
+        "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it",
     )
 }
 
@@ -203,4 +219,29 @@ async fn process(clients: &[Address]) -> Option<u32> {
 
 fn texts(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_behind_nat_passes_while_its_path_works() {
+        let line = async |state: &str, path: &str, blocked: Option<&str>| {
+            let row = json!({ "node": "id", "name": "hall", "state": state, "path": path, "blocked": blocked });
+            peer(&row, Duration::ZERO).await
+        };
+        for path in ["relayed", "none, overlay relayed", "quic"] {
+            assert_eq!(line("up", path, None).await.verdict, Verdict::Passed, "{path}");
+            assert_eq!(line("up", path, Some("refused")).await.verdict, Verdict::Failed, "{path}");
+        }
+        assert!(line("up", "relayed", None).await.detail.starts_with("id (hall) is reached through a relay"));
+        let punched = json!({ "path": "overlay direct", "mesh": ["/dns4/relay/tcp/4500/p2p/x/p2p-circuit"] });
+        assert_eq!(peer(&punched, Duration::ZERO).await.verdict, Verdict::Passed);
+        for state in ["up", "down"] {
+            assert_eq!(line(state, "none", None).await.verdict, Verdict::Failed);
+        }
+    }
 }

@@ -8,34 +8,29 @@ use serde::Serialize;
 use serde_json::json;
 use sinew_client::{MessageRef, Run, RunEvent, SubscribeError};
 
-use crate::cli::{Format, Subscribe};
+use crate::cli::{Field, Format, Subscribe};
 use crate::commands::payload::{Payload, Values, headers};
-use crate::escape;
 use crate::exit::{Code, failure};
 use crate::output::Output;
 use crate::stdout::Stdout;
+use crate::template::{Part, timestamp};
 
 /// The output format of a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 enum Style {
     Json,
     /// The payload and nothing else.
     Raw,
-    /// A line for each payload.
-    Payload,
-    /// A line with topic and payload.
-    Topic,
+    Line(Format),
 }
 
 impl Style {
     fn of(subscribe: &Subscribe, output: Output) -> Self {
-        match subscribe.format {
+        match &subscribe.format {
             _ if subscribe.raw => Self::Raw,
             _ if output.is_json() => Self::Json,
-            Some(Format::Payload) => Self::Payload,
-            Some(Format::Topic) => Self::Topic,
-            None if io::stdout().is_terminal() => Self::Topic,
-            None => Self::Payload,
+            Some(format) => Self::Line(format.clone()),
+            None => Self::Line(Format::plain(io::stdout().is_terminal())),
         }
     }
 }
@@ -103,14 +98,14 @@ impl Printer {
     fn event(&mut self, event: &RunEvent) -> io::Result<()> {
         match event {
             RunEvent::Run(run) => self.run(run),
-            RunEvent::Lagged(missed) if self.style == Style::Json => {
+            RunEvent::Lagged(missed) if matches!(self.style, Style::Json) => {
                 self.out.json(&json!({ "event": "lagged", "missed": missed }))
             }
             RunEvent::Lagged(missed) => {
                 self.output.say_always(format_args!("lagged: missed {missed} messages"));
                 Ok(())
             }
-            RunEvent::Resumed if self.style == Style::Json => self.out.json(&json!({ "event": "resumed" })),
+            RunEvent::Resumed if matches!(self.style, Style::Json) => self.out.json(&json!({ "event": "resumed" })),
             RunEvent::Resumed => {
                 self.output.say("resumed: messages published while disconnected are missing");
                 Ok(())
@@ -127,30 +122,30 @@ impl Printer {
                 }
                 *left -= 1;
             }
-            if self.style == Style::Json {
-                self.out.json(&Line::of(run, &message))?;
-            } else {
-                self.plain(run.topic(), message.payload());
+            match &self.style {
+                Style::Json => self.out.json(&Line::of(run, &message))?,
+                Style::Raw => self.out.put(message.payload()),
+                Style::Line(format) => print_line(&mut self.out, format, run, &message),
             }
         }
         Ok(())
     }
+}
 
-    fn plain(&mut self, topic: &str, payload: &[u8]) {
-        let shows = self.out.is_terminal() && self.style != Style::Raw;
-        if self.style == Style::Topic {
-            let topic = if shows { escape::text(topic) } else { topic.into() };
-            self.out.put(topic.as_bytes());
-            self.out.put(b" ");
-        }
-        if shows {
-            return self.out.show(payload);
-        }
-        self.out.put(payload);
-        if self.style != Style::Raw {
-            self.out.put(b"\n");
+fn print_line(out: &mut Stdout, Format(parts): &Format, run: &Run, message: &MessageRef<'_>) {
+    for part in parts {
+        match part {
+            Part::Text(text) => out.put(text.as_bytes()),
+            Part::Field(Field::Topic) => out.put_untrusted(run.topic().as_bytes()),
+            Part::Field(Field::Payload) => out.put_untrusted(message.payload()),
+            Part::Field(Field::Header(key)) => out.put_untrusted(message.headers().get(key).unwrap_or_default()),
+            Part::Field(Field::Size) => out.put(message.payload().len().to_string().as_bytes()),
+            Part::Field(Field::Seq) => out.put(message.seq().to_string().as_bytes()),
+            Part::Field(Field::Publisher) => out.put(run.publisher().to_string().as_bytes()),
+            Part::Field(Field::Time) => out.put(timestamp().as_bytes()),
         }
     }
+    out.put(b"\n");
 }
 
 /// A message as JSON.

@@ -10,9 +10,10 @@ use sinew_live::Frame as Seen;
 use sinew_live::frame::NodeState;
 
 use super::model::{Link, Model};
+use super::names::Names;
 use super::table::{GAP, Table, Tone};
 use super::views::{Span, View};
-use crate::human::{clean, count, micros, percent, short};
+use crate::human::{clean, count, micros, percent};
 
 /// Height of the throughput chart, with its title.
 const CHART: u16 = 5;
@@ -102,7 +103,7 @@ fn title(model: &Model, theme: Theme) -> Line<'static> {
         let reason = reason.strip_prefix(&format!("{}: ", model.admin)).unwrap_or(reason);
         line.push_span(format!("  {}", clean(reason)));
     }
-    line.push_span(format!("  {}  realm {realm}  node {}", clean(&model.admin), short(&seen.node)));
+    line.push_span(format!("  {}  realm {realm}  node {}", clean(&model.admin), Names::new(seen).of(&seen.node)));
     line
 }
 
@@ -138,14 +139,15 @@ pub(super) fn figures(seen: &Seen, span: Span) -> String {
 
 /// Warnings about lost nodes, nodes that are not ready, and events missing from the figures.
 pub(super) fn warnings(seen: &Seen) -> Vec<String> {
+    let labels = Names::new(seen);
     let names = |wanted: &dyn Fn(&sinew_live::frame::Node) -> Option<String>| {
         let names: Vec<_> = seen.nodes.iter().filter_map(wanted).collect();
         (!names.is_empty()).then(|| names.join(", "))
     };
-    let lost = names(&|node| (node.state == NodeState::Lost).then(|| short(&node.node)));
+    let lost = names(&|node| (node.state == NodeState::Lost).then(|| labels.of(&node.node)));
     let red = names(&|node| {
         let failing = node.state == NodeState::Up && !node.ready;
-        failing.then(|| format!("{} ({})", short(&node.node), clean(&node.failing.join(", "))))
+        failing.then(|| format!("{} ({})", labels.of(&node.node), clean(&node.failing.join(", "))))
     });
     let dropped = (seen.intake.dropped > 0)
         .then(|| format!("{} events are missing in these figures", count(seen.intake.dropped as f64)));

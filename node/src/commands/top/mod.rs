@@ -6,6 +6,7 @@ mod feed;
 #[cfg(test)]
 mod fixtures;
 mod model;
+mod names;
 mod once;
 mod screen;
 mod table;

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::draw::{figures, warnings};
 use super::feed::read;
+use super::names::Names;
 use super::views::{Span, View};
 use crate::commands::admin::{Admin, Live};
 use crate::exit::{Code, failure};
@@ -50,7 +51,7 @@ async fn with_rates(live: &mut Live) -> anyhow::Result<(String, Frame)> {
 fn lines(frame: &Frame) -> Vec<String> {
     let span = if frame.windows.ten.secs > frame.windows.one.secs { Span::Ten } else { Span::One };
     let mut lines = vec![
-        format!("realm {}, seen by {}", crate::human::clean(&frame.realm), crate::human::short(&frame.node)),
+        format!("realm {}, seen by {}", crate::human::clean(&frame.realm), Names::new(frame).of(&frame.node)),
         figures(frame, span),
     ];
     lines.extend(warnings(frame));

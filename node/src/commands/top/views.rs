@@ -7,6 +7,7 @@ use sinew_live::frame::{Frame, Kind, Node, NodeState, Row as Sums, Sample, Windo
 use super::columns::{
     CLIENTS, DROPS, EVENTS, LINKS, NODES, OVERVIEW, PROCEDURES, PROVIDERS, QUEUES, SLOW, TOPICS, USAGE,
 };
+use super::names::Names;
 use super::table::{Cell, Column, Row, Table, Tone};
 use crate::human::{age, bytes, clean, clock, count, fill, micros, short};
 
@@ -43,15 +44,16 @@ impl View {
 
     /// Its tables, in the order of the frame.
     pub(super) fn tables(self, frame: &Frame, events: &[Sample], span: Span) -> Vec<Table> {
+        let names = &Names::new(frame);
         let window = span.of(&frame.windows);
         match self {
-            Self::Overview => vec![overview(frame, window)],
-            Self::Nodes => vec![nodes(frame), usage(frame), links(frame)],
+            Self::Overview => vec![overview(names, frame, window)],
+            Self::Nodes => vec![nodes(names, frame), usage(names, frame), links(names, frame)],
             Self::Topics => vec![topics(frame, window)],
             Self::Procedures => vec![procedures(frame, window), providers(window)],
-            Self::Clients => vec![slow(frame), clients(frame)],
-            Self::Queues => vec![queues(frame), drops(frame)],
-            Self::Events => vec![feed(events)],
+            Self::Clients => vec![slow(names, frame), clients(names, frame)],
+            Self::Queues => vec![queues(names, frame), drops(names, frame)],
+            Self::Events => vec![feed(names, events)],
         }
     }
 }
@@ -150,14 +152,14 @@ fn table(title: impl Into<String>, columns: &'static [Column], rows: Vec<Row>, n
     Table { title: title.into(), columns, rows, nothing }
 }
 
-fn overview(frame: &Frame, window: &Window) -> Table {
+fn overview(names: &Names<'_>, frame: &Frame, window: &Window) -> Table {
     let sums: BTreeMap<&str, &Sums> = window.by_node.iter().map(|row| (row.key.as_str(), row)).collect();
     let row = |node: &Node| {
         let sums = sums.get(node.node.as_str());
         let wide = |us: fn(&Sums) -> Option<u32>| latency(sums.and_then(|row| us(row)).map(u64::from));
         Row {
             cells: vec![
-                Cell::new(short(&node.node)),
+                Cell::new(names.of(&node.node)),
                 Cell::new(clean(&node.region)),
                 state(node),
                 now(node, whole(node.clients.into())),
@@ -175,10 +177,10 @@ fn overview(frame: &Frame, window: &Window) -> Table {
     table("Nodes", &OVERVIEW, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
-fn nodes(frame: &Frame) -> Table {
+fn nodes(names: &Names<'_>, frame: &Frame) -> Table {
     let row = |node: &Node| Row {
         cells: vec![
-            Cell::new(short(&node.node)),
+            Cell::new(names.of(&node.node)),
             Cell::new(clean(&node.region)),
             state(node),
             Cell::number(node.uptime_s as f64, age(node.uptime_s)),
@@ -200,7 +202,7 @@ fn nodes(frame: &Frame) -> Table {
 }
 
 /// CPU and memory use. Older nodes don't report it.
-fn usage(frame: &Frame) -> Table {
+fn usage(names: &Names<'_>, frame: &Frame) -> Table {
     let processors = |n: Option<f64>| n.map_or_else(unknown, |n| Cell::number(n, format!("{n:.2}")));
     let row = |node: &Node| {
         let usage = &node.usage;
@@ -208,7 +210,7 @@ fn usage(frame: &Frame) -> Table {
         let waits = usage.longest_wait_us >= Some(LONG_WAIT_US);
         Row {
             cells: vec![
-                Cell::new(short(&node.node)),
+                Cell::new(names.of(&node.node)),
                 now(node, processors(usage.cpu).tone(if full { Tone::Warning } else { Tone::Plain })),
                 now(node, processors(usage.cpu_limit)),
                 now(node, processors(usage.cpu_wait)),
@@ -225,12 +227,12 @@ fn usage(frame: &Frame) -> Table {
     table("Processors and memory", &USAGE, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
-fn links(frame: &Frame) -> Table {
+fn links(names: &Names<'_>, frame: &Frame) -> Table {
     let rows = frame.nodes.iter().flat_map(|node| {
         node.links.iter().map(|link| Row {
             cells: vec![
-                Cell::new(short(&node.node)),
-                Cell::new(short(&link.to)),
+                Cell::new(names.of(&node.node)),
+                Cell::new(names.of(&link.to)),
                 Cell::new(clean(&link.path)),
                 latency(link.rtt_us.map(u64::from)),
                 rate(link.sent),
@@ -303,11 +305,11 @@ fn providers(window: &Window) -> Table {
     table("Providers", &PROVIDERS, rows.collect(), "no call was answered in this window")
 }
 
-fn slow(frame: &Frame) -> Table {
+fn slow(names: &Names<'_>, frame: &Frame) -> Table {
     let rows = frame.nodes.iter().flat_map(|node| {
         node.slow.iter().map(|slow| Row {
             cells: vec![
-                Cell::new(short(&node.node)),
+                Cell::new(names.of(&node.node)),
                 Cell::new(clean(&slow.client)),
                 Cell::new(short(&slow.peer)),
                 Cell::new(clean(&slow.name)),
@@ -322,10 +324,10 @@ fn slow(frame: &Frame) -> Table {
     table("Slow subscribers", &SLOW, rows.collect(), "every subscriber keeps up")
 }
 
-fn clients(frame: &Frame) -> Table {
+fn clients(names: &Names<'_>, frame: &Frame) -> Table {
     let row = |node: &Node| Row {
         cells: vec![
-            Cell::new(short(&node.node)),
+            Cell::new(names.of(&node.node)),
             Cell::new(clean(&node.region)),
             now(node, whole(node.clients.into())),
             now(node, whole(node.subscriptions.into())),
@@ -337,7 +339,7 @@ fn clients(frame: &Frame) -> Table {
     table("Clients", &CLIENTS, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
-fn queues(frame: &Frame) -> Table {
+fn queues(names: &Names<'_>, frame: &Frame) -> Table {
     let of_nodes = frame.nodes.iter().flat_map(|node| {
         node.queues.iter().map(|queue| (node.node.as_str(), queue.queue.as_str(), queue.depth, queue.capacity))
     });
@@ -345,7 +347,7 @@ fn queues(frame: &Frame) -> Table {
     queues.sort_by(|a, b| fill(b.2, b.3).total_cmp(&fill(a.2, a.3)));
     let row = |&(node, queue, depth, capacity): &(&str, &str, u64, u64)| Row {
         cells: vec![
-            Cell::new(short(node)),
+            Cell::new(names.of(node)),
             Cell::new(clean(queue)),
             whole(depth),
             whole(capacity),
@@ -356,17 +358,17 @@ fn queues(frame: &Frame) -> Table {
     table("Queues", &QUEUES, queues.iter().map(row).collect(), "no node has reported its queues yet")
 }
 
-fn drops(frame: &Frame) -> Table {
+fn drops(names: &Names<'_>, frame: &Frame) -> Table {
     let rows = frame.nodes.iter().flat_map(|node| {
         node.dropped.iter().map(|(reason, dropped)| Row {
-            cells: vec![Cell::new(short(&node.node)), Cell::new(clean(reason)), bad(*dropped)],
+            cells: vec![Cell::new(names.of(&node.node)), Cell::new(clean(reason)), bad(*dropped)],
             more: node.node.clone(),
         })
     });
     table("Drops since the start of each node", &DROPS, rows.collect(), "nothing was dropped")
 }
 
-fn feed(events: &[Sample]) -> Table {
+fn feed(names: &Names<'_>, events: &[Sample]) -> Table {
     let row = |event: &Sample| {
         let tone = match &*event.outcome {
             "ok" => Tone::Plain,
@@ -380,7 +382,7 @@ fn feed(events: &[Sample]) -> Table {
         Row {
             cells: vec![
                 Cell::new(clock(event.time_ms)),
-                Cell::new(short(&event.node)),
+                Cell::new(names.of(&event.node)),
                 Cell::new(clean(&event.region)),
                 Cell::new(kind),
                 Cell::new(clean(&event.name)),

@@ -1,0 +1,48 @@
+//! Finds the admin server that a command is meant for.
+
+use anyhow::Context;
+use sinew_client::Reconnect;
+use sinew_node::Address;
+
+use super::{Admin, view};
+use crate::cli::{AdminFlags, Common};
+use crate::commands::connect::connect;
+use crate::exit::{Code, failure};
+
+impl Admin {
+    /// Finds the admin server that the flags name. With only `--server`, asks that node for its admin address.
+    pub(crate) async fn find(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
+        let address = match flags.admin {
+            Some(address) => address,
+            None if common.named_servers().is_empty() => "127.0.0.1:4600".to_owned(),
+            None => Self::ask_node(common).await?,
+        };
+        Ok(Self { address, token: flags.admin_token })
+    }
+
+    async fn ask_node(common: &Common) -> anyhow::Result<String> {
+        let client = connect(common, "sinew", Reconnect::never()).await?;
+        let connection = client.connection();
+        let _ = client.close().await;
+        let connection = connection.context("the connection is lost")?;
+        let none = || failure(Code::CannotConnect, format!("{}: the node has no admin server", connection.server));
+        let admin = connection.admin.ok_or_else(none)?;
+        // Another host's loopback address would lead to a node on this host, and `drain` would stop that one.
+        if admin.ip().is_loopback() && !connection.server.is_loopback() {
+            let local = view(&Self { address: admin.to_string(), token: None }, "/api/v1/node", common.timeout()).await;
+            if local.is_ok_and(|local| local["node"] != connection.node.to_string().as_str()) {
+                let text = format!("{}: its admin server listens only on {admin} of its own host", connection.server);
+                return Err(failure(Code::CannotConnect, text));
+            }
+        }
+        Ok(match &connection.server {
+            // It listens on all interfaces, so the host that we just reached will do.
+            Address::Quic { host, .. } | Address::Tls { host, .. } if admin.ip().is_unspecified() => {
+                let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+                format!("{host}:{}", admin.port())
+            }
+            _ if admin.ip().is_unspecified() => format!("127.0.0.1:{}", admin.port()),
+            _ => admin.to_string(),
+        })
+    }
+}

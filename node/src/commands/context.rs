@@ -1,0 +1,169 @@
+//! `sinew context`, and how a saved context fills in the flags of other commands.
+
+use serde_json::{Value, json};
+use sinew_node::Address;
+
+use super::table::Listing;
+use crate::cli::{AdminFlags, Check, Clients, Command, Common, ContextCommand, Drain, Top, Topics};
+use crate::contexts::{Contexts, SavedContext};
+use crate::exit::{Code, failure};
+use crate::output::Output;
+
+/// The reserved name that selects no context.
+const NONE: &str = "none";
+
+/// Fills in the settings that neither a flag nor a variable gave.
+pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) -> anyhow::Result<()> {
+    let named = common.context.as_deref().filter(|name| !name.is_empty());
+    if named == Some(NONE) {
+        return Ok(());
+    }
+    let admin = match command {
+        Command::Pub(_)
+        | Command::Sub(_)
+        | Command::Call(_)
+        | Command::Serve(_)
+        | Command::Svc(_)
+        | Command::Bench(_) => &mut AdminFlags::default(),
+        Command::Peers(admin)
+        | Command::Healthcheck(admin)
+        | Command::Clients(Clients { admin, .. })
+        | Command::Topics(Topics { admin, .. })
+        | Command::Top(Top { admin, .. })
+        | Command::Check(Check { admin, .. })
+        | Command::Drain(Drain { admin, .. }) => admin,
+        // `doctor` examines this host, so it ignores the default context.
+        Command::Doctor(doctor) if named.is_some() => {
+            let variable = |name| std::env::var(name).ok();
+            doctor.saved.insert(AdminFlags {
+                admin: doctor.node.admin.clone().or_else(|| variable("SINEW_ADMIN")),
+                admin_token: doctor.node.admin_token.clone().or_else(|| variable("SINEW_ADMIN_TOKEN").map(Into::into)),
+            })
+        }
+        Command::Doctor(_)
+        | Command::Up(_)
+        | Command::Config(_)
+        | Command::Key(_)
+        | Command::Context(_)
+        | Command::Completions { .. }
+        | Command::Man(_)
+        | Command::Version => return Ok(()),
+    };
+    // A command that names its node behaves the same whatever the default context is.
+    if named.is_none() && (!common.server.is_empty() || admin.admin.is_some()) {
+        return Ok(());
+    }
+    let contexts = Contexts::load()?;
+    let Some(name) = named.or(contexts.default.as_deref()) else { return Ok(()) };
+    let saved = contexts.get(name)?;
+    if named.is_none() {
+        output.hint(format_args!("using context {name}"));
+    }
+    let servers = saved.server.iter().map(|server| server.parse()).collect::<Result<Vec<Address>, _>>();
+    let servers = servers.map_err(|error| failure(Code::Usage, format!("context {name}: {error}")))?;
+    if servers.is_empty() {
+        return Err(failure(Code::Usage, format!("context {name} has no server")));
+    }
+    if common.server.is_empty() || common.server == servers {
+        common.server = servers;
+        fill(&mut admin.admin, &saved.admin);
+    }
+    // The token goes only to the address that it was saved with.
+    if saved.admin.is_some() && admin.admin == saved.admin {
+        fill(&mut admin.admin_token, &saved.admin_token);
+    }
+    fill(&mut common.realm, &saved.realm);
+    fill(&mut common.identity, &saved.identity);
+    Ok(())
+}
+
+fn fill<T: Clone>(flag: &mut Option<T>, saved: &Option<T>) {
+    if flag.is_none() {
+        flag.clone_from(saved);
+    }
+}
+
+pub(super) fn run(command: ContextCommand, common: &Common, output: Output) -> anyhow::Result<Code> {
+    match command {
+        ContextCommand::Add { name, admin, replace } => {
+            let saved = from_flags(&name, common, admin)?;
+            Contexts::update(|contexts| match contexts.by_name.insert(name.clone(), saved) {
+                Some(_) if !replace => Err(failure(Code::Usage, format!("context {name} exists: add --replace"))),
+                _ => Ok(()),
+            })?;
+            output.hint(format_args!("saved: pass --context {name}, or run `sinew context use {name}`"));
+        }
+        ContextCommand::Use { name } => Contexts::update(|contexts| {
+            contexts.default = if name == NONE { None } else { contexts.get(&name).map(|_| Some(name))? };
+            Ok(())
+        })?,
+        ContextCommand::Rm { name } => Contexts::update(|contexts| {
+            contexts.get(&name)?;
+            contexts.by_name.remove(&name);
+            contexts.default.take_if(|default| *default == name);
+            Ok(())
+        })?,
+        ContextCommand::Ls => {
+            let contexts = Contexts::load()?;
+            let rows = contexts.by_name.iter().map(|(name, saved)| describe(&contexts, name, saved));
+            let listing = Listing { head: ["NAME", "DEFAULT", "REALM", "SERVER"], nothing: "no context is saved" };
+            listing.print(output, rows, Value::clone, |row| {
+                ["name", "default", "realm", "server"].map(|key| text(&row[key]))
+            })?;
+        }
+        ContextCommand::Show { name } => {
+            let contexts = Contexts::load()?;
+            let named = name.as_ref().or(common.context.as_ref()).filter(|name| !name.is_empty());
+            let name = named.or(contexts.default.as_ref()).filter(|name| *name != NONE);
+            let name = name.ok_or_else(|| failure(Code::Usage, "no context is in use: name one"))?;
+            let row = describe(&contexts, name, contexts.get(name)?);
+            let keys = ["name", "default", "server", "realm", "identity", "admin", "admin_token"];
+            output.result(&row, keys.map(|key| format!("{key:<12} {}", text(&row[key]))).join("\n"))?;
+        }
+    }
+    Ok(Code::Ok)
+}
+
+fn from_flags(
+    name: &str,
+    common: &Common,
+    AdminFlags { admin, admin_token }: AdminFlags,
+) -> anyhow::Result<SavedContext> {
+    let usage = |text| Err(failure(Code::Usage, text));
+    if name == NONE
+        || !(1..=64).contains(&name.chars().count())
+        || !name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c))
+    {
+        return usage("a context name has 1 to 64 letters, digits, dots, dashes or underscores, and is not \"none\"");
+    }
+    if common.server.is_empty() {
+        return usage("a context needs --server URL");
+    }
+    if admin_token.is_some() && admin.is_none() {
+        return usage("an admin token needs --admin HOST:PORT, the only address that it will be sent to");
+    }
+    // The context will be used from other working directories.
+    let identity = common.identity.as_ref().map(std::path::absolute).transpose()?;
+    let server = common.server.iter().map(ToString::to_string).collect();
+    Ok(SavedContext { server, realm: common.realm.clone(), identity, admin, admin_token })
+}
+
+fn describe(contexts: &Contexts, name: &str, saved: &SavedContext) -> Value {
+    json!({
+        "name": name,
+        "default": contexts.default.as_deref() == Some(name),
+        "server": saved.server,
+        "realm": saved.realm,
+        "identity": saved.identity,
+        "admin": saved.admin,
+        "admin_token": saved.admin_token.as_ref().map(|_| "***"),
+    })
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
+        Value::Bool(true) => "yes".to_owned(),
+        _ => value.as_str().unwrap_or("-").to_owned(),
+    }
+}
