@@ -1,4 +1,4 @@
-//! Handles in threads that know no runtime, with another executor.
+//! Handles on threads without a tokio runtime, under another executor.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use sinew_client::{
 use sinew_node::{Config, Mesh, Node};
 use tokio::runtime::Runtime;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// A node in memory and a client of it, both in a runtime that no test enters.
@@ -44,7 +44,7 @@ impl World {
     }
 }
 
-/// Does it in a thread of its own, which must come to its end.
+/// Runs `work` on a new thread and returns its result through a channel.
 fn elsewhere<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> mpsc::Receiver<T> {
     let (done, result) = mpsc::sync_channel(1);
     std::thread::spawn(move || done.send(block_on(work)));
@@ -164,7 +164,7 @@ fn every_method_works_in_any_thread() {
         calls(client.clone()).await;
         the_end(client).await;
     };
-    elsewhere(whole).recv_timeout(PATIENCE).expect("comes to its end");
+    elsewhere(whole).recv_timeout(TIMEOUT).expect("comes to its end");
 }
 
 #[test]
@@ -181,14 +181,14 @@ fn who_waits_elsewhere_learns_that_the_runtime_has_ended() {
         let client = client.clone();
         async move { client.calling("nobody").deadline(far).stream("").await.map(drop) }
     });
-    assert_eq!(late.recv_timeout(PATIENCE).expect("comes to its end"), Ok(()));
+    assert_eq!(late.recv_timeout(TIMEOUT).expect("comes to its end"), Ok(()));
     block_on(client.flush()).expect("is all there");
     runtime.block_on(async { drop(node) });
     let begun = Instant::now();
     drop(runtime);
-    let ended = acked.recv_timeout(PATIENCE).expect("comes to its end");
+    let ended = acked.recv_timeout(TIMEOUT).expect("comes to its end");
     assert_eq!(ended, Err(PublishError::Disconnected));
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(begun.elapsed() < TIMEOUT);
     assert_eq!(block_on(client.message("a").acked(far)), Err(PublishError::Closed));
     assert_eq!(block_on(client.call("a", "")), Err(CallError::Closed));
     assert!(matches!(block_on(client.close()), Err(FlushError::Closed | FlushError::Disconnected { .. })));

@@ -15,10 +15,10 @@ use sinew_node::{Config, Mesh, Node};
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, mpsc};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
         Err(_) => panic!("waited too long for {what}"),
     }
@@ -30,7 +30,7 @@ fn config(dir: &TempDir) -> Config {
         listen: Some(vec![socket.parse().expect("is an address"), "quic://127.0.0.1:0".parse().expect("is one")]),
         data_dir: Some(dir.path().to_owned()),
         admin: None,
-        // It stays alone: the nodes of other tests are none of its business.
+        // No mesh listener, so that it never meets the nodes of other tests.
         mesh: Mesh { listen: Some(Vec::new()), ..Mesh::default() },
         ..Config::default()
     };
@@ -274,7 +274,7 @@ async fn all_providers_may_be_asked_at_once() {
         if gathered.collect::<Vec<_>>().await.len() == 2 {
             break;
         }
-        assert!(begun.elapsed() < PATIENCE, "one that is down is called");
+        assert!(begun.elapsed() < TIMEOUT, "one that is down is called");
     }
 }
 
@@ -347,7 +347,7 @@ async fn a_node_that_restarts_gets_its_procedures_back() {
     soon("the end", node.shutdown()).await;
     let error = soon("the call", open).await.expect("does not panic").expect_err("is lost");
     assert_eq!(error.executed(), Executed::Maybe, "{error}");
-    // It waits until there is a node, and somebody who serves it.
+    // The call waits for a connection and a provider.
     let _node = Node::start(config).await.expect("starts again");
     soon("the node", async {
         while !matches!(events.next().await, Some(ConnectionEvent::Connected { .. })) {}
@@ -398,4 +398,15 @@ async fn after_a_storm_of_calls_that_nobody_waited_for_all_places_are_free() {
     for result in soon("the calm", futures::future::join_all(calls)).await {
         assert_eq!(result.expect("has a result").body, "x");
     }
+}
+
+#[tokio::test]
+async fn an_oversized_result_is_a_clear_error_and_counts_as_executed() {
+    let (_dir, node) = node().await;
+    let server = node.client_addresses()[0].to_string();
+    let provider = Client::builder().server(server).max_call_bytes(100).connect().await.expect("connects");
+    let _serving = provider.serve("large").handler(async |_| Ok(vec![0; 101])).await.expect("is served");
+    let error = connect(&node, 0).await.call("large", "").await.expect_err("is too large");
+    assert_eq!(error.executed(), Executed::Yes);
+    assert!(error.to_string().contains("101 bytes long, and its provider allows 100 (max_call_bytes)"), "{error}");
 }

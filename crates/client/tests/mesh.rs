@@ -11,10 +11,10 @@ use sinew_node::{Config, Mesh, Node};
 use tempfile::TempDir;
 
 /// Much longer than anything takes here, so that a slow machine does not fail a test.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
         Err(_) => panic!("waited too long for {what}"),
     }
@@ -62,11 +62,11 @@ impl Place {
         Self::with(Vec::new(), Vec::new()).await
     }
 
-    /// Until the node knows so many others.
+    /// Waits until the node knows this many peers.
     async fn met(&self, others: u32) {
         soon("the other nodes", async {
             loop {
-                let settled = self.client.settle(PATIENCE).await.expect("is known");
+                let settled = self.client.settle(TIMEOUT).await.expect("is known");
                 if settled.is_complete() && settled.nodes >= others {
                     return;
                 }
@@ -76,7 +76,7 @@ impl Place {
         .await;
     }
 
-    /// Until so many instances are found.
+    /// Waits until a lookup finds this many instances.
     async fn finds(&self, name: &str, instances: usize) {
         soon("the service", async {
             loop {
@@ -102,7 +102,7 @@ async fn three() -> [Place; 3] {
     [first, second, third]
 }
 
-/// What a watcher knows, once it knows so many services.
+/// Reads a watch until it has reported this many services, and returns them.
 async fn known(watch: &mut ServiceWatch, known: &mut HashMap<String, u32>, services: usize) {
     soon("the services", async {
         while known.len() != services {
@@ -161,7 +161,7 @@ async fn with_its_client_or_its_node_a_service_goes() {
     let one = second.client.announce("echo").await.expect("is announced");
     let two = third.client.announce("echo").await.expect("is announced");
     first.finds("echo", 2).await;
-    // A client that ends without a word.
+    // A client that disconnects without withdrawing.
     drop(second.client);
     let reason = one.end_reason();
     drop(one);
@@ -179,7 +179,7 @@ async fn who_is_settled_hears_what_others_publish() {
     for round in 0..20 {
         let topic = format!("round.{round}");
         let mut subscription = first.client.subscribe(&topic).await.expect("is subscribed");
-        let settled = subscription.ready(PATIENCE).await.expect("is known");
+        let settled = subscription.ready(TIMEOUT).await.expect("is known");
         assert_eq!((settled.nodes, settled.missing), (2, 0));
         for publisher in [&second, &third] {
             let report = publisher.client.message(&topic).payload("x").report().await.expect("has a result");
@@ -193,7 +193,7 @@ async fn who_is_settled_hears_what_others_publish() {
 async fn a_lonely_node_says_so_if_it_should_not_be() {
     let alone = Place::alone().await;
     assert_eq!(alone.client.lookup("echo").await, Err(LookupError::NotFound));
-    let settled = alone.client.settle(PATIENCE).await.expect("is known");
+    let settled = alone.client.settle(TIMEOUT).await.expect("is known");
     assert_eq!((settled.nodes, settled.missing), (0, 0));
     let _echo = alone.client.announce("echo").await.expect("is announced");
     assert_eq!(alone.client.lookup("echo").await.map(|found| found.len()), Ok(1));

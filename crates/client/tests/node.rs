@@ -12,11 +12,11 @@ use sinew_client::{
 use sinew_node::{Config, Mesh, Node};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(10);
 
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
         Err(_) => panic!("waited too long for {what}"),
     }
@@ -28,7 +28,7 @@ fn config(dir: &Path) -> Config {
         listen: Some(vec![socket.parse().expect("is an address")]),
         data_dir: Some(dir.to_owned()),
         admin: None,
-        // It stays alone: the nodes of other tests are none of its business.
+        // No mesh listener, so that it never meets the nodes of other tests.
         mesh: Mesh { listen: Some(Vec::new()), ..Mesh::default() },
         ..Config::default()
     };
@@ -88,7 +88,7 @@ async fn what_a_member_of_a_group_leaves_unread_goes_to_the_others() {
         Event::Message(message) => u64::from_le_bytes(message.payload()[..].try_into().expect("is a number")),
         other => panic!("unexpected {other:?}"),
     };
-    // With the adapter go the subscription and the last handle of its client.
+    // Dropping the adapter drops the subscription and the client's last handle.
     let read = soon("messages", leaving.take(READ as usize).map(number).collect::<Vec<_>>()).await;
     let (mut numbers, missed) = take(&mut staying, MESSAGES - READ).await;
     numbers.extend(read);
@@ -183,7 +183,7 @@ async fn acknowledged_messages_flow_through_a_window_smaller_than_they_are() {
         publisher.publish_acked(payload, DEADLINE)
     }));
     let (reports, (mut numbers, missed)) = tokio::join!(acked, take(&mut subscription, 500));
-    // They were begun side by side: any order is theirs.
+    // They were started concurrently, so any order is valid.
     numbers.sort_unstable();
     assert!(missed == 0 && numbers.into_iter().eq(0..500));
     for report in reports {

@@ -155,7 +155,7 @@ async fn each_failure_has_its_error() {
         let error = result.expect_err("fails");
         assert_eq!((&error, error.executed()), (&expected, executed));
     }
-    // A refusal of a later version is one all the same.
+    // An unknown kind of refusal is still a refusal.
     let (result, ()) = tokio::join!(client.call("a", ""), async {
         let asked = peer.next_request().await;
         peer.fail(asked.call, Status::Refused, 0, &[255; 9]).await;
@@ -186,7 +186,7 @@ async fn calls_beyond_the_limit_of_the_node_wait() {
                     peer.fail(one_too_many, Status::Refused, 0, &refused).await;
                 }
             }
-            // From here on one comes for each that is answered.
+            // From here on, each answer lets one more call through.
             for _ in 2..20 {
                 peer.answer(open.pop_front().expect("two are open"), b"").await;
                 open.push_back(peer.next_request().await.call);
@@ -213,7 +213,7 @@ async fn many_calls_are_open_at_once_and_answered_in_any_order() {
         }
         for asked in asked.iter().rev() {
             peer.answer(asked.call, &asked.body).await;
-            // A second answer is for nobody.
+            // A duplicate answer is ignored.
             peer.answer(asked.call, b"again").await;
         }
     };
@@ -430,7 +430,7 @@ async fn a_stream_of_answers_ends_with_the_call() {
     peer.fail(asked.call, Status::Unknown, 0, b"gone").await;
     let all: Vec<_> = answers.expect("is sent").collect().await;
     assert_eq!(all, [Ok(Bytes::from("one")), Err(CallError::Unknown("gone".into()))]);
-    // Whoever drops it does not want the rest.
+    // Dropping the stream cancels the call.
     let (answers, asked) = tokio::join!(client.calling("a").stream(""), peer.next_request());
     drop(answers);
     peer.expect_cancel(asked.call).await;
@@ -484,7 +484,7 @@ async fn both_sides_of_a_call_may_stream() {
     assert_eq!(peer.next_data().await, (asked.call, DataFlags::CALLER.with(DataFlags::END_ITEM), b"one".to_vec()));
     peer.item(asked.call, b"ONE").await;
     assert_eq!(answers.next().await, Some(Ok(Bytes::from("ONE"))));
-    // Without credit it waits, and what was begun is brought to its end.
+    // Without credit it waits, and a partly sent item is completed later.
     let mut large = Box::pin(sender.send(vec![7; 100_000]));
     assert!(is_pending(&mut large).await);
     drop(large);

@@ -1,4 +1,4 @@
-//! Clients that nobody holds any more, and runtimes that end before them.
+//! Dropped clients, and runtimes that shut down before their clients.
 
 use std::time::Duration;
 

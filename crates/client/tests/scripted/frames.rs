@@ -12,7 +12,7 @@ pub(crate) enum Frame {
     Request(Asked),
     Reply(Replied),
     Data(u64, DataFlags, Vec<u8>),
-    /// Call, whether of its caller, bytes.
+    /// The call's number, whether the caller sent it, and the bytes.
     Credit(u64, bool, u32),
     Cancel(u64),
 }

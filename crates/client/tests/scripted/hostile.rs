@@ -1,4 +1,4 @@
-//! What a node must not send ends the link with a reason, and the client makes another.
+//! After a protocol violation the client closes the link with a reason and reconnects.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use sinew_client::{ConnectionEvent, DisconnectReason, Limit, PeerId, Refusal};

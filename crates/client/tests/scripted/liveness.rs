@@ -1,4 +1,4 @@
-//! Nodes that are silent: asked, kept while they may be slow, left when another one is there.
+//! Silent nodes: the client probes them, tolerates a short silence, then fails over.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ async fn a_node_that_leaves_something_unanswered_is_left_for_another() {
     peer.next_publish().await;
     is_asked(&mut peer).await;
 
-    // The other one is dialled beside it. What is published from now on waits for that.
+    // The other node is dialled in parallel, and new publishes wait for it.
     let mut new = other.accept().await;
     assert_eq!(client.publisher("a").expect("is a topic").try_publish("x"), Err(PublishError::Full));
     assert!(client.connection().is_some(), "and the silent one is kept until it is time");
@@ -64,7 +64,7 @@ async fn a_node_that_leaves_something_unanswered_is_left_for_another() {
         _ => None,
     });
     assert_eq!(server.await, other.url);
-    // The silent one sees that the client is gone, whenever it looks.
+    // The silent node finds the link closed when it reads again.
     while !matches!(peer.next_of_all().await, Got::End) {}
 }
 

@@ -16,12 +16,12 @@ use tempfile::TempDir;
 
 use crate::frames::Frame;
 
-/// Longer than anything here takes, shorter than a person's patience.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+/// A timeout far above the duration of any test here.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fails the test instead of hanging it.
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
         Err(_) => panic!("waited too long for {what}"),
     }
@@ -104,7 +104,7 @@ impl Node {
         peer
     }
 
-    /// Accepts, hears the hello, and says nothing.
+    /// Accepts and reads the hello, without answering.
     pub(crate) async fn accept_silently(&mut self) -> Peer {
         let link = soon("a link", async {
             let incoming = self.listener.accept().await.expect("accepts");
@@ -162,7 +162,7 @@ pub(crate) enum Got {
 }
 
 impl Peer {
-    /// The next thing the client says; a broken link counts as its end. Whether the node is there is answered in between.
+    /// The client's next frame. Answers probes on the way, and treats a broken link as the end.
     pub(crate) async fn next(&mut self) -> Got {
         loop {
             match self.next_of_all().await {
@@ -172,7 +172,7 @@ impl Peer {
         }
     }
 
-    /// The next thing, a question whether the node is there included.
+    /// The client's next frame, including probes.
     pub(crate) async fn next_of_all(&mut self) -> Got {
         soon("a frame", async {
             match self.reader.fill().await {

@@ -84,7 +84,7 @@ async fn the_publish_window_holds_publishers_back_in_their_order() {
             tokio::spawn(async move { publisher.publish([number; 42]).await })
         })
         .into();
-    // One that gives up has published nothing.
+    // A cancelled publish sends nothing.
     assert!(is_pending(publisher.publish([9; 42])).await);
     assert_eq!(peer.next_publish().await.messages.len(), 2);
 
@@ -232,7 +232,7 @@ async fn results_that_are_awaited_are_bounded() {
         async move { publisher.publish_acked("1", Duration::from_secs(5)).await }
     });
     let run = peer.next_publish().await;
-    // Whose turn does not come within the deadline has sent nothing.
+    // A request that times out while it waits is never sent.
     let second = publisher.publish_acked("2", Duration::from_millis(50)).await;
     assert_eq!(second, Err(PublishError::NotSent(Duration::from_millis(50))));
     peer.result(&run, 0, 0).await;
@@ -242,7 +242,7 @@ async fn results_that_are_awaited_are_bounded() {
     assert_eq!((run.first_seq, run.messages[0].payload.as_slice()), (2, b"3".as_slice()));
 }
 
-/// And whoever was in line for one node waits in the line of the next.
+/// Publishes that waited for one node keep waiting for the next.
 #[tokio::test]
 async fn each_node_says_how_many_results_may_be_awaited() {
     const LATER: Duration = Duration::from_secs(20);
@@ -258,7 +258,7 @@ async fn each_node_says_how_many_results_may_be_awaited() {
     let runs = [peer.next_publish().await, peer.next_publish().await];
     let waiting = [publish("3"), publish("4"), publish("5")];
     for _ in 0..10 {
-        // Each comes as far as it may.
+        // Each sends as much as its limit allows.
         tokio::task::yield_now().await;
     }
     client.publish("b", "not awaited").await.expect("is published");

@@ -72,7 +72,7 @@ async fn what_was_published_waits_and_what_was_lost_is_counted() {
     for _ in 0..4 {
         client.publish("a", [0; 92]).await.expect("is published");
     }
-    // The first four are confirmed by a flush, two more by nobody.
+    // A flush confirms the first four. Two more stay unconfirmed.
     let (flushed, ()) = tokio::join!(client.flush(), async {
         peer.next_publish().await;
         peer.pong_next().await;
@@ -131,7 +131,7 @@ async fn nothing_is_published_without_a_link() {
     let limit = Duration::from_millis(20);
     assert_eq!(publisher.publish_acked("x", limit).await, Err(PublishError::NotSent(limit)));
     assert_eq!(client.connection(), None);
-    // What is wrong is wrong at once.
+    // Invalid input fails immediately.
     assert!(matches!(client.publish("a..b", "").await, Err(PublishError::Topic(_))));
 }
 
@@ -200,7 +200,7 @@ async fn a_full_node_is_tried_again_and_a_wrong_realm_is_not() {
     assert!(soon("the end", subscription.next()).await.is_none());
     assert_eq!(subscription.end_reason(), Some(SubscribeError::Closed));
     assert_eq!(client.publish("a", "").await, Err(PublishError::Closed));
-    // It is over: closing has nothing to do.
+    // The client has already ended.
     assert_eq!(client.close().await, Err(FlushError::Closed));
 }
 

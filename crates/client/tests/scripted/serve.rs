@@ -196,7 +196,7 @@ async fn a_cancelled_call_is_dropped_and_not_answered() {
     let mut heard = [soon("the end", told.recv()).await, soon("the end", told.recv()).await];
     heard.sort_unstable();
     assert_eq!(heard, [Some("cancelled"), Some("dropped")]);
-    // One that is known no longer is nothing.
+    // An unknown number is ignored.
     peer.send_call(|out| encode_cancel(1, out)).await;
     peer.send_call(|out| encode_credit(1, true, 5, out)).await;
     peer.send_data(1, DataFlags::END, b"x").await;
@@ -291,7 +291,7 @@ async fn stopping_waits_for_what_is_open() {
     let mut stopping = Box::pin(serving.stop());
     assert!(is_pending(&mut stopping).await);
     assert_eq!(peer.next_control().await, Control::Withdraw { lease: serve.lease });
-    // It was on its way.
+    // This one was already in transit.
     peer.ask(2, "b").await;
     peer.send(Control::LeaseEnded { lease: serve.lease, refusal: None }).await;
     assert!(is_pending(&mut stopping).await);
@@ -446,7 +446,7 @@ async fn streams_go_both_ways() {
     peer.send_data(1, DataFlags::END, b"").await;
     let replied = peer.next_reply().await;
     assert_eq!((replied.status, &*replied.body), (Status::Ok, &b"2"[..]));
-    // An upload has only a result; and who sends no stream is served too.
+    // An upload gets only a result, and a caller without a stream is served too.
     peer.request(|request| (request.call, request.flags) = (2, Flags::MORE.with(Flags::ITEMS_IN))).await;
     peer.send_data(2, DataFlags::END_ITEM.with(DataFlags::END), b"one").await;
     assert_eq!(&*peer.reply_behind_credit().await.body, b"1");
@@ -495,7 +495,7 @@ async fn a_node_that_breaks_the_rules_is_left() {
         if second == 1 {
             peer.ask(1, "").await;
         } else {
-            // It has said that there is no more.
+            // The node has marked the last page.
             peer.send_data(1, DataFlags::default(), b"more").await;
         }
         let refusal = peer.expect_goodbye().await;
@@ -514,7 +514,7 @@ async fn typed_handlers_speak_json() {
     assert_eq!(&*peer.asked(1, "[1,2,3]").await.body, b"6");
     let replied = peer.asked(2, "?").await;
     assert_eq!((replied.status, replied.code), (Status::Application, 400));
-    // Frames that a provider does not get are those of its own calls, and it has none.
+    // These frames refer to the provider's own calls, and it has made none.
     let frame = CallFrame::Reply(crate::frames::reply(9, Status::Ok, b""));
     peer.send_call(|out| frame.encode(out)).await;
     assert_eq!(&*peer.asked(3, "[]").await.body, b"0");

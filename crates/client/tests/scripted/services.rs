@@ -19,7 +19,7 @@ impl Peer {
         }
     }
 
-    /// Grants the next lease for so long.
+    /// Grants the next lease with this time to live.
     async fn grant_next(&mut self, ttl_ms: u64) -> Announce {
         let announce = self.next_announce().await;
         self.send(Control::Announced { lease: announce.lease, ttl_ms }).await;
@@ -83,7 +83,7 @@ async fn announcing_waits_for_the_node_and_says_what_was_wanted() {
     assert!(announcement.is_announced() && announcement.end_reason().is_none());
     drop(announcement);
     assert_eq!(peer.next_control().await, Control::Withdraw { lease: asked.lease });
-    // The answer finds nobody, and nobody minds.
+    // The late answer is ignored.
     peer.send(Control::LeaseEnded { lease: asked.lease, refusal: None }).await;
     let (flushed, ()) = tokio::join!(client.flush(), peer.pong_next());
     assert_eq!(flushed, Ok(()));
@@ -199,7 +199,7 @@ async fn services_are_announced_again_after_a_reconnect() {
     let (flushed, ()) = tokio::join!(client.flush(), peer.pong_next());
     assert!(flushed.is_ok() && announcement.is_announced());
 
-    // One that is asked for while the link breaks is asked for again.
+    // A request that is pending when the link breaks is sent again.
     let asking = tokio::spawn({
         let client = client.clone();
         async move { client.announce("late").await }
@@ -308,7 +308,7 @@ async fn a_lookup_is_asked_again_when_the_link_is_lost() {
     let mut peer = node.accept().await;
     peer.answer_lookup(LookupOutcome::Found(vec![instance(1)])).await;
     assert_eq!(soon("the answer", looking).await.expect("no panic"), Ok(vec![instance(1)]));
-    // Answers that nobody waits for, and of another kind.
+    // Unsolicited answers, and answers of the wrong kind.
     peer.send(Control::LookupResult { request: 77, outcome: LookupOutcome::NotFound }).await;
     peer.send(Control::Settled { nonce: u64::MAX, nodes: 1, missing: 1 }).await;
     assert!(is_pending(client.lookup("echo")).await);
@@ -370,13 +370,13 @@ async fn services_come_page_by_page() {
     assert_eq!(services.next().await, Ok(Some(row("b"))));
     let rest = tokio::spawn(services.all());
     page(&mut peer, Some("b"), &["c"], true).await;
-    // The link breaks: it goes on where it was.
+    // After the link breaks, it continues from the same position.
     assert!(matches!(peer.next_control().await, Control::ListServices { .. }));
     drop(peer);
     let mut peer = node.accept().await;
     page(&mut peer, Some("c"), &["d"], false).await;
     assert_eq!(soon("the rest", rest).await.expect("no panic"), Ok(vec![row("c"), row("d")]));
-    // A node that never comes to an end.
+    // A node whose listing never ends.
     let (all, ()) = tokio::join!(client.services().collect::<Vec<_>>(), async {
         page(&mut peer, None, &["a"], true).await;
         page(&mut peer, Some("a"), &["a"], true).await;
@@ -418,7 +418,7 @@ async fn a_watch_tells_changes_once_and_begins_anew_after_a_reconnect() {
     let (request, _) = peer.next_watch().await;
     peer.change(request, "images.b", 1).await;
     assert_eq!([next(&mut watch).await, next(&mut watch).await], [None, changed("images.b", 1)]);
-    // Of another watch: nobody's.
+    // A change for an unknown watch is ignored.
     peer.change(request + 1, "images.x", 1).await;
     drop(watch);
     assert_eq!(peer.next_control().await, Control::Unwatch { request });
@@ -472,7 +472,7 @@ async fn settling_asks_until_all_know() {
     let settled = settled.expect("is known");
     assert_eq!((settled.nodes, settled.missing, settled.is_complete()), (4, 0, true));
 
-    // Some never confirm: that is an answer. None at all is not.
+    // Missing confirmations are a valid result. No answer at all is an error.
     let (settled, ()) = tokio::join!(client.settle(Duration::from_millis(100)), async {
         let nonce = peer.next_settle().await;
         peer.send(Control::Settled { nonce, nodes: 1, missing: 2 }).await;

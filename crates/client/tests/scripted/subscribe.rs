@@ -170,7 +170,7 @@ async fn credit_returns_at_half_a_window_as_messages_are_taken() {
     assert_eq!(peer.next_control().await, Control::DeliverCredit { subscription: number, bytes: 200 });
 }
 
-/// By it a node knows what of a queue group's messages goes to another member.
+/// Credit tells the node which of a member's messages to hand to another member.
 #[tokio::test]
 async fn a_member_of_a_group_says_to_the_message_what_was_taken() {
     let mut node = Node::on_unix().await;
