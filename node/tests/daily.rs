@@ -245,3 +245,28 @@ async fn an_unreadable_contexts_file_is_explained_and_left_alone() -> Result<()>
     }
     Ok(())
 }
+
+/// The stored file was written by commit a2bb4fd, which introduced format 1. Never edit it.
+#[tokio::test]
+async fn a_contexts_file_of_format_1_is_read_and_updated() -> Result<()> {
+    let stored = include_str!("stored/contexts-a2bb4fd.toml");
+    let user = User::new()?;
+    user.ok("context use none").await?;
+    let plant = json!({
+        "name": "plant",
+        "default": true,
+        "server": ["quic://node1:4400", "tls://node2:4400"],
+        "realm": "plant",
+        "identity": "/etc/sinew/operator.key",
+        "admin": "node1:4600",
+        "admin_token": "***",
+    });
+    // Also as an editor on Windows saves it.
+    for text in [stored.to_owned(), format!("\u{feff}{}", stored.replace('\n', "\r\n"))] {
+        std::fs::write(user.file(), text)?;
+        user.ok("context rm lab.1").await?;
+        assert_eq!(user.run("context show --json").await?.ok()?[0], plant);
+        assert!(std::fs::read_to_string(user.file())?.contains("not-a-real-token"));
+    }
+    Ok(())
+}
