@@ -12,7 +12,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 /// The crates of each floor, from the lowest.
 const FLOORS: &[&[&str]] = &[
     &["sinew-topic", "sinew-wire"],
-    &["sinew-core", "sinew-link", "sinew-membership", "sinew-live"],
+    &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access"],
     &["sinew-connection", "sinew-overlay", "sinew-observe"],
     &["sinew-pubsub", "sinew-services", "sinew-client"],
     &["sinew-peers"],
@@ -46,7 +46,7 @@ const HOMES: &[(&str, &[&str])] = &[
 const UNSHIPPED: &[&str] = &["sinew-examples", "sinew-tests", "sinew-system-tests", "sinew-benches"];
 
 /// Crates without a runtime, sockets or a source of randomness.
-const PURE: &[&str] = &["sinew-topic", "sinew-wire", "sinew-core", "sinew-membership", "sinew-live"];
+const PURE: &[&str] = &["sinew-topic", "sinew-wire", "sinew-core", "sinew-membership", "sinew-live", "sinew-access"];
 
 /// What a pure crate must not use. A name ending in `*` stands for all that
 /// begin like it.

@@ -1,0 +1,278 @@
+//! Admission of clients and nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sinew_topic::Pattern;
+use sinew_wire::PeerId;
+
+use crate::certificate::Certificate;
+use crate::entry::{Entry, InviteScope, Revoked};
+use crate::list::{LOCAL_ROLE, List};
+use crate::login::{Credential, Login, Origin};
+use crate::permissions::{Grant, Permissions, Reason};
+use crate::refusal::Refusal;
+use crate::rules::{Effect, Rules, Verb};
+use crate::signed::{LineProof, SignedList};
+use crate::text::{Name, Timestamp};
+
+/// An immutable snapshot of a node's list and revocations, from [`Spread::access`](crate::Spread::access).
+///
+/// Cheap to clone. Admission stores nothing, so certificates cost no memory after their clients disconnect.
+#[derive(Debug, Clone)]
+pub struct Access {
+    unrestricted: bool,
+    pub(crate) signed: Option<Arc<SignedList>>,
+    /// Revocations that `signed` lacks.
+    pub(crate) carried: Arc<BTreeMap<Revoked, LineProof>>,
+}
+
+/// Why a node is admitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeAdmission {
+    /// The realm has no access control.
+    Unrestricted,
+    /// By the line with this number, its own or its invite's. The node [proves](SignedList::prove) it to clients.
+    Line(usize),
+    /// Only because the list is open.
+    Tolerated(Refusal),
+}
+
+impl Access {
+    /// Allows everything. Only for a node that has not joined a realm with a list, never as a fallback after an error.
+    pub fn unrestricted() -> Self {
+        Self { unrestricted: true, ..Self::closed() }
+    }
+
+    /// Admits nobody.
+    pub fn closed() -> Self {
+        Self { unrestricted: false, signed: None, carried: Arc::default() }
+    }
+
+    /// The current list.
+    pub fn signed(&self) -> Option<&SignedList> {
+        self.signed.as_deref()
+    }
+
+    /// The revocations that the current list lacks, at most [`MAX_CARRIED`](crate::MAX_CARRIED).
+    pub fn carried(&self) -> impl ExactSizeIterator<Item = &LineProof> {
+        self.carried.values()
+    }
+
+    /// Whether a key or login id is revoked: the check for messages and calls that another node forwards.
+    pub fn is_revoked(&self, key: PeerId) -> bool {
+        self.has_revoked(&Revoked::Key(key)) && self.signed().is_none_or(|signed| signed.head().signer.key != key)
+    }
+
+    pub(crate) fn has_revoked(&self, subject: &Revoked) -> bool {
+        self.carried.contains_key(subject)
+            || self.signed().is_some_and(|signed| signed.list().revoked.contains(subject))
+    }
+
+    /// Admits a client. Without a valid list nobody is admitted. Otherwise the first matching case decides:
+    ///
+    /// 1. A revoked key or secret is refused. The current realm key cannot be revoked.
+    /// 2. The current realm key may do everything.
+    /// 3. A client with a line gets the permissions of that line.
+    /// 4. A valid certificate gets the role of its invite.
+    /// 5. Any other certificate, secret or nkey is refused.
+    /// 6. [`Origin::Owner`] may do everything.
+    /// 7. [`Origin::Loopback`] gets the role `local`, if there is one.
+    /// 8. Everybody else is refused.
+    ///
+    /// While the list is open, the only refusal is [`Refusal::Revoked`].
+    pub fn admit(&self, login: &Login<'_>, origin: Origin, clock: Timestamp) -> Result<Arc<Permissions>, Refusal> {
+        let key = if let Login::Key(key, _) = login { Some(*key) } else { None };
+        if self.unrestricted {
+            return Ok(Arc::new(permissions(Grant::Everything, key)));
+        }
+        let signed = self.signed().ok_or(Refusal::NoList)?;
+        let now = signed.head().time(clock);
+        let result = self.check_client(signed, login, origin, now);
+        let Some(until) = open_period(signed.list(), now) else { return result.map(Arc::new) };
+        let strict = match result {
+            Ok(strict) => strict,
+            Err(Refusal::Revoked) => return Err(Refusal::Revoked),
+            Err(refusal) => permissions(Grant::Nothing(refusal), key),
+        };
+        Ok(Arc::new(Permissions { open: true, expires: earlier(strict.expires, until), ..strict }))
+    }
+
+    fn check_client(
+        &self,
+        signed: &SignedList,
+        login: &Login<'_>,
+        origin: Origin,
+        now: Timestamp,
+    ) -> Result<Permissions, Refusal> {
+        let list = signed.list();
+        if let Some((id, credential)) = login.authenticate() {
+            if self.is_revoked(id) {
+                return Err(Refusal::Revoked);
+            }
+            if credential == Credential::Key(signed.head().signer.key) {
+                return Ok(permissions(Grant::Everything, Some(id)));
+            }
+            match list.by_key(id) {
+                Some((line, Entry::Client(name, client))) if client.credential == credential => {
+                    if origin == Origin::Plaintext && !client.plain {
+                        return Err(Refusal::Plaintext(line));
+                    }
+                    return Ok(permissions(grant(list, name, line, client.role.as_ref(), &client.rules)?, Some(id)));
+                }
+                Some((_, Entry::Client(..))) => return Err(Refusal::WrongLogin),
+                Some((line, Entry::Unknown { .. })) => return Err(Refusal::UnknownField(line)),
+                _ => {}
+            }
+        }
+        let key = match *login {
+            Login::Key(key, Some(certificate)) => return self.check_certified(signed, key, certificate, now),
+            Login::Secret { .. } | Login::Nkey { .. } => return Err(Refusal::WrongLogin),
+            Login::Key(key, None) => Some(key),
+            Login::Anonymous => None,
+        };
+        match (origin, list.get(&format!("roles.{LOCAL_ROLE}"))) {
+            (Origin::Owner, _) => Ok(permissions(Grant::Everything, key)),
+            (Origin::Loopback, Some((line, Entry::Role(name, rules)))) => {
+                Ok(permissions(grant(list, name, line, None, rules)?, key))
+            }
+            _ => Err(key.map_or(Refusal::WrongLogin, Refusal::UnknownKey)),
+        }
+    }
+
+    fn check_certified(
+        &self,
+        signed: &SignedList,
+        key: PeerId,
+        certificate: &Certificate,
+        now: Timestamp,
+    ) -> Result<Permissions, Refusal> {
+        let (list, name) = (signed.list(), &certificate.name);
+        if self.has_revoked(&Revoked::Name(name.clone())) {
+            return Err(Refusal::Revoked);
+        }
+        let (line, Entry::Invite(invite, _, InviteScope::Role(role), until)) = self.issuer(list, certificate)? else {
+            return Err(Refusal::Certificate("is not for a client"));
+        };
+        certificate.check(&signed.head().signer.realm, key, *until, now)?;
+        if list.invite_for(name) != Some(invite) {
+            return Err(Refusal::Certificate("has a name that does not start with its invite's name and '-'"));
+        }
+        if list.get(&format!("clients.{name}")).is_some() {
+            return Err(Refusal::Certificate("has the name of another client"));
+        }
+        let grant = grant(list, name, line, Some(role), &Rules::default())?;
+        Ok(Permissions { expires: earlier(certificate.until, *until), ..permissions(grant, Some(key)) })
+    }
+
+    /// Admits a node by its line or certificate, whichever side dialled. The node must have proven possession of `key`.
+    ///
+    /// `known` says that this node accepted the same certificate earlier and stored it. Such a certificate stays valid
+    /// after its invite expires, but not after the invite is revoked or removed.
+    pub fn admit_node(
+        &self,
+        key: PeerId,
+        certificate: Option<&Certificate>,
+        known: bool,
+        clock: Timestamp,
+    ) -> Result<NodeAdmission, Refusal> {
+        if self.unrestricted {
+            return Ok(NodeAdmission::Unrestricted);
+        }
+        let signed = self.signed().ok_or(Refusal::NoList)?;
+        let (list, now) = (signed.list(), signed.head().time(clock));
+        let result = match (list.by_key(key), certificate) {
+            _ if self.is_revoked(key) => Err(Refusal::Revoked),
+            (Some((line, Entry::Node(..))), _) => Ok(line),
+            (Some((line, Entry::Unknown { .. })), _) => Err(Refusal::UnknownField(line)),
+            (None, Some(certificate)) => self.issuer(list, certificate).and_then(|(line, entry)| {
+                let Entry::Invite(_, _, InviteScope::Nodes, until) = entry else {
+                    return Err(Refusal::Certificate("is not for a node"));
+                };
+                certificate.check(&signed.head().signer.realm, key, until.filter(|_| !known), now).map(|()| line)
+            }),
+            _ => Err(Refusal::UnknownNode),
+        };
+        match result {
+            Err(refusal) if refusal != Refusal::Revoked && self.is_open(clock) => Ok(NodeAdmission::Tolerated(refusal)),
+            result => result.map(NodeAdmission::Line),
+        }
+    }
+
+    /// Whether there is a list and it is open.
+    pub fn is_open(&self, clock: Timestamp) -> bool {
+        self.signed().is_some_and(|signed| open_period(signed.list(), signed.head().time(clock)).is_some())
+    }
+
+    /// The line of the key that the certificate names as its issuer.
+    fn issuer<'a>(&self, list: &'a List, certificate: &Certificate) -> Result<(usize, &'a Entry), Refusal> {
+        match list.by_key(certificate.issuer) {
+            _ if self.is_revoked(certificate.issuer) => Err(Refusal::Revoked),
+            Some((line, Entry::Unknown { .. })) => Err(Refusal::UnknownField(line)),
+            found => found.ok_or(Refusal::Certificate("comes from an invite that is not in the list")),
+        }
+    }
+}
+
+impl List {
+    /// The permissions of the client or certificate called `name`, without a login: the basis of `explain`.
+    fn grant_of(&self, name: &Name) -> Result<Grant, Refusal> {
+        let invite = || self.get(&format!("invites.{}", self.invite_for(name)?));
+        match self.get(&format!("clients.{name}")).or_else(invite) {
+            Some((line, Entry::Client(_, client))) => grant(self, name, line, client.role.as_ref(), &client.rules),
+            Some(_) if self.revoked.contains(&Revoked::Name(name.clone())) => Err(Refusal::Revoked),
+            Some((line, Entry::Invite(_, _, InviteScope::Role(role), _))) => {
+                grant(self, name, line, Some(role), &Rules::default())
+            }
+            Some((line, _)) => Err(Refusal::UnknownField(line)),
+            None => Err(Refusal::UnknownName),
+        }
+    }
+
+    /// Tells an operator whether the rules let the client or certificate `name` do something, and which line decides.
+    /// Ignores dates and `open`. Use it on a [draft](Access::draft), which has all revocations applied.
+    pub fn explain(&self, name: &Name, verb: Verb, subject: &Pattern) -> (bool, String) {
+        let permissions = permissions(self.grant_of(name).unwrap_or_else(Grant::Nothing), None);
+        let decision = match verb {
+            Verb::Subscribe => permissions.check_subscription(subject, false),
+            _ => permissions.check(verb, subject.as_str()),
+        };
+        let mut reasons = vec![decision.reason.to_string()];
+        if let Reason::NotAllowed(_) = decision.reason {
+            reasons.extend(permissions.allowed(verb).map(|(line, pattern)| Reason::Allowed(line, pattern).to_string()));
+        }
+        (decision.allowed, reasons.join("; "))
+    }
+}
+
+/// Combines the rules of a line with those of its role.
+fn grant(list: &List, name: &Name, line: usize, role: Option<&Name>, own: &Rules) -> Result<Grant, Refusal> {
+    let mut rules: Vec<_> = own.0.iter().map(|rule| (line, rule.for_client(name))).collect();
+    if let Some(role) = role {
+        match list.get(&format!("roles.{role}")).ok_or(Refusal::NoPermissions(line))? {
+            (line, Entry::Role(_, role)) => rules.extend(role.0.iter().map(|rule| (line, rule.for_client(name)))),
+            // The unknown field may be a restriction, so the client's own rules do not count either.
+            (line, _) => return Err(Refusal::UnknownField(line)),
+        }
+    }
+    if rules.iter().all(|(_, rule)| rule.effect == Effect::Deny) {
+        return Err(Refusal::NoPermissions(line));
+    }
+    Ok(Grant::Rules { name: name.clone(), line, rules })
+}
+
+fn permissions(grant: Grant, id: Option<PeerId>) -> Permissions {
+    Permissions { grant, id, open: false, expires: None }
+}
+
+/// `Some` while the list is open, with the end of that period if it has one.
+fn open_period(list: &List, now: Timestamp) -> Option<Option<Timestamp>> {
+    match list.get("open")? {
+        (_, Entry::Open(until)) if until.is_none_or(|until| now < until) => Some(*until),
+        _ => None,
+    }
+}
+
+fn earlier(a: Option<Timestamp>, b: Option<Timestamp>) -> Option<Timestamp> {
+    a.into_iter().chain(b).min()
+}

@@ -1,0 +1,150 @@
+//! Edits of a list. They keep the order of lines and all comments, except a comment on a removed line.
+
+use std::sync::Arc;
+
+use sinew_wire::PeerId;
+
+use crate::entry::{Client, Entry, InviteScope, Line, Revoked};
+use crate::error::{Error, ensure, invalid};
+use crate::list::List;
+use crate::rules::Rules;
+use crate::text::{Name, Timestamp};
+
+impl List {
+    /// Adds a client or replaces its permissions. Fails if the credential is revoked, or the name has another one.
+    pub fn grant(&self, name: &Name, client: &Client) -> Result<Self, Error> {
+        let mut fields = vec![client.credential.to_string()];
+        fields.extend(client.role.iter().map(|role| format!("role = \"{role}\"")));
+        fields.extend(client.rules.fields());
+        fields.extend(client.plain.then(|| "plain = true".to_owned()));
+        self.set_keyed(&format!("clients.{name}"), client.credential.id(name), &fields.join(", "))
+    }
+
+    /// Adds a node. Fails if the key is revoked, or the name has another one.
+    pub fn add_node(&self, name: &Name, key: PeerId) -> Result<Self, Error> {
+        self.set_keyed(&format!("nodes.{name}"), key, &format!("key = \"{key}\""))
+    }
+
+    /// Adds the public key of an invite. Fails if the key is revoked, or the name has another one.
+    pub fn add_invite(
+        &self,
+        name: &Name,
+        key: PeerId,
+        scope: &InviteScope,
+        until: Option<Timestamp>,
+    ) -> Result<Self, Error> {
+        let scope = match scope {
+            InviteScope::Nodes => "nodes = true".to_owned(),
+            InviteScope::Role(role) => format!("role = \"{role}\""),
+        };
+        let until = until.map(|until| format!(", until = {until}")).unwrap_or_default();
+        self.set_keyed(&format!("invites.{name}"), key, &format!("key = \"{key}\", {scope}{until}"))
+    }
+
+    /// Adds or replaces a role.
+    pub fn role(&self, name: &Name, rules: &Rules) -> Result<Self, Error> {
+        self.set(&format!("roles.{name}"), &format!("{{ {} }}", rules.fields().join(", ")))
+    }
+
+    /// Opens the realm to every key that is not revoked, until the date or [`close`](Self::close).
+    pub fn open(&self, until: Option<Timestamp>) -> Result<Self, Error> {
+        self.set("open", &until.map_or_else(|| "true".to_owned(), |until| until.to_string()))
+    }
+
+    /// Enforces the list again.
+    pub fn close(&self) -> Result<Self, Error> {
+        self.without(|line| line.id == "open")
+    }
+
+    /// Revokes `target` permanently and removes its line. `target` is a key, the name of a line (`hall` or
+    /// `clients.hall`) or the name of a client certificate. Fails if a name is unknown or ambiguous.
+    ///
+    /// A node with a line is [expelled](Self::expel). For a node with a certificate, call `expel` directly.
+    pub fn revoke(&self, target: &str, at: Timestamp) -> Result<Self, Error> {
+        let subject = self.resolve(target)?;
+        let Revoked::Key(key) = subject else { return self.add_revocations([subject], at) };
+        match self.by_key(key) {
+            Some((_, Entry::Node(..))) => self.expel(key, at),
+            // The line has been blocking certificates with its name, which must not become valid now.
+            Some((_, Entry::Client(name, _))) if self.invite_for(name).is_some() => {
+                self.add_revocations([subject, Revoked::Name(name.clone())], at)
+            }
+            _ => self.add_revocations([subject], at),
+        }
+    }
+
+    /// Revokes a node and every invite for nodes, since the node could use one to return with a new key.
+    ///
+    /// This shuts out all nodes that have only a certificate: [add](Self::add_node) those that should stay.
+    pub fn expel(&self, node: PeerId, at: Timestamp) -> Result<Self, Error> {
+        let invites = self.entries().filter(|(_, entry)| matches!(entry, Entry::Invite(_, _, InviteScope::Nodes, _)));
+        self.add_revocations(invites.filter_map(|(_, entry)| entry.key()).chain([node]).map(Revoked::Key), at)
+    }
+
+    fn resolve(&self, target: &str) -> Result<Revoked, Error> {
+        let ids = ["", "clients.", "nodes.", "invites."].map(|section| format!("{section}{target}"));
+        let found: Vec<_> = ids.iter().filter_map(|id| Some((id, self.get(id)?.1.key()?))).collect();
+        match (found.as_slice(), target.parse()) {
+            ([(_, key)], _) => Ok(Revoked::Key(*key)),
+            ([(first, _), (second, _), ..], _) => Err(invalid!("{target} is ambiguous: write {first} or {second}")),
+            ([], Ok(Revoked::Key(key))) => Ok(Revoked::Key(key)),
+            ([], Ok(Revoked::Name(name))) if self.invite_for(&name).is_some() => Ok(Revoked::Name(name)),
+            _ => Err(invalid!("{target:?} is not a key, nor the name of a client, node, invite or certificate")),
+        }
+    }
+
+    fn add_revocations(&self, subjects: impl IntoIterator<Item = Revoked>, at: Timestamp) -> Result<Self, Error> {
+        let line = |subject| {
+            let old = match subject {
+                Revoked::Key(key) => self.by_key(key).and_then(|(number, _)| self.line(number)),
+                Revoked::Name(_) => None,
+            };
+            let was = old.map(|old| format!("was = \"{}\", ", old.id)).unwrap_or_default();
+            let comment = old.map_or("", |old| old.comment());
+            let entry = format!("revoked.{subject} = {{ {was}at = {at} }}");
+            // A comment that no longer fits on the line must not prevent the revocation.
+            Line::parse(&format!("{entry}{comment}")).or_else(|_| Line::parse(&entry)).map(Arc::new)
+        };
+        self.with_revocations(&subjects.into_iter().map(line).collect::<Result<Vec<_>, _>>()?)
+    }
+
+    /// Appends the revocations among `source` that the list lacks, and removes the line of every revoked key.
+    pub(crate) fn with_revocations<'a>(&self, source: impl IntoIterator<Item = &'a Arc<Line>>) -> Result<Self, Error> {
+        let (mut lines, mut revoked) = (self.lines.clone(), self.revoked.clone());
+        for line in source {
+            if matches!(&line.entry, Entry::Revoked(subject) if revoked.insert(subject.clone())) {
+                lines.push(line.clone());
+            }
+        }
+        lines.retain(|line| line.entry.key().is_none_or(|key| !revoked.contains(&Revoked::Key(key))));
+        Self::from_lines(lines)
+    }
+
+    fn set_keyed(&self, id: &str, key: PeerId, fields: &str) -> Result<Self, Error> {
+        ensure!(!self.revoked.contains(&Revoked::Key(key)), "{key} is revoked permanently: use a new key");
+        let same_key = self.get(id).is_none_or(|(_, old)| old.key() == Some(key));
+        ensure!(same_key, "{id} exists with another key: choose another name, or first run sinew revoke {id}");
+        self.set(id, &format!("{{ {fields} }}"))
+    }
+
+    pub(crate) fn set(&self, id: &str, value: &str) -> Result<Self, Error> {
+        let comment = self.get(id).and_then(|(number, _)| self.line(number)).map_or("", |old| old.comment());
+        let mut lines = self.lines.clone();
+        put(&mut lines, Line::parse(&format!("{id} = {value}{comment}"))?);
+        Self::from_lines(lines)
+    }
+
+    pub(crate) fn without(&self, remove: impl Fn(&Line) -> bool) -> Result<Self, Error> {
+        Self::from_lines(self.lines.iter().filter(|line| !remove(line)).cloned().collect())
+    }
+}
+
+/// Replaces the line with the same id, or inserts `new` after the last line of its section, or at the end.
+pub(crate) fn put(lines: &mut Vec<Arc<Line>>, new: Line) {
+    if let Some(old) = lines.iter_mut().find(|line| line.id == new.id) {
+        *old = Arc::new(new);
+    } else {
+        let last = lines.iter().rposition(|line| !line.id.is_empty() && line.section() == new.section());
+        lines.insert(last.map_or(lines.len(), |last| last + 1), Arc::new(new));
+    }
+}

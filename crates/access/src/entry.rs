@@ -1,0 +1,268 @@
+//! Parses one line of the list.
+//!
+//! Each line is a TOML document of its own, so a line means the same in a proof as in the file.
+
+use std::fmt;
+use std::str::FromStr;
+
+use sinew_wire::PeerId;
+use toml::{Table, Value};
+
+use crate::MAX_LINE_BYTES;
+use crate::error::{Error, ensure, invalid, within};
+use crate::login::Credential;
+use crate::rules::{Effect, Rules, Verb};
+use crate::text::{Name, Timestamp, is_hidden};
+
+const ONE_PER_LINE: &str = "write each entry on one line, like clients.hall = { key = \"...\", role = \"sensor\" }";
+
+/// The fields of a `clients` line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Client {
+    /// How the client logs in.
+    pub credential: Credential,
+    /// A role, whose rules apply together with `rules`.
+    pub role: Option<Name>,
+    /// The client's own rules.
+    pub rules: Rules,
+    /// Whether its secret or nkey is accepted without TLS beyond loopback.
+    pub plain: bool,
+}
+
+/// What an invite certifies. Never both kinds, because a device could then join as a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InviteScope {
+    /// Nodes.
+    Nodes,
+    /// Clients with this role.
+    Role(Name),
+}
+
+/// The subject of a `revoked` line.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Revoked {
+    /// The key of a node or invite, or a client's [`Credential::id`].
+    Key(PeerId),
+    /// All client certificates with this name.
+    Name(Name),
+}
+
+impl FromStr for Revoked {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        // A truncated key must not pass for a name: the line would revoke nothing.
+        if text.starts_with("12D3KooW") { parse_key(text).map(Self::Key) } else { text.parse().map(Self::Name) }
+    }
+}
+
+impl fmt::Display for Revoked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Key(key) => key.fmt(f),
+            Self::Name(name) => name.fmt(f),
+        }
+    }
+}
+
+/// The meaning of one line of a [`List`](crate::List).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Entry {
+    /// A comment, a blank line or `open = false`.
+    Empty,
+    /// `version`.
+    Version(u64),
+    /// `realm`.
+    Realm(String),
+    /// `open`, and when it ends.
+    Open(Option<Timestamp>),
+    /// `roles.NAME`.
+    Role(Name, Rules),
+    /// `nodes.NAME`.
+    Node(Name, PeerId),
+    /// `clients.NAME`.
+    Client(Name, Client),
+    /// `invites.NAME`: its public key, its scope and when it expires.
+    Invite(Name, PeerId, InviteScope, Option<Timestamp>),
+    /// `revoked.KEY` or `revoked.NAME`.
+    Revoked(Revoked),
+    /// A line with a field of a later version, or a typo. It grants nothing.
+    Unknown {
+        /// The first unknown field.
+        field: String,
+        /// The line's key. It is refused, so it cannot get other permissions by a certificate or from loopback.
+        key: Option<PeerId>,
+    },
+}
+
+impl Entry {
+    /// The key or login id that the line is for.
+    pub fn key(&self) -> Option<PeerId> {
+        match self {
+            Self::Node(_, key) | Self::Invite(_, key, ..) => Some(*key),
+            Self::Client(name, client) => Some(client.credential.id(name)),
+            Self::Unknown { key, .. } => *key,
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Line {
+    pub(crate) text: String,
+    /// The left side, such as `clients.hall`. Empty for comments and blank lines.
+    pub(crate) id: String,
+    pub(crate) entry: Entry,
+}
+
+impl Line {
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        within("bytes", text.len(), MAX_LINE_BYTES)?;
+        if let Some(c) = text.chars().find(|c| is_hidden(*c)) {
+            return Err(invalid!("invisible character {}: remove it, and save the file as UTF-8", c.escape_unicode()));
+        }
+        ensure!(!text.trim_start().starts_with('['), "table headers are not supported; {ONE_PER_LINE}");
+        let table = text.parse::<Table>().map_err(|error| invalid!("{}; {ONE_PER_LINE}", error.message()))?;
+        let (id, entry) = match table.into_iter().next() {
+            None => (String::new(), Entry::Empty),
+            Some((key, value)) => parse_entry(&key, value)?,
+        };
+        Ok(Self { text: text.to_owned(), id, entry })
+    }
+
+    /// The trailing comment with the white space before it, or an empty string.
+    pub(crate) fn comment(&self) -> &str {
+        // A `#` inside a string leaves invalid TOML before it.
+        let mut starts = self.text.match_indices('#').filter_map(|(at, _)| self.text.get(..at));
+        let entry = starts.find(|start| start.parse::<Table>().is_ok());
+        entry.and_then(|entry| self.text.strip_prefix(entry.trim_end())).unwrap_or_default()
+    }
+
+    pub(crate) fn section(&self) -> Option<&str> {
+        self.id.split_once('.').map(|(section, _)| section)
+    }
+}
+
+fn parse_entry(key: &str, value: Value) -> Result<(String, Entry), Error> {
+    let entry = match (key, value) {
+        ("version", Value::Integer(version @ 0..)) => Entry::Version(version.unsigned_abs()),
+        ("version", _) => return Err(invalid!("version must be a whole number, 0 or more")),
+        ("realm", Value::String(name)) => Entry::Realm(name),
+        ("realm", _) => return Err(invalid!("realm must be a name in quotes")),
+        ("open", Value::Boolean(false)) => Entry::Empty,
+        ("open", Value::Boolean(true)) => Entry::Open(None),
+        ("open", Value::Datetime(until)) => Entry::Open(Some(until.to_string().parse()?)),
+        ("open", _) => return Err(invalid!("open must be true, false or a date, without quotes")),
+        ("roles" | "nodes" | "clients" | "invites" | "revoked", value) => {
+            let only = value.as_table().filter(|table| table.len() == 1).and_then(|table| table.iter().next());
+            let (name, value) = only.ok_or_else(|| invalid!("{ONE_PER_LINE}"))?;
+            return Ok((format!("{key}.{name}"), parse_named(key, name, value)?));
+        }
+        (_, value) => {
+            // Quoted, so that the id cannot equal that of a known entry.
+            let name = value.as_table().and_then(|table| table.keys().next());
+            let id = name.map_or_else(|| format!("{key:?}"), |name| format!("{key:?}.{name:?}"));
+            return Ok((id, Entry::Unknown { field: key.to_owned(), key: None }));
+        }
+    };
+    Ok((key.to_owned(), entry))
+}
+
+fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error> {
+    if section == "revoked" {
+        // The value is only for readers: a revocation counts whatever its fields are.
+        return name.parse().map(Entry::Revoked);
+    }
+    let name: Name = name.parse()?;
+    let mut fields = Fields(value.as_table().cloned().ok_or_else(|| invalid!("{ONE_PER_LINE}"))?);
+    // A missing field is an error only if all other fields are known: a later version may have an alternative to it.
+    let (key, entry) = match section {
+        "roles" => (None, Ok(Entry::Role(name, fields.rules()?))),
+        "nodes" => {
+            let key = fields.string("key", parse_key)?;
+            (key, key.map(|key| Entry::Node(name, key)).ok_or("a node needs a key"))
+        }
+        "clients" => {
+            let (credential, rules) = (fields.credential()?, fields.rules()?);
+            let (role, plain) = (fields.string("role", str::parse)?, fields.flag("plain")?);
+            ensure!(
+                !(plain && matches!(credential, Some(Credential::Key(_)))),
+                "plain applies only to a secret or nkey"
+            );
+            let key = credential.map(|credential| credential.id(&name));
+            let entry = credential.map(|credential| Entry::Client(name, Client { credential, role, rules, plain }));
+            (key, entry.ok_or("a client needs a key, secret or nkey"))
+        }
+        _ => {
+            let (key, until) = (fields.string("key", parse_key)?, fields.date("until")?);
+            let scope = match (fields.flag("nodes")?, fields.string("role", str::parse)?) {
+                (true, None) => Some(InviteScope::Nodes),
+                (false, Some(role)) => Some(InviteScope::Role(role)),
+                _ => None,
+            };
+            let entry = key.zip(scope).map(|(key, scope)| Entry::Invite(name, key, scope, until));
+            (key, entry.ok_or("an invite needs a key, and either nodes = true or a role"))
+        }
+    };
+    match fields.0.into_iter().next() {
+        Some((field, _)) => Ok(Entry::Unknown { field, key }),
+        None => entry.map_err(|problem| invalid!("{problem}")),
+    }
+}
+
+fn parse_key(text: &str) -> Result<PeerId, Error> {
+    text.parse().map_err(|_| invalid!("a key is a peer id: 52 characters, starting with 12D3KooW"))
+}
+
+/// The fields of an entry. Reading a field removes it, so the unknown ones remain.
+struct Fields(Table);
+
+impl Fields {
+    fn take<T>(&mut self, field: &str, kind: &str, cast: fn(&Value) -> Option<T>) -> Result<Option<T>, Error> {
+        self.0.remove(field).map(|value| cast(&value).ok_or_else(|| invalid!("{field} must be {kind}"))).transpose()
+    }
+
+    fn string<T>(&mut self, field: &str, parse: fn(&str) -> Result<T, Error>) -> Result<Option<T>, Error> {
+        self.take(field, "a string in quotes", owned_string)?.as_deref().map(parse).transpose()
+    }
+
+    fn flag(&mut self, field: &str) -> Result<bool, Error> {
+        Ok(self.take(field, "true or false", Value::as_bool)?.unwrap_or(false))
+    }
+
+    fn date(&mut self, field: &str) -> Result<Option<Timestamp>, Error> {
+        let kind = "a date in UTC without quotes, like 2026-12-18T17:40:00Z";
+        self.take(field, kind, |value| value.as_datetime()?.to_string().parse().ok())
+    }
+
+    fn credential(&mut self) -> Result<Option<Credential>, Error> {
+        let given = [
+            self.string("key", parse_key)?.map(Credential::Key),
+            self.string("secret", Credential::parse_secret)?,
+            self.string("nkey", Credential::parse_nkey)?,
+        ];
+        ensure!(given.iter().flatten().count() <= 1, "a client has only one of key, secret and nkey");
+        Ok(given.into_iter().flatten().next())
+    }
+
+    fn rules(&mut self) -> Result<Rules, Error> {
+        let deny = self.take("deny", "a table, like { publish = [\"a.>\"] }", |value| value.as_table().cloned())?;
+        let mut deny = Self(deny.unwrap_or_default());
+        let mut rules = Rules::default();
+        for (fields, effect) in [(&mut *self, Effect::Allow), (&mut deny, Effect::Deny)] {
+            for verb in Verb::ALL {
+                let strings = |value: &Value| value.as_array()?.iter().map(owned_string).collect::<Option<Vec<_>>>();
+                for pattern in fields.take(verb.as_str(), "a list, like [\"a.>\"]", strings)?.unwrap_or_default() {
+                    rules = rules.with(effect, verb, &pattern)?;
+                }
+            }
+        }
+        self.0.extend(deny.0.into_iter().map(|(field, value)| (format!("deny.{field}"), value)));
+        Ok(rules)
+    }
+}
+
+fn owned_string(value: &Value) -> Option<String> {
+    value.as_str().map(str::to_owned)
+}

@@ -1,0 +1,96 @@
+//! Invites: secrets that issue certificates.
+
+use std::str::FromStr;
+
+use sinew_wire::PeerId;
+
+use crate::certificate::Certificate;
+use crate::crypto::{MAX_CODE_BYTES, SecretKey, decode_code, encode_code};
+use crate::error::{Error, ensure, within};
+use crate::head::Version;
+use crate::realm::Realm;
+use crate::text::{Name, Timestamp, is_word};
+
+const PREFIX: &str = "sinew1";
+
+/// A secret that issues certificates, with all that a new machine needs to find and trust the realm.
+///
+/// Written as `sinew1`, then base58 of these fields. Numbers are big-endian. Parsing ignores white space.
+///
+/// | bytes | field |
+/// |---|---|
+/// | 32 | seed of the invite's key |
+/// | 32 | public recovery key |
+/// | 4, 8 | number of the realm key, version of the list |
+/// | any | the realm's name and the addresses, separated by spaces |
+/// | 4 | start of the SHA-256 of `sinew1` and the bytes above |
+#[derive(Debug, Clone)]
+pub struct Invite {
+    secret: SecretKey,
+    realm: Realm,
+    version: Version,
+    addresses: Vec<String>,
+}
+
+impl Invite {
+    /// An invite whose public key is in the list since `version`: see [`List::add_invite`](crate::List::add_invite).
+    ///
+    /// Fails if an address is malformed or the text would exceed 2,048 characters.
+    pub fn new(secret: SecretKey, realm: Realm, version: Version, addresses: Vec<String>) -> Result<Self, Error> {
+        for address in &addresses {
+            ensure!(is_word(address, 512, "-_.:/[]%"), "{address:?} is not a host name or URL");
+        }
+        let invite = Self { secret, realm, version, addresses };
+        within("characters in an invite with these addresses", invite.reveal().len(), MAX_CODE_BYTES)?;
+        Ok(invite)
+    }
+
+    /// The realm to trust.
+    pub fn realm(&self) -> &Realm {
+        &self.realm
+    }
+
+    /// The oldest list that the new machine may accept.
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    /// Addresses of the realm's nodes.
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
+    /// Issues a certificate.
+    pub fn certify(&self, name: Name, key: PeerId, until: Option<Timestamp>) -> Certificate {
+        Certificate::sign(&self.realm, &self.secret, name, key, until)
+    }
+
+    /// The secret text.
+    pub fn reveal(&self) -> String {
+        let mut bytes = [*self.secret.seed(), *self.realm.root().public_key()].concat();
+        bytes.extend(self.version.signer.to_be_bytes());
+        bytes.extend(self.version.list.to_be_bytes());
+        bytes.extend(self.realm.name().bytes());
+        bytes.extend(self.addresses.iter().flat_map(|address| " ".bytes().chain(address.bytes())));
+        encode_code(PREFIX, &bytes)
+    }
+}
+
+impl FromStr for Invite {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let parse = || {
+            let bytes = decode_code(PREFIX, text)?;
+            let (seed, rest) = bytes.split_first_chunk()?;
+            let (root, rest) = rest.split_first_chunk()?;
+            let (signer, rest) = rest.split_first_chunk()?;
+            let (list, rest) = rest.split_first_chunk()?;
+            let mut words = str::from_utf8(rest).ok()?.split(' ');
+            let realm = Realm::new(words.next()?, PeerId::from_public_key(*root)).ok()?;
+            let version = Version { signer: u32::from_be_bytes(*signer), list: u64::from_be_bytes(*list) };
+            Self::new(SecretKey::from_seed(*seed), realm, version, words.map(str::to_owned).collect()).ok()
+        };
+        parse().ok_or(Error::Damaged("invite"))
+    }
+}

@@ -1,0 +1,101 @@
+//! Access control for a realm: one signed text file, the access list, says who may do what.
+//!
+//! **Nodes, the SDK and the command line do not use this crate yet, so nothing here is enforced.**
+//!
+//! The crate is pure. The caller supplies the time and the seeds of secrets, and does all I/O. A seed is 32 bytes from
+//! the operating system's random generator, used once. Each format is documented on its type.
+//!
+//! | caller | task | API |
+//! |---|---|---|
+//! | operator | create or recover a realm | [`RecoveryCode`], [`RealmKey`] |
+//! | | change the list | [`Access::draft`], the edits of [`List`], [`Access::sign_next`] |
+//! | | add machines without a line each | [`Invite`], [`Certificate`] |
+//! | node | hold and exchange the newest [`SignedList`] | [`Spread`] |
+//! | | accept a connection | [`Access::admit`], [`Access::admit_node`] |
+//! | | check a publish, subscription or call | [`Permissions`] |
+//! | client | check that a node belongs to the realm | [`NodeVerifier`] |
+//!
+//! ```
+//! use sinew_access::*;
+//! # let (seed1, seed2, now) = ([1; 32], [2; 32], Timestamp::from_unix(1_800_000_000));
+//! # let (node, device) = (SecretKey::from_seed([3; 32]).public(), SecretKey::from_seed([4; 32]).public());
+//!
+//! // The operator creates a realm with one client.
+//! let key = RecoveryCode::from_seed(seed1).realm_key("plant", 1, seed2)?;
+//! let rules = Rules::default().allow(Verb::Publish, "sensors.{name}.>")?;
+//! let client = Client { credential: Credential::Key(device), role: None, rules, plain: false };
+//! let list = List::new(key.realm()).grant(&"hall".parse()?, &client)?;
+//! let signed = key.sign_first(&list, &Note::new("anna@laptop", now, "realm new"))?;
+//!
+//! // A node receives the two files and admits the client.
+//! let mut spread = Spread::new(node, key.realm().clone(), Version::default());
+//! spread.offer(&signed.head().to_string(), &signed.list().to_string())?;
+//! let permissions = spread.access().admit(&Login::Key(device, None), Origin::Encrypted, now)?;
+//! assert!(permissions.may(Verb::Publish, "sensors.hall.temp"));
+//! assert!(!permissions.may(Verb::Publish, "sensors.kitchen.temp"));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+#![warn(missing_docs)]
+
+mod admit;
+mod certificate;
+mod crypto;
+mod delta;
+mod edit;
+mod entry;
+mod error;
+mod head;
+mod invite;
+mod list;
+mod login;
+mod merge;
+mod operator;
+mod pattern;
+mod permissions;
+mod realm;
+mod refusal;
+mod rules;
+mod signed;
+mod spread;
+mod text;
+mod tree;
+mod verifier;
+
+pub use admit::{Access, NodeAdmission};
+pub use certificate::Certificate;
+pub use crypto::SecretKey;
+pub use entry::{Client, Entry, InviteScope, Revoked};
+pub use error::Error;
+pub use head::{Head, Note, Version};
+pub use invite::Invite;
+pub use list::List;
+pub use login::{Credential, Login, Origin};
+pub use merge::Change;
+pub use pattern::{covers, overlaps};
+pub use permissions::{Decision, Permissions, Reason};
+pub use realm::{Realm, RealmKey, RecoveryCode};
+pub use refusal::Refusal;
+pub use rules::{Rules, Verb};
+pub use signed::{LineProof, SignedList};
+pub use spread::Spread;
+pub use text::{Name, Timestamp};
+pub use verifier::NodeVerifier;
+
+/// Maximum size of a list in bytes, with LF line endings.
+pub const MAX_LIST_BYTES: usize = 4 << 20;
+/// Maximum number of lines in a list, comments included.
+pub const MAX_LINES: usize = 30_000;
+/// Maximum size of a line in bytes.
+pub const MAX_LINE_BYTES: usize = 4 << 10;
+/// Maximum number of `nodes` lines.
+pub const MAX_NODES: usize = 2048;
+/// Maximum size of `access.sig` in bytes.
+pub const MAX_HEAD_BYTES: usize = 2 << 10;
+/// Maximum size of a [`LineProof`] in bytes.
+pub const MAX_PROOF_BYTES: usize = 8 << 10;
+/// Maximum number of revocations that a node carries besides those in its list. An update that would exceed it is
+/// refused, so that no revocation is forgotten.
+pub const MAX_CARRIED: usize = 4096;
+/// Maximum size of a [`Spread`] message in bytes.
+pub const MAX_MESSAGE_BYTES: usize = 2 * MAX_LIST_BYTES + MAX_CARRIED * MAX_PROOF_BYTES;

@@ -1,0 +1,162 @@
+//! What a client presents, and what its line stores to recognize it.
+
+use std::fmt;
+
+use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD};
+use sinew_wire::PeerId;
+
+use crate::certificate::Certificate;
+use crate::crypto::{Hash, Signature};
+use crate::error::{Error, invalid};
+use crate::text::Name;
+
+/// The first byte of a NATS user key; `U` in base32.
+const NKEY_USER: u8 = 20 << 3;
+const MIN_NONCE_BYTES: usize = 11;
+
+/// Where a connection comes from. Derive it from the transport and source address, never from what the client sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// The node's Unix socket or its own process.
+    Owner,
+    /// A loopback address. This includes every caller of a proxy on the node's host.
+    Loopback,
+    /// Another address, over QUIC or TLS.
+    Encrypted,
+    /// Another address, without encryption.
+    Plaintext,
+}
+
+/// What a client presents when it connects. `Debug` shows no secret.
+#[derive(Clone, Copy)]
+pub enum Login<'a> {
+    /// A key **whose possession the link has proven**, and the client's certificate if it sent one.
+    Key(PeerId, Option<&'a Certificate>),
+    /// A user name and password.
+    Secret {
+        /// The name of the client's line.
+        name: &'a str,
+        /// From [`Credential::generate_secret`].
+        secret: &'a str,
+    },
+    /// A NATS user key.
+    Nkey {
+        /// The public key, `U...`.
+        nkey: &'a str,
+        /// The random challenge that the node made for this connection, at least 11 bytes.
+        nonce: &'a [u8],
+        /// The client's signature of the nonce, in base64 or base64url.
+        signature: &'a str,
+    },
+    /// A client of another protocol that sent no login.
+    Anonymous,
+}
+
+impl<'a> Login<'a> {
+    /// The login for a token of the form `name.secret`.
+    pub fn token(token: &'a str) -> Self {
+        let (name, secret) = token.split_once('.').unwrap_or(("", token));
+        Self::Secret { name, secret }
+    }
+
+    /// The id and the credential that the client has proven to hold, if any.
+    pub(crate) fn authenticate(&self) -> Option<(PeerId, Credential)> {
+        match *self {
+            Self::Key(key, _) => Some((key, Credential::Key(key))),
+            Self::Secret { name, secret } => {
+                // Only hashes are compared, and the list is not secret, so the comparison need not take constant time.
+                let credential = Credential::of_secret(secret);
+                Some((credential.id(&name.parse().ok()?), credential)).filter(|_| !secret.is_empty())
+            }
+            Self::Nkey { nkey, nonce, signature } => {
+                let key = decode_nkey(nkey)?;
+                let signature = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
+                let signature = Signature(BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?.try_into().ok()?);
+                let valid = nonce.len() >= MIN_NONCE_BYTES && signature.is_valid(key, nonce);
+                valid.then_some((key, Credential::Nkey(key)))
+            }
+            Self::Anonymous => None,
+        }
+    }
+}
+
+impl fmt::Debug for Login<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Key(key, _) => write!(f, "Key({key})"),
+            Self::Secret { .. } => f.write_str("Secret(..)"),
+            Self::Nkey { .. } => f.write_str("Nkey(..)"),
+            Self::Anonymous => f.write_str("Anonymous"),
+        }
+    }
+}
+
+/// How a client's line recognizes the client. `Display` writes the field of the line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Credential {
+    /// `key = "12D3KooW..."`.
+    Key(PeerId),
+    /// `secret = "sha256:HEX"`. The hash is unsalted, which is safe only for generated secrets.
+    Secret([u8; 32]),
+    /// `nkey = "U..."`. Never valid as a `key`: a NATS client signs any nonce, so any server could impersonate it.
+    Nkey(PeerId),
+}
+
+impl Credential {
+    /// A secret for the client, and the credential for its line.
+    pub fn generate_secret(seed: [u8; 32]) -> (String, Self) {
+        let secret = bs58::encode(seed).into_string();
+        let credential = Self::of_secret(&secret);
+        (secret, credential)
+    }
+
+    fn of_secret(secret: &str) -> Self {
+        Self::Secret(Hash::of(&[secret.as_bytes()]).0)
+    }
+
+    pub(crate) fn parse_secret(text: &str) -> Result<Self, Error> {
+        let hash = text.strip_prefix("sha256:").and_then(Hash::parse).map(|hash| Self::Secret(hash.0));
+        hash.ok_or_else(|| invalid!("secret must be \"sha256:\" and 64 hex digits, never the secret itself"))
+    }
+
+    /// Parses a public NATS user key.
+    pub fn parse_nkey(text: &str) -> Result<Self, Error> {
+        let key = decode_nkey(text).map(Self::Nkey);
+        key.ok_or_else(|| invalid!("nkey is mistyped or not a public user key (56 characters, starting with U)"))
+    }
+
+    /// The id under which the client publishes and is revoked: its key, or a hash of its name and its secret's hash.
+    pub fn id(&self, name: &Name) -> PeerId {
+        match self {
+            Self::Key(key) | Self::Nkey(key) => *key,
+            Self::Secret(hash) => {
+                PeerId::from_public_key(Hash::of(&[b"sinew login 1\n", hash, name.as_str().as_bytes()]).0)
+            }
+        }
+    }
+}
+
+impl fmt::Display for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Key(key) => write!(f, "key = \"{key}\""),
+            Self::Secret(hash) => write!(f, "secret = \"sha256:{}\"", Hash(hash)),
+            Self::Nkey(key) => write!(f, "nkey = \"{}\"", encode_nkey(key)),
+        }
+    }
+}
+
+/// Base32 of the key type, the key and their CRC-16/XMODEM.
+fn encode_nkey(key: PeerId) -> String {
+    let mut bytes = vec![NKEY_USER];
+    bytes.extend(key.public_key());
+    let shift = |crc: u16, _| (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 };
+    let crc = bytes.iter().fold(0, |crc, byte| (0..8).fold(crc ^ (u16::from(*byte) << 8), shift));
+    bytes.extend(crc.to_le_bytes());
+    BASE32_NOPAD.encode(&bytes)
+}
+
+fn decode_nkey(text: &str) -> Option<PeerId> {
+    let key = PeerId::from_public_key(BASE32_NOPAD.decode(text.as_bytes()).ok()?.get(1..33)?.try_into().ok()?);
+    (encode_nkey(key) == text).then_some(key)
+}

@@ -1,0 +1,103 @@
+//! Preparing and signing a new version of the list.
+
+use crate::admit::{Access, NodeAdmission};
+use crate::certificate::Certificate;
+use crate::entry::Entry;
+use crate::error::{Error, ensure, invalid};
+use crate::head::{Head, Note};
+use crate::list::List;
+use crate::realm::RealmKey;
+use crate::signed::SignedList;
+use crate::text::Timestamp;
+use crate::tree::Tree;
+
+impl RealmKey {
+    /// Signs this key's first list, for a new or a recovered realm, as version `list.version() + 1`.
+    ///
+    /// After a recovery only the revocations in `list` remain, so the operator can drop those made with a stolen key.
+    /// Fails if the list has an unknown field or names another realm.
+    pub fn sign_first(&self, list: &List, note: &Note) -> Result<SignedList, Error> {
+        self.sign(list, None, note)
+    }
+
+    fn sign(&self, list: &List, after: Option<&Head>, note: &Note) -> Result<SignedList, Error> {
+        let realm = self.realm();
+        ensure!(
+            list.realm() == realm.name(),
+            "the list is for realm {:?}, the key for {:?}",
+            list.realm(),
+            realm.name()
+        );
+        list.check_fields()?;
+        if let Some((line, _)) = list.by_key(self.signer.key) {
+            return Err(invalid!("this is the realm key, which may do everything: use another key").at(line));
+        }
+        let version = list.version() + 1;
+        // Drops the lines of revoked keys. A revoked node could otherwise still prove its line to clients.
+        let list = list.with_revocations([])?.set("version", &version.to_string())?;
+        let head = Head::sign(self, version, list.lines.len(), Tree::new(list.texts()).root(), after, note);
+        // Reads the result as a node will, so that no unreadable list leaves the operator's machine.
+        SignedList::verify(Head::verify(realm, &head)?, &list.to_string())
+    }
+}
+
+impl Access {
+    /// The list that an edit starts from: the current one, with the carried revocations added, a line for each node
+    /// that joined by an expiring invite, and the expired invites removed.
+    ///
+    /// `members` are the certificates that the realm's nodes have stored. A node that is missing there loses access
+    /// when its invite is removed. A certificate with its own expiry date gets no line, since lines do not expire.
+    pub fn draft(&self, members: &[Certificate], clock: Timestamp) -> Result<List, Error> {
+        let signed = self.current()?;
+        let mut list = self.keep_revocations(signed.list())?;
+        for member in members.iter().filter(|member| member.until.is_none()) {
+            if let Ok(NodeAdmission::Line(_)) = self.admit_node(member.key, Some(member), true, clock)
+                && let Some((_, Entry::Invite(.., Some(_)))) = list.by_key(member.issuer)
+                && list.by_key(member.key).is_none()
+            {
+                // Nodes choose their own names, so two may have the same.
+                let (mut name, mut suffix) = (member.name.clone(), 1);
+                while list.get(&format!("nodes.{name}")).is_some() {
+                    suffix += 1;
+                    name = format!("{:.27}-{suffix}", member.name).parse()?;
+                }
+                list = list.add_node(&name, member.key)?;
+            }
+        }
+        let now = signed.head().time(clock);
+        list.without(|line| matches!(line.entry, Entry::Invite(.., Some(until)) if until <= now))
+    }
+
+    /// A draft with the content of an earlier list. Revocations are not undone.
+    pub fn undo(&self, earlier: &List) -> Result<List, Error> {
+        self.keep_revocations(earlier)?.set("version", &self.current()?.list().version().to_string())
+    }
+
+    /// Signs `list` as the successor of the current list, adding every known revocation that it lacks.
+    ///
+    /// Fails if `key` is not the current realm key, if `list` has an unknown field, or if it is based on another
+    /// version: [merge](List::merge) it first.
+    pub fn sign_next(&self, key: &RealmKey, list: &List, note: &Note) -> Result<SignedList, Error> {
+        let head = self.current()?.head();
+        ensure!(
+            key.signer.key == head.signer.key,
+            "this is not the current realm key; if that is lost: sinew realm recover"
+        );
+        let (based_on, current) = (list.version(), head.version().list);
+        ensure!(
+            based_on == current,
+            "the list is based on version {based_on}, but the realm has {current}: merge them"
+        );
+        // Before lines are removed, so that an error has the line number of the operator's file.
+        list.check_fields()?;
+        key.sign(&self.keep_revocations(list)?, Some(head), note)
+    }
+
+    fn keep_revocations(&self, list: &List) -> Result<List, Error> {
+        list.with_revocations(self.current()?.list().lines.iter().chain(self.carried().map(|proof| &proof.line)))
+    }
+
+    fn current(&self) -> Result<&SignedList, Error> {
+        self.signed().ok_or_else(|| invalid!("there is no access list to change: fetch it from a node first"))
+    }
+}

@@ -1,0 +1,161 @@
+//! What an admitted client may do.
+
+use std::fmt;
+
+use sinew_topic::{Pattern, validate_topic};
+use sinew_wire::PeerId;
+
+use crate::pattern::{covers, overlaps};
+use crate::refusal::Refusal;
+use crate::rules::{Effect, Rule, Verb};
+use crate::text::{Name, Timestamp};
+
+/// What one client may do under one version of the list. Only [`Access::admit`](crate::Access::admit) creates it, so a
+/// function that takes it cannot be reached without admission.
+///
+/// Admit the client again when the list changes and when the permissions [expire](Self::expires).
+#[derive(Debug)]
+pub struct Permissions {
+    pub(crate) grant: Grant,
+    pub(crate) id: Option<PeerId>,
+    pub(crate) open: bool,
+    pub(crate) expires: Option<Timestamp>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Grant {
+    Everything,
+    /// `line` admitted the client. Each rule comes with the number of its own line, and has `{name}` filled in.
+    Rules {
+        name: Name,
+        line: usize,
+        rules: Vec<(usize, Rule)>,
+    },
+    /// The client is admitted only because the list is open.
+    Nothing(Refusal),
+}
+
+/// The result of a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub struct Decision<'a> {
+    /// Whether the action may proceed. Always true while the list is open.
+    pub allowed: bool,
+    /// What the list says, whether it is open or not.
+    pub reason: Reason<'a>,
+}
+
+/// Which line allows or refuses an action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason<'a> {
+    /// No rules apply to this client.
+    Unrestricted,
+    /// This line allows it with this pattern.
+    Allowed(usize, &'a Pattern),
+    /// This line denies it with this pattern.
+    Denied(usize, &'a Pattern),
+    /// Neither the client's line, which has this number, nor its role allows it.
+    NotAllowed(usize),
+    /// A closed list would not admit the client.
+    NotAdmitted(Refusal),
+}
+
+impl Reason<'_> {
+    /// Whether a closed list refuses the action. Count these refusals while the list is open, too.
+    pub fn is_refusal(&self) -> bool {
+        !matches!(self, Self::Unrestricted | Self::Allowed(..))
+    }
+}
+
+impl fmt::Display for Reason<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unrestricted => f.write_str("no rules apply to this client"),
+            Self::Allowed(line, pattern) => write!(f, "line {line} allows {pattern}"),
+            Self::Denied(line, pattern) => write!(f, "line {line} denies {pattern}"),
+            Self::NotAllowed(line) => write!(f, "line {line} does not allow it"),
+            Self::NotAdmitted(refusal) => refusal.fmt(f),
+        }
+    }
+}
+
+impl Permissions {
+    /// Whether the client may use one topic or service. Does not allocate.
+    #[must_use]
+    pub fn may(&self, verb: Verb, name: &str) -> bool {
+        self.check(verb, name).allowed
+    }
+
+    /// Like [`may`](Self::may), with the reason. No rule allows a `name` with wildcards: for those, use
+    /// [`check_subscription`](Self::check_subscription).
+    pub fn check(&self, verb: Verb, name: &str) -> Decision<'_> {
+        self.decide(verb, |deny| deny.matches(name), |allow| allow.matches(name) && validate_topic(name).is_ok())
+    }
+
+    /// Checks a subscription: one allow must cover `pattern`, and no deny may cover it. In a queue group no deny may
+    /// even overlap it, because the client could be chosen for a message that it must not receive.
+    ///
+    /// An allowed subscription may still [need a filter](Self::needs_filter).
+    pub fn check_subscription(&self, pattern: &Pattern, queue_group: bool) -> Decision<'_> {
+        let conflicts = if queue_group { overlaps } else { covers };
+        self.decide(Verb::Subscribe, |deny| conflicts(deny, pattern), |allow| covers(allow, pattern))
+    }
+
+    /// Whether each topic delivered to this subscription, live or retained, must be checked with [`may`](Self::may).
+    pub fn needs_filter(&self, pattern: &Pattern) -> bool {
+        self.check_subscription(pattern, true).reason.is_refusal()
+    }
+
+    /// Whether a pattern with `{name}` allows calls to `service`. Such calls must bypass the result cache, which does
+    /// not distinguish callers.
+    pub fn is_personal_call(&self, service: &str) -> bool {
+        self.rules(Effect::Allow, Verb::Call).any(|(_, rule)| rule.personal && rule.pattern.matches(service))
+    }
+
+    /// The allowed patterns with their line numbers, for error messages.
+    pub fn allowed(&self, verb: Verb) -> impl Iterator<Item = (usize, &Pattern)> {
+        self.rules(Effect::Allow, verb).map(|(line, rule)| (*line, &rule.pattern))
+    }
+
+    /// The name of the client's line or certificate, or `local`.
+    pub fn name(&self) -> Option<&Name> {
+        if let Grant::Rules { name, .. } = &self.grant { Some(name) } else { None }
+    }
+
+    /// The id to publish under. `None` for a client of another protocol without a valid login.
+    pub fn id(&self) -> Option<PeerId> {
+        self.id
+    }
+
+    /// When the certificate, its invite or the open period ends, whichever is first.
+    pub fn expires(&self) -> Option<Timestamp> {
+        self.expires
+    }
+
+    /// The refusal that the client would get if the list were not open.
+    pub fn tolerated(&self) -> Option<Refusal> {
+        if let Grant::Nothing(refusal) = self.grant { Some(refusal) } else { None }
+    }
+
+    fn rules(&self, effect: Effect, verb: Verb) -> impl Iterator<Item = &(usize, Rule)> {
+        let rules = if let Grant::Rules { rules, .. } = &self.grant { rules.as_slice() } else { &[] };
+        rules.iter().filter(move |(_, rule)| rule.effect == effect && rule.verb == verb)
+    }
+
+    fn decide(&self, verb: Verb, denies: impl Fn(&Pattern) -> bool, allows: impl Fn(&Pattern) -> bool) -> Decision<'_> {
+        let reason = match self.grant {
+            Grant::Everything => Reason::Unrestricted,
+            Grant::Nothing(refusal) => Reason::NotAdmitted(refusal),
+            Grant::Rules { line, .. } => {
+                if let Some((line, rule)) = self.rules(Effect::Deny, verb).find(|(_, rule)| denies(&rule.pattern)) {
+                    Reason::Denied(*line, &rule.pattern)
+                } else if let Some((line, pattern)) = self.allowed(verb).find(|(_, pattern)| allows(pattern)) {
+                    Reason::Allowed(line, pattern)
+                } else {
+                    Reason::NotAllowed(line)
+                }
+            }
+        };
+        Decision { allowed: self.open || !reason.is_refusal(), reason }
+    }
+}

@@ -1,0 +1,49 @@
+//! Why a client or node is not admitted.
+
+use sinew_wire::PeerId;
+
+use crate::text::Timestamp;
+
+/// Why a client or node is not admitted. The texts quote no free text of the peer, so the commands are safe to copy.
+///
+/// Only [`Revoked`](Self::Revoked) is final. A later list can lift any other refusal, so the peer should retry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The node's list is missing or damaged.
+    #[error("this node has no valid access list and admits nobody until it receives one")]
+    NoList,
+    /// The key, the secret, the certificate's name or its invite is revoked.
+    #[error("this identity is revoked permanently; the operator can create a new one: sinew grant NAME")]
+    Revoked,
+    /// The client has neither a line nor a certificate.
+    #[error("the realm does not know this key; the operator can admit it: sinew grant NAME --peer {0}")]
+    UnknownKey(PeerId),
+    /// The node has neither a line nor a certificate.
+    #[error("this key is not a node of the realm; the operator can invite it: sinew invite")]
+    UnknownNode,
+    /// No line or invite is for this name. Only [`List::explain`](crate::List::explain) reports it.
+    #[error("the list has no client with this name")]
+    UnknownName,
+    /// The secret or nkey is missing or wrong. Does not reveal whether the name exists.
+    #[error("the login is missing or wrong")]
+    WrongLogin,
+    /// The login came without TLS, and the line with this number does not allow that.
+    #[error("connect with TLS, or have the operator add plain = true to line {0}")]
+    Plaintext(usize),
+    /// The line with this number allows nothing.
+    #[error("line {0} allows nothing; the operator can add permissions: sinew acl edit")]
+    NoPermissions(usize),
+    /// The line with this number has an unknown field.
+    #[error("line {0} has a field that this version of Sinew does not know: upgrade it")]
+    UnknownField(usize),
+    /// The certificate is invalid.
+    #[error("the certificate {0}; ask the operator for a new one")]
+    Certificate(&'static str),
+    /// The certificate has expired.
+    #[error("the certificate was valid until {0}; check the clock, or ask the operator for a new one")]
+    CertificateExpired(Timestamp),
+    /// The certificate's invite has expired.
+    #[error("the invite was valid until {0}; check the clock, or create a new one: sinew invite")]
+    InviteExpired(Timestamp),
+}

@@ -1,0 +1,77 @@
+//! A client's check that a node belongs to the realm.
+
+use std::collections::VecDeque;
+
+use sinew_wire::PeerId;
+
+use crate::certificate::Certificate;
+use crate::entry::{Entry, InviteScope};
+use crate::error::{Error, invalid};
+use crate::head::Version;
+use crate::realm::Realm;
+use crate::refusal::Refusal;
+use crate::signed::LineProof;
+use crate::text::Timestamp;
+
+/// How long a replaced list still counts, so that a node which is slightly behind is not refused.
+const GRACE_SECONDS: u64 = 60;
+/// With more new versions than this within the grace period, the period of the oldest ends early.
+const MAX_RECENT: usize = 64;
+
+/// Checks nodes for a client. Keep it across reconnects.
+///
+/// A revoked node can still prove its line in an old list. The verifier refuses that list from one minute after it
+/// first sees a higher [`Version`].
+#[derive(Debug, Clone)]
+pub struct NodeVerifier {
+    realm: Realm,
+    oldest: Version,
+    /// Higher versions in ascending order, and when each was first seen.
+    recent: VecDeque<(Version, Timestamp)>,
+}
+
+impl NodeVerifier {
+    /// A verifier that accepts no list before `oldest`.
+    pub fn new(realm: Realm, oldest: Version) -> Self {
+        Self { realm, oldest, recent: VecDeque::new() }
+    }
+
+    /// Checks the key that the link has proven. `proof` is the [`LineProof`] of the node's line or, with a
+    /// certificate, of its invite's line.
+    ///
+    /// An expired invite is refused, because a client cannot tell when a certificate was issued.
+    pub fn verify(
+        &mut self,
+        node: PeerId,
+        proof: &str,
+        certificate: Option<&Certificate>,
+        clock: Timestamp,
+    ) -> Result<(), Error> {
+        let proof = LineProof::verify(&self.realm, proof)?;
+        self.observe(proof.head().version(), clock);
+        if proof.head().version() < self.oldest {
+            return Err(Error::Outdated);
+        }
+        let result = match (proof.entry(), certificate) {
+            (Entry::Node(_, key), _) if *key == node => Ok(()),
+            (Entry::Invite(_, key, InviteScope::Nodes, until), Some(certificate)) if *key == certificate.issuer => {
+                certificate.check(&self.realm, node, *until, proof.head().time(clock))
+            }
+            _ => Err(Refusal::UnknownNode),
+        };
+        result.map_err(|refusal| invalid!("{node} cannot prove that it is a node of {}: {refusal}", self.realm.name()))
+    }
+
+    fn observe(&mut self, version: Version, clock: Timestamp) {
+        if version > self.recent.back().map_or(self.oldest, |(newest, _)| *newest) {
+            self.recent.push_back((version, clock));
+        }
+        // `abs_diff`: a clock that jumps far back ends the grace period instead of extending it.
+        while let Some(&(version, seen)) = self.recent.front()
+            && (clock.unix().abs_diff(seen.unix()) > GRACE_SECONDS || self.recent.len() > MAX_RECENT)
+        {
+            self.oldest = version;
+            self.recent.pop_front();
+        }
+    }
+}

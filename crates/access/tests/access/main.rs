@@ -1,0 +1,10 @@
+//! All tests of the crate, through its public API.
+
+mod admission;
+mod decoders;
+mod formats;
+mod lists;
+mod properties;
+mod simulation;
+mod spreading;
+mod support;

@@ -1,0 +1,8 @@
+//! Every decoder of `sinew-access`: list, signature, proof, invite, certificate, keys, logins and the messages between
+//! nodes. None may panic or accept a forgery. The crate's property test runs the same function.
+#![no_main]
+
+#[path = "../../crates/access/tests/access/decoders.rs"]
+mod decoders;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| decoders::exercise(input));
