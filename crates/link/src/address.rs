@@ -3,12 +3,44 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use crate::Transport;
-
-/// Port of client listeners, where an address names none.
+/// The port of an address that specifies none.
 pub const DEFAULT_PORT: u16 = 4400;
 
-/// Where a link begins or ends: `quic://host:port`, `tls://host:port`, `unix:///path` or `memory://name`.
+/// The transport that carries a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Transport {
+    /// QUIC over UDP.
+    Quic,
+    /// TLS over TCP.
+    Tls,
+    /// A Unix stream socket.
+    Unix,
+    /// Memory of this process.
+    Memory,
+    /// A direct or relayed stream of the overlay: [`Link::over`](crate::Link::over).
+    Overlay,
+}
+
+impl Transport {
+    /// The transport's name, which is also the scheme of its addresses.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Quic => "quic",
+            Self::Tls => "tls",
+            Self::Unix => "unix",
+            Self::Memory => "memory",
+            Self::Overlay => "overlay",
+        }
+    }
+}
+
+impl fmt::Display for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// An address to dial or listen on: `quic://host:port`, `tls://host:port`, `unix:///path` or `memory://name`.
 ///
 /// The host is a DNS name, an IPv4 address, or an IPv6 address in brackets. Without a port it is [`DEFAULT_PORT`]; port
 /// 0 lets a listener choose one.
@@ -41,29 +73,29 @@ pub enum AddressError {
     /// No `scheme://` in front.
     #[error("{0:?} has no scheme: quic://host:port, tls://host:port, unix:///path or memory://name")]
     NoScheme(String),
-    /// A scheme that is none of ours.
+    /// The scheme is not supported.
     #[error("unknown scheme {0:?}: quic, tls, unix or memory")]
     UnknownScheme(String),
-    /// No host, or one with characters that no host has.
+    /// The host is empty or contains invalid characters.
     #[error("{0:?} is not a host")]
     BadHost(String),
     /// The port is not a number from 0 to 65535.
     #[error("{0:?} is not a port")]
     BadPort(String),
-    /// An IPv6 address without brackets: where the port begins would be a guess.
+    /// An IPv6 address without brackets, which makes the port ambiguous.
     #[error("an IPv6 address is written in brackets: [{0}]")]
     Brackets(String),
     /// The path of a Unix socket is not absolute.
     #[error("{0:?} is not an absolute path: unix:///path")]
     BadPath(String),
-    /// No name of a listener in this process.
+    /// The name of an in-process listener is invalid.
     #[error("{0:?} is not a name of letters, digits, '.', '-' and '_': memory://name")]
     BadName(String),
 }
 
 impl Address {
-    /// Whether only this host can be behind it: this process, a Unix socket, `localhost`, or a loopback IP address. Other
-    /// names are not looked up.
+    /// Whether the address is local to this host: in-process, a Unix socket, `localhost`, or a loopback IP address.
+    /// Other host names are not resolved.
     pub fn is_loopback(&self) -> bool {
         let (Self::Quic { host, .. } | Self::Tls { host, .. }) = self else { return true };
         if let Ok(ip) = host.parse::<IpAddr>() {
@@ -73,34 +105,29 @@ impl Address {
         host.eq_ignore_ascii_case("localhost") || host.to_ascii_lowercase().ends_with(".localhost")
     }
 
-    /// Whether this is the IPv6 wildcard, which serves IPv4 too, and one of `others` wants the port for IPv4.
+    /// Whether this is the IPv6 wildcard and one of `others` uses the same port for IPv4.
     pub(crate) fn shares_port_with_ipv4(&self, others: &[Self]) -> bool {
-        let parts = |address: &Self| match address {
-            Self::Quic { host, port } => Some((Transport::Quic, host.clone(), *port)),
-            Self::Tls { host, port } => Some((Transport::Tls, host.clone(), *port)),
-            _ => None,
-        };
-        let Some((transport, host, port)) = parts(self) else { return false };
-        port != 0
-            && host.parse::<Ipv6Addr>().is_ok_and(|ip| ip.is_unspecified())
-            && others
-                .iter()
-                .filter_map(parts)
-                .any(|(other, host, at)| other == transport && at == port && host.parse::<Ipv4Addr>().is_ok())
+        others.iter().any(|other| match (self, other) {
+            (Self::Quic { host, port }, Self::Quic { host: other_host, port: other_port })
+            | (Self::Tls { host, port }, Self::Tls { host: other_host, port: other_port }) => {
+                let is_wildcard = host.parse() == Ok(Ipv6Addr::UNSPECIFIED);
+                is_wildcard && *port != 0 && port == other_port && other_host.parse::<Ipv4Addr>().is_ok()
+            }
+            _ => false,
+        })
     }
 
-    /// Who has it when it is in use.
+    /// Names the other user of the address in an "in use" error.
     pub(crate) const fn holder(&self) -> &'static str {
         if matches!(self, Self::Memory(_)) { "another listener of this process" } else { "another process" }
     }
 
-    /// The same address with the port that a listener was given.
+    /// The same address with another port.
     pub(crate) fn with_port(&self, port: u16) -> Self {
         match self {
             Self::Quic { host, .. } => Self::Quic { host: host.clone(), port },
             Self::Tls { host, .. } => Self::Tls { host: host.clone(), port },
-            Self::Unix(path) => Self::Unix(path.clone()),
-            Self::Memory(name) => Self::Memory(name.clone()),
+            Self::Unix(_) | Self::Memory(_) => self.clone(),
         }
     }
 }
@@ -139,7 +166,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), AddressError> {
     let text = text.strip_suffix('/').unwrap_or(text);
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let (host, after) = rest.split_once(']').ok_or_else(bad_host)?;
-        // A link-local address names its interface behind a percent sign.
+        // A link-local address names its interface after a percent sign.
         let (ip, zone) = host.split_once('%').unwrap_or((host, "0"));
         if ip.parse::<Ipv6Addr>().is_err() || !is_name(zone) {
             return Err(bad_host());
@@ -160,7 +187,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), AddressError> {
         (host, port)
     };
     let port = match port {
-        // `parse` alone would take a sign.
+        // `parse` alone would accept a plus sign.
         Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => {
             digits.parse().map_err(|_| AddressError::BadPort(digits.to_owned()))?
         }
@@ -170,7 +197,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), AddressError> {
     Ok((host.to_owned(), port))
 }
 
-/// DNS names, IPv4 addresses and interface names: a resolver says more. Names of listeners in this process.
+/// A loose syntax check for DNS names, IPv4 addresses, interface names and names of in-process listeners.
 fn is_name(text: &str) -> bool {
     (1..=253).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_') || !b.is_ascii())
@@ -205,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_none() {
+    fn rejects_invalid_addresses() {
         assert_eq!(parse("127.0.0.1:4400"), Err(AddressError::NoScheme("127.0.0.1:4400".into())));
         assert_eq!(parse("nats://x"), Err(AddressError::UnknownScheme("nats".into())));
         assert_eq!(parse("quic://::1"), Err(AddressError::Brackets("::1".into())));

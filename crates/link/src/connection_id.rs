@@ -1,4 +1,4 @@
-//! The connection ids that a listener gives out.
+//! QUIC connection ids that a listener still recognises after a restart.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use quinn_proto::InvalidCid;
 use rand::Rng;
 use ring::hmac;
 
-/// Random bytes of an id. A listener that was killed and started again must not give out an id that a former link still
-/// uses: packets of that link would be taken for those of the new one, and never be answered with a reset. quinn's own
-/// [`HashedConnectionIdGenerator`](quinn_proto::HashedConnectionIdGenerator) has three: with a thousand links
-/// one of them was caught in one of six restarts.
+/// Random bytes in an id. A restarted listener must not issue an id that an old link still uses, or that link's packets
+/// would go to the new link instead of triggering a reset. The three bytes of quinn's
+/// [`HashedConnectionIdGenerator`](quinn_proto::HashedConnectionIdGenerator) are too few: with a thousand links, one
+/// restart in six had a collision.
 const NONCE: usize = 8;
 
-/// Bytes that prove that an id is one of ours, so that strangers don't get resets for what they make up.
+/// Bytes of the HMAC tag, which keeps forged ids from triggering resets.
 const TAG: usize = 4;
 
 /// Makes connection ids that a later incarnation of the same identity recognises (RFC 9000, section 5.1).
@@ -45,7 +45,7 @@ impl ConnectionIdGenerator for ConnectionIds {
 
     fn validate(&self, cid: &ConnectionId) -> Result<(), InvalidCid> {
         let nonce = cid.first_chunk().ok_or(InvalidCid)?;
-        // What it opens is a reset: nothing that an attacker gains by guessing it byte for byte.
+        // The comparison need not be constant-time: a guessed tag only triggers a reset.
         if cid[..] == self.id(*nonce) { Ok(()) } else { Err(InvalidCid) }
     }
 

@@ -1,16 +1,18 @@
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::Endpoint;
 use sinew_wire::PeerId;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::tls::Credentials;
 use crate::{Address, DialError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
 
-/// Makes links. Cheap to clone; all clones share their UDP sockets, one per address family, made when first needed.
+/// Opens links. Cheap to clone: clones share one UDP socket per address family, which is bound on first use.
 #[derive(Debug, Clone)]
 pub struct Dialer(Arc<Inner>);
 
@@ -18,39 +20,78 @@ pub struct Dialer(Arc<Inner>);
 struct Inner {
     identity: Identity,
     config: LinkConfig,
-    made: Mutex<Made>,
+    resources: Mutex<Resources>,
 }
 
-/// What is made when first needed.
+/// Resources that are created on first use.
 #[derive(Debug, Default)]
-struct Made {
+struct Resources {
     credentials: Option<Arc<Credentials>>,
     v4: Option<Endpoint>,
     v6: Option<Endpoint>,
 }
 
 impl Dialer {
-    /// Dials as this identity. Nothing is opened yet.
+    /// Creates a dialer that authenticates as `identity`. Opens no socket yet.
     pub fn new(identity: Identity, config: LinkConfig) -> Self {
-        Self(Arc::new(Inner { identity, config, made: Mutex::default() }))
+        Self(Arc::new(Inner { identity, config, resources: Mutex::default() }))
     }
 
-    /// Who it dials as.
+    /// The dialer's own peer id.
     pub fn peer_id(&self) -> PeerId {
         self.0.identity.peer_id()
     }
 
-    /// Makes a link to whoever listens on an address.
+    /// Opens a link to `address` and accepts any peer there.
     ///
-    /// All addresses of a name are tried in order, each for at most [`LinkConfig::handshake_timeout`]. Dropping it half-way
-    /// gives up.
+    /// Tries the IP addresses of a host name in order, each for at most [`LinkConfig::handshake_timeout`]. Dropping the
+    /// future cancels the dial.
     pub async fn dial(&self, address: &Address) -> Result<Link, DialError> {
         self.dial_any(address, None).await
     }
 
-    /// Makes a link to one peer. To anybody else, the dialer does not even prove who it is.
+    /// Opens a link to `peer`. If a different peer answers, the dial fails before this side authenticates itself.
     pub async fn dial_peer(&self, address: &Address, peer: PeerId) -> Result<Link, DialError> {
         self.dial_any(address, Some(peer)).await
+    }
+
+    /// Opens a link to a peer with several addresses, some of which may be unreachable.
+    ///
+    /// Dials the addresses in order. Each dial starts `stagger` after the previous one, or as soon as all earlier ones
+    /// have failed. The first link wins and cancels the other dials. Dropping the future cancels them all.
+    ///
+    /// # Errors
+    ///
+    /// The last error if all dials fail, or `None` if `addresses` is empty.
+    pub async fn dial_first(
+        &self,
+        addresses: &[Address],
+        peer: PeerId,
+        stagger: Duration,
+    ) -> Result<Link, Option<DialError>> {
+        let mut waiting = addresses.iter();
+        let mut dials: JoinSet<Result<Link, DialError>> = JoinSet::new();
+        let mut next = Instant::now();
+        let mut failed = None;
+        loop {
+            if (dials.is_empty() || next <= Instant::now())
+                && let Some(address) = waiting.next()
+            {
+                let (dialer, address) = (self.clone(), address.clone());
+                dials.spawn(async move { dialer.dial_peer(&address, peer).await });
+                next = Instant::now() + stagger;
+            }
+            tokio::select! {
+                dialled = dials.join_next() => match dialled {
+                    Some(Ok(Ok(link))) => return Ok(link),
+                    Some(Ok(Err(error))) => failed = Some(error),
+                    // A panic counts as a failed dial.
+                    Some(Err(_)) => {}
+                    None => return Err(failed),
+                },
+                () = sleep_until(next), if waiting.len() > 0 => {}
+            }
+        }
     }
 
     async fn dial_any(&self, address: &Address, expected: Option<PeerId>) -> Result<Link, DialError> {
@@ -94,11 +135,12 @@ impl Dialer {
         let credentials = self.credentials().map_err(failed)?;
         let config = &self.0.config;
         let dialling = async {
-            let stream = tcp::dial(at).await.map_err(|error| DialError::from_io(address, error))?;
+            let stream =
+                tokio::net::TcpStream::connect(at).await.map_err(|error| DialError::from_io(address, error))?;
             let established = tcp::connect(stream, &credentials, expected).await.map_err(failed)?;
             Ok(Link::tls(established, at.to_string(), config))
         };
-        self.in_time(address, dialling).await
+        self.with_timeout(address, dialling).await
     }
 
     #[cfg(unix)]
@@ -116,7 +158,7 @@ impl Dialer {
             let peer = peer.map_err(|error| DialError::from_link(address, error, expected))?;
             Ok(Link::unix(peer, stream, remote, &self.0.config))
         };
-        self.in_time(address, dialling).await
+        self.with_timeout(address, dialling).await
     }
 
     async fn dial_memory(&self, address: &Address, name: &str, expected: Option<PeerId>) -> Result<Link, DialError> {
@@ -125,10 +167,10 @@ impl Dialer {
             let pipe = pipe.map_err(|error| DialError::from_link(address, error, expected))?;
             Ok(Link::memory(pipe, &self.0.config))
         };
-        self.in_time(address, dialling).await
+        self.with_timeout(address, dialling).await
     }
 
-    async fn in_time(
+    async fn with_timeout(
         &self,
         address: &Address,
         dialling: impl Future<Output = Result<Link, DialError>>,
@@ -139,25 +181,22 @@ impl Dialer {
     }
 
     fn credentials(&self) -> Result<Arc<Credentials>, LinkError> {
-        let mut made = self.0.made.lock();
-        if let Some(credentials) = &made.credentials {
+        let mut resources = self.0.resources.lock();
+        if let Some(credentials) = &resources.credentials {
             return Ok(Arc::clone(credentials));
         }
         let credentials = Arc::new(Credentials::new(&self.0.identity).map_err(LinkError::Handshake)?);
-        made.credentials = Some(Arc::clone(&credentials));
+        resources.credentials = Some(Arc::clone(&credentials));
         Ok(credentials)
     }
 
     fn endpoint(&self, to: SocketAddr) -> io::Result<Endpoint> {
-        let mut made = self.0.made.lock();
-        let (slot, any) = match to {
-            SocketAddr::V4(_) => (&mut made.v4, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))),
-            SocketAddr::V6(_) => (&mut made.v6, SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0))),
-        };
+        let mut resources = self.0.resources.lock();
+        let slot = if to.is_ipv4() { &mut resources.v4 } else { &mut resources.v6 };
         if let Some(endpoint) = slot {
             return Ok(endpoint.clone());
         }
-        let endpoint = quic::dialling_endpoint(any, &self.0.config)?;
+        let endpoint = quic::dialling_endpoint(socket::wildcard_for(to), &self.0.config)?;
         *slot = Some(endpoint.clone());
         Ok(endpoint)
     }

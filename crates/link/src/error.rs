@@ -6,20 +6,20 @@ use sinew_wire::{DecodeError, PeerId};
 
 use crate::Address;
 
-// The words of a cause stand in the text of these errors, so that it is not their `source` too: whoever prints an error with its
-// sources would print it twice. `r#source` is how thiserror is told so.
+// These errors include their cause in their text. They must not also return it from `source()`, or an error report
+// would print it twice. Writing the field as `r#source` keeps thiserror from treating it as the source.
 
 /// Why a [`Listener`](crate::Listener) could not be bound.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindError {
-    /// Somebody listens there already: another process, or this one.
+    /// Another listener has bound the address.
     #[error("{} is in use by {}", .0, .0.holder())]
     InUse(Address),
-    /// The system does not let us.
+    /// The operating system denied permission.
     #[error("{0}: permission denied")]
     Permission(Address),
-    /// The host is none of this machine's.
+    /// The address does not belong to this host.
     #[error("{0} is not an address of this host")]
     NotLocal(Address),
     /// The host name has no address.
@@ -27,29 +27,29 @@ pub enum BindError {
     Resolve {
         /// The name.
         host: String,
-        /// What the resolver said.
+        /// The resolver's error.
         r#source: io::Error,
     },
-    /// In place of the Unix socket stands a file of another kind. It was not touched.
+    /// The socket path is taken by a file that is not a socket. The file was left untouched.
     #[error("{} exists and is not a socket", .0.display())]
     NotASocket(PathBuf),
     /// This platform has no such transport.
     #[error("{0}: not supported on this platform")]
     Unsupported(Address),
-    /// The certificate could not be made, or the configuration is out of its range.
+    /// The certificate or the TLS configuration could not be created.
     #[error("{address}: {problem}")]
     Setup {
-        /// What was to be bound.
+        /// The address to bind.
         address: Address,
         /// What is wrong.
         problem: String,
     },
-    /// Anything else the system said.
+    /// Any other I/O error.
     #[error("cannot listen on {address}: {source}")]
     Io {
-        /// What was to be bound.
+        /// The address to bind.
         address: Address,
-        /// What the system said.
+        /// The underlying error.
         r#source: io::Error,
     },
 }
@@ -73,7 +73,7 @@ pub enum AcceptError {
     /// The endpoint has stopped; it will not accept again.
     #[error("the listener is closed")]
     Closed,
-    /// The system refused, most often for want of file descriptors. Try again after a pause.
+    /// An I/O error, usually a lack of file descriptors. Retry after a pause.
     #[error("cannot accept: {0}")]
     Io(io::Error),
 }
@@ -84,11 +84,11 @@ impl From<io::Error> for AcceptError {
     }
 }
 
-/// What is known when a peer ends a connection without a word, before or in the handshake.
+/// The error text for a peer that closes the connection before or during the handshake.
 pub(crate) const HUNG_UP: &str =
-    "the peer hung up, as a node does when too many wait for a handshake (its limits.max_pending_handshakes)";
+    "the peer hung up, as a node does when too many handshakes are pending (its limits.max_pending_handshakes)";
 
-/// Why there is no link to an address.
+/// Why a dial failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
@@ -97,50 +97,50 @@ pub enum DialError {
     Resolve {
         /// The name.
         host: String,
-        /// What the resolver said.
+        /// The resolver's error.
         r#source: io::Error,
     },
-    /// Nobody listens there.
+    /// Nothing listens on the address.
     #[error("{}: {}", .0, match .0 {
         Address::Unix(_) => "there is no such socket, or nobody listens there",
         _ => "connection refused, nobody listens there",
     })]
     Refused(Address),
-    /// No answer, or no end of the handshake, in time.
+    /// The peer did not answer or did not finish the handshake in time.
     #[error("{address}: no answer within {after:?}")]
     TimedOut {
-        /// Who was dialled.
+        /// The dialled address.
         address: Address,
-        /// The deadline.
+        /// The timeout.
         after: Duration,
     },
-    /// Somebody is there, and it came to no handshake.
+    /// The peer answered, but the handshake failed.
     #[error("{address}: {source}")]
     Handshake {
-        /// Who was dialled.
+        /// The dialled address.
         address: Address,
         /// What went wrong.
         r#source: LinkError,
     },
-    /// Somebody else than expected is there.
+    /// A different peer answered.
     #[error("{address}: expected peer {expected}, found {actual}")]
     WrongPeer {
-        /// Who was dialled.
+        /// The dialled address.
         address: Address,
-        /// Who was to be there.
+        /// The expected peer.
         expected: PeerId,
-        /// Who is.
+        /// The peer that answered.
         actual: PeerId,
     },
     /// This platform has no such transport.
     #[error("{0}: not supported on this platform")]
     Unsupported(Address),
-    /// Anything else the system said: no route, no permission, no file descriptors.
+    /// Any other I/O error, such as no route, no permission or no file descriptors.
     #[error("cannot connect to {address}: {source}")]
     Io {
-        /// Who was dialled.
+        /// The dialled address.
         address: Address,
-        /// What the system said.
+        /// The underlying error.
         r#source: io::Error,
     },
 }
@@ -148,7 +148,7 @@ pub enum DialError {
 impl DialError {
     pub(crate) fn from_io(address: &Address, source: io::Error) -> Self {
         match source.kind() {
-            // A Unix socket whose file is missing has nobody behind it either.
+            // A missing Unix socket file also means that nothing listens.
             io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => Self::Refused(address.clone()),
             _ => Self::Io { address: address.clone(), source },
         }
@@ -167,11 +167,11 @@ impl DialError {
     }
 }
 
-/// Why a link did not come about, or is no more. After any of these the link is of no further use.
+/// Why a link could not be established, or has failed. The link is unusable after any of these errors.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkError {
-    /// The peer sent something that is no frame, or a frame above its limit.
+    /// The peer sent a malformed or oversized frame.
     #[error("bad frame: {0}")]
     Frame(DecodeError),
     /// The peer's stream ended inside a frame.
@@ -180,29 +180,29 @@ pub enum LinkError {
     /// The handshake was not finished in time.
     #[error("handshake not finished within {0:?}")]
     HandshakeTimeout(Duration),
-    /// The peer's certificate proves no peer id.
+    /// The peer's certificate is invalid.
     #[error("the peer's certificate is not acceptable: {0}")]
     Certificate(String),
-    /// Another peer than the one expected.
-    #[error("another peer than expected: {0}")]
+    /// The peer is not the expected one.
+    #[error("unexpected peer: {0}")]
     WrongPeer(PeerId),
-    /// The peer did not accept our part of the handshake, its certificate check included.
+    /// The peer rejected our handshake or certificate.
     #[error("the peer refused the handshake: {0}")]
     Rejected(String),
-    /// The peers found no common ground: another protocol, another version, or a broken handshake.
+    /// The handshake was malformed, or the peers share no protocol or version.
     #[error("handshake failed: {0}")]
     Handshake(String),
-    /// The peer broke the rules of the transport, or the transport its own.
+    /// A protocol error in the transport.
     #[error("the transport broke: {0}")]
     Transport(String),
     /// The peer closed the link.
     #[error("closed by the peer: {0}")]
     Closed(String),
-    /// The peer is gone without a word.
+    /// The connection was reset.
     #[error("reset by the peer")]
     Reset,
-    /// Nothing was heard from the peer for too long.
-    #[error("the peer has fallen silent")]
+    /// The transport's idle timeout expired.
+    #[error("the peer stopped responding")]
     TimedOut,
     /// The link was closed on this side.
     #[error("closed on this side")]
@@ -210,10 +210,10 @@ pub enum LinkError {
     /// An earlier send failed or was cancelled, so that the peer may have half a frame.
     #[error("an earlier send was cut short")]
     Poisoned,
-    /// The peer does not take the last bytes.
+    /// The peer did not acknowledge the last bytes in time.
     #[error("the last bytes did not arrive within {0:?}")]
     FinishTimeout(Duration),
-    /// Anything else the system said.
+    /// Any other I/O error.
     #[error("{0}")]
     Io(io::Error),
 }

@@ -9,13 +9,13 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use libp2p_identity::Keypair;
 use sinew_wire::PeerId;
 
-/// Far more than a key file has, so that a wrong path does not read a disk image into memory.
+/// Read limit for key files, so that a wrong path does not load a huge file into memory.
 const MAX_FILE: u64 = 4096;
 
-/// An Ed25519 key pair: who a node or a client is.
+/// The Ed25519 key pair that identifies a node or a client.
 ///
-/// In a file it is one line: the base64 of the private key in libp2p's protobuf encoding, which is what IPFS keeps as
-/// `Identity.PrivKey`. The file is readable by its owner only (0600), and so is a directory that is made for it (0700).
+/// A key file has one line: the base64 of the private key in libp2p's protobuf encoding (the format of IPFS's
+/// `Identity.PrivKey`). The file is created with mode 0600, and missing directories with 0700.
 ///
 /// Cheap enough to clone. `Debug` shows the peer id, never the key.
 #[derive(Clone)]
@@ -24,21 +24,21 @@ pub struct Identity {
     peer: PeerId,
 }
 
-/// Why there is no [`Identity`].
+/// Why an [`Identity`] could not be loaded or created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
     /// The file or its directory could not be read or written.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// Where.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         r#source: io::Error,
     },
-    /// Others than the owner may read or write the key.
+    /// Users other than the owner can access the key file.
     #[error(
         "{} may be used by others (mode {mode:04o}): chmod 600 it, or make a new key if somebody may have read it \
          (a file system without permissions, such as exFAT, has to be mounted with umask=077)",
@@ -50,12 +50,12 @@ pub enum IdentityError {
         /// Its permission bits.
         mode: u32,
     },
-    /// The file holds something else.
+    /// The file does not contain a key.
     #[error("{} is not a key file: {problem}", path.display())]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it, without showing it.
+        /// The problem. It never quotes the file's content.
         problem: &'static str,
     },
 }
@@ -89,7 +89,7 @@ impl Identity {
         Self::new(keys).ok_or_else(|| invalid("not an Ed25519 key"))
     }
 
-    /// Reads a key file, or makes one with a new key where there is none. Blocks on the file system.
+    /// Reads a key file, or creates it with a new key if it is missing. Blocks on the file system.
     ///
     /// Two processes that do this at once end up with the same key.
     pub fn load_or_create(path: &Path) -> Result<Self, IdentityError> {
@@ -101,7 +101,7 @@ impl Identity {
         }
     }
 
-    /// Writes the whole file under another name first, and then gives it its own, unless somebody else was faster.
+    /// Writes a temporary file and moves it to `path`. If another process created `path` first, returns that key.
     fn create(self, path: &Path) -> Result<Self, IdentityError> {
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         if let Some(directory) = directory {
@@ -110,10 +110,10 @@ impl Identity {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}.new", process::id()));
         let temporary = PathBuf::from(temporary);
-        let created = self.write(&temporary).and_then(|()| name(&temporary, path));
+        let created = self.write(&temporary).and_then(|()| move_unless_exists(&temporary, path));
         let _gone_already = fs::remove_file(&temporary);
         match created {
-            // Read again: where the system keeps no permissions, others can read it, and every later start would refuse it.
+            // Load it back: on a file system without permissions, fail now rather than at the next start.
             Ok(()) => Self::load(path),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Self::load(path),
             Err(error) => Err(IdentityError::io("create", path)(error)),
@@ -122,7 +122,7 @@ impl Identity {
 
     fn write(&self, path: &Path) -> io::Result<()> {
         let bytes = self.keys.to_protobuf_encoding().expect("an Ed25519 key has an encoding");
-        // What a crash left behind under this name was never a key of anybody.
+        // A temporary file left by a crash holds a key that was never used.
         let _none_there = fs::remove_file(path);
         let mut options = File::options();
         options.write(true).create_new(true);
@@ -133,24 +133,25 @@ impl Identity {
         file.sync_all()
     }
 
-    /// The public half, which names the peer.
+    /// The peer id, which is the public key.
     pub const fn peer_id(&self) -> PeerId {
         self.peer
     }
 
-    /// The key pair itself, for the overlay, which proves the same identity.
+    /// The key pair, so that the overlay can use the same identity.
     pub const fn keypair(&self) -> &Keypair {
         &self.keys
     }
 
-    /// Signs a message (Ed25519). Callers put a domain in front of it, so that no signature can stand for another.
+    /// Signs a message with Ed25519. Prefix the message with a domain string, so that the signature cannot be reused
+    /// for another purpose.
     pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         let signature = self.keys.sign(message).expect("an Ed25519 key signs anything");
         signature.try_into().expect("an Ed25519 signature has 64 bytes")
     }
 }
 
-/// Whether `signature` is the peer's over `message`.
+/// Whether `peer` signed `message`.
 #[cfg(unix)]
 pub(crate) fn verify(peer: &PeerId, message: &[u8], signature: &[u8; 64]) -> bool {
     libp2p_identity::ed25519::PublicKey::try_from_bytes(peer.public_key())
@@ -175,21 +176,20 @@ fn check_mode(_: &File, _: &Path) -> Result<(), IdentityError> {
     Ok(())
 }
 
-/// Gives a file its name, unless another has it.
+/// Atomically makes `file` available as `path`, or fails with `AlreadyExists`.
 ///
-/// A hard link does it in one step. Some file systems have none (exFAT, some network mounts): there a file beside it says
-/// who is at work.
-fn name(file: &Path, path: &Path) -> io::Result<()> {
+/// Uses a hard link. On file systems without hard links (exFAT, some network mounts), renames under a lock file.
+fn move_unless_exists(file: &Path, path: &Path) -> io::Result<()> {
     match fs::hard_link(file, path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => name_without_link(file, path),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => rename_under_lock(file, path),
         linked => linked,
     }
 }
 
-/// How long the maker of a key may take to rename it, before it counts as dead.
-const CLAIM: Duration = Duration::from_secs(2);
+/// After this time, a lock file is assumed to belong to a dead process.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn name_without_link(file: &Path, path: &Path) -> io::Result<()> {
+fn rename_under_lock(file: &Path, path: &Path) -> io::Result<()> {
     let mut claim = path.as_os_str().to_owned();
     claim.push(".claim");
     let claim = PathBuf::from(claim);
@@ -201,8 +201,7 @@ fn name_without_link(file: &Path, path: &Path) -> io::Result<()> {
         if path.exists() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        if begun.elapsed() >= CLAIM {
-            // Left behind by a process that died.
+        if begun.elapsed() >= LOCK_TIMEOUT {
             let _gone_already = fs::remove_file(&claim);
         }
         std::thread::sleep(Duration::from_millis(10));
@@ -212,7 +211,7 @@ fn name_without_link(file: &Path, path: &Path) -> io::Result<()> {
     named
 }
 
-/// Makes a directory and what is missing above it, for the owner only. One that exists stays as it is.
+/// Creates a directory and its missing parents with mode 0700. Existing directories keep their mode.
 pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true);
@@ -238,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_makers_all_get_the_same() {
+    fn a_second_creator_gets_the_first_key() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("identity.key");
         let existing = Identity::generate();
@@ -248,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_makers_one_names_the_file_where_there_are_no_hard_links() {
+    fn one_creator_wins_without_hard_links() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("identity.key");
         let named: usize = std::thread::scope(|scope| {
@@ -256,7 +255,7 @@ mod tests {
                 .map(|maker| {
                     let (own, path) = (directory.path().join(maker.to_string()), &path);
                     fs::write(&own, maker.to_string()).unwrap();
-                    scope.spawn(move || match name_without_link(&own, path) {
+                    scope.spawn(move || match rename_under_lock(&own, path) {
                         Ok(()) => 1,
                         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => 0,
                         Err(error) => panic!("{error}"),
@@ -290,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_no_keys_and_stay_as_they_are() {
+    fn invalid_files_are_rejected_and_left_untouched() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("identity.key");
         for text in ["", "not base64!", "AAAA", "CAESQA=="] {
@@ -308,7 +307,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn signs_what_it_says() {
+    fn a_signature_binds_key_and_message() {
         let identity = Identity::generate();
         let signature = identity.sign(b"message");
         assert!(verify(&identity.peer_id(), b"message", &signature));

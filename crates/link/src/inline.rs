@@ -1,11 +1,10 @@
-//! The tasks of quinn, one of which is run at once by whoever has written a little to its connection.
+//! A quinn runtime that lets a writer poll its connection's driver inline.
 //!
-//! quinn has a task for each connection, its driver, which sends what was written. A write wakes it, and still holds the
-//! lock of the connection meanwhile. On a runtime of several threads that is where a message loses its time: another
-//! thread is woken for the driver, finds the lock taken, and has to be woken again. (tokio keeps a woken task on its
-//! thread, but not when it is the fourth in a row: what comes in has passed the tasks of the endpoint, of the other
-//! connection, of its reader and of this writer.) So after a small write the driver is run in place. Its task stays: for
-//! all else that wakes it, and for what it leaves to do.
+//! quinn has one task per connection, the driver, which sends the written data. A write wakes the driver while still
+//! holding the connection's lock. On a multi-threaded runtime this adds latency: another thread wakes up to run the
+//! driver, finds the lock taken, and has to be woken again. tokio keeps only three tasks in a row on one thread, and a
+//! forwarded message has already passed more (endpoint, incoming connection, reader, writer). So after a small write,
+//! the writer polls the driver itself. The driver's task still handles all other wake-ups and any remaining work.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -20,7 +19,7 @@ use std::time::Instant;
 use parking_lot::{Mutex, MutexGuard};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 
-/// tokio, with drivers that can be run in place.
+/// The tokio runtime, with drivers that can be polled inline.
 #[derive(Debug)]
 pub(crate) struct InlineRuntime;
 
@@ -29,7 +28,7 @@ impl Runtime for InlineRuntime {
         TokioRuntime.new_timer(at)
     }
 
-    fn spawn(&self, future: Driving) {
+    fn spawn(&self, future: DriverFuture) {
         let driver = Driver { future: Mutex::new(Some(future)), missed: AtomicBool::new(false), task: OnceLock::new() };
         let driver = Arc::new(driver);
         SPAWNED.set(Arc::downgrade(&driver));
@@ -41,15 +40,15 @@ impl Runtime for InlineRuntime {
     }
 }
 
-/// Opens a connection, and returns with it the waker of its driver. quinn's own is used up once it was woken: a write that comes
-/// before the driver's next turn wakes nothing, so [`run_last`] would find nothing to run.
+/// Opens a connection and also returns a waker for its driver. quinn consumes its own waker on the first wake-up, so a
+/// second write before the driver's next poll wakes nothing, and [`run_last`] would not find the driver.
 pub(crate) fn with_driver<T>(open: impl FnOnce() -> T) -> (T, Option<Waker>) {
     SPAWNED.take();
     let opened = open();
     (opened, SPAWNED.take().upgrade().map(Waker::from))
 }
 
-/// Does a part of a write, and then runs what it has woken of quinn in place. Must be called inside of a tokio runtime.
+/// Calls `write`, then polls the driver that it woke. Must be called inside a tokio runtime.
 pub(crate) fn run<T>(write: impl FnOnce() -> T) -> T {
     let (written, woken) = catch_woken(write);
     if let Some(driver) = woken
@@ -60,8 +59,8 @@ pub(crate) fn run<T>(write: impl FnOnce() -> T) -> T {
     written
 }
 
-/// The same for the last part of a stream, after which the runtime may end: leaves nothing to the driver's task that the path
-/// takes at once. Blocks while another thread polls the driver.
+/// Like [`run`], for the end of a stream, after which the runtime may shut down. Polls the driver until it has sent all
+/// it can. Blocks while another thread polls the driver.
 pub(crate) fn run_last<T>(write: impl FnOnce() -> T) -> T {
     let (written, mut woken) = catch_woken(write);
     while let Some(driver) = woken {
@@ -75,25 +74,25 @@ pub(crate) fn run_last<T>(write: impl FnOnce() -> T) -> T {
     written
 }
 
-type Driving = Pin<Box<dyn Future<Output = ()> + Send>>;
+type DriverFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A future of quinn, polled by its task or in place, by one at a time.
+/// A quinn future that is polled either by its task or inline, by one thread at a time.
 struct Driver {
-    /// `None` when it has come to its end, has panicked, or has lost its task.
-    future: Mutex<Option<Driving>>,
-    /// The task found it taken, and has to come again.
+    /// `None` once the future has finished or panicked, or its task was dropped.
+    future: Mutex<Option<DriverFuture>>,
+    /// The task found `future` locked and must be woken again.
     missed: AtomicBool,
-    /// What wakes the task; there since its first turn.
+    /// The task's waker, set on its first poll.
     task: OnceLock<Waker>,
 }
 
 impl Driver {
-    /// Polls it. Returns whether it has come to its end, and nothing if another thread polls it.
+    /// Polls the future and returns whether it has finished, or `None` if another thread is polling it.
     fn try_poll(self: &Arc<Self>) -> Option<bool> {
         Some(self.poll(self.future.try_lock()?))
     }
 
-    fn poll(self: &Arc<Self>, mut future: MutexGuard<'_, Option<Driving>>) -> bool {
+    fn poll(self: &Arc<Self>, mut future: MutexGuard<'_, Option<DriverFuture>>) -> bool {
         let ended = match future.take() {
             None => true,
             Some(mut driving) => {
@@ -113,7 +112,7 @@ impl Driver {
     }
 
     fn wake_task(&self) {
-        // Before its first turn there is nothing to wake: that comes by itself.
+        // Without a waker, the task's first poll is still scheduled.
         if let Some(task) = self.task.get() {
             task.wake_by_ref();
         }
@@ -142,7 +141,7 @@ impl Future for Task {
         let driver = &self.0;
         driver.task.get_or_init(|| cx.waker().clone());
         let ended = driver.try_poll().or_else(|| {
-            // Who has it looks at this after giving it back; if that was in between, it is free now.
+            // The lock holder checks the flag after unlocking. If it has checked already, the second try succeeds.
             driver.missed.store(true, Ordering::SeqCst);
             driver.try_poll()
         });
@@ -151,8 +150,8 @@ impl Future for Task {
 }
 
 impl Drop for Task {
-    /// With the task goes the future, also when the runtime ends before it: whoever still has a waker must not be its last owner.
-    /// quinn wakes while it holds the very lock that its drivers take when they are dropped.
+    /// Drops the future with the task, including at runtime shutdown. A waker must never be the future's last owner:
+    /// quinn calls wakers while holding the lock that a driver takes on drop, which would deadlock.
     fn drop(&mut self) {
         let future = self.0.future.lock().take();
         drop(future);
@@ -161,33 +160,33 @@ impl Drop for Task {
 
 thread_local! {
     static SPAWNED: Cell<Weak<Driver>> = const { Cell::new(Weak::new()) };
-    static CAUGHT: Cell<Caught> = const { Cell::new(Caught::Closed) };
+    static CAUGHT: Cell<Caught> = const { Cell::new(Caught::Inactive) };
 }
 
-/// What the write that is under way on this thread has woken.
+/// The driver woken by the write in progress on this thread.
 #[derive(Default)]
 enum Caught {
-    /// There is none.
+    /// No write is in progress.
     #[default]
-    Closed,
+    Inactive,
     Nothing,
     One(Arc<Driver>),
 }
 
-/// Does something, and returns with it the driver that it has woken.
+/// Calls `act` and returns its result with the driver that it woke.
 fn catch_woken<T>(act: impl FnOnce() -> T) -> (T, Option<Arc<Driver>>) {
-    let catching = Catching::begin();
+    let catching = CatchGuard::begin();
     let done = act();
     (done, catching.end())
 }
 
-/// Whether the driver will be run in place. One is: a write wakes no other.
+/// Returns whether `driver` will be polled inline. That applies only to the first driver that a write wakes.
 fn catch(driver: &Arc<Driver>) -> bool {
-    // Nothing is caught when the thread ends.
+    // `try_with` fails while the thread exits.
     CAUGHT
         .try_with(|caught| {
             let (now, is_caught) = match caught.take() {
-                Caught::Closed => (Caught::Closed, false),
+                Caught::Inactive => (Caught::Inactive, false),
                 Caught::Nothing => (Caught::One(Arc::clone(driver)), true),
                 Caught::One(first) => {
                     let is_caught = Arc::ptr_eq(&first, driver);
@@ -200,13 +199,13 @@ fn catch(driver: &Arc<Driver>) -> bool {
         .unwrap_or(false)
 }
 
-/// While it is there, a driver is caught. However it ends, a driver that was is not forgotten.
-struct Catching;
+/// Intercepts driver wake-ups while it exists. If the write panics, it wakes the driver's task on drop.
+struct CatchGuard;
 
-impl Catching {
+impl CatchGuard {
     fn begin() -> Self {
         let before = CAUGHT.replace(Caught::Nothing);
-        debug_assert!(matches!(before, Caught::Closed), "a write within a write");
+        debug_assert!(matches!(before, Caught::Inactive), "a write within a write");
         Self
     }
 
@@ -215,9 +214,9 @@ impl Catching {
     }
 }
 
-impl Drop for Catching {
+impl Drop for CatchGuard {
     fn drop(&mut self) {
-        // Only if the write has panicked: otherwise it was taken.
+        // `end` has taken the driver, unless the write panicked.
         if let Caught::One(driver) = CAUGHT.take() {
             driver.wake_task();
         }
@@ -236,7 +235,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection as far as a driver and those who write to it have to do with it.
+    /// A fake connection with the state that a driver and its writers share.
     #[derive(Default)]
     struct Connection {
         written: AtomicU64,
@@ -247,7 +246,7 @@ mod tests {
     }
 
     impl Connection {
-        /// With a driver that looks what was written, and comes again so many times of its own accord.
+        /// Spawns a driver that records the writes and wakes itself `again` times.
         fn open(again: u64) -> Arc<Self> {
             let connection = Arc::new(Self::default());
             let driven = Arc::clone(&connection);
@@ -265,7 +264,7 @@ mod tests {
             connection
         }
 
-        /// After its driver's first turn.
+        /// Like `open`, and waits for the driver's first poll.
         async fn opened(again: u64) -> Arc<Self> {
             let connection = Self::open(again);
             connection.until(|connection| connection.turns.load(Ordering::SeqCst) == 1).await;
@@ -298,14 +297,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_written_runs_the_driver_before_its_own_task_has_a_turn() {
+    async fn a_writer_polls_the_driver_before_its_task_runs() {
         let connection = Connection::opened(0).await;
         run(|| connection.write());
         assert_eq!((connection.seen(), connection.turns()), (1, 2));
         // And its task had nothing left to do.
         yield_now().await;
         assert_eq!(connection.turns(), 2);
-        // Woken in any other way, it runs where it always did.
+        // Any other wake-up goes to the task.
         connection.write();
         assert_eq!(connection.turns(), 2);
         connection.until(|connection| connection.seen() == 2).await;
@@ -378,7 +377,7 @@ mod tests {
         connection.closed.store(true, Ordering::SeqCst);
         run(|| connection.write());
         assert_eq!(connection.seen(), 1);
-        // What the future had is given back, and so is all that its task had.
+        // Both the future and its task are released.
         let waker = connection.driver.lock().take().expect("had a turn");
         assert_eq!(Arc::strong_count(&connection), 1);
         waker.wake();
@@ -414,7 +413,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn who_finds_a_driver_taken_has_it_look_again() {
+    async fn no_wake_up_is_lost_while_the_driver_is_locked() {
         let connection = Connection::opened(0).await;
         let threads: Vec<_> = (0..4)
             .map(|thread| {

@@ -1,4 +1,3 @@
-use std::fmt;
 use std::sync::Arc;
 
 use sinew_wire::PeerId;
@@ -8,43 +7,9 @@ use crate::memory::Pipe;
 use crate::reader::{LinkReader, ReadStream};
 use crate::signs::Counts;
 use crate::writer::{LinkWriter, WriteStream};
-use crate::{LinkConfig, memory, over, quic, tcp};
+use crate::{LinkConfig, Transport, memory, over, quic, tcp};
 
-/// What a link runs over.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Transport {
-    /// QUIC over UDP.
-    Quic,
-    /// TLS over TCP.
-    Tls,
-    /// A Unix stream socket.
-    Unix,
-    /// Memory of this process.
-    Memory,
-    /// A stream of the overlay, direct or relayed: [`Link::over`].
-    Overlay,
-}
-
-impl Transport {
-    /// The scheme of its addresses, where it has any.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Quic => "quic",
-            Self::Tls => "tls",
-            Self::Unix => "unix",
-            Self::Memory => "memory",
-            Self::Overlay => "overlay",
-        }
-    }
-}
-
-impl fmt::Display for Transport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-/// A stream of frames in both directions, between two peers that have proven who they are.
+/// A bidirectional stream of frames between two authenticated peers.
 #[derive(Debug)]
 pub struct Link {
     peer: PeerId,
@@ -74,10 +39,11 @@ impl Link {
         Self::over(pipe.peer, Transport::Memory, memory::REMOTE.to_owned(), read, write, config)
     }
 
-    /// A link over a byte stream that something else made, and whose other end it has proven to be `peer`.
+    /// A link over an existing byte stream. The caller must have authenticated the other end as `peer`.
     ///
-    /// Slower than the transports of this crate: every chunk is a write of its own. [`LinkWriter::abort`] ends the
-    /// reader with [`LinkError::ClosedHere`](crate::LinkError::ClosedHere); what the peer reads then is up to the stream.
+    /// Slower than the built-in transports, because each chunk is a separate write. After [`LinkWriter::abort`], the
+    /// reader fails with [`LinkError::ClosedHere`](crate::LinkError::ClosedHere). What the peer sees depends on the
+    /// stream.
     pub fn over(
         peer: PeerId,
         transport: Transport,
@@ -104,18 +70,17 @@ impl Link {
         Self { peer, transport, remote, reader, writer }
     }
 
-    /// The peer, proven by the handshake.
+    /// The authenticated peer.
     pub const fn peer(&self) -> PeerId {
         self.peer
     }
 
-    /// What the link runs over.
+    /// The transport that carries the link.
     pub const fn transport(&self) -> Transport {
         self.transport
     }
 
-    /// Where the peer is, for people: its IP address and port, user and process of a Unix peer, or that it is in this
-    /// process.
+    /// The peer's location for display: IP address and port, user and process id of a Unix peer, or "this process".
     pub fn remote(&self) -> &str {
         &self.remote
     }

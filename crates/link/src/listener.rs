@@ -14,18 +14,18 @@ use crate::socket::Families;
 use crate::tls::Credentials;
 use crate::{AcceptError, Address, BindError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
 
-/// Handshakes under way above which a QUIC peer has to show first that it can be reached at its address.
+/// With more pending handshakes than this, a QUIC peer must first validate its address (a Retry packet).
 const RETRY_ABOVE: usize = 64;
 
 /// Waits for peers on one address.
 ///
-/// Dropping it ends the waiting. Links that came out of it live on.
+/// Dropping it stops listening. Established links stay open.
 #[derive(Debug)]
 pub struct Listener {
     socket: Socket,
     address: Address,
     config: Arc<LinkConfig>,
-    /// One permit per handshake under way.
+    /// One permit per pending handshake.
     handshakes: Arc<Semaphore>,
 }
 
@@ -76,16 +76,16 @@ enum Attempt {
 }
 
 impl Listener {
-    /// Listens on an address. Needs a tokio runtime, also for as long as it lives.
+    /// Listens on an address. Needs a tokio runtime for the listener's whole lifetime.
     ///
-    /// A host name is resolved, and the first of its addresses that can be bound is taken. In place of a Unix socket file that
-    /// nobody answers on, a new one is made. `[::]` serves IPv4 as well as IPv6.
+    /// For a host name, uses the first resolved address that can be bound. Replaces a stale Unix socket file. `[::]`
+    /// serves both IPv4 and IPv6.
     pub async fn bind(address: &Address, identity: &Identity, config: &LinkConfig) -> Result<Self, BindError> {
         Self::bind_for(address, Families::Both, identity, config).await
     }
 
-    /// Listens on several addresses, like [`Listener::bind`], except that `[::]` leaves IPv4 to an address of the list that
-    /// names the same port for it. Either all are bound or none.
+    /// Binds all addresses or none. Unlike in [`Listener::bind`], `[::]` serves only IPv6 if the list also has an IPv4
+    /// address with the same port.
     pub async fn bind_all(
         addresses: &[Address],
         identity: &Identity,
@@ -93,7 +93,7 @@ impl Listener {
     ) -> Result<Vec<Self>, BindError> {
         let mut listeners = Vec::with_capacity(addresses.len());
         for address in addresses {
-            let families = if address.shares_port_with_ipv4(addresses) { Families::Own } else { Families::Both };
+            let families = if address.shares_port_with_ipv4(addresses) { Families::V6Only } else { Families::Both };
             listeners.push(Self::bind_for(address, families, identity, config).await?);
         }
         Ok(listeners)
@@ -128,19 +128,22 @@ impl Listener {
         Ok(Self { socket, address, config: Arc::new(config.clone()), handshakes })
     }
 
-    /// Where it listens, with the port that it was given.
+    /// The bound address, with the actual port.
     pub fn address(&self) -> Address {
         self.address.clone()
     }
 
-    /// Waits for the next attempt. Never waits for a handshake: that is [`Incoming::establish`], to be called elsewhere.
+    /// Waits for the next attempt. Run its handshake, [`Incoming::establish`], in another task.
     ///
-    /// Beyond [`LinkConfig::max_pending_handshakes`] attempts are refused here, and never seen. Cancel safe.
+    /// Attempts beyond [`LinkConfig::max_pending_handshakes`] are refused and not returned. Cancel safe.
     pub async fn accept(&mut self) -> Result<Incoming, AcceptError> {
         loop {
-            let (attempt, remote) = self.socket.accept().await?;
+            let (attempt, remote) = match self.socket.accept().await {
+                Err(AcceptError::Io(error)) if is_transient(&error) => continue,
+                accepted => accepted?,
+            };
             let Ok(handshake) = Arc::clone(&self.handshakes).try_acquire_owned() else {
-                debug!(%remote, limit = self.config.max_pending_handshakes, "refused: too many handshakes under way");
+                debug!(%remote, limit = self.config.max_pending_handshakes, "refused: too many pending handshakes");
                 attempt.refuse();
                 continue;
             };
@@ -178,14 +181,14 @@ fn listen_quic(
     identity: &Identity,
     config: &LinkConfig,
 ) -> Result<(Socket, SocketAddr), ListenError> {
-    let credentials = Arc::new(Credentials::new(identity).map_err(ListenError::Setup)?);
+    let credentials = Credentials::new(identity).map_err(ListenError::Setup)?;
     let (endpoint, configs) = quic::listen(at, families, &credentials, config)?;
     let at = endpoint.local_addr()?;
     Ok((Socket::Quic { endpoint, configs: Arc::new(configs) }, at))
 }
 
 fn listen_tls(at: SocketAddr, families: Families, identity: &Identity) -> Result<(Socket, SocketAddr), ListenError> {
-    let credentials = Arc::new(Credentials::new(identity).map_err(ListenError::Setup)?);
+    let credentials = Credentials::new(identity).map_err(ListenError::Setup)?;
     let tls = credentials.server_config().map_err(|error| ListenError::Setup(error.to_string()))?;
     let listener = socket::tcp_listener(at, families)?;
     let at = listener.local_addr()?;
@@ -194,45 +197,37 @@ fn listen_tls(at: SocketAddr, families: Families, identity: &Identity) -> Result
 
 impl Socket {
     async fn accept(&mut self) -> Result<(Attempt, String), AcceptError> {
-        loop {
-            match self {
-                Self::Quic { endpoint, configs } => {
-                    let incoming = endpoint.accept().await.ok_or(AcceptError::Closed)?;
-                    let remote = incoming.remote_address();
-                    return Ok((Attempt::Quic { incoming, configs: Arc::clone(configs) }, text_of(remote)));
-                }
-                Self::Tls { listener, tls } => match listener.accept().await {
-                    Ok((stream, remote)) => {
-                        return Ok((Attempt::Tls { stream, tls: Arc::clone(tls) }, text_of(remote)));
-                    }
-                    Err(error) if is_passing(&error) => {}
-                    Err(error) => return Err(error.into()),
-                },
-                #[cfg(unix)]
-                Self::Unix { bound, identity } => match bound.listener.accept().await {
-                    Ok((stream, _)) => {
-                        let remote = crate::unix::name_of_peer(&stream);
-                        return Ok((Attempt::Unix { stream, identity: identity.clone() }, remote));
-                    }
-                    Err(error) if is_passing(&error) => {}
-                    Err(error) => return Err(error.into()),
-                },
-                Self::Memory(bound) => {
-                    let pipe = bound.accept().await.ok_or(AcceptError::Closed)?;
-                    return Ok((Attempt::Memory(pipe), memory::REMOTE.to_owned()));
-                }
+        Ok(match self {
+            Self::Quic { endpoint, configs } => {
+                let incoming = endpoint.accept().await.ok_or(AcceptError::Closed)?;
+                let remote = incoming.remote_address();
+                (Attempt::Quic { incoming, configs: Arc::clone(configs) }, text_of(remote))
             }
-        }
+            Self::Tls { listener, tls } => {
+                let (stream, remote) = listener.accept().await?;
+                (Attempt::Tls { stream, tls: Arc::clone(tls) }, text_of(remote))
+            }
+            #[cfg(unix)]
+            Self::Unix { bound, identity } => {
+                let (stream, _) = bound.listener.accept().await?;
+                let remote = crate::unix::name_of_peer(&stream);
+                (Attempt::Unix { stream, identity: identity.clone() }, remote)
+            }
+            Self::Memory(bound) => {
+                let pipe = bound.accept().await.ok_or(AcceptError::Closed)?;
+                (Attempt::Memory(pipe), memory::REMOTE.to_owned())
+            }
+        })
     }
 }
 
-/// An IPv4 peer of a dual-stack socket is shown as what it is.
+/// Formats an address, with IPv4-mapped addresses as plain IPv4.
 fn text_of(address: SocketAddr) -> String {
     SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
 }
 
-/// The peer was gone before it was accepted: nobody's trouble.
-fn is_passing(error: &io::Error) -> bool {
+/// Whether the error affects only one attempt, such as a peer that disconnected before it was accepted.
+fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted
@@ -241,16 +236,12 @@ fn is_passing(error: &io::Error) -> bool {
 
 impl Attempt {
     fn refuse(self) {
-        match self {
-            Self::Quic { incoming, .. } => incoming.refuse(),
-            Self::Tls { .. } => {}
-            #[cfg(unix)]
-            Self::Unix { .. } => {}
-            Self::Memory(_) => {}
+        if let Self::Quic { incoming, .. } = self {
+            incoming.refuse();
         }
     }
 
-    /// Under load, sends a QUIC peer back to show its address: it comes again, validated. Costs no memory here.
+    /// Under load, answers an unvalidated QUIC peer with a stateless Retry and returns `None`.
     fn validated(self, pending: usize) -> Option<Self> {
         match self {
             Self::Quic { incoming, configs } if pending > RETRY_ABOVE && !incoming.remote_address_validated() => {
@@ -263,28 +254,25 @@ impl Attempt {
 }
 
 impl Incoming {
-    /// Where the peer is, for people: its IP address and port, user and process of a Unix peer, or that it is in this
-    /// process. Not authenticated.
+    /// The peer's location for display, as in [`Link::remote`]. Not authenticated.
     pub fn remote(&self) -> &str {
         &self.remote
     }
 
-    /// The peer's IP address; `None` for one on this host that has none. Over QUIC it may be forged, until the peer was sent
-    /// back to show it, which happens under load.
+    /// The peer's IP address, or `None` for Unix and in-process peers. Over QUIC it may be spoofed, because addresses
+    /// are validated only under load.
     pub fn ip(&self) -> Option<IpAddr> {
         match &self.attempt {
             Attempt::Quic { incoming, .. } => Some(incoming.remote_address().ip().to_canonical()),
             Attempt::Tls { stream, .. } => stream.peer_addr().ok().map(|address| address.ip().to_canonical()),
-            #[cfg(unix)]
-            Attempt::Unix { .. } => None,
-            Attempt::Memory(_) => None,
+            _ => None,
         }
     }
 
-    /// Waits until the peer has said something, without a limit: until then it is not worth a place among those who are
-    /// served. (Dialers speak first.) Cancel safe.
+    /// Waits, without a timeout, for the peer's first byte. Call it before giving the peer a handshake slot, so that
+    /// silent peers cannot occupy the slots. Cancel safe.
     pub async fn spoken(&self) {
-        // An error shows itself again in the handshake.
+        // The handshake will report any error.
         let _error = match &self.attempt {
             Attempt::Tls { stream, .. } => stream.peek(&mut [0]).await.map(drop),
             #[cfg(unix)]
@@ -293,9 +281,9 @@ impl Incoming {
         };
     }
 
-    /// Does the whole handshake, both proofs included, within [`LinkConfig::handshake_timeout`].
+    /// Runs the handshake, including mutual authentication, within [`LinkConfig::handshake_timeout`].
     ///
-    /// Over QUIC this ends when the dialer has written its first bytes. Dropping it half-way closes the connection.
+    /// Over QUIC it completes when the dialer has written its first bytes. Dropping the future closes the connection.
     pub async fn establish(self) -> Result<Link, LinkError> {
         let Self { attempt, remote, config, handshake } = self;
         let establishing = async {
@@ -318,7 +306,7 @@ impl Incoming {
         link
     }
 
-    /// Sends the peer away: over QUIC with a refusal, else by hanging up.
+    /// Refuses the attempt: with `CONNECTION_REFUSED` over QUIC, otherwise by closing the socket.
     pub fn refuse(self) {
         self.attempt.refuse();
     }

@@ -2,7 +2,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker};
 use std::{fmt, mem};
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use crate::LinkError;
 
-/// Somebody else's byte stream: boxed, since it is the slow path, for peers that can't be reached otherwise.
+/// The read half of a caller's byte stream. Boxing is fine: this is the slow path, for peers with no direct route.
 pub(crate) struct OverReader {
     stream: Box<dyn AsyncRead + Send + Unpin>,
     aborted: Arc<Aborted>,
@@ -22,11 +22,10 @@ pub(crate) struct OverWriter {
     aborted: Arc<Aborted>,
 }
 
-/// The writer has given the link up: its reader is to end too. The stream itself is out of reach then, since the reader
-/// owns its half.
+/// Tells the reader that the writer has aborted the link. The writer cannot close the half that the reader owns.
 #[derive(Debug, Default)]
 struct Aborted {
-    is: AtomicBool,
+    is_set: AtomicBool,
     reader: Mutex<Option<Waker>>,
 }
 
@@ -39,25 +38,22 @@ pub(crate) fn split(
 }
 
 impl OverReader {
-    /// 0 is the end.
+    /// Returns 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
-        if self.aborted.is.load(Ordering::Acquire) {
+        if self.aborted.is_set.load(Ordering::Acquire) {
             return Poll::Ready(Err(LinkError::ClosedHere));
         }
         let mut room = ReadBuf::new(room);
         match Pin::new(&mut self.stream).poll_read(cx, &mut room) {
             Poll::Pending => {
                 *self.aborted.reader.lock() = Some(cx.waker().clone());
-                // It may have happened since.
-                if self.aborted.is.load(Ordering::Acquire) {
+                // The writer may have aborted before the waker was stored.
+                if self.aborted.is_set.load(Ordering::Acquire) {
                     return Poll::Ready(Err(LinkError::ClosedHere));
                 }
                 Poll::Pending
             }
-            ready => {
-                ready!(ready)?;
-                Poll::Ready(Ok(room.filled().len()))
-            }
+            Poll::Ready(result) => Poll::Ready(result.map(|()| room.filled().len()).map_err(LinkError::from)),
         }
     }
 }
@@ -76,7 +72,7 @@ impl OverWriter {
     }
 
     pub(crate) fn abort(&self) {
-        self.aborted.is.store(true, Ordering::Release);
+        self.aborted.is_set.store(true, Ordering::Release);
         let reader = self.aborted.reader.lock().take();
         if let Some(reader) = reader {
             reader.wake();
@@ -84,7 +80,7 @@ impl OverWriter {
     }
 }
 
-/// A stream that takes no more bytes is one whose peer is gone.
+/// Reports a zero-length write as a connection reset.
 fn reset(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::WriteZero { io::ErrorKind::ConnectionReset.into() } else { error }
 }

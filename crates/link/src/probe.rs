@@ -1,5 +1,4 @@
 use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -7,28 +6,27 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::quic;
+use crate::socket;
 
-/// How long the network may take to say that a port is closed, in round trips, and at least and at most.
-const ANSWER: u32 = 10;
+/// The timeout for an ICMP answer: this many round trips, clamped to the bounds below.
+const ANSWER_ROUND_TRIPS: u32 = 10;
 const MIN_ANSWER: Duration = Duration::from_millis(20);
 const MAX_ANSWER: Duration = Duration::from_secs(1);
 
 pub(crate) fn answer_time(rtt: Duration) -> Duration {
-    rtt.saturating_mul(ANSWER).clamp(MIN_ANSWER, MAX_ANSWER)
+    rtt.saturating_mul(ANSWER_ROUND_TRIPS).clamp(MIN_ANSWER, MAX_ANSWER)
 }
 
-/// How often it is asked again; a datagram may be lost, and systems limit how often they answer.
-const AGAIN: Duration = Duration::from_millis(250);
+/// Timeout before a probe is repeated. Datagrams can be lost, and hosts rate-limit ICMP.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// Finds out that the process at the other end of a QUIC link is dead, which the link itself learns from its silence
-/// only: asks the port with a datagram that an endpoint throws away, and listens whether the network says that it is
-/// closed.
+/// Detects that the process at the other end of a QUIC link has died, sooner than a timeout would. It sends a datagram
+/// that QUIC endpoints ignore and waits for ICMP "port unreachable".
 ///
-/// Networks that translate addresses may say so of a port that is open. So it is asked first while the peer is known to
-/// be alive ([`Probe::learn`]); if the port is closed even then, the network is not believed any more.
+/// A NAT may report an open port as unreachable. So [`Probe::learn`] first probes while the peer is known to be alive,
+/// and probing stays disabled if that probe reports a closed port.
 pub struct Probe {
-    /// Where the peer is now: it may move to another network.
+    /// Returns the peer's current address, which changes when the peer migrates.
     remote: Box<dyn Fn() -> SocketAddr + Send + Sync>,
     state: Arc<State>,
     learning: Option<JoinHandle<()>>,
@@ -37,7 +35,7 @@ pub struct Probe {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The address of which the network does not say that the port is closed while it is open.
+    /// The address that passed [`Probe::learn`].
     trusted: OnceLock<SocketAddr>,
     closed: Notify,
 }
@@ -47,23 +45,22 @@ impl Probe {
         Self { remote: Box::new(remote), state: Arc::default(), learning: None, asking: None }
     }
 
-    /// The peer is known to be alive: learns by the time of some round trips
-    /// whether the network is to be believed. Once is enough; further calls
-    /// do nothing. Must be called in a tokio runtime.
+    /// Checks in the background whether ICMP answers can be trusted. Call it while the peer is known to be alive; only
+    /// the first call has an effect. Must be called in a tokio runtime.
     pub fn learn(&mut self, rtt: Duration) {
         if self.learning.is_some() {
             return;
         }
         let (remote, state) = ((self.remote)(), Arc::clone(&self.state));
         self.learning = Some(tokio::spawn(async move {
-            if tokio::time::timeout(answer_time(rtt), quic::unreachable(remote)).await.is_err() {
+            if tokio::time::timeout(answer_time(rtt), socket::unreachable(remote)).await.is_err() {
                 let _only_this_task_sets_it = state.trusted.set(remote);
             }
         }));
     }
 
-    /// The peer is silent: asks until the port is said to be closed, or [`Probe::heard`]. Does nothing while it is
-    /// asking, and when the network is not believed. Must be called in a tokio runtime.
+    /// Probes a silent peer until its port is reported closed or [`Probe::heard`] is called. Does nothing if a probe is
+    /// running or ICMP is not trusted. Must be called in a tokio runtime.
     pub fn ask(&mut self) {
         let remote = (self.remote)();
         if self.asking.is_some() || self.state.trusted.get() != Some(&remote) {
@@ -71,25 +68,21 @@ impl Probe {
         }
         let state = Arc::clone(&self.state);
         self.asking = Some(tokio::spawn(async move {
-            loop {
-                let asked = tokio::time::timeout(AGAIN, quic::unreachable(remote)).await;
-                if asked.is_ok_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-                    break;
-                }
-                tokio::time::sleep(AGAIN / 4).await;
+            while !socket::is_port_closed(remote, RETRY_AFTER).await {
+                tokio::time::sleep(RETRY_AFTER / 4).await;
             }
             state.closed.notify_one();
         }));
     }
 
-    /// The peer is there: asks no longer.
+    /// Stops probing, because the peer has responded.
     pub fn heard(&mut self) {
         if let Some(asking) = self.asking.take() {
             asking.abort();
         }
     }
 
-    /// Waits until the port is said to be closed. Cancel safe. What was heard of the peer meanwhile counts more.
+    /// Waits until the port is reported closed. Ignore the report if the peer has responded since. Cancel safe.
     pub async fn closed(&self) {
         self.state.closed.notified().await;
     }
@@ -116,7 +109,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_that_closes_is_found_out() {
+    async fn a_closed_port_is_detected() {
         let peer = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let address = peer.local_addr().expect("is bound");
         let mut probe = Probe::new(move || address);
@@ -125,7 +118,7 @@ mod tests {
         probe.learn(Duration::from_secs(1));
         probe.learning.as_mut().expect("is learning").await.expect("no panic");
         probe.ask();
-        // It is open: the question reaches it, and nobody says a word.
+        // The port is open: the probe arrives and gets no answer.
         peer.recv(&mut [0; 8]).await.expect("is asked");
         probe.heard();
         probe.ask();
@@ -134,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_network_that_says_so_of_the_living_is_not_believed() {
+    async fn icmp_is_not_trusted_after_a_false_report() {
         let closed = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let address = closed.local_addr().expect("is bound");
         drop(closed);

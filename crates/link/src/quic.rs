@@ -1,6 +1,6 @@
 use std::future::poll_fn;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,85 +19,82 @@ use ring::hmac;
 use rustls::pki_types::CertificateDer;
 use sinew_wire::PeerId;
 use tokio::io::ReadBuf;
-use tokio::net::UdpSocket;
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::connection_id::ConnectionIds;
 use crate::inline::{self, InlineRuntime};
-use crate::probe::Probe;
-use crate::socket::Families;
+use crate::socket::{Families, is_local};
 use crate::tls::{Credentials, SERVER_NAME, peer_of_chain};
 use crate::verifier::PeerVerifier;
 use crate::{LinkConfig, LinkError, socket};
 
 /// Both halves of the link were dropped.
 const CLOSE_DROPPED: VarInt = VarInt::from_u32(0);
-/// The peer gave the link up on purpose.
+/// The link was aborted.
 const CLOSE_ABORTED: VarInt = VarInt::from_u32(1);
 
-/// A write of so many bytes sends them itself. More is for another thread, while this one prepares what comes next.
+/// Writes up to this size poll the driver inline. Larger ones leave the sending to another thread, while the writer
+/// prepares the next batch.
 const INLINE: usize = 16 << 10;
 
-/// What may be under way at the start between two processes of one host, where there is no network to be careful with. From
-/// the ten packets of RFC 9002 on, the first messages of a busy link wait for acknowledgements that the peer may hold
-/// back for 25 ms (`max_ack_delay`), several times over: a pause of up to 80 ms, measured.
+/// Initial congestion window on loopback. With the ten packets of RFC 9002, a busy new link waits several times for
+/// acknowledgements that the peer may delay by 25 ms (`max_ack_delay`), which adds up to 80 ms.
 const LOCAL_WINDOW: u64 = 1 << 20;
 
-/// Packets that a peer on this host may take in without a word before it acknowledges them, or 25 ms have passed
-/// (draft-ietf-quic-ack-frequency). After every second one, as RFC 9000 has it, is a datagram back for every other message that
-/// finds the link idle, sent before the message is looked at. What is lost is told at once all the same. Not between hosts: there
-/// few packets are under way at the start, and each acknowledgement lets more go.
+/// Packets that a loopback peer may leave unacknowledged, for up to 25 ms (draft-ietf-quic-ack-frequency). RFC 9000
+/// acknowledges every second packet, so a lightly loaded link sends an extra datagram before it processes every other
+/// message. Loss is still reported at once. Not used between hosts, where slow start needs frequent acknowledgements.
 const LOCAL_ACKS: u32 = 8;
 
-/// How often a dialer makes the transport send something. A listener that was restarted answers the next packet with a
-/// reset: this is how long it takes an idle link to notice.
+/// Keep-alive interval of a dialer. A restarted listener answers the next packet with a reset, so an idle link notices
+/// a restart within this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-/// First packets of strangers that may wait to be accepted, and the memory of what follows them.
+/// Limits on attempts that are not accepted yet: their number, and their buffered bytes, each and in total.
 const MAX_WAITING: usize = 1024;
 const WAITING_BYTES: u64 = 64 << 10;
 const ALL_WAITING_BYTES: u64 = 8 << 20;
 
-/// quinn hands the kernel up to ten packets at once, and the kernel takes at most 65,507 bytes at once: with larger packets
-/// such a write is lost without a word, so they go one by one.
+/// Largest payload that works with segmentation offload. quinn writes up to ten packets at once, and a write above the
+/// kernel's limit of 65,507 bytes is silently lost.
 const LARGEST_SEGMENT: u16 = 6550;
 
-/// What every path carries (RFC 9000), and packets have at first.
+/// The initial payload size, which every path supports (RFC 9000).
 const INITIAL_PAYLOAD: u16 = 1200;
 
-/// A link's connection, shared by its halves and closed, with a reason, with the last of them.
+/// The QUIC connection that both halves of a link share. It is closed when the second half is dropped.
 #[derive(Debug)]
-pub(crate) struct Quic {
+pub(crate) struct SharedConnection {
     connection: Connection,
-    /// Of the listener it came in by.
-    windows: Option<Arc<Windows>>,
+    /// `None` for a dialled link.
+    windows: Option<Arc<WindowBudget>>,
 }
 
-/// The memory that all links of a listener share: what was written and not acknowledged, and what came and was not read.
-/// Few links have the whole window of the configuration, many have their share.
+/// The budget for unacknowledged and unread bytes of all links of a listener. Each link gets an equal share, up to the
+/// configured window.
 #[derive(Debug)]
-pub(crate) struct Windows {
+pub(crate) struct WindowBudget {
     total: u64,
-    most: u64,
+    max_share: u64,
     links: AtomicU64,
 }
 
-impl Windows {
+impl WindowBudget {
     /// A share below this would stall links on a path of any length.
-    const LEAST: u64 = 64 << 10;
+    const MIN_SHARE: u64 = 64 << 10;
 
     pub(crate) fn new(config: &LinkConfig) -> Arc<Self> {
-        let most = u64::from(config.send_window.min(config.receive_window)).max(Self::LEAST);
-        Arc::new(Self { total: config.shared_windows, most, links: AtomicU64::new(0) })
+        let max_share = u64::from(config.send_window.min(config.receive_window)).max(Self::MIN_SHARE);
+        Arc::new(Self { total: config.shared_windows, max_share, links: AtomicU64::new(0) })
     }
 
     fn share(&self) -> u64 {
-        (self.total / self.links.load(Ordering::Relaxed).max(1)).clamp(Self::LEAST, self.most)
+        (self.total / self.links.load(Ordering::Relaxed).max(1)).clamp(Self::MIN_SHARE, self.max_share)
     }
 }
 
-impl Drop for Quic {
+impl Drop for SharedConnection {
     fn drop(&mut self) {
         if let Some(windows) = &self.windows {
             windows.links.fetch_sub(1, Ordering::Relaxed);
@@ -118,25 +115,25 @@ impl Drop for Quic {
 #[derive(Debug)]
 pub(crate) struct QuicReader {
     stream: RecvStream,
-    open: Arc<Quic>,
+    open: Arc<SharedConnection>,
 }
 
 #[derive(Debug)]
 pub(crate) struct QuicWriter {
-    /// Of a link that was dialled: its program may end right after the last write.
+    /// Set for a dialled link, whose program may exit right after the last write.
     driver: Option<Waker>,
     stream: SendStream,
-    open: Arc<Quic>,
-    /// The share of the listener's memory that the link was given last.
+    open: Arc<SharedConnection>,
+    /// The window size that was last applied to the link.
     share: u64,
 }
 
-/// How a listener answers, by where the peer is.
+/// A listener's configurations for loopback peers and for remote peers.
 #[derive(Debug)]
 pub(crate) struct ServerConfigs {
     local: Arc<ServerConfig>,
     remote: Arc<ServerConfig>,
-    windows: Arc<Windows>,
+    windows: Arc<WindowBudget>,
 }
 
 /// A link that has passed its handshake.
@@ -145,7 +142,7 @@ pub(crate) type Established = (PeerId, QuicReader, QuicWriter);
 pub(crate) fn listen(
     address: SocketAddr,
     families: Families,
-    credentials: &Arc<Credentials>,
+    credentials: &Credentials,
     config: &LinkConfig,
 ) -> Result<(Endpoint, ServerConfigs), ListenError> {
     let tls = credentials.server_config().map_err(|error| ListenError::Setup(error.to_string()))?;
@@ -155,8 +152,11 @@ pub(crate) fn listen(
     let mut local = server.clone();
     local.transport_config(Arc::new(transport(config, true, 1)));
     server.transport_config(Arc::new(transport(config, false, 1)));
-    let endpoint = endpoint((address, families), known_after_restart(credentials), Some(server.clone()), config)?;
-    Ok((endpoint, ServerConfigs { local: Arc::new(local), remote: Arc::new(server), windows: Windows::new(config) }))
+    let endpoint = endpoint((address, families), restartable_endpoint(credentials), Some(server.clone()), config)?;
+    Ok((
+        endpoint,
+        ServerConfigs { local: Arc::new(local), remote: Arc::new(server), windows: WindowBudget::new(config) },
+    ))
 }
 
 /// Why an endpoint cannot listen.
@@ -172,21 +172,20 @@ impl From<io::Error> for ListenError {
     }
 }
 
-/// A listener that was killed and started again answers packets of its former links with a stateless reset (RFC 9000,
-/// section 10.3), so that its peers need not wait for a timeout. For that it must recognise connection ids it gave out
-/// in its former life, and derive the same reset tokens from them: both keys come from the identity.
-fn known_after_restart(credentials: &Credentials) -> EndpointConfig {
+/// Derives the keys for connection ids and reset tokens from the identity. A restarted listener can then recognise
+/// packets of its previous incarnation and answer with a stateless reset (RFC 9000, section 10.3), so that peers need
+/// not wait for a timeout.
+fn restartable_endpoint(credentials: &Credentials) -> EndpointConfig {
     let reset = credentials.secret_for(b"sinew/1 stateless reset");
     let ids = credentials.secret_for(b"sinew/1 connection ids");
     let mut endpoint = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset)));
-    // Each reset is smaller than the packet it answers, so nothing is amplified. Any interval allows one reset per
-    // batch of datagrams, and keeps thousands of peers retransmitting.
+    // A reset is smaller than the packet it answers, so there is no amplification. A non-zero interval would allow only
+    // one reset per batch of datagrams and keep thousands of peers retransmitting.
     endpoint.min_reset_interval(Duration::ZERO);
     endpoint.cid_generator(move || Box::new(ConnectionIds::new(&ids)));
     endpoint
 }
 
-/// For dialling.
 pub(crate) fn dialling_endpoint(address: SocketAddr, config: &LinkConfig) -> io::Result<Endpoint> {
     endpoint((address, Families::Both), EndpointConfig::default(), None, config)
 }
@@ -216,9 +215,9 @@ fn transport(config: &LinkConfig, local: bool, streams_of_peer: u32) -> Transpor
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(payload);
     if local {
-        // One probe, of the largest size, in place of a search: on one host it fits. (quinn reads the padding of each probe byte
-        // by byte, which was a third of what a connection cost.) Where it does not fit, as to a container behind a port that is
-        // published on loopback, packets stay as they are.
+        // Send one probe of the largest size instead of searching: quinn parses probe padding byte by byte, so a search
+        // takes a third of the CPU time of a new connection. If the probe is lost, as with a container port published
+        // on loopback, packets keep their initial size.
         discovery.minimum_change(payload.saturating_sub(INITIAL_PAYLOAD).max(1));
     }
     transport
@@ -241,11 +240,7 @@ fn transport(config: &LinkConfig, local: bool, streams_of_peer: u32) -> Transpor
     transport
 }
 
-pub(crate) fn is_local(address: SocketAddr) -> bool {
-    address.ip().to_canonical().is_loopback()
-}
-
-/// The round trip as the transport smooths it. Zero on one host, where it says more of the load than of the way.
+/// The smoothed round-trip time. Zero on loopback, where it would measure load rather than distance.
 pub(crate) fn rtt(connection: &Connection) -> Duration {
     if is_local(connection.remote_address()) { Duration::ZERO } else { connection.rtt() }
 }
@@ -253,7 +248,7 @@ pub(crate) fn rtt(connection: &Connection) -> Duration {
 pub(crate) async fn connect(
     endpoint: &Endpoint,
     address: SocketAddr,
-    credentials: &Arc<Credentials>,
+    credentials: &Credentials,
     expected: Option<PeerId>,
     config: &LinkConfig,
 ) -> Result<Established, LinkError> {
@@ -274,30 +269,12 @@ pub(crate) async fn connect(
             Ok(Err(error)) => return Err(verifier.why().map_or_else(|| error_of(error), LinkError::from)),
             Err(_) => return Err(LinkError::HandshakeTimeout(config.handshake_timeout)),
         },
-        error = unreachable(address) => return Err(LinkError::Io(error)),
+        error = socket::unreachable(address) => return Err(LinkError::Io(error)),
     };
-    // The listener's transport parameters have arrived with the handshake, and its one stream with them.
+    // This does not wait: the listener granted one stream during the handshake.
     let (send, receive) = connection.open_bi().await.map_err(error_of)?;
     let (peer, reader, writer) = established(connection, send, receive, None)?;
     Ok((peer, reader, QuicWriter { driver, ..writer }))
-}
-
-/// Ends when the network says that the port is closed, or the host out of reach: quinn does not listen to that, and would
-/// wait for the whole deadline. Asks with a datagram that a QUIC endpoint throws away.
-pub(crate) async fn unreachable(address: SocketAddr) -> io::Error {
-    let any: SocketAddr =
-        if address.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
-    let asked = async {
-        let socket = UdpSocket::bind(any).await?;
-        socket.connect(address).await?;
-        socket.send(&[0]).await?;
-        socket.recv(&mut [0; 1]).await
-    };
-    match asked.await {
-        Err(error) => error,
-        // It answers to nonsense, so somebody is there.
-        Ok(_) => std::future::pending().await,
-    }
 }
 
 pub(crate) async fn accept(incoming: quinn::Incoming, configs: &ServerConfigs) -> Result<Established, LinkError> {
@@ -311,33 +288,24 @@ fn established(
     connection: Connection,
     send: SendStream,
     receive: RecvStream,
-    windows: Option<Arc<Windows>>,
+    windows: Option<Arc<WindowBudget>>,
 ) -> Result<Established, LinkError> {
     let chain = connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     let peer = peer_of_chain(chain.as_deref().map(Vec::as_slice))?;
     if let Some(windows) = &windows {
         windows.links.fetch_add(1, Ordering::Relaxed);
     }
-    let open = Arc::new(Quic { connection, windows });
+    let open = Arc::new(SharedConnection { connection, windows });
     let reader = QuicReader { stream: receive, open: Arc::clone(&open) };
     Ok((peer, reader, QuicWriter { stream: send, open, share: 0, driver: None }))
 }
 
 impl QuicReader {
-    pub(crate) fn rtt(&self) -> Duration {
-        rtt(&self.open.connection)
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.open.connection
     }
 
-    pub(crate) fn connection(&self) -> Connection {
-        self.open.connection.clone()
-    }
-
-    pub(crate) fn probe(&self) -> Probe {
-        let connection = self.connection();
-        Probe::new(move || connection.remote_address())
-    }
-
-    /// Takes all that is there, as far as there is room. 0 is the end.
+    /// Reads all available bytes that fit. Returns 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
         let mut room = ReadBuf::new(room);
         self.stream.poll_read_buf(cx, &mut room).map(|read| match read {
@@ -359,7 +327,7 @@ impl QuicWriter {
         written.map_err(write_error)
     }
 
-    /// Follows the link's share of the listener's memory, in steps of an eighth.
+    /// Resizes the windows when the link's share has changed by more than an eighth.
     fn fit_windows(&mut self) {
         let Some(windows) = &self.open.windows else { return };
         let share = windows.share();
@@ -370,8 +338,8 @@ impl QuicWriter {
         }
     }
 
-    /// Ends the stream with these chunks. Both go out in one packet if they fit: the peer's answer to the last words then
-    /// acknowledges the end too, for which it would otherwise take its time (`max_ack_delay`, 25 ms).
+    /// Writes the last chunks and the FIN, in one packet if they fit. The peer's reply then acknowledges the FIN too,
+    /// which it could otherwise delay by 25 ms (`max_ack_delay`).
     pub(crate) async fn send_last(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
         let mut ending = pin!(async {
             self.stream.write_all_chunks(chunks).await.map_err(write_error)?;
@@ -386,11 +354,11 @@ impl QuicWriter {
         .await
     }
 
-    /// Waits until the peer has acknowledged all of the stream, which was ended.
+    /// Waits until the peer has acknowledged the whole finished stream.
     pub(crate) async fn finish(self) -> Result<(), LinkError> {
         match self.stream.stopped().await {
             Ok(None) => Ok(()),
-            Ok(Some(_)) => Err(LinkError::Closed("the peer reads no more".to_owned())),
+            Ok(Some(_)) => Err(LinkError::Closed("the peer stopped reading".to_owned())),
             Err(quinn::StoppedError::ConnectionLost(error)) => Err(error_of(error)),
             Err(other) => Err(LinkError::Transport(other.to_string())),
         }
@@ -403,7 +371,7 @@ impl QuicWriter {
 
 fn write_error(error: WriteError) -> LinkError {
     match error {
-        WriteError::Stopped(_) => LinkError::Closed("the peer reads no more".to_owned()),
+        WriteError::Stopped(_) => LinkError::Closed("the peer stopped reading".to_owned()),
         WriteError::ConnectionLost(error) => error_of(error),
         other => LinkError::Transport(other.to_string()),
     }
@@ -423,10 +391,7 @@ pub(crate) fn error_of(error: ConnectionError) -> LinkError {
             None => LinkError::Handshake(error.reason),
         },
         ConnectionError::ConnectionClosed(close) if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
-            LinkError::Rejected(
-                "no room for another connection: too many wait for a handshake (its limits.max_pending_handshakes)"
-                    .to_owned(),
-            )
+            LinkError::Rejected("too many handshakes are pending (its limits.max_pending_handshakes)".to_owned())
         }
         ConnectionError::ConnectionClosed(close) if is_crypto(close.error_code) => {
             let reason = String::from_utf8_lossy(&close.reason);
@@ -444,81 +409,11 @@ pub(crate) fn error_of(error: ConnectionError) -> LinkError {
     }
 }
 
-/// The reason our verifier gave, out of the words in which rustls wraps it.
+/// Extracts our verifier's reason from the error text of rustls.
 fn certificate_problem(text: &str) -> Option<&str> {
     let why = text.strip_prefix("invalid peer certificate: ")?;
     Some(why.strip_prefix("Other(OtherError(").and_then(|why| why.strip_suffix("))")).unwrap_or(why))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Identity;
-
-    /// One write of this side, read by the other one.
-    async fn pass(writer: &mut QuicWriter, reader: &mut QuicReader) {
-        writer.send(&mut [Bytes::from_static(b"ping")]).await.expect("is sent");
-        let mut room = [0; 4];
-        let read = poll_fn(|cx| reader.poll_read(cx, &mut room)).await.expect("is read");
-        assert_eq!(&room[..read], b"ping");
-    }
-
-    /// Both sides of a link, of which the client has said a word: that shows the listener that there is a stream.
-    async fn link() -> (Established, Established) {
-        let config = LinkConfig::default();
-        let credentials = || Arc::new(Credentials::new(&Identity::generate()).expect("a certificate"));
-        let (server, configs) =
-            listen(([127, 0, 0, 1], 0).into(), Families::Both, &credentials(), &config).expect("listens");
-        let client = dialling_endpoint(([127, 0, 0, 1], 0).into(), &config).expect("an endpoint");
-        let (address, credentials) = (server.local_addr().expect("is bound"), credentials());
-        let accepting = async { accept(server.accept().await.expect("somebody"), &configs).await };
-        let dialling = async {
-            let mut link = connect(&client, address, &credentials, None, &config).await?;
-            link.2.send(&mut [Bytes::from_static(b"ping")]).await?;
-            Ok::<_, LinkError>(link)
-        };
-        let (accepted, dialled) = tokio::join!(accepting, dialling);
-        let (mut accepted, dialled) = (accepted.expect("is accepted"), dialled.expect("is dialled"));
-        poll_fn(|cx| accepted.1.poll_read(cx, &mut [0; 4])).await.expect("the first word");
-        (accepted, dialled)
-    }
-
-    #[tokio::test]
-    async fn small_messages_on_one_host_are_not_each_acknowledged() {
-        const MESSAGES: u64 = 300;
-        let ((_, mut from_client, to_client), (_, from_server, mut to_server)) = link().await;
-        let sent = |writer: &QuicWriter| writer.open.connection.stats().udp_tx.datagrams;
-        let before = sent(&to_client);
-        for _ in 0..MESSAGES {
-            pass(&mut to_server, &mut from_client).await;
-        }
-        let answers = sent(&to_client) - before;
-        assert!(answers < MESSAGES / 3, "{answers} datagrams came back for {MESSAGES} messages");
-        drop((from_server, to_client));
-    }
-
-    #[tokio::test]
-    async fn on_one_host_a_single_probe_finds_the_largest_packets() {
-        let ((_, mut from_client, to_client), (_, from_server, mut to_server)) = link().await;
-        let stats = || to_server.open.connection.stats().path;
-        let largest = LinkConfig::default().local_udp_payload;
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
-        while stats().current_mtu < largest {
-            assert!(tokio::time::Instant::now() < deadline, "still {} bytes", stats().current_mtu);
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        assert_eq!(stats().sent_plpmtud_probes, 1);
-        pass(&mut to_server, &mut from_client).await;
-        drop((from_server, to_client));
-    }
-
-    #[tokio::test]
-    async fn the_last_words_and_the_end_share_a_packet() {
-        let (server, (_, _from_server, mut to_server)) = link().await;
-        let sent = |writer: &QuicWriter| writer.open.connection.stats().frame_tx.stream;
-        let before = sent(&to_server);
-        to_server.send_last(&mut [Bytes::from_static(b"goodbye")]).await.expect("is sent");
-        assert_eq!(sent(&to_server) - before, 1);
-        drop(server);
-    }
-}
+mod tests;

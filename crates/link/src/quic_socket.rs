@@ -1,9 +1,8 @@
-//! The UDP socket of a QUIC endpoint: it wakes the process when something came, and not because something went.
+//! The UDP socket of a QUIC endpoint, without needless wake-ups after sends.
 //!
-//! The socket that quinn makes is registered for reading and writing at once. Each datagram that leaves its send buffer
-//! makes it "writable again" and wakes the process for nothing, once for each packet of a call. Here writing is watched
-//! only while a send waits for room ([`Writability`]). All else is as in quinn's: segmentation offload, ECN, and that
-//! packets are not fragmented are the duty of [`UdpSocketState`].
+//! quinn's own socket is registered for both reading and writing, so each datagram that leaves the send buffer wakes
+//! the process. This one is registered for writing only while a send is blocked ([`Writability`]). As in quinn,
+//! [`UdpSocketState`] handles segmentation offload, ECN and the don't-fragment flag.
 
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
@@ -20,7 +19,7 @@ use tracing::debug;
 
 use crate::writability::{Writability, register};
 
-/// Where one call takes all datagrams that are there, and epoll reports each that comes later.
+/// Whether one receive call returns all queued datagrams that fit, and epoll reports each later one.
 const BATCHES_ARE_WHOLE: bool = cfg!(any(target_os = "linux", target_os = "android"));
 
 /// A UDP socket of a QUIC endpoint.
@@ -34,7 +33,7 @@ pub(crate) struct QuicSocket {
 }
 
 impl QuicSocket {
-    /// Of a bound socket. Must be called inside of a tokio runtime.
+    /// Wraps a bound socket. Must be called inside a tokio runtime.
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         let address = socket.local_addr()?;
@@ -63,15 +62,14 @@ impl AsyncUdpSocket for QuicSocket {
             let mut ready = ready!(self.io.poll_read_ready(cx))?;
             match self.state.recv(self.io.get_ref().into(), bufs, meta) {
                 Ok(count) => {
-                    // It could have taken more, so there are no more, and the call that says so is spared.
+                    // A partial batch means that the queue is empty. Skip the call that would return `WouldBlock`.
                     if BATCHES_ARE_WHOLE && count < bufs.len().min(BATCH_SIZE) {
                         ready.clear_ready();
                     }
                     return Poll::Ready(Ok(count));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
-                // Like quinn's own: what the network says of one peer must not end the endpoint of all. But others have
-                // their turn before the next attempt.
+                // As in quinn, an error caused by one peer must not close the shared endpoint. Yield, then retry.
                 Err(error) => {
                     debug!(%error, "cannot read from a UDP socket");
                     cx.waker().wake_by_ref();
@@ -113,7 +111,7 @@ mod tests {
         UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port")
     }
 
-    /// The first bytes of so many datagrams, in as many turns as it takes.
+    /// Reads `count` datagrams and returns the first byte of each.
     async fn read(from: &QuicSocket, count: usize) -> Vec<u8> {
         let mut got = Vec::new();
         while got.len() < count {
@@ -128,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_that_comes_is_read_in_order_burst_after_burst() {
+    async fn bursts_are_read_completely_and_in_order() {
         let (from, to) = (bound(), QuicSocket::new(bound()).expect("is watched"));
         let address = to.local_addr().expect("is bound");
         for burst in [1, BATCH_SIZE - 1, BATCH_SIZE, BATCH_SIZE + 1, 3 * BATCH_SIZE, 1] {
@@ -141,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_can_do_what_the_socket_of_quinn_can() {
+    async fn has_the_capabilities_of_quinns_socket() {
         let ours = QuicSocket::new(bound()).expect("is watched");
         let theirs = TokioRuntime.wrap_udp_socket(bound()).expect("is watched");
         let can = |socket: &dyn AsyncUdpSocket| {

@@ -1,22 +1,21 @@
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fmt, io};
 
 use quinn::Connection;
-use tokio::time::timeout;
 
-use crate::{probe, quic};
+use crate::{probe, quic, socket};
 
-/// Signs of life of a peer, beside whole frames. Cheap to clone, and to look at now and then.
+/// Signs of life of a peer other than complete frames. Cheap to clone and to poll.
 ///
-/// A process that is stopped or dead gives none of them, so any number that has risen means that the peer runs.
+/// A stopped or dead process advances none of these counters, so any increase means that the peer is running.
 #[derive(Clone)]
 pub struct Signs {
     quic: Option<Connection>,
     counts: Arc<Counts>,
 }
 
-/// What the halves of a link count.
+/// Counters that the reader and the writer of a link update.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     read: AtomicU64,
@@ -38,34 +37,32 @@ impl Signs {
         Self { quic, counts }
     }
 
-    /// Bytes read so far, those of a frame that is still under way included.
+    /// Bytes read so far, including those of an incomplete frame.
     pub fn bytes(&self) -> u64 {
         self.counts.read.load(Ordering::Relaxed)
     }
 
-    /// Datagrams that came over QUIC so far, acknowledgements included. `None` for other transports: there the kernel of a
-    /// stopped process answers in its place.
+    /// QUIC datagrams received so far, including acknowledgements. `None` for other transports, where the kernel
+    /// acknowledges data even for a stopped process.
     pub fn received(&self) -> Option<u64> {
         self.quic.as_ref().map(|connection| connection.stats().udp_rx.datagrams)
     }
 
-    /// Asks the peer's host whether the port of a peer over QUIC is closed: its process is dead then. (The others' kernels say so
-    /// by themselves.) Networks that translate addresses may say so of a port that is open; only [on this
-    /// host](Signs::is_local) it is certain. Takes some round trips. Must be called in a tokio runtime.
+    /// Probes whether a QUIC peer's port is closed, which means that its process has died. Always false for other
+    /// transports. A NAT may report an open port as closed, so the result is certain only [on this
+    /// host](Signs::is_local). Takes several round trips. Must be called in a tokio runtime.
     pub async fn is_port_closed(&self) -> bool {
         let Some(connection) = &self.quic else { return false };
-        let (remote, rtt) = (connection.remote_address(), quic::rtt(connection));
-        let asked = timeout(probe::answer_time(rtt), quic::unreachable(remote)).await;
-        asked.is_ok_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+        socket::is_port_closed(connection.remote_address(), probe::answer_time(quic::rtt(connection))).await
     }
 
     /// Whether a peer over QUIC is on this host.
     pub fn is_local(&self) -> bool {
-        self.quic.as_ref().is_some_and(|connection| quic::is_local(connection.remote_address()))
+        self.quic.as_ref().is_some_and(|connection| socket::is_local(connection.remote_address()))
     }
 
-    /// How often a write had to wait and went on, because the peer has read (not over QUIC). A peer behind a slow network
-    /// shows itself so, long before a question behind all that is under way reaches it.
+    /// How often a blocked write resumed because the peer had read (not counted over QUIC). On a slow network this
+    /// shows that the peer is alive long before it can answer a ping that is queued behind other data.
     pub fn made_room(&self) -> u64 {
         self.counts.room.load(Ordering::Relaxed)
     }

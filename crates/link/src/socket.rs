@@ -1,5 +1,6 @@
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
@@ -8,7 +9,7 @@ use tracing::info;
 /// Connections the kernel completes before they are accepted.
 const BACKLOG: u32 = 1024;
 
-/// Addresses of one name that are tried. More are a mistake, or somebody's joke.
+/// Maximum number of resolved addresses to try for one host name.
 const MAX_ADDRESSES: usize = 8;
 
 /// The addresses of a host, in the resolver's order. Never empty.
@@ -20,22 +21,53 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(addresses)
 }
 
-/// Which peers an IPv6 wildcard address serves. Systems differ in what they do by themselves.
+pub(crate) fn is_local(address: SocketAddr) -> bool {
+    address.ip().to_canonical().is_loopback()
+}
+
+/// The local address to bind for sending to `peer`.
+pub(crate) fn wildcard_for(peer: SocketAddr) -> SocketAddr {
+    if peer.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() }
+}
+
+/// Completes when ICMP reports the port as closed or the host as unreachable. quinn ignores ICMP and would wait for its
+/// timeout. Sends one datagram, which a QUIC endpoint discards.
+pub(crate) async fn unreachable(address: SocketAddr) -> io::Error {
+    let asked = async {
+        let socket = tokio::net::UdpSocket::bind(wildcard_for(address)).await?;
+        socket.connect(address).await?;
+        socket.send(&[0]).await?;
+        socket.recv(&mut [0; 1]).await
+    };
+    match asked.await {
+        Err(error) => error,
+        // Any reply means that the port is open.
+        Ok(_) => std::future::pending().await,
+    }
+}
+
+/// Whether ICMP reports the UDP port as closed within `timeout`.
+pub(crate) async fn is_port_closed(address: SocketAddr, timeout: Duration) -> bool {
+    let answer = tokio::time::timeout(timeout, unreachable(address)).await;
+    answer.is_ok_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// The address families that an IPv6 wildcard socket serves. Always set, because the default differs between systems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Families {
-    /// Those of IPv4 too.
+    /// IPv6 and IPv4.
     Both,
-    /// Those of IPv6 only: another socket has the port for IPv4.
-    Own,
+    /// IPv6 only: another socket uses the port for IPv4.
+    V6Only,
 }
 
 impl Families {
     fn apply(self, socket: SockRef<'_>, address: SocketAddr) -> io::Result<()> {
-        if address.is_ipv6() { socket.set_only_v6(self == Self::Own) } else { Ok(()) }
+        if address.is_ipv6() { socket.set_only_v6(self == Self::V6Only) } else { Ok(()) }
     }
 }
 
-/// A bound UDP socket with large buffers: on a busy link they are what keeps a burst from being lost.
+/// Binds a UDP socket with large buffers, so that bursts are not dropped.
 pub(crate) fn udp(address: SocketAddr, families: Families, buffer: usize) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     families.apply(SockRef::from(&socket), address)?;
@@ -50,7 +82,7 @@ pub(crate) fn udp(address: SocketAddr, families: Families, buffer: usize) -> io:
     Ok(socket.into())
 }
 
-/// What a socket was granted of the buffer it asked for. Linux reports twice as much: it counts its own book-keeping.
+/// The usable size of a socket buffer. Linux reports twice that, to include its bookkeeping.
 const fn granted(reported: usize) -> usize {
     if cfg!(any(target_os = "linux", target_os = "android")) { reported / 2 } else { reported }
 }
@@ -58,7 +90,7 @@ const fn granted(reported: usize) -> usize {
 /// A listening TCP socket.
 pub(crate) fn tcp_listener(address: SocketAddr, families: Families) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // A restart must not wait for the connections of the run before.
+    // Allow a restart while old connections are in TIME_WAIT.
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
     families.apply(SockRef::from(&socket), address)?;

@@ -1,6 +1,5 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -40,10 +39,10 @@ pub(crate) type Established = (PeerId, TlsReader, TlsWriter);
 
 pub(crate) async fn connect(
     stream: TcpStream,
-    credentials: &Arc<Credentials>,
+    credentials: &Credentials,
     expected: Option<PeerId>,
 ) -> Result<Established, LinkError> {
-    suit_messages(&stream)?;
+    set_options(&stream)?;
     let verifier = Arc::new(PeerVerifier::expecting(expected));
     let config = credentials.client_config(verifier).map_err(|error| LinkError::Handshake(error.to_string()))?;
     let name = ServerName::try_from(SERVER_NAME).expect("the constant is a name");
@@ -53,7 +52,7 @@ pub(crate) async fn connect(
 }
 
 pub(crate) async fn accept(stream: TcpStream, config: &Arc<rustls::ServerConfig>) -> Result<Established, LinkError> {
-    suit_messages(&stream)?;
+    set_options(&stream)?;
     let accepting =
         TlsAcceptor::from(Arc::clone(config)).accept_with(stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
     established(accepting.await.map_err(handshake_error)?.into())
@@ -77,7 +76,7 @@ fn established(stream: TlsStream<TcpStream>) -> Result<Established, LinkError> {
 }
 
 impl TlsReader {
-    /// Takes one record at least, see [`crate::reader`]. 0 is the end.
+    /// Reads one or more TLS records. Returns 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
         poll_read(&self.0, cx, room)
     }
@@ -92,27 +91,19 @@ fn poll_read(shared: &Shared, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Res
 
 impl TlsWriter {
     pub(crate) async fn send(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
-        let mut rest = chunks;
-        while !rest.is_empty() {
-            let mut slices = [IoSlice::new(&[]); SLICES];
-            let count = slices.iter_mut().zip(rest.iter()).map(|(slice, chunk)| *slice = IoSlice::new(chunk)).count();
-            let written = poll_fn(|cx| Pin::new(&mut *self.0.lock()).poll_write_vectored(cx, &slices[..count]));
-            let written = written.await.map_err(error_of_io)?;
-            if written == 0 {
-                return Err(LinkError::Reset);
-            }
-            rest = advance(rest, written);
-        }
+        write_chunks::<SLICES>(chunks, |cx, slices| Pin::new(&mut *self.0.lock()).poll_write_vectored(cx, slices))
+            .await
+            .map_err(error_of_io)?;
         poll_fn(|cx| Pin::new(&mut *self.0.lock()).poll_flush(cx)).await.map_err(error_of_io)
     }
 
-    /// Says the end, and waits until the peer has said its own if nobody else reads: a socket that is closed with unread
-    /// bytes in it takes back what is still on its way out.
+    /// Shuts down the sending side. If the reader was dropped, discards input until the peer closes too: closing a
+    /// socket with unread bytes resets the connection and loses unsent data.
     pub(crate) async fn finish(self) -> Result<(), LinkError> {
         poll_fn(|cx| Pin::new(&mut *self.0.lock()).poll_shutdown(cx)).await.map_err(error_of_io)?;
-        let mut unheard = vec![0; 4 << 10];
+        let mut discarded = vec![0; 4 << 10];
         while Arc::strong_count(&self.0) == 1 {
-            if !matches!(poll_fn(|cx| poll_read(&self.0, cx, &mut unheard)).await, Ok(1..)) {
+            if !matches!(poll_fn(|cx| poll_read(&self.0, cx, &mut discarded)).await, Ok(1..)) {
                 break;
             }
         }
@@ -125,45 +116,61 @@ impl TlsWriter {
     }
 }
 
-/// Bytes that wait in the kernel in front of the network, at most. More would not make a link faster, and a question to the
-/// peer would wait behind them: 4 MiB are half a minute at 1 Mbit/s.
+/// Limit on unsent bytes in the kernel. More would add no throughput and would delay pings: 4 MiB take half a minute at
+/// 1 Mbit/s.
 #[cfg(target_os = "linux")]
 const UNSENT: u32 = 128 << 10;
 
-/// After so long without a word the kernel asks that of the peer, so often, so long apart: a host that has vanished is
-/// noticed within 9 s. That of a stopped process answers.
+/// TCP keep-alive that detects a vanished host within 9 s. The kernel of a stopped process still answers.
 const KEEP_ALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(5)).with_interval(Duration::from_secs(1)).with_retries(4);
 
-/// Small messages go out at once, what of them gets lost is sent again at a steady pace, and a host that is gone is
-/// noticed.
+/// Sets the socket options for low latency and for detecting a vanished host.
 ///
-/// By itself TCP waits twice as long after each try that was lost: where every fifth packet is, some message stands
-/// still for two seconds every now and then, and all behind it. Linux offers to try six times without that, where so
-/// little is under way that it cannot be what the network suffers from.
-fn suit_messages(stream: &TcpStream) -> io::Result<()> {
+/// By default TCP doubles its retransmission timeout after each loss. At 20 % loss that occasionally stalls the stream
+/// for two seconds. Linux can retry six times without backoff when too few packets are in flight to cause congestion.
+fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    // None of these is in every sandbox; the link works without.
+    // Some sandboxes lack these options. The link works without them.
     let optional = |what: &str, set: io::Result<()>| {
         if let Err(error) = set {
-            debug!(%error, "a link without {what}");
+            debug!(%error, "cannot set {what}");
         }
     };
-    optional("keep-alive of the kernel", socket.set_tcp_keepalive(&KEEP_ALIVE));
+    optional("SO_KEEPALIVE", socket.set_tcp_keepalive(&KEEP_ALIVE));
     #[cfg(target_os = "linux")]
     {
-        optional("steady retransmission", socket.set_tcp_thin_linear_timeouts(true));
-        // On one host nothing waits for a network, and the bound would only move the backlog into this process.
-        if !stream.peer_addr().is_ok_and(crate::quic::is_local) {
-            optional("a bound on what is not sent", socket.set_tcp_notsent_lowat(UNSENT));
+        optional("TCP_THIN_LINEAR_TIMEOUTS", socket.set_tcp_thin_linear_timeouts(true));
+        // On loopback, the limit would only move the backlog into this process.
+        if !stream.peer_addr().is_ok_and(crate::socket::is_local) {
+            optional("TCP_NOTSENT_LOWAT", socket.set_tcp_notsent_lowat(UNSENT));
+        }
+    }
+    Ok(())
+}
+
+/// Writes all chunks with vectored writes of at most `N` slices.
+pub(crate) async fn write_chunks<const N: usize>(
+    mut chunks: &mut [Bytes],
+    mut write: impl FnMut(&mut Context<'_>, &[IoSlice<'_>]) -> Poll<io::Result<usize>>,
+) -> io::Result<()> {
+    while !chunks.is_empty() {
+        let writing = poll_fn(|cx| {
+            let mut slices = [IoSlice::new(&[]); N];
+            let count = slices.iter_mut().zip(&*chunks).map(|(slice, chunk)| *slice = IoSlice::new(chunk)).count();
+            write(cx, &slices[..count])
+        });
+        match writing.await? {
+            0 => return Err(io::ErrorKind::ConnectionReset.into()),
+            written => chunks = advance(chunks, written),
         }
     }
     Ok(())
 }
 
 /// Takes `count` written bytes off the front.
-pub(crate) fn advance(mut chunks: &mut [Bytes], mut count: usize) -> &mut [Bytes] {
+fn advance(mut chunks: &mut [Bytes], mut count: usize) -> &mut [Bytes] {
     while let Some(first) = chunks.first_mut() {
         if count < first.len() {
             first.advance(count);
@@ -173,8 +180,4 @@ pub(crate) fn advance(mut chunks: &mut [Bytes], mut count: usize) -> &mut [Bytes
         chunks = &mut chunks[1..];
     }
     chunks
-}
-
-pub(crate) async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
-    TcpStream::connect(address).await
 }

@@ -5,26 +5,26 @@ use libp2p_tls::certificate;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
-use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, Error, ServerConfig, SupportedCipherSuite, client, server};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, Error, ServerConfig, SupportedCipherSuite, client};
 use sinew_wire::PeerId;
 
 use crate::verifier::{PeerVerifier, Unacceptable, peer_of};
 use crate::{Identity, LinkError};
 
-/// What is spoken inside of TLS and QUIC.
+/// The application protocol that TLS and QUIC negotiate.
 pub(crate) const ALPN: &[u8] = b"sinew/1";
 
-/// The name that a client says in the handshake. Nobody looks at it: peers are known by their keys.
+/// rustls requires a server name. It is neither sent nor checked, because peers are identified by their keys.
 pub(crate) const SERVER_NAME: &str = "sinew";
 
-/// Our half of a TLS handshake: a certificate of libp2p's kind, made once, and its key.
+/// This side's libp2p certificate and its key. Generated once per listener or dialer.
 ///
 /// The scheme is libp2p's (libp2p-tls makes and checks the certificates), the configuration our own: libp2p-tls's asks for
 /// ChaCha20 first, which costs half of the speed where AES is in hardware, and lets `SSLKEYLOGFILE` write out the keys.
 #[derive(Debug)]
 pub(crate) struct Credentials {
-    key: Arc<CertifiedKey>,
+    key: Arc<SingleCertAndKey>,
     provider: Arc<CryptoProvider>,
     identity: Identity,
 }
@@ -35,56 +35,40 @@ impl Credentials {
         let key = ring::sign::any_ecdsa_type(&key).map_err(|error| error.to_string())?;
         let provider = CryptoProvider { cipher_suites: cipher_suites(), ..ring::default_provider() };
         Ok(Self {
-            key: Arc::new(CertifiedKey::new(vec![certificate], key)),
+            key: Arc::new(CertifiedKey::new(vec![certificate], key).into()),
             provider: Arc::new(provider),
             identity: identity.clone(),
         })
     }
 
-    /// A secret that is the same whenever this identity asks for it, and tells nothing of its key.
+    /// Derives a stable secret from the identity. The secret reveals nothing about the key.
     pub(crate) fn secret_for(&self, purpose: &[u8]) -> [u8; 32] {
         self.identity.keypair().derive_secret(purpose).expect("an Ed25519 key has a secret to derive from")
     }
 
-    /// Sessions are not resumed: links are long, and every one proves both peers anew.
-    pub(crate) fn server_config(self: &Arc<Self>) -> Result<ServerConfig, Error> {
+    /// Session resumption is disabled: links are long-lived, and each one authenticates both peers again.
+    pub(crate) fn server_config(&self) -> Result<ServerConfig, Error> {
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(Arc::<PeerVerifier>::default())
-            .with_cert_resolver(Arc::clone(self) as _);
+            .with_cert_resolver(Arc::clone(&self.key) as _);
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    /// For one dial.
-    pub(crate) fn client_config(self: &Arc<Self>, verifier: Arc<PeerVerifier>) -> Result<ClientConfig, Error> {
+    /// The configuration for one dial.
+    pub(crate) fn client_config(&self, verifier: Arc<PeerVerifier>) -> Result<ClientConfig, Error> {
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
-            .with_client_cert_resolver(Arc::clone(self) as _);
+            .with_client_cert_resolver(Arc::clone(&self.key) as _);
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.resumption = client::Resumption::disabled();
         config.enable_sni = false;
         Ok(config)
-    }
-}
-
-impl client::ResolvesClientCert for Credentials {
-    fn resolve(&self, _: &[&[u8]], _: &[rustls::SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.key))
-    }
-
-    fn has_certs(&self) -> bool {
-        true
-    }
-}
-
-impl server::ResolvesServerCert for Credentials {
-    fn resolve(&self, _: server::ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.key))
     }
 }
 
@@ -121,7 +105,7 @@ impl From<&Unacceptable> for LinkError {
     }
 }
 
-/// What a failed handshake or a broken TLS stream was about.
+/// Converts a rustls error.
 pub(crate) fn error_of(error: &Error) -> LinkError {
     match error {
         Error::InvalidCertificate(CertificateError::Other(other)) => match other.0.downcast_ref::<Unacceptable>() {
@@ -137,11 +121,11 @@ pub(crate) fn error_of(error: &Error) -> LinkError {
     }
 }
 
-/// The same for what tokio-rustls hands out.
+/// Converts a tokio-rustls error, which may wrap a rustls error.
 pub(crate) fn error_of_io(error: io::Error) -> LinkError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(inner) => error_of(inner),
-        // The end of TCP without TLS's own: the peer was cut off, or cut itself off.
+        // The TCP stream ended without a TLS `close_notify`.
         None if error.kind() == io::ErrorKind::UnexpectedEof => LinkError::Reset,
         None => error.into(),
     }

@@ -1,6 +1,6 @@
 use std::fs::{self, Permissions};
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
+use std::io::{self};
 use std::mem::MaybeUninit;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ use tokio::net::{UnixListener, UnixStream};
 use tracing::debug;
 
 use crate::identity::create_private_dir;
-use crate::tcp::advance;
+use crate::tcp::write_chunks;
 use crate::{Address, BindError, LinkError};
 
-/// Slices per vectored write: what the kernel takes at most.
+/// Slices per vectored write: the kernel's limit.
 const SLICES: usize = 1024;
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct UnixReader(pub(crate) OwnedReadHalf);
 #[derive(Debug)]
 pub(crate) struct UnixWriter(pub(crate) OwnedWriteHalf);
 
-/// A listening socket and its file, which goes when it goes.
+/// A listening socket. Dropping it removes the socket file.
 #[derive(Debug)]
 pub(crate) struct Bound {
     pub(crate) listener: UnixListener,
@@ -40,8 +40,7 @@ impl Drop for Bound {
     }
 }
 
-/// Binds, in place of a socket file that nobody answers on. The socket is for this user only (0600), and so is a directory
-/// that is made for it (0700).
+/// Binds the socket with mode 0600, replacing a stale socket file. Creates missing directories with mode 0700.
 pub(crate) fn bind(path: &Path) -> Result<Bound, BindError> {
     let address = Address::Unix(path.to_owned());
     let failed = |error| BindError::from_io(&address, error);
@@ -70,15 +69,15 @@ fn remove_stale(path: &Path, address: &Address) -> Result<(), BindError> {
             debug!(path = %path.display(), "removing the socket file of a process that is gone");
             fs::remove_file(path).map_err(failed)
         }
-        // Somebody answers, or may not be asked.
+        // Another process listens there, or we have no permission to check.
         _ => Err(BindError::InUse(address.clone())),
     }
 }
 
-/// Waits until there is something to read, or the end. Cancel safe.
+/// Waits until the stream has data or has ended. Cancel safe.
 pub(crate) async fn spoken(stream: &UnixStream) -> io::Result<()> {
     loop {
-        // Says so of a new stream whatever there is: to look clears it.
+        // A new stream always reports readiness. A peek that would block clears it.
         stream.readable().await?;
         let look = || SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
         match stream.try_io(Interest::READABLE, look) {
@@ -88,7 +87,7 @@ pub(crate) async fn spoken(stream: &UnixStream) -> io::Result<()> {
     }
 }
 
-/// The process on the other end, for people.
+/// The peer's user id and process id, for display.
 pub(crate) fn name_of_peer(stream: &UnixStream) -> String {
     match stream.peer_cred() {
         Ok(cred) => match cred.pid() {
@@ -105,7 +104,7 @@ pub(crate) fn split(stream: UnixStream) -> (UnixReader, UnixWriter) {
 }
 
 impl UnixReader {
-    /// 0 is the end.
+    /// Returns 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
         let mut room = ReadBuf::new(room);
         ready!(Pin::new(&mut self.0).poll_read(cx, &mut room))?;
@@ -115,24 +114,10 @@ impl UnixReader {
 
 impl UnixWriter {
     pub(crate) async fn send(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
-        let mut rest = chunks;
-        while !rest.is_empty() {
-            let written = poll_fn(|cx| {
-                let mut slices = [IoSlice::new(&[]); SLICES];
-                let count =
-                    slices.iter_mut().zip(rest.iter()).map(|(slice, chunk)| *slice = IoSlice::new(chunk)).count();
-                Pin::new(&mut self.0).poll_write_vectored(cx, &slices[..count])
-            })
-            .await?;
-            if written == 0 {
-                return Err(LinkError::Reset);
-            }
-            rest = advance(rest, written);
-        }
-        Ok(())
+        Ok(write_chunks::<SLICES>(chunks, |cx, slices| Pin::new(&mut self.0).poll_write_vectored(cx, slices)).await?)
     }
 
-    /// The peer reads what was written, and then the end: the kernel keeps it.
+    /// Shuts down the sending side. The kernel keeps written data until the peer reads it.
     pub(crate) async fn finish(mut self) -> Result<(), LinkError> {
         Ok(poll_fn(|cx| Pin::new(&mut self.0).poll_shutdown(cx)).await?)
     }

@@ -1,4 +1,4 @@
-//! Who is on the other end of a Unix socket.
+//! Mutual authentication on a Unix socket.
 //!
 //! Both sides send a nonce and their public key, and sign both nonces and both keys, each in its own role:
 //!
@@ -10,10 +10,9 @@
 //! transcript(role) = "sinew/1 unix" | role [1] | dialer's nonce | listener's nonce | dialer's key | listener's key
 //! ```
 //!
-//! This proves who holds the key, not that nobody sits in between: against that stand the permissions of the socket's
-//! directory, as for all that is said on the socket.
+//! This proves possession of the key, but does not rule out a man in the middle. The permissions of the socket's
+//! directory prevent that, and also protect the unencrypted traffic.
 
-use rand::Rng;
 use sinew_wire::PeerId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -24,8 +23,6 @@ use crate::{Identity, LinkError};
 
 const MAGIC: &[u8; 8] = b"sinew/1\n";
 const DOMAIN: &[u8; 12] = b"sinew/1 unix";
-const HELLO: usize = MAGIC.len() + 32 + PeerId::LEN;
-const TRANSCRIPT: usize = DOMAIN.len() + 1 + 2 * 32 + 2 * PeerId::LEN;
 const SIGNATURE: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +31,7 @@ enum Role {
     Listener = 2,
 }
 
-/// What one side says first.
+/// The first message of each side.
 #[derive(Debug)]
 struct Hello {
     nonce: [u8; 32],
@@ -43,19 +40,11 @@ struct Hello {
 
 impl Hello {
     fn new(identity: &Identity) -> Self {
-        let mut nonce = [0; 32];
-        rand::rng().fill_bytes(&mut nonce);
-        Self { nonce, peer: identity.peer_id() }
+        Self { nonce: rand::random(), peer: identity.peer_id() }
     }
 
-    fn encode(&self) -> [u8; HELLO] {
-        let mut bytes = [0; HELLO];
-        let (magic, rest) = bytes.split_at_mut(MAGIC.len());
-        let (nonce, key) = rest.split_at_mut(32);
-        magic.copy_from_slice(MAGIC);
-        nonce.copy_from_slice(&self.nonce);
-        key.copy_from_slice(self.peer.public_key());
-        bytes
+    fn encode(&self) -> Vec<u8> {
+        [&MAGIC[..], &self.nonce, self.peer.public_key()].concat()
     }
 
     async fn read(stream: &mut UnixStream) -> Result<Self, LinkError> {
@@ -71,20 +60,13 @@ impl Hello {
     }
 }
 
-fn transcript(role: Role, dialer: &Hello, listener: &Hello) -> [u8; TRANSCRIPT] {
-    let mut bytes = [0; TRANSCRIPT];
+fn transcript(role: Role, dialer: &Hello, listener: &Hello) -> Vec<u8> {
     let parts: [&[u8]; 6] =
         [DOMAIN, &[role as u8], &dialer.nonce, &listener.nonce, dialer.peer.public_key(), listener.peer.public_key()];
-    let mut rest = &mut bytes[..];
-    for part in parts {
-        let (here, after) = rest.split_at_mut(part.len());
-        here.copy_from_slice(part);
-        rest = after;
-    }
-    bytes
+    parts.concat()
 }
 
-/// The listener's part: its peer, proven.
+/// Runs the listener's side and returns the authenticated peer.
 pub(crate) async fn accept(stream: &mut UnixStream, identity: &Identity) -> Result<PeerId, LinkError> {
     let dialer = Hello::read(stream).await?;
     let listener = Hello::new(identity);
@@ -94,7 +76,7 @@ pub(crate) async fn accept(stream: &mut UnixStream, identity: &Identity) -> Resu
     Ok(dialer.peer)
 }
 
-/// The dialer's part: its peer, proven. To anybody else than the expected one it does not prove itself.
+/// Runs the dialer's side and returns the authenticated peer. Sends no signature to an unexpected peer.
 pub(crate) async fn connect(
     stream: &mut UnixStream,
     identity: &Identity,
@@ -117,11 +99,11 @@ async fn check(stream: &mut UnixStream, peer: &PeerId, transcript: &[u8]) -> Res
     if verify(peer, transcript, &signature) {
         Ok(())
     } else {
-        Err(LinkError::Certificate("its signature is not that of its key".to_owned()))
+        Err(LinkError::Certificate("its signature does not match its key".to_owned()))
     }
 }
 
-/// A peer that refuses ours just closes.
+/// A peer rejects the handshake by closing the socket.
 fn hung_up(error: std::io::Error) -> LinkError {
     match error.into() {
         LinkError::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {

@@ -1,9 +1,9 @@
-//! When a socket can send again: watched only while somebody waits for it.
+//! Waits for a socket to become writable, without keeping it registered for writing.
 //!
-//! A send that finds the kernel's buffer full says so, and whoever wants to send waits for the next report of room. For
-//! that the socket is registered once more, under a descriptor of its own, from when the first one waits until the last
-//! one is told. A fresh registration reports also what is so already: room that came between the failed send and the
-//! registration is not missed. And nobody joins one whose report was heard: an old report is not taken for a new one.
+//! After a send fails with `WouldBlock`, the first waiter registers a duplicate of the descriptor for writing. Later
+//! waiters share that registration, and the last one drops it. A new registration reports the current state, so it
+//! cannot miss space freed since the failed send. A registration that has fired is never reused, so an old event cannot
+//! be mistaken for a new one.
 
 use std::fmt;
 use std::io;
@@ -21,28 +21,28 @@ use tokio::io::unix::AsyncFd;
 use tokio::time::sleep;
 use tracing::{debug, trace};
 
-/// When to try again if the socket cannot be watched, as when the process is out of descriptors. To fail is no way out:
-/// quinn then abandons the connection without telling anybody.
+/// Retry interval if registration fails, for example for lack of descriptors. Returning the error instead would make
+/// quinn abandon the connection silently.
 const RETRY: Duration = Duration::from_millis(1);
 
 /// Whether a socket has room for another datagram. Shared by all connections over it.
 #[derive(Debug)]
 pub(crate) struct Writability {
     socket: Arc<OwnedFd>,
-    /// A send has found no room, and nobody has heard since that there is some. May be out of date either way: who
-    /// finds no room sets it again, and who waits though there is room is told at once.
+    /// A send was blocked, and no writable event has followed. A stale value is harmless: the next blocked send sets it
+    /// again, and waiting on a writable socket ends at once.
     blocked: AtomicBool,
-    /// The socket, registered for writing: there while somebody waits.
+    /// The registration for writing. It exists only while there are waiters.
     watch: Mutex<Weak<AsyncFd<Arc<OwnedFd>>>>,
 }
 
 impl Writability {
-    /// Of a socket that does not block.
+    /// `socket` must be non-blocking.
     pub(crate) fn new(socket: Arc<OwnedFd>) -> Arc<Self> {
         Arc::new(Self { socket, blocked: AtomicBool::new(false), watch: Mutex::default() })
     }
 
-    /// Sends, and remembers when there was no room. Need not be called inside of a runtime.
+    /// Calls `send` and records whether it was blocked. Needs no runtime.
     pub(crate) fn try_send(&self, send: impl FnOnce(&OwnedFd) -> io::Result<()>) -> io::Result<()> {
         let sent = send(&self.socket);
         if matches!(&sent, Err(error) if error.kind() == io::ErrorKind::WouldBlock) {
@@ -52,27 +52,27 @@ impl Writability {
         sent
     }
 
-    /// For one connection. Must be polled inside of a tokio runtime.
+    /// Creates the poller of one connection. It must be polled inside a tokio runtime.
     pub(crate) fn poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Box::pin(Poller { writability: self, waiting: None })
     }
 
-    /// Waits until there is room. Called only after a send has found none.
+    /// Waits until the socket is writable. Called only after a blocked send.
     async fn room(self: Arc<Self>) -> io::Result<()> {
         match self.watch() {
             Ok(watch) => {
                 drop(watch.writable().await?);
-                self.found(&watch);
+                self.retire(&watch);
             }
             Err(error) => {
-                debug!(%error, "cannot watch a socket for room to send");
+                debug!(%error, "cannot register a socket for writing");
                 sleep(RETRY).await;
             }
         }
         Ok(())
     }
 
-    /// Joins those who wait, or is the first.
+    /// Returns the current registration, or creates one.
     fn watch(&self) -> io::Result<Arc<AsyncFd<Arc<OwnedFd>>>> {
         let mut current = self.watch.lock();
         if let Some(watch) = current.upgrade() {
@@ -83,8 +83,8 @@ impl Writability {
         Ok(watch)
     }
 
-    /// This watch has reported room: whoever finds none from now on needs another.
-    fn found(&self, watch: &Arc<AsyncFd<Arc<OwnedFd>>>) {
+    /// Retires a registration that has fired, so that the next blocked send creates a new one.
+    fn retire(&self, watch: &Arc<AsyncFd<Arc<OwnedFd>>>) {
         let mut current = self.watch.lock();
         if current.as_ptr() == Arc::as_ptr(watch) {
             *current = Weak::new();
@@ -97,7 +97,7 @@ impl Writability {
 /// tokio runtime.
 #[expect(
     deprecated,
-    reason = "its successor is unsafe for the sake of types whose descriptor may change, or be closed before the drop"
+    reason = "the replacement is unsafe because a descriptor could change or close early, which an OwnedFd cannot"
 )]
 pub(crate) fn register(descriptor: Arc<OwnedFd>, interest: Interest) -> io::Result<AsyncFd<Arc<OwnedFd>>> {
     AsyncFd::with_interest(descriptor, interest)
@@ -105,7 +105,7 @@ pub(crate) fn register(descriptor: Arc<OwnedFd>, interest: Interest) -> io::Resu
 
 type Waiting = Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>;
 
-/// Waits for one connection.
+/// The writability poller of one connection.
 struct Poller {
     writability: Arc<Writability>,
     waiting: Option<Waiting>,
@@ -142,7 +142,7 @@ mod tests {
 
     const SOON: Duration = Duration::from_secs(10);
 
-    /// A socket that sends to one that does not read by itself, so that it has room for a few datagrams only.
+    /// A socket pair whose sender blocks after a few datagrams, until the test reads them.
     fn narrow() -> (Arc<Writability>, UnixDatagram) {
         let (from, to) = UnixDatagram::pair().expect("a pair");
         for socket in [&from, &to] {
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_finds_no_room_is_woken_when_there_is_some_over_and_over() {
+    async fn blocked_senders_are_woken_each_time() {
         let (from, to) = narrow();
         let mut pollers = [Arc::clone(&from).poller(), Arc::clone(&from).poller()];
         for _ in 0..3 {
@@ -221,7 +221,7 @@ mod tests {
         let [slow, quick] = &mut pollers;
         assert!(waits(slow).await);
         drain(&to);
-        // It is reported that there is room; who waited longer has not looked yet, and the other fills it again.
+        // The event fires, and `quick` fills the buffer again before `slow` is polled.
         is_woken(quick).await;
         from.fill();
         assert!(waits(quick).await, "there is no room");
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_watch_ends_with_the_last_who_waits() {
+    async fn the_last_waiter_drops_the_registration() {
         let (from, to) = narrow();
         from.fill();
         let mut pollers = vec![Arc::clone(&from).poller(), Arc::clone(&from).poller()];
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_watched_is_tried_again_after_a_while() {
+    async fn a_failed_registration_is_retried() {
         // Files cannot be watched.
         let from = Writability::new(Arc::new(tempfile::tempfile().expect("a file").into()));
         let mut poller = Arc::clone(&from).poller();

@@ -14,11 +14,11 @@ use crate::tcp::TlsWriter;
 use crate::unix::UnixWriter;
 use crate::{LinkConfig, LinkError};
 
-/// Chunks below it are copied together with their neighbours: every transport pays more for a chunk than for copying so
-/// few bytes. (quinn walks through the unacknowledged chunks for every packet.)
+/// Adjacent chunks below this size are merged, because the copy costs less than a transport's overhead per chunk.
+/// (quinn walks through all unacknowledged chunks for every packet.)
 const SMALL: usize = 8 << 10;
 
-/// What is copied together, at most.
+/// Maximum size of a merged chunk.
 const BLOCK: usize = 64 << 10;
 
 /// The sending half of a link.
@@ -29,7 +29,7 @@ pub struct LinkWriter {
     stream: WriteStream,
     finish_timeout: Duration,
     counts: Arc<Counts>,
-    /// A send is under way, or was and did not come to its end.
+    /// A send is in progress, has failed or was cancelled.
     poisoned: bool,
 }
 
@@ -49,12 +49,11 @@ impl LinkWriter {
 
     /// Writes all chunks in their order, and leaves the vector empty, with its capacity.
     ///
-    /// Waits while the peer or the network does not take more: that is the back-pressure. When it returns, the bytes are
-    /// handed to the transport, not yet to the peer. Chunks of more than a few KiB are not copied on their way (except by
-    /// encryption).
+    /// Waits while the peer or the network applies backpressure. On return the transport has the bytes, but the peer
+    /// may not. Chunks of 8 KiB or more are not copied, except for encryption.
     ///
-    /// Not cancel safe: a send that is dropped half-way has sent a part of the chunks, perhaps half a frame, so every later
-    /// one answers [`LinkError::Poisoned`]. So does one after an error.
+    /// Not cancel safe: a cancelled send may have written half a frame. After a cancelled or failed send, every later
+    /// send returns [`LinkError::Poisoned`].
     pub async fn send(&mut self, chunks: &mut Vec<Bytes>) -> Result<(), LinkError> {
         if self.poisoned {
             return Err(LinkError::Poisoned);
@@ -63,10 +62,10 @@ impl LinkWriter {
         coalesce(chunks);
         match &mut self.stream {
             WriteStream::Quic(stream) => stream.send(chunks).await?,
-            WriteStream::Tls(stream) => noting(&self.counts, stream.send(chunks)).await?,
+            WriteStream::Tls(stream) => count_resumptions(&self.counts, stream.send(chunks)).await?,
             #[cfg(unix)]
-            WriteStream::Unix(stream) => noting(&self.counts, stream.send(chunks)).await?,
-            WriteStream::Over(stream) => noting(&self.counts, stream.send(chunks)).await?,
+            WriteStream::Unix(stream) => count_resumptions(&self.counts, stream.send(chunks)).await?,
+            WriteStream::Over(stream) => count_resumptions(&self.counts, stream.send(chunks)).await?,
         }
         chunks.clear();
         self.poisoned = false;
@@ -76,15 +75,15 @@ impl LinkWriter {
     /// Writes the last chunks and ends this side: the peer reads everything that was sent, and then
     /// [`Fill::End`](crate::Fill::End).
     ///
-    /// Over QUIC it waits until the peer has acknowledged everything. Over TLS, if the reader is dropped already, it waits
-    /// until the peer has ended its own side (what it still sends is thrown away), because a socket closed earlier may
-    /// take back the last bytes; otherwise the reader is to be kept until it has seen the end.
+    /// Over QUIC it waits until the peer has acknowledged everything. Over TLS, closing the socket early can lose the
+    /// last bytes, so keep the reader until it reports the end. If the reader was already dropped, this method discards
+    /// input until the peer closes.
     ///
     /// # Errors
     ///
-    /// [`LinkError::FinishTimeout`] after [`LinkConfig::finish_timeout`], which begins when everything is written;
-    /// [`LinkError::Poisoned`] after a send that came to no end, in which case the link is given up instead. Dropping it
-    /// half-way is like dropping the writer.
+    /// [`LinkError::FinishTimeout`] if [`LinkConfig::finish_timeout`] passes after the last write.
+    /// [`LinkError::Poisoned`] after an incomplete send, in which case the link is aborted. Dropping the future has the
+    /// same effect as dropping the writer.
     pub async fn finish(mut self, mut last: Vec<Bytes>) -> Result<(), LinkError> {
         if self.poisoned {
             self.abort();
@@ -108,8 +107,8 @@ impl LinkWriter {
         timeout(self.finish_timeout, ending).await.unwrap_or(Err(LinkError::FinishTimeout(self.finish_timeout)))
     }
 
-    /// Gives the whole link up at once, the reader's side too. What is on its way is lost, and the peer reads an error,
-    /// except over a Unix socket, where it reads what had been sent and then the end.
+    /// Closes both directions at once. Data in flight is lost and the peer reads an error. Over a Unix socket the peer
+    /// instead reads the sent data and then the end.
     pub fn abort(self) {
         match &self.stream {
             WriteStream::Quic(stream) => stream.abort(),
@@ -121,11 +120,11 @@ impl LinkWriter {
     }
 }
 
-/// Does a write, and counts how often it had to wait and went on.
-async fn noting<T>(counts: &Counts, write: impl Future<Output = T>) -> T {
+/// Runs a write and counts how often it resumed after blocking.
+async fn count_resumptions<T>(counts: &Counts, write: impl Future<Output = T>) -> T {
     let (mut write, mut waited) = (pin!(write), false);
     poll_fn(|cx| {
-        // Woken by nobody but its socket.
+        // Only the socket wakes this future.
         if std::mem::replace(&mut waited, true) {
             counts.made_room();
         }
@@ -134,16 +133,16 @@ async fn noting<T>(counts: &Counts, write: impl Future<Output = T>) -> T {
     .await
 }
 
-/// Copies neighbours together where they are small, and drops empty chunks.
+/// Merges adjacent small chunks and drops empty ones.
 fn coalesce(chunks: &mut Vec<Bytes>) {
     let mut kept = 0;
     let mut next = 0;
-    while let Some(run) = small_run(&chunks[next..]) {
-        let end = next + run.count;
-        if run.count == 1 {
+    while let Some(group) = next_group(&chunks[next..]) {
+        let end = next + group.count;
+        if group.count == 1 {
             chunks.swap(kept, next);
         } else {
-            let mut block = BytesMut::with_capacity(run.bytes);
+            let mut block = BytesMut::with_capacity(group.bytes);
             for chunk in &chunks[next..end] {
                 block.extend_from_slice(chunk);
             }
@@ -157,22 +156,22 @@ fn coalesce(chunks: &mut Vec<Bytes>) {
     chunks.truncate(kept);
 }
 
-struct Run {
+struct ChunkGroup {
     count: usize,
     bytes: usize,
 }
 
-/// The chunks at the front that become one: a large one alone, or small ones up to a block. Nothing if there is none.
-fn small_run(chunks: &[Bytes]) -> Option<Run> {
-    let mut run = Run { count: 1, bytes: chunks.first()?.len() };
-    if run.bytes < SMALL {
+/// The leading chunks to merge: one large chunk, or small ones up to [`BLOCK`] bytes. `None` if there are no chunks.
+fn next_group(chunks: &[Bytes]) -> Option<ChunkGroup> {
+    let mut group = ChunkGroup { count: 1, bytes: chunks.first()?.len() };
+    if group.bytes < SMALL {
         for chunk in &chunks[1..] {
-            if chunk.len() >= SMALL || run.bytes + chunk.len() > BLOCK {
+            if chunk.len() >= SMALL || group.bytes + chunk.len() > BLOCK {
                 break;
             }
-            run.count += 1;
-            run.bytes += chunk.len();
+            group.count += 1;
+            group.bytes += chunk.len();
         }
     }
-    Some(run)
+    Some(group)
 }

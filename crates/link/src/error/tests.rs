@@ -15,7 +15,7 @@ fn frame() -> DecodeError {
     DecodeError::Invalid { field: "frame", problem: "is none" }
 }
 
-/// Who prints an error with its causes reads each word once.
+/// An error report that prints all sources must show each cause once.
 #[test]
 fn the_words_of_a_cause_are_in_the_text_and_no_source() {
     let host = || "a".to_owned();
