@@ -30,7 +30,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("quinn-proto", &["sinew-link"]),
     ("rustls", &["sinew-link"]),
     ("tokio-rustls", &["sinew-link"]),
-    ("libp2p-tls", &["sinew-link"]),
+    ("rcgen", &["sinew-link"]),
     ("libp2p-identity", &["sinew-link", "sinew-overlay"]),
     ("libp2p", &["sinew-overlay"]),
     ("libp2p-stream", &["sinew-overlay"]),

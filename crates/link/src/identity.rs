@@ -152,8 +152,7 @@ impl Identity {
 }
 
 /// Whether `peer` signed `message`.
-#[cfg(unix)]
-pub(crate) fn verify(peer: &PeerId, message: &[u8], signature: &[u8; 64]) -> bool {
+pub(crate) fn verify(peer: &PeerId, message: &[u8], signature: &[u8]) -> bool {
     libp2p_identity::ed25519::PublicKey::try_from_bytes(peer.public_key())
         .is_ok_and(|key| key.verify(message, signature))
 }

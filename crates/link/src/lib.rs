@@ -24,6 +24,7 @@
 #![warn(missing_docs)]
 
 mod address;
+mod certificate;
 mod config;
 mod connection_id;
 mod dialer;
@@ -33,6 +34,8 @@ mod inline;
 mod link;
 mod listener;
 mod memory;
+#[cfg(all(test, unix))]
+mod narrow;
 mod over;
 mod probe;
 mod quic;
@@ -53,6 +56,8 @@ mod writability;
 mod writer;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Transport};
+#[cfg(feature = "fuzzing")]
+pub use certificate::fuzz_certificate;
 pub use config::LinkConfig;
 pub use dialer::Dialer;
 pub use error::{AcceptError, BindError, DialError, LinkError};

@@ -1,7 +1,6 @@
 use std::io;
 use std::sync::Arc;
 
-use libp2p_tls::certificate;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
@@ -9,7 +8,8 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, Error, ServerConfig, SupportedCipherSuite, client};
 use sinew_wire::PeerId;
 
-use crate::verifier::{PeerVerifier, Unacceptable, peer_of};
+use crate::certificate::{self, Certificate, Rejection};
+use crate::verifier::PeerVerifier;
 use crate::{Identity, LinkError};
 
 /// The application protocol that TLS and QUIC negotiate.
@@ -19,9 +19,6 @@ pub(crate) const ALPN: &[u8] = b"sinew/1";
 pub(crate) const SERVER_NAME: &str = "sinew";
 
 /// This side's libp2p certificate and its key. Generated once per listener or dialer.
-///
-/// The scheme is libp2p's (libp2p-tls makes and checks the certificates), the configuration our own: libp2p-tls's asks for
-/// ChaCha20 first, which costs half of the speed where AES is in hardware, and lets `SSLKEYLOGFILE` write out the keys.
 #[derive(Debug)]
 pub(crate) struct Credentials {
     key: Arc<SingleCertAndKey>,
@@ -31,7 +28,7 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn new(identity: &Identity) -> Result<Self, String> {
-        let (certificate, key) = certificate::generate(identity.keypair()).map_err(|error| error.to_string())?;
+        let (certificate, key) = certificate::generate(identity).map_err(|error| error.to_string())?;
         let key = ring::sign::any_ecdsa_type(&key).map_err(|error| error.to_string())?;
         let provider = CryptoProvider { cipher_suites: cipher_suites(), ..ring::default_provider() };
         Ok(Self {
@@ -88,18 +85,18 @@ fn cipher_suites() -> Vec<SupportedCipherSuite> {
     }
 }
 
-/// The peer behind the certificates of a finished handshake.
+/// The peer of a finished handshake. [`PeerVerifier`] has verified the certificate, so this only parses it.
 pub(crate) fn peer_of_chain(chain: Option<&[CertificateDer<'_>]>) -> Result<PeerId, LinkError> {
     let [certificate] = chain.unwrap_or_default() else {
         return Err(LinkError::Certificate("exactly one certificate is needed".to_owned()));
     };
-    peer_of(certificate).map_err(|why| LinkError::Certificate(why.to_string()))
+    Certificate::parse(certificate).map(|certificate| certificate.claimed_peer()).map_err(|why| (&why).into())
 }
 
-impl From<&Unacceptable> for LinkError {
-    fn from(why: &Unacceptable) -> Self {
+impl From<&Rejection> for LinkError {
+    fn from(why: &Rejection) -> Self {
         match why {
-            Unacceptable::WrongPeer(actual) => Self::WrongPeer(*actual),
+            Rejection::WrongPeer(actual) => Self::WrongPeer(*actual),
             why => Self::Certificate(why.to_string()),
         }
     }
@@ -108,7 +105,7 @@ impl From<&Unacceptable> for LinkError {
 /// Converts a rustls error.
 pub(crate) fn error_of(error: &Error) -> LinkError {
     match error {
-        Error::InvalidCertificate(CertificateError::Other(other)) => match other.0.downcast_ref::<Unacceptable>() {
+        Error::InvalidCertificate(CertificateError::Other(other)) => match other.0.downcast_ref::<Rejection>() {
             Some(why) => why.into(),
             None => LinkError::Certificate(error.to_string()),
         },

@@ -1,4 +1,4 @@
-//! Who is let in, and what the others are told.
+//! Which peers the handshake accepts, and which errors the others get.
 
 mod common;
 
@@ -10,6 +10,8 @@ use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use sinew_link::{Address, BindError, DialError, Dialer, Identity, LinkConfig, LinkError, Listener};
 use sinew_wire::FrameKind;
@@ -34,7 +36,7 @@ impl Careless {
     fn client(alpn: &[u8]) -> rustls::ClientConfig {
         let (chain, key) = Self::certificate();
         let mut config = rustls::ClientConfig::builder_with_provider(Self::provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])
+            .with_protocol_versions(&[&TLS13])
             .unwrap()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(Self))
@@ -47,7 +49,7 @@ impl Careless {
     fn server(alpn: &[u8]) -> rustls::ServerConfig {
         let (chain, key) = Self::certificate();
         let mut config = rustls::ServerConfig::builder_with_provider(Self::provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])
+            .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_client_cert_verifier(Arc::new(Self))
             .with_single_cert(chain, key)
@@ -185,6 +187,93 @@ async fn a_client_without_an_identity_is_refused() {
     let (here, there) = careless_quic_client(b"sinew/1").await;
     assert!(matches!(&here, LinkError::Certificate(why) if why.starts_with("no certificate with")), "{here:?}");
     assert!(there.to_string().contains("libp2p"), "{there}");
+}
+
+/// The listener's result for a TLS client that presents `chain` and signs the handshake with `key`.
+async fn present(
+    version: &'static rustls::SupportedProtocolVersion,
+    chain: &[CertificateDer<'static>],
+    key: &PrivateKeyDer<'_>,
+) -> Result<sinew_wire::PeerId, LinkError> {
+    let key = CertifiedKey::new(chain.to_vec(), rustls::crypto::ring::sign::any_supported_type(key).unwrap());
+    let builder = rustls::ClientConfig::builder_with_provider(Careless::provider())
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Careless));
+    let mut config = match chain {
+        [] => builder.with_no_client_auth(),
+        _ => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+    };
+    config.alpn_protocols = vec![b"sinew/1".to_vec()];
+    let mut listener = tls_listener().await;
+    let stream = TcpStream::connect(("127.0.0.1", port(&listener.address()))).await.unwrap();
+    let client = tokio_rustls::TlsConnector::from(Arc::new(config)).connect("any.name".try_into().unwrap(), stream);
+    let (accepted, _client) = tokio::join!(listener.accept().await.unwrap().establish(), client);
+    accepted.map(|link| link.peer())
+}
+
+#[tokio::test]
+async fn a_client_needs_tls_13_exactly_one_certificate_and_its_key() {
+    let identity = Identity::generate();
+    let (certificate, key) = libp2p_tls::certificate::generate(identity.keypair()).unwrap();
+    let (chain, other_key) = ([certificate.clone(), certificate], Careless::certificate().1);
+    assert_eq!(present(&TLS13, &chain[..1], &key).await.unwrap(), identity.peer_id());
+    for (version, certificates, key, reason) in [
+        (&TLS12, 1, &key, "incompatible"),
+        (&TLS13, 0, &key, "none was sent"),
+        (&TLS13, 2, &key, "exactly one certificate is allowed"),
+        (&TLS13, 1, &other_key, "BadSignature"),
+    ] {
+        let error = present(version, &chain[..certificates], key).await.unwrap_err();
+        assert!(error.to_string().contains(reason), "{reason}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_listener_needs_the_key_of_its_certificate() {
+    let identity = Identity::generate();
+    let (certificate, key) = libp2p_tls::certificate::generate(identity.keypair()).unwrap();
+    let dialer = Dialer::new(Identity::generate(), LinkConfig::default());
+    for (key, expected) in [(key, Some(identity.peer_id())), (Careless::certificate().1, None)] {
+        let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+        let mut config = Careless::server(b"sinew/1");
+        config.cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate.clone()], key)));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address: Address = format!("tls://{}", listener.local_addr().unwrap()).parse().unwrap();
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+        let server = async { acceptor.accept(listener.accept().await.unwrap().0).await };
+        let (dialled, accepted) = tokio::join!(dialer.dial(&address), server);
+        assert_eq!(dialled.ok().map(|link| link.peer()), expected);
+        assert!(accepted.iter().all(|stream| stream.get_ref().1.server_name().is_none()), "no SNI is sent");
+    }
+}
+
+/// A container port that is published on loopback looks local, but leads over a bridge with an MTU of 1,500.
+#[tokio::test]
+async fn quic_works_on_a_loopback_path_that_drops_large_packets() {
+    let mut listener = quic_listener().await;
+    let server = ([127, 0, 0, 1], port(&listener.address())).into();
+    let bridge = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address: Address = format!("quic://{}", bridge.local_addr().unwrap()).parse().unwrap();
+    tokio::spawn(async move {
+        let (mut packet, mut client) = (vec![0; 1 << 16], None);
+        while let Ok((len, from)) = bridge.recv_from(&mut packet).await {
+            // The one-byte port probe comes from another socket.
+            if (2..=1472).contains(&len) {
+                let client = *client.get_or_insert(from);
+                bridge.send_to(&packet[..len], if from == client { server } else { client }).await.unwrap();
+            }
+        }
+    });
+    let body = vec![7; 500_000];
+    let dialling = async {
+        let mut halves = Dialer::new(Identity::generate(), LinkConfig::default()).dial(&address).await.unwrap().split();
+        halves.1.send(&mut vec![frame(FrameKind::Publish, &body)]).await.unwrap();
+        halves
+    };
+    let (_halves, link) = tokio::join!(dialling, async { listener.accept().await.unwrap().establish().await });
+    assert!(read_frame(&mut link.unwrap().split().0).await.1 == body);
 }
 
 #[tokio::test]
