@@ -1,5 +1,5 @@
-//! The rules of names. Topics are checked once per run of messages, so they get a path of eight bytes a step; only
-//! what that path cannot vouch for is looked at character by character.
+//! Validation of names. A topic is checked for every run of messages, so a fast path scans eight bytes per step. Only
+//! names that the fast path cannot accept are checked character by character.
 
 use crate::{MAX_NAME_BYTES, MAX_TOKENS, NameError};
 
@@ -73,7 +73,7 @@ fn check_token(text: &str, start: usize, token: usize, kind: Kind) -> Result<(),
 
 /// Eight times the byte 0x01.
 const ONES: u64 = u64::MAX / 0xff;
-/// The high bit of each of eight bytes. In the masks below it says "this byte is one of them".
+/// The high bit of each byte. The masks below use it to mark the bytes that match.
 const HIGH: u64 = ONES << 7;
 
 /// Whether `name` is a valid topic of ASCII characters alone. `false` means that it may be invalid.
@@ -89,12 +89,12 @@ fn is_plain_topic(name: &[u8]) -> bool {
     if !tail.is_empty() {
         scan.step(padded(name, tail));
     }
-    // Nothing came after the last byte that would have shown an empty token there.
+    // The scan cannot see an empty last token.
     let ends_with_dot = name.last() == Some(&b'.');
     scan.suspect == 0 && !ends_with_dot && scan.dots < MAX_TOKENS as u32
 }
 
-/// The last, unfinished word of `name`, filled up with a harmless letter.
+/// The last, partial word of `name`, padded with a valid letter.
 fn padded(name: &[u8], tail: &[u8]) -> u64 {
     const LETTERS: u64 = ONES * b'a' as u64;
     let used = 8 * tail.len() as u32;
@@ -116,7 +116,7 @@ struct Scan {
 }
 
 impl Scan {
-    /// Looks at eight bytes, the first of them lowest.
+    /// Scans eight bytes, given in little-endian order.
     fn step(&mut self, word: u64) {
         let low = word & !HIGH;
         let dots = equal(word, b'.');

@@ -2,13 +2,12 @@ use crate::{MAX_NAME_BYTES, MAX_TOKENS};
 
 /// Why a text is not a valid topic or pattern: which rule it breaks, and where.
 ///
-/// `at` is an offset in bytes from the start of the name. `token` counts from 1, as people do. When several rules are
-/// broken, the error names the first that a reader meets; the limits on the whole name are looked at first (bytes) and
-/// last (tokens).
+/// `at` is a byte offset into the name, and `token` counts from 1. If several rules are broken, the byte limit is
+/// reported first, then the leftmost problem, then the token limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameError {
-    /// There is no name.
+    /// The name is empty.
     #[error("name is empty")]
     Empty,
     /// The name has more than [`MAX_NAME_BYTES`] bytes.
@@ -20,10 +19,10 @@ pub enum NameError {
     /// The name has more than [`MAX_TOKENS`] tokens.
     #[error("name has {tokens} tokens, the limit is {MAX_TOKENS}")]
     TooManyTokens {
-        /// How many it has.
+        /// The number of tokens.
         tokens: usize,
     },
-    /// Nothing stands before, between or after the dots.
+    /// The name has a leading, trailing or doubled dot.
     #[error("token {token} at byte {at} is empty")]
     EmptyToken {
         /// Where the token would be.
@@ -34,7 +33,7 @@ pub enum NameError {
     /// A token holds white space.
     #[error("white space {character:?} at byte {at} in token {token}")]
     WhiteSpace {
-        /// Where it stands.
+        /// Its byte offset.
         at: usize,
         /// In which token.
         token: usize,
@@ -44,7 +43,7 @@ pub enum NameError {
     /// A token holds a control character.
     #[error("control character {character:?} at byte {at} in token {token}")]
     ControlCharacter {
-        /// Where it stands.
+        /// Its byte offset.
         at: usize,
         /// In which token.
         token: usize,
@@ -54,7 +53,7 @@ pub enum NameError {
     /// A topic holds a wildcard, which only a pattern may have.
     #[error("wildcard '{wildcard}' at byte {at} in token {token}: a topic has none")]
     WildcardInTopic {
-        /// Where it stands.
+        /// Its byte offset.
         at: usize,
         /// In which token.
         token: usize,
@@ -64,7 +63,7 @@ pub enum NameError {
     /// A pattern has a wildcard beside other characters in one token.
     #[error("wildcard '{wildcard}' at byte {at} in token {token}: it must be the whole token")]
     WildcardInsideToken {
-        /// Where it stands.
+        /// Its byte offset.
         at: usize,
         /// In which token.
         token: usize,
@@ -74,7 +73,7 @@ pub enum NameError {
     /// A pattern goes on after `>`.
     #[error("wildcard '>' at byte {at} is token {token}: it must be the last")]
     RestNotLast {
-        /// Where it stands.
+        /// Its byte offset.
         at: usize,
         /// Which token it is.
         token: usize,

@@ -1,7 +1,7 @@
 //! Topic names, patterns, and the trie that matches one against the other.
 //!
-//! A **topic** is a name of 1 to 32 tokens, joined by `.`: `sensors.kitchen.temperature`. A **pattern** is what somebody
-//! subscribes to: a topic in which a token may be a wildcard.
+//! A **topic** is a name of 1 to 32 tokens, joined by `.`: `sensors.kitchen.temperature`. A subscription uses a
+//! **pattern**: a topic in which tokens may be wildcards.
 //!
 //! | wildcard | stands for | example | matches | does not match |
 //! |---|---|---|---|---|
@@ -13,16 +13,16 @@
 //!
 //! # Reserved names
 //!
-//! Names that start with `$` belong to the system. A wildcard in first position never matches them, as in MQTT: who
-//! subscribes to `>` gets every message of the applications and none of the machinery. `$node.>` gets the latter.
+//! Names that start with `$` belong to the system. As in MQTT, a leading wildcard never matches them: `>` matches all
+//! application topics and no system topics. Name those explicitly, as in `$node.>`.
 //!
 //! # Parts
 //!
-//! * [`Topic`] and [`Pattern`] are validated names, cheap to clone; [`NameError`] says what is wrong with the others.
+//! * [`Topic`] and [`Pattern`] are validated names, cheap to clone; [`NameError`] explains an invalid one.
 //! * [`validate_topic`] checks a name where no `Topic` is needed, such as in a frame.
 //! * [`PatternTrie`] finds all patterns that match a topic, among a million of them in a few microseconds.
 //!
-//! This crate is pure: no sockets, no clock. Its hash tables seed themselves, which changes no result.
+//! This crate uses no sockets and no clock. Its hash tables are randomly seeded, which affects no result.
 //!
 //! ```
 //! use sinew_topic::{Pattern, PatternTrie};
@@ -57,5 +57,5 @@ pub use trie::PatternTrie;
 /// Longest topic or pattern, in bytes.
 pub const MAX_NAME_BYTES: usize = 512;
 
-/// Most tokens in a topic or pattern.
+/// Maximum tokens in a topic or pattern.
 pub const MAX_TOKENS: usize = 32;

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use crate::{NameError, validate_topic};
 
-/// A validated topic: what one publishes to.
+/// A validated topic name.
 ///
 /// Cloning shares the text. Ordered and hashed as its text is, and looked up by `&str` in maps.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -32,18 +32,14 @@ impl Topic {
     pub fn is_reserved(&self) -> bool {
         is_reserved(&self.0)
     }
-
-    pub(crate) fn into_inner(self) -> Arc<str> {
-        self.0
-    }
 }
 
-/// Whether a name or pattern belongs to the system: it starts with `$`. Whether it is valid is not looked at.
+/// Whether a name or pattern belongs to the system, that is, starts with `$`. Does not validate it.
 pub fn is_reserved(name: &str) -> bool {
     name.starts_with('$')
 }
 
-/// What every validated name can do as a text.
+/// Implements the string traits for a validated name.
 macro_rules! text_traits {
     ($name:ident) => {
         impl AsRef<str> for $name {
@@ -91,7 +87,7 @@ pub(crate) use text_traits;
 
 text_traits!(Topic);
 
-/// The name alone, sharing the text.
+/// Shares the text without copying.
 impl From<Topic> for Arc<str> {
     fn from(topic: Topic) -> Self {
         topic.0

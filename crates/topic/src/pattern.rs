@@ -4,7 +4,7 @@ use crate::check::validate_pattern;
 use crate::name::text_traits;
 use crate::{NameError, Topic};
 
-/// A validated pattern: what one subscribes to.
+/// A validated subscription pattern.
 ///
 /// Cloning shares the text. Two patterns are equal when their texts are, not when they match the same topics.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -46,15 +46,14 @@ impl Pattern {
         self.tokens().next().filter(|token| !matches!(*token, "*" | ">"))
     }
 
-    /// Whether it matches `topic`, which must be valid ([`validate_topic`](crate::validate_topic)): for any other
-    /// text the answer means nothing.
+    /// Whether it matches `topic`. The result is unspecified unless the topic is [valid](crate::validate_topic).
     ///
     /// Takes time linear in the two texts, and no memory.
     pub fn matches(&self, topic: &str) -> bool {
         if crate::is_reserved(topic) && self.0.starts_with(['*', '>']) {
             return false;
         }
-        // Bytes: tokens are too short for what finds a character in a text to pay off.
+        // Split as bytes: `str::split` is slower on tokens this short.
         let mut given = topic.as_bytes().split(|&byte| byte == b'.');
         for wanted in self.0.as_bytes().split(|&byte| byte == b'.') {
             match (wanted, given.next()) {
@@ -71,10 +70,10 @@ impl Pattern {
 
 text_traits!(Pattern);
 
-/// A topic is the pattern of itself.
+/// Every topic is also a literal pattern.
 impl From<Topic> for Pattern {
     fn from(topic: Topic) -> Self {
-        Self(topic.into_inner())
+        Self(topic.into())
     }
 }
 
@@ -134,7 +133,7 @@ mod tests {
             ("a.>", "a.b.c", true),
             ("a.*.>", "a.b", false),
             ("a.*.>", "a.b.c", true),
-            // Reserved names: only for who names them.
+            // A leading wildcard does not match reserved names.
             (">", "$node.load", false),
             ("*.load", "$node.load", false),
             ("$node.load", "$node.load", true),

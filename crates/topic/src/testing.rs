@@ -1,11 +1,11 @@
-//! What the tests of this crate share: names made at random, and a matcher too simple to be wrong.
+//! Test support: random names and a reference matcher.
 
 use proptest::prelude::*;
 
 use crate::{Pattern, Topic};
 
-/// Tokens from so few that topics and patterns meet. One is reserved where it stands first, one is not ASCII, and one
-/// is too long for the short form of the interner.
+/// A small set, so that random topics and patterns often match. One token is reserved, one is not ASCII, and one is too
+/// long for the interner's inline form.
 const TOKENS: [&str; 6] = ["a", "b", "c", "$sys", "ü", "a-token-of-thirty-bytes-length"];
 
 fn token() -> impl Strategy<Value = &'static str> {

@@ -1,7 +1,6 @@
-//! Sets of bits: flags of frames, of which a sender may use those that are known, and features, of which it may have
-//! others.
+//! Bit sets: frame flags, where unknown bits are an error, and features, where they are ignored.
 
-/// What every set of bits can do.
+/// Implements the set operations.
 macro_rules! bit_set {
     ($vis:vis $name:ident) => {
         impl $name {
@@ -10,7 +9,7 @@ macro_rules! bit_set {
                 self.0 & other.0 == other.0
             }
 
-            /// Both together.
+            /// The union of both sets.
             #[must_use]
             $vis const fn with(self, other: Self) -> Self {
                 Self(self.0 | other.0)
@@ -25,7 +24,7 @@ macro_rules! bit_set {
     };
 }
 
-/// A byte of flags: its bits, and that the others are reserved.
+/// Defines a byte of flags. All bits that are not listed are reserved.
 macro_rules! flags {
     ($(#[$about:meta])* $vis:vis struct $name:ident { $($(#[$what:meta])* $flag:ident = $bit:literal,)+ }) => {
         $(#[$about])*
@@ -35,7 +34,7 @@ macro_rules! flags {
         impl $name {
             $($(#[$what])* $vis const $flag: Self = Self(1 << $bit);)+
 
-            /// The flags of a byte that a peer sent, as a part of `field`.
+            /// Decodes a received byte. `field` names it in the error.
             const fn decode(byte: u8, field: &'static str) -> Result<Self, $crate::DecodeError> {
                 const KNOWN: u8 = 0 $(| 1 << $bit)+;
                 if byte & !KNOWN == 0 { Ok(Self(byte)) } else { Err($crate::DecodeError::invalid(field, "are reserved")) }

@@ -1,4 +1,4 @@
-//! Remote calls: five kinds of frames that open a call, carry what is too long for one frame, and close it.
+//! The five frames of remote calls.
 //!
 //! ```text
 //! Request  1 u8 | flags u8 | strategy u8 | priority u8 | call u64 | target u64 | caller [u8; 32] | deadline_ms u32 |
@@ -10,13 +10,14 @@
 //! Cancel   5 u8 | reserved u8 = 0 | reserved u16 = 0 | call u64
 //! ```
 //!
-//! The same frames cross each link of a call: from the caller to its node, from there to the provider's node, and from there to
-//! the provider. Whoever sends the request on a link numbers the call there. A request opens a call, a reply or a cancel closes it;
-//! what comes for a closed call has crossed its end on the link and is ignored.
+//! Each hop of a call uses the same frames: caller to its node, node to node, and node to provider. On each link, the
+//! sender of the request chooses the call's number. A request opens the call, and a reply or cancel closes it. Frames
+//! that arrive for a closed call are ignored.
 //!
-//! What does not fit into one frame goes in data frames, under credit: in front of the reply, or behind a request with
-//! [`Flags::MORE`]. Without [`Flags::ITEMS_IN`] and [`Flags::ITEMS_OUT`] they are parts of one body, to which the body of the
-//! request (of the reply) belongs as first (as last) part. With them, each [`DataFlags::END_ITEM`] ends an item of a stream.
+//! Content that does not fit into one frame travels in data frames, limited by credit. They follow a request with
+//! [`Flags::MORE`], or precede the reply. By default they form one body, together with the body of that request or
+//! reply. With [`Flags::ITEMS_IN`] or [`Flags::ITEMS_OUT`] they form a stream, in which [`DataFlags::END_ITEM`] ends
+//! each item.
 
 use bytes::{BufMut, BytesMut};
 
@@ -26,7 +27,7 @@ use crate::{
     DecodeError, FrameHeader, FrameKind, HEADER_LEN, Headers, MAX_SERVICE, PeerId, ProviderHealth, Refusal, codec,
 };
 
-/// What a wrong flag is a part of, in errors.
+/// The field name for errors about flags.
 const FLAGS: &str = "call flags";
 
 /// Bytes of the fixed part of a request.
@@ -41,25 +42,24 @@ pub const DATA_LEN: usize = 12;
 /// Longest key of a sticky call, in bytes.
 pub const MAX_KEY: usize = 256;
 
-/// Most bytes of a body that a sender puts into one data frame. A receiver refuses only what passes
-/// [`crate::FrameLimits::call`].
+/// Maximum body bytes that a sender puts into one data frame. Receivers enforce only [`crate::FrameLimits::call`].
 pub const MAX_CHUNK: usize = 64 << 10;
 
 /// Bytes of data frames that a caller may send before the first credit.
 pub const INITIAL_WINDOW: u32 = 64 << 10;
 
 flags! {
-    /// Strategy, priority and the like of a call: bits of a request's second byte.
+    /// The flags of a request.
     pub struct Flags {
         /// Data frames of the caller follow.
         MORE = 0,
         /// The caller sends a stream of items; the request's own body is empty. With [`Flags::MORE`].
         ITEMS_IN = 1,
-        /// The caller takes a stream of items.
+        /// The caller expects a stream of items.
         ITEMS_OUT = 2,
-        /// To execute it twice does no harm: it may be tried again although it may have been executed.
+        /// Executing the call twice is harmless, so it may be retried when its outcome is unknown.
         IDEMPOTENT = 3,
-        /// If an answer takes longer than usual, ask a second provider. With [`Flags::IDEMPOTENT`], or for a procedure that is.
+        /// Also send the call to a second provider if the first is slow. Requires an idempotent call or procedure.
         HEDGE = 4,
         /// Not to be answered from a cache.
         FRESH = 5,
@@ -82,16 +82,17 @@ flags! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[repr(u8)]
 pub enum Strategy {
-    /// The better of two taken at random, by latency and load; those of the caller's own node first while they are not overloaded.
+    /// The better of two random providers, by latency and load. Prefers those on the caller's node unless they are
+    /// overloaded.
     #[default]
     Balanced = 0,
     /// The one that answers fastest.
     Fastest = 1,
-    /// One after the other.
+    /// Each provider in turn.
     RoundRobin = 2,
-    /// The same one for the same key, while it is there.
+    /// The same provider for the same key, for as long as it is available.
     Sticky = 3,
-    /// All of them: the answers come as items, each a [`GatheredItem`].
+    /// Every provider. Each answer arrives as a [`GatheredItem`].
     All = 4,
 }
 
@@ -104,10 +105,7 @@ impl TryFrom<u8> for Strategy {
     type Error = DecodeError;
 
     fn try_from(byte: u8) -> Result<Self, DecodeError> {
-        Self::ALL
-            .into_iter()
-            .find(|strategy| *strategy as u8 == byte)
-            .ok_or_else(|| DecodeError::invalid("call strategy", "is unknown"))
+        Self::ALL.get(usize::from(byte)).copied().ok_or(const { DecodeError::invalid("call strategy", "is unknown") })
     }
 }
 
@@ -117,19 +115,19 @@ impl TryFrom<u8> for Strategy {
 pub enum Status {
     /// Executed; the body is the result.
     Ok = 0,
-    /// Executed, and the procedure answers by an error of its own: the code and the body are the application's.
+    /// Executed, and the procedure returned an error. The application defines the code and the body.
     Application = 1,
-    /// Not executed: nobody provides it.
+    /// Not executed: there is no provider.
     NoProvider = 2,
     /// Not executed: the node knows no provider, and is cut off from the other nodes that might.
     NoPeers = 3,
-    /// Not executed: it reached no provider; the body says why. The code is 1 if it had waited for its turn at one.
+    /// Not executed: it reached no provider, and the body says why. The code is 1 if it had been queued for one.
     NotSent = 4,
-    /// It may have been executed: the provider, or the way to it, was lost before the answer.
+    /// Possibly executed: the provider or the link to it was lost before the reply.
     Unknown = 5,
-    /// Not executed: who provides it has more to do than it may take; try again after the time named.
+    /// Not executed: the providers are overloaded. Retry after [`Reply::retry_after_ms`].
     Overloaded = 6,
-    /// The deadline passed. Not executed if the code is 0; it may have been if it is 1.
+    /// The deadline passed. Code 0 means not executed, and code 1 possibly executed.
     TimedOut = 7,
     /// The caller has cancelled it. It may have been executed.
     Cancelled = 8,
@@ -185,23 +183,23 @@ impl TryFrom<u8> for Status {
 /// Opens a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// Number of the call on this link, unused by another open one of its sender.
+    /// The call's number on this link, unique among the sender's open calls.
     pub call: u64,
     /// Properties.
     pub flags: Flags,
-    /// How to choose a provider. Of no meaning behind the caller's node.
+    /// How to choose a provider. Only the caller's node uses it.
     pub strategy: Strategy,
-    /// Under overload lower ones are given up first.
+    /// Under overload, calls with a lower priority are dropped first.
     pub priority: u8,
-    /// From a client: 0. From node to node: the instance, as the receiving node numbers them. To a provider: its lease.
+    /// From a client: 0. Between nodes: the receiving node's id of the instance. To a provider: its lease number.
     pub target: u64,
-    /// Who calls. From a client: itself, or nothing (zeros), which means the same.
+    /// The caller. A client sends its own id, or zeros with the same meaning.
     pub caller: PeerId,
     /// Time that is left, in milliseconds; 0 for the node's default.
     pub deadline_ms: u32,
-    /// Bytes of data frames the sender takes before it gives credit.
+    /// The initial credit for data frames towards the caller, in bytes.
     pub window: u32,
-    /// With [`Strategy::All`]: so many answers are enough, 0 for those of all.
+    /// With [`Strategy::All`]: stop after this many answers, or wait for all if 0.
     pub answers: u16,
     /// The procedure, not yet validated as a name.
     pub name: &'a str,
@@ -220,17 +218,17 @@ pub struct Reply<'a> {
     pub call: u64,
     /// How it ended.
     pub status: Status,
-    /// The application's code, or what the status says of it.
+    /// The application's error code, or a detail defined by the [`Status`].
     pub code: u16,
-    /// Calls that the answering instance has at hand and in its queue, for the balancing on the caller's node.
+    /// The instance's running and queued calls, which the caller's node uses for load balancing.
     pub load: u32,
     /// With [`Status::Overloaded`]: when to try again, in milliseconds.
     pub retry_after_ms: u32,
-    /// How the instance is, by its own word.
+    /// The health that the instance reports.
     pub health: ProviderHealth,
     /// Headers.
     pub headers: Headers<'a>,
-    /// The result, or the last part of it; for a [`Status`] that is none, a text for people or what the status says of it.
+    /// The result, or its last part. After a failure, an error text unless the [`Status`] defines another content.
     pub body: &'a [u8],
 }
 
@@ -245,7 +243,7 @@ pub struct Data<'a> {
     pub body: &'a [u8],
 }
 
-/// Every frame of a call.
+/// Any frame of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallFrame<'a> {
     /// Opens a call.
@@ -254,13 +252,13 @@ pub enum CallFrame<'a> {
     Reply(Reply<'a>),
     /// More of a body, or of a stream.
     Data(Data<'a>),
-    /// So many more bytes of data frames may be sent to whoever sends this.
+    /// Allows the receiver of this frame to send more data.
     Credit {
         /// Number of the call on this link.
         call: u64,
         /// The sender of this frame has opened the call.
         caller: bool,
-        /// Bytes of bodies.
+        /// Additional body bytes allowed.
         bytes: u32,
     },
     /// The caller does not want the answer any more.
@@ -276,7 +274,7 @@ const DATA: u8 = 3;
 const CREDIT: u8 = 4;
 const CANCEL: u8 = 5;
 
-/// Most bytes in front of the body of a call frame, headers aside.
+/// Maximum bytes before the body of a call frame, excluding headers.
 pub(crate) const MAX_HEAD: usize = REQUEST_LEN + MAX_SERVICE + MAX_KEY;
 
 impl<'a> CallFrame<'a> {
@@ -346,7 +344,7 @@ impl<'a> Request<'a> {
         let headers = Headers::decode(cursor.bytes(headers_len.into(), "headers")?)?;
         let body = cursor.rest();
         if flags.contains(Flags::ITEMS_IN) && (!flags.contains(Flags::MORE) || !body.is_empty()) {
-            return Err(DecodeError::invalid(FLAGS, "announce items and don't leave them to data frames"));
+            return Err(DecodeError::invalid(FLAGS, "ITEMS_IN requires MORE and an empty body"));
         }
         Ok(Self {
             call,
@@ -365,8 +363,8 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Writes another parent into the trace context of this request's frame, of which `frame` is a copy of the body: whoever
-    /// gets it next was caused by that span. A request without a context stays as it is.
+    /// Sets the parent span in the trace context of `frame`, which must be a copy of this request's frame body. Does
+    /// nothing if the request has no trace context.
     pub fn set_parent(&self, frame: &mut Vec<u8>, span: [u8; 8]) {
         let headers_at = REQUEST_LEN + self.name.len() + self.key.len();
         let len = crate::trace::set_parent(&self.headers, frame, headers_at, span);
@@ -375,8 +373,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Appends frame header and request header to `out`, for a body of `body` bytes that the caller appends: not
-    /// [`Request::body`], which is left to it so that it can be shared.
+    /// Appends everything except the body, which has `body` bytes. The caller sends the body separately to avoid a
+    /// copy.
     pub fn encode_head(&self, body: usize, out: &mut BytesMut) {
         let headers = self.headers.as_bytes();
         debug_assert!(self.name.len() <= MAX_SERVICE && self.key.len() <= MAX_KEY, "checked before");
@@ -422,7 +420,7 @@ impl<'a> Reply<'a> {
         Ok(Self { call, status, code, load, retry_after_ms, health, headers, body: cursor.rest() })
     }
 
-    /// A reply that closes a call with nothing but a status and a text for people.
+    /// A reply with only a status and an error text.
     pub fn failure(call: u64, status: Status, text: &'a str) -> Self {
         Self {
             call,
@@ -436,13 +434,13 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Why it was refused, of a reply of [`Status::Refused`].
+    /// Decodes the body of a reply with [`Status::Refused`].
     pub fn refusal(&self) -> Result<Refusal, DecodeError> {
         codec::decode(self.body)
     }
 
-    /// Appends frame header and reply header to `out`, for a body of `body` bytes that the caller appends: not
-    /// [`Reply::body`], which is left to it so that it can be shared.
+    /// Appends everything except the body, which has `body` bytes. The caller sends the body separately to avoid a
+    /// copy.
     pub fn encode_head(&self, body: usize, out: &mut BytesMut) {
         let headers = self.headers.as_bytes();
         let head = REPLY_LEN + headers.len();
@@ -477,19 +475,14 @@ impl<'a> Data<'a> {
         let flags = DataFlags::decode(cursor.u8()?, FLAGS)?;
         reserved(cursor.u16()? == 0)?;
         if flags.contains(DataFlags::END) && !flags.contains(DataFlags::CALLER) {
-            return Err(DecodeError::invalid(FLAGS, "end a provider's data, which its reply does"));
+            return Err(DecodeError::invalid(FLAGS, "END requires CALLER"));
         }
         Ok(Self { call: cursor.u64()?, flags, body: cursor.rest() })
     }
 
     /// Appends frame header and data header to `out`, for a body of `body` bytes that the caller appends.
     pub fn encode_head(&self, body: usize, out: &mut BytesMut) {
-        out.reserve(HEADER_LEN + DATA_LEN);
-        FrameHeader { kind: FrameKind::Call, len: DATA_LEN + body }.encode(out);
-        out.put_u8(DATA);
-        out.put_u8(self.flags.0);
-        out.put_u16_le(0);
-        out.put_u64_le(self.call);
+        encode_short_head(DATA, self.flags.0, self.call, body, out);
     }
 
     /// Appends the whole frame to `out`, body included.
@@ -499,23 +492,23 @@ impl<'a> Data<'a> {
     }
 }
 
+/// Appends the start that data, credit and cancel frames share. `rest` is the number of bytes that follow it.
+fn encode_short_head(kind: u8, flags: u8, call: u64, rest: usize, out: &mut BytesMut) {
+    out.reserve(HEADER_LEN + DATA_LEN);
+    FrameHeader { kind: FrameKind::Call, len: DATA_LEN + rest }.encode(out);
+    out.put_slice(&[kind, flags, 0, 0]);
+    out.put_u64_le(call);
+}
+
 /// Appends a whole credit frame to `out`. `caller`: the sender of the frame has opened the call.
 pub fn encode_credit(call: u64, caller: bool, bytes: u32, out: &mut BytesMut) {
-    FrameHeader { kind: FrameKind::Call, len: DATA_LEN + 4 }.encode(out);
-    out.put_u8(CREDIT);
-    out.put_u8(if caller { DataFlags::CALLER.0 } else { 0 });
-    out.put_u16_le(0);
-    out.put_u64_le(call);
+    encode_short_head(CREDIT, if caller { DataFlags::CALLER.0 } else { 0 }, call, 4, out);
     out.put_u32_le(bytes);
 }
 
 /// Appends a whole cancel frame to `out`.
 pub fn encode_cancel(call: u64, out: &mut BytesMut) {
-    FrameHeader { kind: FrameKind::Call, len: DATA_LEN }.encode(out);
-    out.put_u8(CANCEL);
-    out.put_u8(0);
-    out.put_u16_le(0);
-    out.put_u64_le(call);
+    encode_short_head(CANCEL, 0, call, 0, out);
 }
 
 /// The answer of one provider to a call of [`Strategy::All`]: an item of the stream that its caller gets.

@@ -4,23 +4,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::bits::bit_set;
 use crate::label::{check_prefix, check_service};
-use crate::service::{Announce, LookupOutcome, ServiceInstance, ServiceSummaryRow};
+use crate::service::{Announce, LookupOutcome, ServiceInstance, ServiceSummaryRow, fitting};
 use crate::{
     DecodeError, Limit, PROTOCOL_VERSION, PeerId, ProviderHealth, Refusal, Serve, check_group, check_name, check_realm,
     codec,
 };
 
-/// Everything on a link that is not a run of messages.
+/// A control frame: any frame between client and node that carries neither messages nor calls.
 ///
-/// Variants are encoded by their position: new ones go to the end, and golden tests hold the bytes.
+/// Variants are encoded by their index, so add new ones at the end. Golden tests pin the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Control {
-    /// First frame of whoever dialled.
+    /// The dialer's first frame.
     Hello(Hello),
     /// Answer to [`Hello`]: the link is open.
     Welcome(Welcome),
-    /// Last frame of either side: why it closes.
+    /// The last frame of either side, with the reason for closing.
     Goodbye(Goodbye),
     /// Asks for a [`Control::Pong`], which comes after everything sent before it on this link was processed. Serves
     /// as keep-alive and as flush.
@@ -35,7 +35,7 @@ pub enum Control {
     },
     /// Client to node: start a subscription.
     Subscribe(Subscribe),
-    /// Node to client: the subscription is in place; whatever is published from now on is seen by it.
+    /// Node to client: the subscription is active and receives all later messages.
     Subscribed {
         /// The client's number for it.
         subscription: u32,
@@ -49,15 +49,15 @@ pub enum Control {
     Unsubscribed {
         /// The client's number for it.
         subscription: u32,
-        /// Why, when the client did not ask for it; also the answer to a refused [`Control::Subscribe`].
+        /// The reason, if the node ended the subscription or refused the [`Control::Subscribe`].
         refusal: Option<Refusal>,
     },
-    /// Node to client: so many entry bytes were processed and may be published again.
+    /// Node to client: returns publish credit for the entries that the node has processed.
     PublishCredit {
         /// Entry bytes.
         bytes: u64,
     },
-    /// Client to node: the application took so many entry bytes of a subscription.
+    /// Client to node: returns delivery credit for the entries that the application has consumed.
     DeliverCredit {
         /// The client's number for it.
         subscription: u32,
@@ -69,16 +69,16 @@ pub enum Control {
         /// From [`crate::deliver::DeliverHeader::ack`].
         token: u64,
     },
-    /// Node to client: what became of a run that asked for a result.
+    /// Node to client: the outcome of a run that requested a result.
     PublishResult(PublishResult),
-    /// Node to client, in order with the runs of the subscription: so many messages were dropped here.
+    /// Node to client: messages were dropped at this point in the subscription's stream.
     Lagged {
         /// The client's number for it.
         subscription: u32,
-        /// How many.
+        /// The number of dropped messages.
         missed: u64,
     },
-    /// Client to node: tell me when the other nodes know of every subscription I have made.
+    /// Client to node: asks for [`Control::Settled`] once all other nodes know the client's subscriptions.
     Settle {
         /// Returned unchanged.
         nonce: u64,
@@ -87,14 +87,14 @@ pub enum Control {
     Settled {
         /// As received.
         nonce: u64,
-        /// Other nodes that are up and know.
+        /// Other live nodes that have confirmed.
         nodes: u32,
         /// Other nodes that seem to be up and did not confirm in time.
         missing: u32,
     },
-    /// Client to node: I provide a service.
+    /// Client to node: announces a service.
     Announce(Announce),
-    /// Node to client: the lease holds, or holds again, for so long.
+    /// Node to client: the lease was granted or renewed.
     Announced {
         /// The client's number for it.
         lease: u32,
@@ -105,26 +105,26 @@ pub enum Control {
     LeaseEnded {
         /// The client's number for it.
         lease: u32,
-        /// Why, when the client did not ask for it; also the answer to a refused [`Control::Announce`].
+        /// The reason, if the node ended the lease or refused the [`Control::Announce`].
         refusal: Option<Refusal>,
     },
-    /// Client to node: I still provide it. Answered by [`Control::Announced`] or [`Control::LeaseEnded`].
+    /// Client to node: renews a lease. Answered by [`Control::Announced`] or [`Control::LeaseEnded`].
     Renew {
         /// The client's number for it.
         lease: u32,
     },
-    /// Client to node: I no longer provide it. Answered by [`Control::LeaseEnded`].
+    /// Client to node: ends a lease. Answered by [`Control::LeaseEnded`].
     Withdraw {
         /// The client's number for it.
         lease: u32,
     },
-    /// Client to node: who provides this service?
+    /// Client to node: looks up the providers of a service.
     Lookup {
-        /// The client's number for the request, unused by another that is open.
+        /// The request's number, unique among the client's open requests.
         request: u32,
         /// The service.
         name: String,
-        /// How long to look, in milliseconds; 0 for the node's default.
+        /// Timeout in milliseconds; 0 for the node's default.
         deadline_ms: u64,
     },
     /// Answer to [`Control::Lookup`].
@@ -134,11 +134,11 @@ pub enum Control {
         /// What was found.
         outcome: LookupOutcome,
     },
-    /// Client to node: which services are there?
+    /// Client to node: lists the services, one page at a time.
     ListServices {
-        /// The client's number for the request, unused by another that is open.
+        /// The request's number, unique among the client's open requests.
         request: u32,
-        /// Go on after this name, the last one of the page before.
+        /// The last name of the previous page.
         after: Option<String>,
     },
     /// Answer to [`Control::ListServices`]: made by [`Control::service_page`].
@@ -147,18 +147,18 @@ pub enum Control {
         request: u32,
         /// Sorted by name.
         services: Vec<ServiceSummaryRow>,
-        /// Whether there are more behind the last one.
+        /// Whether another page follows.
         more: bool,
     },
-    /// Client to node: tell me of all services whose name begins like this, now and when their number of instances
-    /// changes, until [`Control::Unwatch`].
+    /// Client to node: reports all services with this prefix, and then each change in their number of instances, until
+    /// [`Control::Unwatch`].
     WatchServices {
-        /// The client's number for the request, unused by another that is open.
+        /// The request's number, unique among the client's open requests.
         request: u32,
         /// Compared byte by byte; empty for all.
         prefix: String,
     },
-    /// Node to client: a service that is watched has now so many instances. Changes that come quickly may be told as one.
+    /// Node to client: the number of instances of a watched service. Rapid changes may be merged.
     ServiceChanged {
         /// The client's number for the request.
         request: u32,
@@ -171,7 +171,7 @@ pub enum Control {
     WatchEnded {
         /// The client's number for the request.
         request: u32,
-        /// Why, when the client did not ask for it; also the answer to a refused [`Control::WatchServices`].
+        /// The reason, if the node ended the watch or refused the [`Control::WatchServices`].
         refusal: Option<Refusal>,
     },
     /// Client to node: end a watch. Answered by [`Control::WatchEnded`].
@@ -179,48 +179,56 @@ pub enum Control {
         /// The client's number for the request.
         request: u32,
     },
-    /// Client to node: I serve a procedure. Answered by [`Control::Announced`] or [`Control::LeaseEnded`].
+    /// Client to node: announces a procedure. Answered by [`Control::Announced`] or [`Control::LeaseEnded`].
     Serve(Serve),
-    /// Client to node: how I am, of one lease of a procedure. Without an answer.
+    /// Client to node: reports the provider's health for one lease. Not answered.
     ServeHealth {
         /// The client's number for it.
         lease: u32,
-        /// By the client's own word.
+        /// The reported health.
         health: ProviderHealth,
     },
-    /// Node to client, if it has [`Features::LIMITS`]: one more than this is refused.
+    /// Node to a client with [`Features::LIMITS`]: the value of a limit.
     Limit {
         /// Which limit.
         limit: Limit,
         /// Its value.
         allowed: u64,
     },
-    /// Client to node, if that has [`Features::RESUMES`]: as [`Control::Subscribe`], for a subscription that the client had here before,
-    /// on its last link. What it missed since then is told by [`Control::Lagged`], if the node has counted it.
+    /// Client to a node with [`Features::RESUMES`]: like [`Control::Subscribe`], for a subscription from the client's
+    /// previous connection. The node sends [`Control::Lagged`] for the messages missed since then, if it has counted
+    /// them.
     Resume {
-        /// The subscription, with the number that it had.
+        /// The subscription, with its previous number.
         subscribe: Subscribe,
-        /// Messages that the client has got of it from this node, received or told as missed, over all links.
+        /// The messages received or reported as missed from this node for the subscription, over all connections.
         position: u64,
     },
 }
 
 impl Control {
-    /// Asks a node whether it is there: ends a watch that was never begun, which every node answers at once with
-    /// [`Control::WatchEnded`]. A [`Control::Ping`] is answered after the publishes before it, which may be blocked.
+    /// A liveness probe. It ends a nonexistent watch, which every node answers at once with [`Control::WatchEnded`].
+    /// [`Control::Ping`] is unsuitable, because its answer waits for earlier publishes, which may be blocked.
     pub const PROBE: Self = Self::Unwatch { request: 0 };
+
+    /// A page of the listing. Rows beyond what one frame holds are left out, and `more` is set.
+    pub fn service_page(request: u32, mut services: Vec<ServiceSummaryRow>, more: bool) -> Self {
+        let fit = fitting(&services);
+        let more = more || fit < services.len();
+        services.truncate(fit);
+        Self::ServicePage { request, services, more }
+    }
 
     /// Decodes the body of a control frame. The body's size was limited by [`crate::FrameHeader::decode`].
     ///
-    /// Checks [`Control::validate`] too, so that nobody forgets it.
+    /// Also runs [`Control::validate`].
     pub fn decode(body: &[u8]) -> Result<Self, DecodeError> {
         let control: Self = codec::decode_control(body)?;
         control.validate()?;
         Ok(control)
     }
 
-    /// Whether the receiver will take its texts: their lengths, and that none has control characters, which would reach
-    /// the terminal of whoever reads them.
+    /// Checks the lengths of all strings, and rejects control characters, which could reach an operator's terminal.
     pub fn validate(&self) -> Result<(), DecodeError> {
         match self {
             Self::Hello(hello) => hello.validate(),
@@ -239,7 +247,7 @@ impl Control {
     }
 }
 
-/// Who opens a link.
+/// The kind of peer that opens a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// An application.
@@ -248,7 +256,7 @@ pub enum Role {
     Node,
 }
 
-/// What one side can do beyond the base protocol. Unknown bits are ignored, so that old and new can talk.
+/// Optional protocol features. Unknown bits are ignored, so that old and new versions interoperate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Features(pub u64);
 
@@ -256,14 +264,15 @@ impl Features {
     /// Can read runs packed by lz4.
     pub const LZ4: Self = Self(1);
 
-    /// Of a client: takes [`Control::Limit`].
+    /// The client understands [`Control::Limit`].
     pub const LIMITS: Self = Self(2);
 
-    /// Of a client: its delivery credit says what its applications have taken, to the message. All of it is back before
-    /// [`Control::Unsubscribe`], so that what a member of a queue group was sent and did not take can go to another.
+    /// The client's delivery credit reflects exactly the messages that the application has consumed, and is all
+    /// returned before [`Control::Unsubscribe`]. The node can then give a queue group member's unconsumed messages to
+    /// another member.
     pub const TAKEN: Self = Self(4);
 
-    /// Takes [`Control::Resume`], as a node, and sends it, as a client.
+    /// Supports [`Control::Resume`].
     pub const RESUMES: Self = Self(8);
 
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
@@ -272,11 +281,11 @@ impl Features {
     /// A node that knows [`crate::MeshControl::MissedBy`].
     pub const MISSED_BY: Self = Self(1 << 17);
 
-    /// All that this version can do.
+    /// All features of this version.
     pub const OURS: Self =
         Self(Self::LZ4.0 | Self::LIMITS.0 | Self::TAKEN.0 | Self::RESUMES.0 | Self::PASSED_ON.0 | Self::MISSED_BY.0);
 
-    /// What both have.
+    /// The features that both sides support.
     pub const fn common(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
@@ -284,7 +293,7 @@ impl Features {
 
 bit_set!(pub Features);
 
-/// First frame of whoever dialled.
+/// The dialer's first frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Newest protocol version the sender speaks.
@@ -293,26 +302,26 @@ pub struct Hello {
     pub role: Role,
     /// The realm it wants to be in: [`check_realm`].
     pub realm: String,
-    /// Chosen at random by one client object, kept over its reconnects: with the peer id it names one publisher, whose
-    /// sequence numbers rise.
+    /// A random number that a client keeps across reconnects. Together with the peer id it identifies a publisher and
+    /// its sequence numbers.
     pub instance: u64,
-    /// A name for people, shown in listings; may be empty: [`check_name`].
+    /// A display name, which may be empty: [`check_name`].
     pub name: String,
-    /// What the sender can do.
+    /// The sender's features.
     pub features: Features,
 }
 
 impl Hello {
-    /// Whether the receiver will take its texts: [`check_realm`] and [`check_name`]. For the sender, before it dials.
+    /// Runs [`check_realm`] and [`check_name`], as the receiver will.
     pub fn validate(&self) -> Result<(), DecodeError> {
         check_realm(&self.realm)?;
         check_name(&self.name)
     }
 
-    /// Whether its sender may come in to a node of this realm: the one rule for every door of a node.
+    /// Checks whether a node of `realm` admits the sender. The same rule applies to clients and nodes.
     ///
     /// # Errors
-    /// [`Refusal::Version`] or [`Refusal::Realm`]: what the sender is to be told.
+    /// [`Refusal::Version`] or [`Refusal::Realm`], to send in the goodbye.
     pub fn admitted_to(&self, realm: &str) -> Result<(), Refusal> {
         if self.version < PROTOCOL_VERSION {
             return Err(Refusal::Version { node: PROTOCOL_VERSION });
@@ -333,7 +342,7 @@ pub struct Welcome {
     pub session: u64,
     /// The node.
     pub node: PeerId,
-    /// What both can do.
+    /// The features that both sides support.
     pub features: Features,
     /// Entry bytes that may be published before credit returns.
     pub publish_window: u64,
@@ -345,7 +354,7 @@ pub struct Welcome {
     pub max_header_bytes: u64,
     /// Send something at least this often, in milliseconds.
     pub keep_alive_ms: u64,
-    /// The node closes a link on which it received nothing for so long, in milliseconds.
+    /// The node closes the link after this long without receiving anything, in milliseconds.
     pub idle_timeout_ms: u64,
     /// Where its admin server listens, if it has one.
     pub admin: Option<SocketAddr>,
@@ -354,28 +363,28 @@ pub struct Welcome {
 /// Last frame of either side.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Goodbye {
-    /// Why.
+    /// The reason for closing.
     pub reason: Refusal,
 }
 
 /// What a subscription's queue does when it is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Policy {
-    /// Forget the oldest queued messages.
+    /// Drop the oldest queued messages.
     #[default]
     DropOldest,
-    /// Refuse the newest messages.
+    /// Drop the newest messages.
     DropNewest,
     /// Keep only the newest message per topic, or per topic and `key` header.
     Latest,
-    /// Push back on the publishers, for at most 5 s at a stretch; then as [`Policy::DropOldest`].
+    /// Block the publishers for at most 5 s at a time, then behave like [`Policy::DropOldest`].
     Block,
 }
 
 /// Starts a subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscribe {
-    /// The client's number for it, unused by another of its subscriptions.
+    /// The subscription's number, unique within the client.
     pub subscription: u32,
     /// Topic pattern.
     pub pattern: String,
@@ -383,7 +392,7 @@ pub struct Subscribe {
     pub group: Option<String>,
     /// What to do when the queue is full.
     pub policy: Policy,
-    /// Most messages queued on the node, at most its limit; 0 for that limit.
+    /// Queue length on the node, in messages. It must not exceed the node's limit; 0 selects that limit.
     pub buffer: u32,
     /// Whether to begin with the retained messages that match.
     pub last: bool,
@@ -392,14 +401,14 @@ pub struct Subscribe {
 }
 
 impl Subscribe {
-    /// Whether the receiver will take its texts: [`check_group`]. The pattern is not looked at: what is wrong with it
-    /// is answered by a [`Refusal`] and doesn't close the link.
+    /// Runs [`check_group`]. The pattern is not checked here: the node answers an invalid one with a [`Refusal`] and
+    /// keeps the link open.
     pub fn validate(&self) -> Result<(), DecodeError> {
         self.group.as_deref().map_or(Ok(()), check_group)
     }
 }
 
-/// What became of a run. Counts are of deliveries: messages times subscribers.
+/// The outcome of a run. The counts are deliveries: messages times subscribers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishResult {
     /// First sequence number of the run.
@@ -412,7 +421,7 @@ pub struct PublishResult {
     pub delivered: u64,
     /// Deliveries known not to have happened.
     pub dropped: u64,
-    /// Deliveries of which nothing is known: the deadline passed, or the subscriber's link broke after they were sent.
+    /// Deliveries with an unknown outcome: the deadline passed, or the subscriber's link broke after they were sent.
     pub unknown: u64,
     /// Messages of the run that were suppressed, because their id was seen before.
     pub duplicates: u32,

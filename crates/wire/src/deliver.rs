@@ -14,7 +14,7 @@ use crate::{DecodeError, FrameHeader, FrameKind, HEADER_LEN, PeerId};
 /// Bytes of the fixed part of the body.
 pub const FIXED_LEN: usize = 72;
 
-/// Where two of its fields are.
+/// Offsets of the fields that change when runs are merged.
 const MESSAGES_AT: usize = 4;
 const ENTRIES_LEN_AT: usize = 20;
 
@@ -47,7 +47,7 @@ pub struct DeliverHeader<'a> {
     pub ack: u64,
     /// The publisher's instance: [`crate::Hello::instance`].
     pub instance: u64,
-    /// Who published.
+    /// The publisher.
     pub publisher: PeerId,
 }
 
@@ -79,8 +79,8 @@ impl<'a> DeliverHeader<'a> {
         Ok((header, entries))
     }
 
-    /// Makes a whole deliver frame count this run too, if the run continues it and neither has flags or wants a confirmation.
-    /// Returns whether it did: then the entries have to be appended to the frame.
+    /// Merges this run into the header of an encoded frame, if it continues that frame and neither has flags or an ack.
+    /// If it returns true, the caller must append the run's entries to the frame.
     pub fn extend(&self, frame: &mut [u8]) -> bool {
         let Some(Ok((last, _))) = frame.get(HEADER_LEN..).map(DeliverHeader::decode) else { return false };
         let first_seq = last.first_seq + u64::from(last.messages);

@@ -13,7 +13,7 @@ use crate::{DecodeError, Headers, Limit, MAX_RUN_MESSAGES};
 /// Bytes in front of the variable part of an entry.
 pub const FIXED_LEN: usize = 8;
 
-/// What one message may be at most.
+/// Size limits of one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryLimits {
     /// Payload bytes.
@@ -28,7 +28,7 @@ impl Default for EntryLimits {
     }
 }
 
-/// One message, lent from a block of entries.
+/// One message, borrowed from a block of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
     /// Id for de-duplication; empty for none.
@@ -45,8 +45,7 @@ impl Entry<'_> {
         FIXED_LEN + self.id.len() + self.headers.len() + self.payload.len()
     }
 
-    /// Appends the record to `out`. The caller has checked the sizes; longer ids and headers than the format can
-    /// hold are a bug.
+    /// Appends the record to `out`. The caller must have checked the lengths of the id and the headers.
     #[inline]
     pub fn encode(&self, out: &mut BytesMut) {
         debug_assert!(self.id.len() <= crate::MAX_ID && self.headers.len() <= crate::MAX_HEADERS);
@@ -56,7 +55,7 @@ impl Entry<'_> {
         fixed[6] = self.id.len() as u8;
         out.reserve(self.encoded_len());
         out.put_slice(&fixed);
-        // Most messages have neither: no call to copy nothing.
+        // Most messages have neither, so skip the empty copies.
         if !self.id.is_empty() {
             out.put_slice(self.id);
         }
@@ -141,8 +140,8 @@ pub fn validate(block: &[u8], limits: &EntryLimits) -> Result<Summary, DecodeErr
     Ok(summary)
 }
 
-/// Iterator over a block of entries: the offset of each record and the record. Ends at the first malformed one, of
-/// which a validated block has none.
+/// Iterates over a block of entries, yielding each record with its offset. Stops at a malformed record, which cannot
+/// occur in a validated block.
 #[derive(Debug, Clone)]
 pub struct Entries<'a> {
     block: &'a [u8],

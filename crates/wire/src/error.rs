@@ -9,14 +9,14 @@ pub enum DecodeError {
     /// The frame kind is not one of ours.
     #[error("unknown frame kind {0:#04x}")]
     UnknownKind(u8),
-    /// A length stands above its limit. Found before anything was allocated for it.
+    /// A length exceeds its limit. This is checked before any allocation.
     #[error("{limit} is {}, the limit is {}", .limit.with_unit(*.actual), .limit.with_unit(*.allowed))]
     TooLarge {
         /// Which limit.
         limit: Limit,
-        /// What was announced.
+        /// The announced size.
         actual: u64,
-        /// What is allowed.
+        /// The limit's value.
         allowed: u64,
     },
     /// A text is longer than its field may be.
@@ -61,6 +61,11 @@ pub enum DecodeError {
 impl DecodeError {
     pub(crate) const fn invalid(field: &'static str, problem: &'static str) -> Self {
         Self::Invalid { field, problem }
+    }
+
+    /// Fails with [`Self::TooMany`] if `actual` exceeds `allowed`.
+    pub(crate) const fn check_count(field: &'static str, actual: usize, allowed: usize) -> Result<(), Self> {
+        if actual > allowed { Err(Self::TooMany { field, actual, allowed }) } else { Ok(()) }
     }
 
     pub(crate) const fn too_large(limit: Limit, actual: usize, allowed: usize) -> Self {

@@ -6,8 +6,9 @@
 //! entries, or entries packed by lz4
 //! ```
 //!
-//! The receiving node hands it to its own subscriptions: to those outside of queue groups if [`Flags::DIRECT`] is set, and to one
-//! member of each group named. It may pass on what is for groups, once ([`Flags::PASSED_ON`]), and nothing else.
+//! The receiving node delivers the run to one member of each listed group and, with [`Flags::DIRECT`], to all
+//! subscriptions outside queue groups. Only a group's messages may be forwarded again, and only once
+//! ([`Flags::PASSED_ON`]).
 
 use bytes::{BufMut, BytesMut};
 
@@ -18,10 +19,10 @@ use crate::{DecodeError, FrameHeader, FrameKind, HEADER_LEN, MAX_GROUP, PeerId, 
 /// Bytes of the fixed part of the body.
 pub const FIXED_LEN: usize = 77;
 
-/// Most queue groups that one frame names. A run for more of them goes in several frames.
+/// Maximum queue groups per frame. A run for more groups is sent in several frames.
 pub const MAX_GROUPS: usize = 32;
 
-/// Most bytes that the names of the groups take.
+/// Maximum encoded size of the group names.
 pub(crate) const MAX_GROUPS_LEN: usize = MAX_GROUPS * (1 + MAX_GROUP);
 
 flags! {
@@ -31,17 +32,17 @@ flags! {
         DIRECT = 0,
         /// Every subscriber confirms, and the sender gets a [`crate::MeshControl::ForwardResult`] when all have.
         ACKED = 1,
-        /// The sender wants a [`crate::MeshControl::ForwardResult`] once it is known for how many it was queued.
+        /// The sender wants a [`crate::MeshControl::ForwardResult`] as soon as the run is queued.
         REPORT = 2,
         /// The entries are packed by lz4: [`crate::pack`].
         PACKED = 3,
-        /// The sender had it from the publisher's node, for queue groups whose members there can't take it: it goes no further.
-        /// Only for nodes with [`crate::Features::PASSED_ON`].
+        /// The sender received the run for queue groups whose local members cannot take it. It must not be forwarded
+        /// again. Sent only to nodes with [`crate::Features::PASSED_ON`].
         PASSED_ON = 4,
     }
 }
 
-/// Names of queue groups, encoded: [`GroupList`] owns them, a frame lends them.
+/// Encoded queue group names, borrowed from a frame or a [`GroupList`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Groups<'a> {
     count: u8,
@@ -49,10 +50,10 @@ pub struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
-    /// None.
+    /// The empty list.
     pub const NONE: Self = Self { count: 0, names: &[] };
 
-    /// How many.
+    /// The number of groups.
     pub const fn len(&self) -> usize {
         self.count as usize
     }
@@ -69,16 +70,14 @@ impl<'a> Groups<'a> {
             let (&len, after) = rest.split_first()?;
             let (name, after) = after.split_at_checked(usize::from(len))?;
             rest = after;
-            // Checked where it was decoded or made.
+            // Validated when the list was decoded or built.
             std::str::from_utf8(name).ok()
         })
     }
 
     /// Reads and checks `count` names at the front of `rest`; returns what comes after them.
     fn decode(count: u8, rest: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
-        if usize::from(count) > MAX_GROUPS {
-            return Err(DecodeError::TooMany { field: "queue groups", actual: count.into(), allowed: MAX_GROUPS });
-        }
+        DecodeError::check_count("queue groups", count.into(), MAX_GROUPS)?;
         let mut cursor = Cursor::new(rest, "queue group");
         for _ in 0..count {
             let len = cursor.u8()?;
@@ -104,17 +103,15 @@ impl GroupList {
         let mut encoded = Vec::new();
         for name in names {
             check_group(name)?;
-            if count == MAX_GROUPS {
-                return Err(DecodeError::TooMany { field: "queue groups", actual: count + 1, allowed: MAX_GROUPS });
-            }
             count += 1;
+            DecodeError::check_count("queue groups", count, MAX_GROUPS)?;
             encoded.push(name.len() as u8);
             encoded.extend_from_slice(name.as_bytes());
         }
         Ok(Self { count: count as u8, names: encoded.into() })
     }
 
-    /// For a header.
+    /// Borrows the list for a [`ForwardHeader`].
     pub const fn as_groups(&self) -> Groups<'_> {
         Groups { count: self.count, names: &self.names }
     }
@@ -141,17 +138,16 @@ pub struct ForwardHeader<'a> {
     pub deadline_ms: u32,
     /// The publisher's instance: [`crate::Hello::instance`].
     pub instance: u64,
-    /// Who published.
+    /// The publisher.
     pub publisher: PeerId,
-    /// The queue groups that are to get it.
+    /// The queue groups to deliver to.
     pub groups: Groups<'a>,
 }
 
 impl<'a> ForwardHeader<'a> {
     /// Splits a body into header and entries (packed, if the flag says so).
     ///
-    /// The entries still have to pass [`crate::entry::validate`]; that their count is [`ForwardHeader::messages`] is for
-    /// the caller to compare.
+    /// The caller must still run [`crate::entry::validate`] and compare its count with [`ForwardHeader::messages`].
     pub fn decode(body: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
         let mut cursor = Cursor::new(body, "forward header");
         let flags = Flags::decode(cursor.u8()?, "forward flags")?;

@@ -1,14 +1,12 @@
 use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 
-use crate::{
-    Control, DecodeError, Limit, MAX_CONTROL, MAX_HEADERS, MAX_PAYLOAD, MAX_RUN_BYTES, call, codec, entry, forward,
-};
+use crate::{Control, DecodeError, MAX_CONTROL, codec};
 
 /// Bytes in front of every body: length of the body (`u32`) and kind (`u8`).
 pub const HEADER_LEN: usize = 5;
 
-/// What a frame's body is.
+/// The type of a frame's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum FrameKind {
@@ -42,51 +40,6 @@ impl TryFrom<u8> for FrameKind {
     }
 }
 
-/// Largest body per kind of frame. Checked on the header, before a byte of the body is stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FrameLimits {
-    /// Largest body of a control or mesh frame, in bytes; above [`MAX_CONTROL`] it is of no use.
-    pub control: usize,
-    /// Largest body of a publish or deliver frame, in bytes. A forward frame may be larger by its longer header, so
-    /// that whatever was published can be forwarded.
-    pub run: usize,
-    /// Largest body of a call frame, in bytes.
-    pub call: usize,
-}
-
-impl FrameLimits {
-    /// Room for the fixed header of a run and the longest topic.
-    const RUN_HEADER_ROOM: usize = 1024;
-
-    /// Limits for messages of at most `max_payload` bytes.
-    pub const fn for_payload(max_payload: usize) -> Self {
-        let one = (entry::FIXED_LEN + crate::MAX_ID + MAX_HEADERS).saturating_add(max_payload);
-        let largest = if one > MAX_RUN_BYTES { one } else { MAX_RUN_BYTES };
-        let part = if max_payload > call::MAX_CHUNK { max_payload } else { call::MAX_CHUNK };
-        Self {
-            control: MAX_CONTROL,
-            run: largest.saturating_add(Self::RUN_HEADER_ROOM),
-            call: (call::MAX_HEAD + MAX_HEADERS).saturating_add(part),
-        }
-    }
-
-    /// The limit that holds for one kind.
-    pub const fn of(&self, kind: FrameKind) -> usize {
-        match kind {
-            FrameKind::Control | FrameKind::Mesh => self.control,
-            FrameKind::Publish | FrameKind::Deliver => self.run,
-            FrameKind::Call => self.call,
-            FrameKind::Forward => self.run.saturating_add(forward::FIXED_LEN + forward::MAX_GROUPS_LEN),
-        }
-    }
-}
-
-impl Default for FrameLimits {
-    fn default() -> Self {
-        Self::for_payload(MAX_PAYLOAD)
-    }
-}
-
 /// The decoded five bytes in front of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHeader {
@@ -97,18 +50,6 @@ pub struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Decodes the header and checks the announced length against the limit of its kind.
-    pub fn decode(bytes: [u8; HEADER_LEN], limits: &FrameLimits) -> Result<Self, DecodeError> {
-        let [a, b, c, d, kind] = bytes;
-        let kind = FrameKind::try_from(kind)?;
-        let len = u32::from_le_bytes([a, b, c, d]) as usize;
-        let allowed = limits.of(kind);
-        if len > allowed {
-            return Err(DecodeError::too_large(Limit::FrameBytes, len, allowed));
-        }
-        Ok(Self { kind, len })
-    }
-
     /// Appends the header to `out`.
     pub fn encode(self, out: &mut BytesMut) {
         debug_assert!(u32::try_from(self.len).is_ok(), "bodies are bounded far below 4 GiB");
@@ -117,7 +58,7 @@ impl FrameHeader {
     }
 }
 
-/// One frame, lent from a reader's buffer.
+/// One frame, borrowed from a reader's buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame<'a> {
     /// Kind of the body.
@@ -128,8 +69,7 @@ pub struct Frame<'a> {
 
 /// Appends a whole control frame to `out`.
 ///
-/// The sender has checked [`Control::validate`] and that a pattern is one: a longer frame than [`MAX_CONTROL`] is a bug,
-/// and the receiver refuses it.
+/// The caller must have run [`Control::validate`] and validated any pattern, so that the frame fits [`MAX_CONTROL`].
 pub fn encode_control(control: &Control, out: &mut BytesMut) {
     encode_body(FrameKind::Control, control, out);
 }

@@ -23,7 +23,7 @@ impl<'a> Headers<'a> {
             if key.is_empty() {
                 return Err(DecodeError::invalid("header key", "is empty"));
             }
-            // Nearly all keys are ASCII, which is found out in half the time.
+            // Nearly all keys are ASCII, and that check takes half the time.
             if !key.is_ascii() && std::str::from_utf8(key).is_err() {
                 return Err(DecodeError::invalid("header key", "is not UTF-8"));
             }
@@ -47,7 +47,7 @@ impl<'a> Headers<'a> {
         self.0.get(self.position(key)?)
     }
 
-    /// Where the first value with this key stands in the encoded form.
+    /// The byte range of the first value with this key.
     pub(crate) fn position(&self, key: &str) -> Option<Range<usize>> {
         let mut rest = self.0;
         while let Some((found, value, after)) = split_first(rest) {
@@ -85,7 +85,7 @@ impl<'a> Iterator for HeaderIter<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let (key, value, rest) = split_first(self.0)?;
         self.0 = rest;
-        // Checked by `Headers::decode`; an empty key would only end the iteration early.
+        // `Headers::decode` has checked the key.
         Some((std::str::from_utf8(key).ok()?, value))
     }
 }
@@ -98,8 +98,8 @@ fn split_first(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((key, value, rest))
 }
 
-/// Appends one header to an encoded block. Refuses an empty or too long key, a too long value, and a block that would
-/// pass [`MAX_HEADERS`].
+/// Appends one header to an encoded block. Fails if the key is empty or longer than 255 bytes, or if the block would
+/// exceed [`MAX_HEADERS`].
 pub fn encode_header(key: &str, value: &[u8], out: &mut BytesMut) -> Result<(), DecodeError> {
     let key_len =
         u8::try_from(key.len()).map_err(|_| DecodeError::invalid("header key", "is longer than 255 bytes"))?;

@@ -2,13 +2,13 @@ use crate::{DecodeError, MAX_GROUP, MAX_METADATA_BYTES, MAX_NAME, MAX_REALM, MAX
 
 /// Checks the name of a realm: 1 to [`MAX_REALM`] bytes, no control characters.
 ///
-/// For configuration and command lines; decoding a [`crate::Hello`] does it by itself.
+/// Use it for configuration and command lines. Decoding a [`crate::Hello`] already includes it.
 pub fn check_realm(realm: &str) -> Result<(), DecodeError> {
     check("realm", realm, 1, MAX_REALM)
 }
 
-/// Checks a client's or node's name for people: at most [`MAX_NAME`] bytes, no control characters, which would reach
-/// the terminal of whoever lists the clients.
+/// Checks the display name of a client or node: at most [`MAX_NAME`] bytes, and no control characters, which could
+/// reach an operator's terminal.
 pub fn check_name(name: &str) -> Result<(), DecodeError> {
     check("name", name, 0, MAX_NAME)
 }
@@ -23,7 +23,7 @@ pub fn check_region(region: &str) -> Result<(), DecodeError> {
     check("region", region, 0, MAX_NAME)
 }
 
-/// Bounds the name of a service; that it is a topic name is checked where names are understood.
+/// Checks only length and control characters. `sinew-topic` checks the syntax.
 pub(crate) fn check_service(name: &str) -> Result<(), DecodeError> {
     check("service name", name, 1, MAX_SERVICE)
 }
@@ -32,7 +32,7 @@ pub(crate) fn check_prefix(prefix: &str) -> Result<(), DecodeError> {
     check("service prefix", prefix, 0, MAX_SERVICE)
 }
 
-/// Bounds a topic; that it is a name is checked where names are understood.
+/// Checks only length and control characters. `sinew-topic` checks the syntax.
 pub(crate) fn check_topic(topic: &str) -> Result<(), DecodeError> {
     check("topic", topic, 1, MAX_TOPIC)
 }
@@ -45,7 +45,7 @@ pub(crate) fn check_value(value: &str) -> Result<(), DecodeError> {
     check("metadata value", value, 0, MAX_METADATA_BYTES)
 }
 
-/// Bounds a text that is only shown.
+/// Checks a text that is only displayed.
 pub(crate) fn check_text(field: &'static str, text: &str, longest: usize) -> Result<(), DecodeError> {
     check(field, text, 0, longest)
 }

@@ -11,12 +11,11 @@
 //! messages are one block of [`entry`] records. A node validates that block once and hands the very same bytes to
 //! every subscriber: only the small header in front of it differs.
 //!
-//! Everything else is a [`Control`] frame, or between nodes a [`MeshControl`] frame: a serde type, encoded by bincode
-//! behind one module ([`codec`]), and limited in size.
+//! Remote calls use the frames of [`call`]. Everything else is a [`Control`] frame or, between nodes, a [`MeshControl`]
+//! frame. Those are size-limited serde types, encoded by [`codec`].
 //!
-//! This crate is pure: no sockets, no clock, no randomness. Whatever it decodes comes from a stranger, so every
-//! decoder takes a slice, never panics, allocates nothing before it has checked the size, and returns
-//! [`DecodeError`].
+//! This crate uses no sockets, clock or randomness. All input is untrusted, so every decoder checks sizes before it
+//! allocates and returns a [`DecodeError`] instead of panicking.
 //!
 //! All integers are little endian.
 
@@ -32,10 +31,12 @@ pub mod entry;
 mod error;
 pub mod forward;
 mod frame;
+mod frame_limits;
 #[cfg(test)]
 mod golden;
 mod headers;
 mod label;
+mod limit;
 pub mod live;
 pub mod mesh;
 pub mod pack;
@@ -48,13 +49,15 @@ mod trace;
 
 pub use control::{Control, Features, Goodbye, Hello, Policy, PublishResult, RefusedRun, Role, Subscribe, Welcome};
 pub use error::DecodeError;
-pub use frame::{Frame, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, encode_control};
+pub use frame::{Frame, FrameHeader, FrameKind, HEADER_LEN, encode_control};
+pub use frame_limits::FrameLimits;
 pub use headers::{HeaderIter, Headers, encode_header};
 pub use label::{check_group, check_name, check_realm, check_region};
+pub use limit::Limit;
 pub use mesh::{MeshControl, encode_mesh};
 pub use peer::{ParsePeerIdError, PeerId};
 pub use procedure::{CachePolicy, Procedure, ProviderHealth, Serve};
-pub use refusal::{Limit, Refusal};
+pub use refusal::Refusal;
 pub use service::{Announce, LookupOutcome, ServiceInstance, ServiceSummaryRow};
 pub use trace::{TRACEPARENT, TraceContext};
 
@@ -70,11 +73,11 @@ pub const MAX_HEADERS: usize = 4 << 10;
 /// Longest message id, in bytes.
 pub const MAX_ID: usize = u8::MAX as usize;
 
-/// Most messages in one run. Bounds what a node does for one frame.
+/// Maximum messages in one run. Bounds a node's work per frame.
 pub const MAX_RUN_MESSAGES: usize = 65_536;
 
-/// Largest block of entries that a sender makes of more than one message, in bytes: 256 KiB. A run of one message may
-/// be as large as the message. A receiver refuses only what passes [`FrameLimits::run`].
+/// Maximum entry bytes that a sender batches into one run: 256 KiB. A single message may be larger. Receivers enforce
+/// only [`FrameLimits::run`].
 pub const MAX_RUN_BYTES: usize = 256 << 10;
 
 /// Largest body of a control frame, in bytes: 16 KiB.
@@ -83,7 +86,7 @@ pub const MAX_CONTROL: usize = 16 << 10;
 /// Longest name of a realm, in bytes.
 pub const MAX_REALM: usize = 64;
 
-/// Longest name of a client or node for people, in bytes.
+/// Longest display name of a client or node, in bytes.
 pub const MAX_NAME: usize = 128;
 
 /// Longest name of a queue group, in bytes.
@@ -95,14 +98,14 @@ pub const MAX_TOPIC: usize = 512;
 /// Longest name of a service, in bytes: it is a topic.
 pub const MAX_SERVICE: usize = MAX_TOPIC;
 
-/// Most pairs in the metadata of a service.
+/// Maximum pairs in the metadata of a service.
 pub const MAX_METADATA: usize = 16;
 
-/// Most bytes of keys and values in the metadata of a service together: 4 KiB.
+/// Maximum total size of the keys and values in the metadata of a service: 4 KiB.
 pub const MAX_METADATA_BYTES: usize = 4 << 10;
 
-/// Most headers that tell the calls of a cached procedure apart.
+/// Maximum headers in the cache key of a procedure.
 pub const MAX_VARY: usize = 8;
 
-/// Longest text in a [`Refusal`], in bytes. What is longer is cut when it is sent.
+/// Longest text in a [`Refusal`], in bytes. Longer texts are truncated when sent.
 pub const MAX_TEXT: usize = 1024;

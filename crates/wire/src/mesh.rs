@@ -1,4 +1,4 @@
-//! What nodes tell each other beside runs of messages.
+//! Control frames between nodes.
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
@@ -6,43 +6,43 @@ use serde::{Deserialize, Serialize};
 use crate::label::{check_group, check_topic};
 use crate::{DecodeError, Features, FrameKind, PeerId, codec, forward, frame};
 
-/// Everything on a link between two nodes that is not a run of messages, after the [`crate::Hello`].
+/// A control frame that only nodes exchange, after the [`crate::Hello`].
 ///
-/// [`crate::Control`] frames that mean the same between nodes are used as they are: `Hello`, `Goodbye`, `Ping` and
-/// `Pong`. Variants are encoded by their position: new ones go to the end, and golden tests hold the bytes.
+/// Nodes also use `Hello`, `Goodbye`, `Ping` and `Pong` of [`crate::Control`]. Variants are encoded by their index, so
+/// add new ones at the end. Golden tests pin the bytes.
 ///
-/// Frames that must arrive are counted: forward frames, and [`MeshControl::ForwardResult`], [`MeshControl::Hold`],
-/// [`MeshControl::Release`], [`MeshControl::Missed`] and [`MeshControl::MissedBy`]. Each side knows how many it took from the other (`received`),
-/// over all links there were between the two, from a number that it chose when it first met that node's epoch. That is
-/// what both tell each other on a new link, so that what a broken one lost is sent again and nothing twice.
+/// Frames that must not be lost are *counted*: forward frames, `ForwardResult`, `Hold`, `Release`, `Missed` and
+/// `MissedBy`. Each node counts those that it receives from a peer's epoch (`received`), across all links, from a
+/// starting value of its choice. On a new link the two exchange their counts, and each resends exactly the frames that
+/// the other lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MeshControl {
-    /// Answer to a [`crate::Hello`] of role `Node`, whose instance is the dialling node's epoch: the link is open.
+    /// Accepts the link of another node. In a node's [`crate::Hello`], `instance` is its epoch.
     Accepted {
         /// Epoch of the accepting node.
         instance: u64,
-        /// Counted frames it took from the dialling node's epoch so far.
+        /// Counted frames received from the dialling node's epoch.
         received: u64,
-        /// Entry bytes that may be on their way to it without a [`MeshControl::ForwardAck`].
+        /// Entry bytes that the peer may send before it needs a [`MeshControl::ForwardAck`].
         window: u64,
-        /// What both can do.
+        /// The features that both sides support.
         features: Features,
     },
-    /// The dialling node's answer to that. From here on both may send forward frames.
+    /// The dialling node's answer to `Accepted`. After it, both sides may send forward frames.
     Resume {
-        /// Counted frames it took from the accepting node's epoch so far.
+        /// Counted frames received from the accepting node's epoch.
         received: u64,
-        /// Entry bytes that may be on their way to it without a [`MeshControl::ForwardAck`].
+        /// Entry bytes that the peer may send before it needs a [`MeshControl::ForwardAck`].
         window: u64,
     },
-    /// So many counted frames of your epoch were taken. Frees the sender's window, and the memory of what it kept to send
-    /// again.
+    /// Acknowledges counted frames. This reopens the peer's window and lets it drop the copies kept for resending.
     ForwardAck {
         /// The count so far.
         received: u64,
     },
-    /// What became of a forwarded run that asked for a result. Counts are of deliveries, as in [`crate::PublishResult`].
+    /// The outcome of a forwarded run that requested a result. The counts are deliveries, as in
+    /// [`crate::PublishResult`].
     ForwardResult {
         /// From [`forward::ForwardHeader::ack`].
         token: u64,
@@ -52,27 +52,27 @@ pub enum MeshControl {
         delivered: u64,
         /// Deliveries known not to have happened.
         dropped: u64,
-        /// Deliveries of which nothing is known.
+        /// Deliveries with an unknown outcome.
         unknown: u64,
     },
-    /// Send no more runs of this publisher until [`MeshControl::Release`]: what it sent waits for a subscriber, and
-    /// would soon be in the way of the others. What is on its way is taken.
+    /// Blocks a publisher until [`MeshControl::Release`], because its runs are waiting for a subscriber and would soon
+    /// delay other publishers. Runs already in flight are still accepted.
     Hold {
         /// The publisher.
         publisher: PeerId,
         /// Its instance.
         instance: u64,
     },
-    /// Runs of this publisher are welcome again.
+    /// Unblocks a publisher.
     Release {
         /// The publisher.
         publisher: PeerId,
         /// Its instance.
         instance: u64,
     },
-    /// So many messages for you were dropped before they were sent: tell your subscribers.
+    /// The sender dropped messages for the receiver, which must report them to its subscribers.
     Missed {
-        /// Their topic; empty when there were more topics than the sender could keep apart.
+        /// Their topic. Empty if there were too many topics to count separately.
         topic: String,
         /// How many, for each of the subscriptions and groups below.
         messages: u64,
@@ -81,16 +81,16 @@ pub enum MeshControl {
         /// They were for these queue groups: at most [`forward::MAX_GROUPS`] names.
         groups: Vec<String>,
     },
-    /// As [`MeshControl::Missed`], by whom they were for, so that there may be any number of topics. For nodes with
-    /// [`Features::MISSED_BY`].
+    /// Like [`MeshControl::Missed`], but counted per pattern, so that it works for any number of topics. Sent only to
+    /// nodes with [`Features::MISSED_BY`].
     MissedBy {
-        /// The pattern that somebody subscribes to.
+        /// The subscribed pattern.
         pattern: String,
-        /// For one member of this queue group; for each subscription outside of groups without one.
+        /// The queue group that missed them, or `None` for the subscriptions outside groups.
         group: Option<String>,
-        /// How many.
+        /// The number of dropped messages.
         messages: u64,
-        /// What the sender knew of your interest: those who subscribed later have missed nothing.
+        /// The version of the receiver's interest that the sender had. Newer subscriptions have missed nothing.
         known: u64,
     },
 }
@@ -98,14 +98,14 @@ pub enum MeshControl {
 impl MeshControl {
     /// Decodes the body of a mesh frame. The body's size was limited by [`crate::FrameHeader::decode`].
     ///
-    /// Checks [`MeshControl::validate`] too, so that nobody forgets it.
+    /// Also runs [`MeshControl::validate`].
     pub fn decode(body: &[u8]) -> Result<Self, DecodeError> {
         let control: Self = codec::decode_control(body)?;
         control.validate()?;
         Ok(control)
     }
 
-    /// Whether the receiver will take its texts. That a topic is a valid name is left to whoever uses it.
+    /// Checks lengths and control characters, but not the syntax of topics.
     pub fn validate(&self) -> Result<(), DecodeError> {
         let (topic, groups) = match self {
             Self::Missed { topic, groups, .. } => (topic, groups),
@@ -118,10 +118,7 @@ impl MeshControl {
         if !topic.is_empty() {
             check_topic(topic)?;
         }
-        if groups.len() > forward::MAX_GROUPS {
-            let (actual, allowed) = (groups.len(), forward::MAX_GROUPS);
-            return Err(DecodeError::TooMany { field: "queue groups", actual, allowed });
-        }
+        DecodeError::check_count("queue groups", groups.len(), forward::MAX_GROUPS)?;
         groups.iter().try_for_each(|group| check_group(group))
     }
 }

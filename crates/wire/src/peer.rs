@@ -18,7 +18,7 @@ impl PeerId {
     /// Length of the binary form, in bytes.
     pub const LEN: usize = 32;
 
-    /// From the raw Ed25519 public key. That it is a point on the curve is not checked here: links prove possession.
+    /// Wraps a raw Ed25519 public key without validating it. A link's handshake proves that the peer owns the key.
     pub const fn from_public_key(key: [u8; 32]) -> Self {
         Self(key)
     }

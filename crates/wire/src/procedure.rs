@@ -8,21 +8,20 @@ use crate::{DecodeError, MAX_VARY};
 /// [`crate::Announce`] is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serve {
-    /// The client's number for the lease, unused by another of its leases.
+    /// The lease's number, unique within the client.
     pub lease: u32,
     /// The procedure: a topic name, at most [`crate::MAX_SERVICE`] bytes.
     pub name: String,
-    /// How long it holds without [`crate::Control::Renew`], in milliseconds; 0 for the node's default.
+    /// Time to live without a [`crate::Control::Renew`], in milliseconds; 0 for the node's default.
     pub ttl_ms: u64,
-    /// What callers may want to know of it, as in [`crate::Announce::metadata`].
+    /// Information for callers, as in [`crate::Announce::metadata`].
     pub metadata: Vec<(String, String)>,
-    /// How it wants to be called.
+    /// How the procedure may be called.
     pub procedure: Procedure,
 }
 
 impl Serve {
-    /// Whether the receiver will take its texts. That the name is a topic name is not looked at, as in
-    /// [`crate::Announce::validate`].
+    /// Checks the same limits as [`crate::Announce::validate`], and those of the procedure.
     pub fn validate(&self) -> Result<(), DecodeError> {
         check_service(&self.name)?;
         check_metadata(&self.metadata)?;
@@ -30,14 +29,14 @@ impl Serve {
     }
 }
 
-/// What the nodes must know of a procedure to call it.
+/// The properties of a procedure that nodes need for routing its calls.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Procedure {
-    /// Calls that the provider takes at once, 0 for the node's default; the others wait on its node.
+    /// Maximum concurrent calls, or 0 for the node's default. Further calls queue on the provider's node.
     pub concurrency: u32,
-    /// To execute a call twice does no harm: it may be tried again although it may have been executed.
+    /// Executing a call twice is harmless, so it may be retried when its outcome is unknown.
     pub idempotent: bool,
-    /// Its results may be kept on the nodes of callers, in this way.
+    /// Allows the callers' nodes to cache results.
     pub cache: Option<CachePolicy>,
 }
 
@@ -48,24 +47,22 @@ impl Procedure {
     }
 }
 
-/// How results of a procedure may be kept.
+/// How the results of a procedure may be cached.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CachePolicy {
-    /// How long a result holds, in milliseconds.
+    /// Time to live of a result, in milliseconds.
     pub ttl_ms: u32,
-    /// How long an error of the application holds, in milliseconds; 0 to keep none.
+    /// Time to live of an application error, in milliseconds; 0 to cache no errors.
     pub negative_ttl_ms: u32,
-    /// Largest result that is kept, in bytes.
+    /// Largest result to cache, in bytes.
     pub max_bytes: u32,
-    /// Headers whose values tell calls apart, beside the argument: at most [`MAX_VARY`].
+    /// Headers that are part of the cache key, in addition to the argument. At most [`MAX_VARY`].
     pub vary: Vec<String>,
 }
 
 impl CachePolicy {
     fn validate(&self) -> Result<(), DecodeError> {
-        if self.vary.len() > MAX_VARY {
-            return Err(DecodeError::TooMany { field: "cache headers", actual: self.vary.len(), allowed: MAX_VARY });
-        }
+        DecodeError::check_count("cache headers", self.vary.len(), MAX_VARY)?;
         match self.vary.iter().find(|header| header.is_empty() || header.len() > usize::from(u8::MAX)) {
             Some(_) => Err(DecodeError::invalid("cache header", "is empty or longer than 255 bytes")),
             None => Ok(()),
@@ -73,7 +70,7 @@ impl CachePolicy {
     }
 }
 
-/// How an instance is, by its own word.
+/// The health that an instance reports about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum ProviderHealth {

@@ -19,13 +19,13 @@ pub const FIXED_LEN: usize = 28;
 flags! {
     /// Options of a run: bits of the first byte.
     pub struct Flags {
-        /// Every subscriber confirms, and the publisher is told.
+        /// The publisher gets a [`crate::PublishResult`] once every subscriber has confirmed.
         ACKED = 0,
         /// The publisher wants a [`crate::PublishResult`] at once.
         REPORT = 1,
         /// Keep the last message as the topic's retained value.
         RETAIN = 2,
-        /// Refuse the run when nobody listens.
+        /// Refuse the run if it has no subscribers.
         REQUIRE_SUBSCRIBERS = 3,
         /// The entries are packed by lz4: [`crate::pack`].
         PACKED = 4,
@@ -45,8 +45,8 @@ pub struct PublishHeader<'a> {
     pub first_seq: u64,
     /// Time to live from arrival at the node, in milliseconds; 0 for none.
     pub ttl_ms: u32,
-    /// With [`Flags::ACKED`] or [`Flags::REPORT`]: how long to wait for what the result says, in milliseconds; 0 leaves it
-    /// to the node.
+    /// With [`Flags::ACKED`] or [`Flags::REPORT`]: the timeout for the result, in milliseconds; 0 for the node's
+    /// default.
     pub deadline_ms: u32,
     /// Unpacked bytes of the entries.
     pub entries_len: u32,
@@ -55,8 +55,7 @@ pub struct PublishHeader<'a> {
 impl<'a> PublishHeader<'a> {
     /// Splits a body into header and entries (packed, if the flag says so).
     ///
-    /// The entries still have to pass [`crate::entry::validate`]; that their count is [`PublishHeader::messages`] is for
-    /// the caller to compare.
+    /// The caller must still run [`crate::entry::validate`] and compare its count with [`PublishHeader::messages`].
     pub fn decode(body: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
         let mut cursor = Cursor::new(body, "publish header");
         let flags = Flags::decode(cursor.u8()?, "publish flags")?;

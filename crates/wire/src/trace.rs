@@ -8,22 +8,22 @@ use crate::Headers;
 /// The header that carries it.
 pub const TRACEPARENT: &str = "traceparent";
 
-/// Length of what version 00 puts into the header. Later versions begin with the same.
+/// Length of a version 00 header value. Later versions start with the same fields.
 const LEN: usize = 55;
 
-/// Where in a distributed trace something was caused.
+/// A position in a distributed trace.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TraceContext {
-    /// The whole trace; not zero.
+    /// The trace id, never zero.
     pub trace: [u8; 16],
-    /// The span that caused it; not zero.
+    /// The id of the parent span, never zero.
     pub span: [u8; 8],
-    /// Bit 0: who began the trace records it.
+    /// Bit 0 means that the trace is sampled.
     pub flags: u8,
 }
 
 impl TraceContext {
-    /// Reads the value of the header; `None` for what is none.
+    /// Parses the header value. Returns `None` if it is invalid.
     pub fn parse(value: &[u8]) -> Option<Self> {
         let (text, after) = value.split_at_checked(LEN)?;
         let version = hex::<1>(&text[..2])?[0];
@@ -31,14 +31,14 @@ impl TraceContext {
         if version == u8::MAX || !is_whole || [text[2], text[35], text[52]] != *b"---" {
             return None;
         }
-        // Of the flags of a later version only this one is known.
+        // For later versions, only the sampled flag is defined.
         let known = if version == 0 { u8::MAX } else { 1 };
         let flags = hex::<1>(&text[53..])?[0] & known;
         let context = Self { trace: hex(&text[3..35])?, span: hex(&text[36..52])?, flags };
         (context.trace != [0; 16] && context.span != [0; 8]).then_some(context)
     }
 
-    /// That of these headers, if whoever began the trace records it.
+    /// The context in these headers, if the trace is sampled.
     pub fn sampled(headers: &Headers<'_>) -> Option<Self> {
         Self::parse(headers.get(TRACEPARENT)?).filter(|context| context.flags & 1 == 1)
     }
@@ -58,26 +58,25 @@ impl fmt::Debug for TraceContext {
     }
 }
 
-/// Writes another parent into the context of these headers, of which `frame` holds a copy from `at` on: whoever gets them next
-/// was caused by that span. A context of a later version becomes one of version 00, as the standard has it for who knows no
-/// later one. Leaves alone what holds no context. Gives the length of the headers.
+/// Sets the parent span in the copy of `headers` that starts at `frame[at]`, and returns the new length of the headers.
+/// A later version is rewritten as version 00, as the standard requires. Headers without a context stay unchanged.
 pub(crate) fn set_parent(headers: &Headers<'_>, frame: &mut Vec<u8>, at: usize, span: [u8; 8]) -> usize {
     let len = headers.as_bytes().len();
-    let context = headers.position(TRACEPARENT).and_then(|place| {
-        let context = TraceContext::parse(headers.as_bytes().get(place.clone())?)?;
-        Some((at + place.start..at + place.end, context))
+    let context = headers.position(TRACEPARENT).and_then(|range| {
+        let context = TraceContext::parse(headers.as_bytes().get(range.clone())?)?;
+        Some((at + range.start..at + range.end, context))
     });
-    let Some((place, context)) = context.filter(|(place, _)| place.end <= frame.len()) else { return len };
+    let Some((range, context)) = context.filter(|(range, _)| range.end <= frame.len()) else { return len };
     let value = TraceContext { span, ..context }.to_string();
-    let shorter = place.len().saturating_sub(value.len());
-    // The length of the value stands before the key.
-    let len_at = place.start - TRACEPARENT.len() - 2;
+    let shorter = range.len().saturating_sub(value.len());
+    // The value's length precedes the key.
+    let len_at = range.start - TRACEPARENT.len() - 2;
     frame[len_at..len_at + 2].copy_from_slice(&(value.len() as u16).to_le_bytes());
-    frame.splice(place, value.into_bytes());
+    frame.splice(range, value.into_bytes());
     len - shorter
 }
 
-/// Lower-case hexadecimal of exactly so many bytes.
+/// Decodes exactly `N` bytes of lower-case hexadecimal.
 fn hex<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     if text.len() != 2 * N {
@@ -115,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_standard_forbids_is_none() {
+    fn invalid_values_are_rejected() {
         let later = EXAMPLE.replacen("00", "cc", 1);
         let unknown_flags = format!("{}ff", &later[..53]);
         assert_eq!(TraceContext::parse(unknown_flags.as_bytes()), TraceContext::parse(EXAMPLE.as_bytes()));
@@ -138,7 +137,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(trace in 1..u128::MAX, span in 1..u64::MAX, flags: u8) {
+        fn round_trip(trace in 1..u128::MAX, span in 1..u64::MAX, flags: u8) {
             let context = TraceContext { trace: trace.to_be_bytes(), span: span.to_be_bytes(), flags };
             prop_assert_eq!(TraceContext::parse(context.to_string().as_bytes()), Some(context));
         }

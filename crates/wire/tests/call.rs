@@ -70,7 +70,7 @@ fn encoded(frame: &CallFrame<'_>) -> Vec<u8> {
     body.to_vec()
 }
 
-/// What must be there of a frame so that it is one.
+/// The minimum length of a valid frame.
 fn is_cut_short(body: &[u8], head: usize, at: Index) {
     let cut = at.index(head);
     let error = CallFrame::decode(&body[..cut]).expect_err("is cut short");

@@ -1,4 +1,4 @@
-//! Control frames: roundtrips, bounded texts, and what a stranger may send.
+//! Control frames: round trips, length limits and invalid input.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -285,7 +285,7 @@ const HELLO: u8 = 0;
 const GOODBYE: u8 = 2;
 const SUBSCRIBE: u8 = 5;
 
-/// A length that isn't there costs nothing, however large.
+/// A false length allocates nothing, however large.
 #[test]
 fn size_bombs() {
     let fixed: [(u8, &[u8]); 3] = [(HELLO, &[1, 0, 0, 0, 0, 0]), (GOODBYE, &[1, 0, 0, 0]), (SUBSCRIBE, &[9, 0, 0, 0])];
@@ -307,7 +307,7 @@ fn unknown_variants_and_bad_values() {
     refused(&[]);
     refused(&[29, 0, 0, 0]);
     refused(&[0xff; 64]);
-    // A goodbye for an unknown reason, an option that is neither there nor not there, a text that is none.
+    // An unknown goodbye reason, an invalid option tag, and invalid UTF-8.
     refused(&[GOODBYE, 0, 0, 0, 14, 0, 0, 0]);
     refused(&[8, 0, 0, 0, 1, 0, 0, 0, 2]);
     refused(&[GOODBYE, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0xff]);
@@ -323,7 +323,7 @@ fn plain_subscribe() -> Subscribe {
     Subscribe { subscription: 1, pattern: "a.>".into(), group: None, policy, buffer: 0, last: false, window: 1 }
 }
 
-/// What `validate` says to the sender is what `decode` says to the receiver.
+/// `validate` and `decode` give the same result.
 fn check_hello(hello: Hello) -> Result<(), DecodeError> {
     let valid = hello.validate();
     assert_eq!(Control::decode(&body(&Control::Hello(hello))).map(drop), valid);
@@ -360,7 +360,7 @@ fn names_have_a_size_and_no_control_characters() {
     assert_eq!(group(""), invalid("queue group", "is empty"));
     assert_eq!(group("\u{85}"), invalid("queue group", "has a control character"));
 
-    // A pattern that is none is answered, not cut off: only the frame bounds it here.
+    // An invalid pattern gets a refusal later. Here only the frame size limits it.
     let pattern = "p".repeat(MAX_CONTROL - body(&Control::Subscribe(plain_subscribe())).len() + "a.>".len());
     assert_eq!(check_subscribe(Subscribe { pattern, ..plain_subscribe() }), Ok(()));
     assert_eq!(
@@ -369,7 +369,7 @@ fn names_have_a_size_and_no_control_characters() {
     );
 }
 
-/// What `validate` says to the sender is what `decode` says to the receiver.
+/// `validate` and `decode` give the same result.
 fn check(control: &Control) -> Result<(), DecodeError> {
     let valid = control.validate();
     assert_eq!(Control::decode(&body(control)).map(drop), valid);

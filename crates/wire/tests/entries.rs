@@ -158,7 +158,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes(block in vec(prop_oneof![3 => Just(0), 2 => 0..12_u8, 1 => any::<u8>()], 0..200)) {
         agrees(&block, &EntryLimits { payload: 64, headers: 64 });
-        // Whatever the bytes, the two that trust a validated block stay inside of it.
+        // The two functions that assume a validated block stay in bounds on any input.
         for n in [0, 1, 7, usize::MAX] {
             prop_assert!(entry::prefix_len(&block, n) <= block.len());
             prop_assert!(entry::messages_within(&block, n) <= block.len() / FIXED_LEN);
@@ -166,7 +166,7 @@ proptest! {
     }
 }
 
-/// An entry that announces what isn't there.
+/// An entry that is shorter than announced.
 fn announce(payload: u32, headers: u16, id: u8) -> Vec<u8> {
     [&payload.to_le_bytes()[..], &headers.to_le_bytes(), &[id, 0]].concat()
 }

@@ -56,7 +56,7 @@ proptest! {
         }
     }
 
-    /// What another crate encodes comes back, whatever its size; cut or longer, it is refused.
+    /// Values of any size round-trip. Truncated or extended input is refused.
     #[test]
     fn codec_roundtrip(values in vec((any::<u64>(), "\\PC{0,40}"), 0..50), extra in 1..5_usize) {
         let mut bytes = codec::encode(&values);
@@ -86,7 +86,7 @@ fn the_largest_missed_fits_and_larger_is_refused() {
     }
 }
 
-/// A length that isn't there costs nothing, and no input is decoded beyond the bound.
+/// A false length allocates nothing, and oversized input is not decoded.
 #[test]
 fn size_bombs() {
     for len in [1 << 10, codec::MAX_BYTES as u64, u64::from(u32::MAX), 1 << 62, u64::MAX] {

@@ -1,4 +1,4 @@
-//! Packed entries, and what a stranger may send instead.
+//! Packed entries, valid and invalid.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

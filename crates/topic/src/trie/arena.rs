@@ -1,12 +1,12 @@
 use std::num::NonZeroU32;
 use std::ops::{Index, IndexMut};
 
-/// Where something lives in an [`Arena`]. `Option<Id>` is four bytes too.
+/// An index into an [`Arena`]. `Option<Id>` also takes four bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Id(NonZeroU32);
 
 impl Id {
-    /// The first one that an arena gives out.
+    /// The first id that an arena assigns.
     pub(super) const FIRST: Self = Self(NonZeroU32::MIN);
 
     pub(super) const fn index(self) -> usize {
@@ -20,7 +20,7 @@ impl Id {
     }
 }
 
-/// Values side by side in one allocation, addressed by [`Id`]. Freed places are used again, last freed first.
+/// A vector of values addressed by [`Id`]. The most recently freed slot is reused first.
 #[derive(Debug, Clone)]
 pub(super) struct Arena<T> {
     slots: Vec<T>,
@@ -42,7 +42,7 @@ impl<T: Default> Arena<T> {
         id
     }
 
-    /// Frees the place. The id must not be used any more.
+    /// Frees the slot. The id must not be used again.
     pub(super) fn remove(&mut self, id: Id) -> T {
         self.free.push(id);
         std::mem::take(&mut self[id])
@@ -53,7 +53,7 @@ impl<T: Default> Arena<T> {
         self.slots.len() - self.free.len()
     }
 
-    /// All places, the free ones too: those hold `T::default()`.
+    /// All slots. Free ones hold `T::default()`.
     pub(super) fn slots(&self) -> &[T] {
         &self.slots
     }

@@ -3,10 +3,9 @@ use hashbrown::HashMap;
 use super::arena::{Arena, Id};
 use super::lengths::{Length, Lengths};
 
-/// One place in the trie: the prefix that the way from the root spells.
+/// A trie node. It represents the prefix formed by the tokens on the path from the root.
 ///
-/// Half a cache line, and aligned so, because a match over a million patterns is a walk over cold memory: one node,
-/// one miss.
+/// Sized and aligned to half a cache line, so that visiting a node in a large trie costs at most one cache miss.
 #[derive(Debug, Clone, Default)]
 #[repr(align(32))]
 pub(super) struct Node {
@@ -14,11 +13,11 @@ pub(super) struct Node {
     pub(super) lengths: Lengths,
     /// The values of the pattern that ends here.
     pub(super) here: Option<Id>,
-    /// The values of the pattern that ends here with a `>` behind.
+    /// The values of the pattern made of this prefix and `>`.
     pub(super) rest: Option<Id>,
     /// The child for `*`.
     pub(super) star: Option<Id>,
-    /// One literal child lives in the node itself: most have no other, and it costs no look-up.
+    /// The first literal child is stored inline. Most nodes have only one, which saves a hash lookup.
     own_token: Option<Id>,
     own_child: Option<Id>,
     /// How many literal children the table of edges has for this node.
@@ -27,7 +26,7 @@ pub(super) struct Node {
 
 const _: () = assert!(size_of::<Node>() == 32);
 
-/// What a token of a pattern asks for: which child of a node.
+/// The edge that a pattern token follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Star,
@@ -40,8 +39,8 @@ pub(super) struct Graph {
     nodes: Arena<Node>,
     /// (parent, token) to child, for the literal children that are not in the node.
     edges: HashMap<(Id, Id), Id>,
-    /// How many patterns of one length run through a node, less one, where that is not zero. Tells when a length leaves
-    /// the node's [`Lengths`].
+    /// The number of additional patterns of one length through a node, if there is more than one. It determines when
+    /// the length is removed from the node's [`Lengths`].
     more: HashMap<(Id, Length), u32>,
 }
 
@@ -87,7 +86,7 @@ impl Graph {
         }
     }
 
-    /// Makes the child of `parent` for `step`, which must not be there.
+    /// Adds a child of `parent` for `step`, which must not exist yet.
     pub(super) fn add_child(&mut self, parent: Id, step: Step) -> Id {
         let child = self.nodes.insert(Node::default());
         let node = &mut self.nodes[parent];
@@ -105,7 +104,7 @@ impl Graph {
         child
     }
 
-    /// Takes the child of `parent` for `step` away, which must be there, and have no children.
+    /// Removes the child of `parent` for `step`. It must exist and have no children.
     pub(super) fn remove_child(&mut self, parent: Id, step: Step) {
         let node = &mut self.nodes[parent];
         let child = match step {
@@ -132,7 +131,7 @@ impl Graph {
         }
     }
 
-    /// Notes that one pattern of this length less runs through the node, and says whether any pattern still does.
+    /// Records that a pattern of this length no longer runs through the node. Returns whether any pattern still does.
     pub(super) fn remove_length(&mut self, id: Id, length: Length) -> bool {
         use hashbrown::hash_map::Entry;
 
@@ -147,7 +146,7 @@ impl Graph {
         !lengths.is_empty()
     }
 
-    /// For every node by index: its parent and the step from there. The root and free places have none.
+    /// Each node's parent and the edge from it, by node index. `None` for the root and for free slots.
     pub(super) fn parents(&self) -> Vec<Option<(Id, Step)>> {
         let slots = self.nodes.slots();
         let mut parents = vec![None; slots.len()];
@@ -166,7 +165,7 @@ impl Graph {
         parents
     }
 
-    /// All nodes with their ids; free places look like nodes without patterns.
+    /// All nodes with their ids. Free slots appear as nodes without patterns.
     pub(super) fn nodes(&self) -> impl Iterator<Item = (Id, &Node)> {
         self.nodes.slots().iter().enumerate().map(|(index, node)| (Id::of(index), node))
     }

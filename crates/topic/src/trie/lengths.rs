@@ -3,16 +3,16 @@ use crate::MAX_TOKENS;
 /// A set of pattern lengths: bit `n - 1` for patterns of `n` tokens that end in a literal or `*`, bit `32 + n - 1` for
 /// those that end in `>`.
 ///
-/// Every node of the trie keeps the lengths of the patterns that run through it. A topic has a set of lengths that can
-/// match it, which stays the same during the whole walk. Where the two have nothing in common, nothing below matches.
+/// Each trie node stores the lengths of the patterns that run through it. Each topic has a fixed set of lengths that
+/// can match it. If the two sets are disjoint, the walk skips the node's subtree.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Lengths(u64);
 
 const _: () = assert!(2 * MAX_TOKENS == u64::BITS as usize);
 
 impl Lengths {
-    /// The lengths of the patterns that can match a topic of `tokens` tokens, 1 to [`MAX_TOKENS`]: ending without `>`,
-    /// exactly that many; ending with it, at most that many.
+    /// The pattern lengths that can match a topic of 1 to [`MAX_TOKENS`] tokens: exactly `tokens` for patterns without
+    /// `>`, and up to `tokens` for patterns with it.
     pub(super) const fn matching(tokens: usize) -> Self {
         let exactly = 1 << (tokens - 1);
         let up_to = u32::MAX >> (MAX_TOKENS - tokens);
@@ -45,7 +45,7 @@ impl Lengths {
 pub(super) struct Length(u8);
 
 impl Length {
-    /// Of a pattern with `tokens` tokens, 1 to [`MAX_TOKENS`], the last of them `>` or not.
+    /// The length of a pattern of 1 to [`MAX_TOKENS`] tokens. `ends_with_rest` means that the last one is `>`.
     pub(super) fn new(tokens: usize, ends_with_rest: bool) -> Self {
         debug_assert!((1..=MAX_TOKENS).contains(&tokens));
         let base = if ends_with_rest { MAX_TOKENS } else { 0 };

@@ -1,6 +1,5 @@
 mod arena;
 mod graph;
-mod iter;
 mod lengths;
 #[cfg(test)]
 mod tests;
@@ -18,7 +17,7 @@ use values::Values;
 
 /// A set of (pattern, value) pairs that finds the values of all patterns which match a topic.
 ///
-/// A value is a small id: of a subscription, a node, a plan. A pattern may have many values, and a value many patterns.
+/// A value is a small id, for example of a subscription. A pattern may have many values, and a value many patterns.
 ///
 /// # Cost of a match
 ///
@@ -26,27 +25,23 @@ use values::Values;
 /// the child for `*`. Every node knows the lengths of the patterns that run through it, and a child is entered only if
 /// one of those lengths fits *d*: exactly *d*, or no more than *d* with a `>` at the end.
 ///
-/// > **Theorem.** A match enters exactly those nodes whose prefix (the tokens on the way from the root, none for the
-/// > root itself) matches the first tokens of the topic and is a prefix of a stored pattern whose length fits. It
-/// > enters each of them once.
-/// >
-/// > *Proof.* The trie is a tree, so there is one way to a node, and of each node's children the walk takes at most
-/// > two different ones. It enters a child only from its parent, over an edge that matches, and if a length fits; where
-/// > a length fits a node it fits every node on the way there, so none of those that should be entered is cut off. ∎
+/// So a match visits a node if, and only if, its prefix matches the start of the topic and a pattern of a fitting length
+/// runs through it. The length check loses no match, because a length that fits a node also fits all its ancestors. The
+/// trie is a tree, so no node is visited twice.
 ///
-/// So a match enters at most 2^(*d*+1) − 1 nodes, and besides the root at most *d* for each pattern that fits by length
-/// and agrees with the topic in the first token. Per node it does constant work, plus one call per value found. It neither recurses
-/// nor allocates.
+/// That is at most 2^(*d*+1) − 1 nodes. Apart from the root, it is also at most *d* nodes for each pattern whose length
+/// fits and whose first token matches. Each node takes constant time, plus one call per value found. A match neither
+/// recurses nor allocates.
 ///
-/// Patterns that differ in the first token, or cannot match by length, cost nothing, however many there are. What is
-/// left to an adversary is to store many patterns that agree with a topic up to a late token: they cost about 10 ns a
-/// node, at most *d* nodes for each pattern. The limits on the number of patterns are the limit of that.
+/// Patterns that differ in the first token or have the wrong length cost nothing. The worst case is many patterns that
+/// match a topic up to a late token. Each costs up to *d* nodes at about 10 ns per node, so the subscription limits
+/// bound the total.
 ///
 /// # Memory
 ///
-/// A node takes 32 bytes, a pattern 24 for its values, an edge beside the first of its node about 20, a literal token
-/// about 50 however often it is used. A million patterns of five tokens, one in five with a wildcard, take 150 MB.
-/// Removal frees nodes and tokens for later patterns; the tables keep the size of their fullest moment.
+/// A node takes 32 bytes, and a pattern's values 24. Each edge after a node's first takes about 20 bytes, and each
+/// distinct literal token about 50. A million patterns of five tokens, one in five with a wildcard, take 150 MB.
+/// Removed nodes and tokens are reused, but the tables never shrink.
 #[derive(Clone)]
 pub struct PatternTrie<V> {
     graph: Graph,
@@ -99,12 +94,12 @@ impl<V: Copy + Eq> PatternTrie<V> {
         self.graph.add_child(parent, step)
     }
 
-    /// What `token` asks of a node; `None` for a literal that no pattern has.
+    /// The edge for `token`, or `None` for a literal that no pattern uses.
     fn step(&self, token: &[u8]) -> Option<Step> {
         if token == b"*" { Some(Step::Star) } else { self.tokens.find(token).map(Step::Literal) }
     }
 
-    /// Takes `value` from `pattern`. `false` when it was not there.
+    /// Removes `value` from `pattern`. Returns whether it was present.
     ///
     /// Takes time linear in the pattern, and in the number of values that it has.
     pub fn remove(&mut self, pattern: &Pattern, value: &V) -> bool {
@@ -134,8 +129,8 @@ impl<V: Copy + Eq> PatternTrie<V> {
         Some(())
     }
 
-    /// Takes a pattern of `length`, which has lost its last value, off the way to `end`, and removes the nodes that
-    /// no other pattern needs. `path` has the steps that lead to `end`, from the root.
+    /// Unregisters a pattern that has lost its last value, and removes the nodes that no other pattern needs. `path`
+    /// has the steps from the root to `end`.
     fn unlink(&mut self, end: Id, path: &[(Id, Step, &[u8])], length: Length) {
         let mut needed = self.graph.remove_length(end, length);
         for &(parent, step, token) in path.iter().rev() {
@@ -152,8 +147,8 @@ impl<V: Copy + Eq> PatternTrie<V> {
     /// Calls `found` with each value of each pattern that matches `topic`, in no particular order. A value that is
     /// under several matching patterns comes once for each.
     ///
-    /// `topic` must be valid ([`validate_topic`](crate::validate_topic)): for any other text, what is found means
-    /// nothing. See [the type](Self#cost-of-a-match) for what it costs.
+    /// The result is unspecified unless `topic` is [valid](crate::validate_topic). See [the cost of a
+    /// match](Self#cost-of-a-match).
     pub fn for_each_match(&self, topic: &str, found: impl FnMut(V)) {
         self.walk(topic, found);
     }
@@ -191,12 +186,12 @@ impl<V: Copy + Eq> PatternTrie<V> {
             return 0;
         }
         let mut tokens = [None; MAX_TOKENS];
-        for (place, token) in tokens.iter_mut().zip(split(topic)) {
-            *place = self.tokens.find(token);
+        for (slot, token) in tokens.iter_mut().zip(split(topic)) {
+            *slot = self.tokens.find(token);
         }
 
         let reserved = crate::is_reserved(topic);
-        // Each node takes one entry off and puts two back at most, one level deeper.
+        // Each step pops one node and pushes at most two of the next level, so this size is enough.
         let mut stack = [(Graph::ROOT, 0); MAX_TOKENS + 1];
         let mut waiting = 1;
         let mut entered = 0;
@@ -230,11 +225,17 @@ impl<V: Copy + Eq> PatternTrie<V> {
         }
     }
 
-    /// Every pattern with every of its values, in no particular order.
+    /// All (pattern, value) pairs, in no particular order.
     ///
-    /// Spells the patterns anew: for that it builds an index of the whole trie first, so it is for the rare occasion.
+    /// Slow: nodes do not know their parents, so it first indexes the whole trie to reconstruct the patterns.
     pub fn iter(&self) -> impl Iterator<Item = (Pattern, V)> + '_ {
-        iter::pairs(self)
+        let parents = self.graph.parents();
+        let texts = self.tokens.texts();
+        let endings = self.graph.nodes().flat_map(|(id, node)| [(id, node.here, None), (id, node.rest, Some(">"))]);
+        endings
+            .filter_map(|(id, list, last)| Some((id, list?, last)))
+            .map(move |(id, list, last)| (pattern_of(id, last, &parents, &texts), list))
+            .flat_map(|(pattern, list)| self.values[list].as_slice().iter().map(move |&value| (pattern.clone(), value)))
     }
 
     /// How many (pattern, value) pairs it holds.
@@ -265,12 +266,27 @@ impl<V: Copy + Eq> fmt::Debug for PatternTrie<V> {
     }
 }
 
-/// The tokens of a name. As bytes: that is all the trie needs, and finding dots in short tokens is quicker so.
+/// Reconstructs the pattern that leads to a node, with `last` appended if given.
+fn pattern_of(mut id: Id, last: Option<&str>, parents: &[Option<(Id, Step)>], texts: &[&str]) -> Pattern {
+    let mut tokens: Vec<_> = last.into_iter().collect();
+    while let Some((parent, step)) = parents[id.index()] {
+        tokens.push(match step {
+            Step::Star => "*",
+            Step::Literal(token) => texts[token.index()],
+        });
+        id = parent;
+    }
+    debug_assert_eq!(id, Graph::ROOT);
+    tokens.reverse();
+    Pattern::trusted(tokens.join("."))
+}
+
+/// The tokens of a name as bytes, which split faster than a `str`.
 fn split(name: &str) -> impl Iterator<Item = &[u8]> {
     name.as_bytes().split(|&byte| byte == b'.')
 }
 
-/// The tokens of a pattern that are steps from node to node: all but a `>`.
+/// The tokens of a pattern that correspond to edges: all except `>`.
 fn steps(pattern: &Pattern) -> impl Iterator<Item = &[u8]> {
     split(pattern.as_str()).filter(|token| *token != b">")
 }

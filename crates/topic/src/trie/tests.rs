@@ -145,7 +145,7 @@ fn a_match_enters_no_node_twice() {
     let topic = topic_of(DEPTH, "b");
     assert_eq!(trie.matches(&topic).len(), 1 << DEPTH);
     assert_eq!(visits(&trie, &topic), trie.node_count());
-    // None matches, and that shows only at the end: the bound of the theorem.
+    // Every pattern fails only at its last token: the worst case.
     assert_eq!(visits(&trie, &topic_of(DEPTH, "c")), (2 << DEPTH) - 1);
 }
 
@@ -185,7 +185,7 @@ fn other_first_tokens_cost_nothing() {
     assert_eq!(visits(&trie, "other.b.c.x"), 1);
 }
 
-/// How many nodes the theorem says that a match enters.
+/// How many nodes a match should visit, according to the documentation of `PatternTrie`.
 fn visits_by_theorem(patterns: &[Pattern], topic: &str) -> usize {
     let topic_tokens: Vec<_> = topic.split('.').collect();
     let mut prefixes = HashSet::new();
@@ -209,7 +209,7 @@ fn visits_by_theorem(patterns: &[Pattern], topic: &str) -> usize {
 enum Op {
     Insert(Pattern, u8),
     Remove(Pattern, u8),
-    /// Remove the pair at this place of the model, counted round and round.
+    /// Remove the pair at this index of the model, modulo its length.
     RemoveHeld(usize),
     Match(Topic),
 }

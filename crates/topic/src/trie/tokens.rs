@@ -5,7 +5,7 @@ use hashbrown::hash_table::{Entry, HashTable};
 
 use super::arena::Id;
 
-/// The literal tokens in use, each once: a number for each text, so that the trie compares and hashes numbers.
+/// Interns the literal tokens, so that the trie compares and hashes ids instead of text.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tokens {
     hasher: DefaultHashBuilder,
@@ -22,13 +22,13 @@ struct Token {
 }
 
 impl Tokens {
-    /// The number of a token, if it is in use.
+    /// The id of a token, if it is in use.
     pub(super) fn find(&self, text: &[u8]) -> Option<Id> {
         let token = self.table.find(self.hasher.hash_one(text), |token| token.text.is(text))?;
         Some(token.id)
     }
 
-    /// Counts one more use of a token, and says its number.
+    /// Adds a reference to a token and returns its id.
     pub(super) fn acquire(&mut self, text: &[u8]) -> Id {
         let Self { hasher, table, free } = self;
         let known = table.len();
@@ -39,7 +39,7 @@ impl Tokens {
                 entry.get().id
             }
             Entry::Vacant(entry) => {
-                // With none free, the numbers in use are exactly those below `known`.
+                // If no id is free, the ids in use are exactly those below `known`.
                 let id = free.pop().unwrap_or_else(|| Id::of(known));
                 entry.insert(Token { text: Text::new(text), id, uses: 1 });
                 id
@@ -47,7 +47,7 @@ impl Tokens {
         }
     }
 
-    /// Counts one use less; the last one forgets the token.
+    /// Drops a reference to a token. The last one removes the token.
     pub(super) fn release(&mut self, text: &[u8]) {
         let hash = self.hasher.hash_one(text);
         let mut entry =
@@ -65,7 +65,7 @@ impl Tokens {
         self.table.len()
     }
 
-    /// The text of every token, by the index of its number; empty where a number is free.
+    /// The text of every token, indexed by id. Empty for free ids.
     pub(super) fn texts(&self) -> Vec<&str> {
         let mut texts = vec![""; self.table.len() + self.free.len()];
         for token in &self.table {
@@ -75,8 +75,7 @@ impl Tokens {
     }
 }
 
-/// A token's text. Nearly all are short: those lie in the table itself, where a look-up finds them without following
-/// a pointer to yet another cache line.
+/// A token's text. Short ones are stored inline, which saves a cache miss per lookup.
 #[derive(Debug, Clone)]
 enum Text {
     Short { len: u8, bytes: [u8; Self::SHORT] },
@@ -84,7 +83,7 @@ enum Text {
 }
 
 impl Text {
-    /// What fits beside the length and the tag into the three words that `Long` needs anyway.
+    /// The enum takes three words anyway. This is what remains after the tag and the length.
     const SHORT: usize = 22;
 
     fn new(text: &[u8]) -> Self {

@@ -1,7 +1,7 @@
 /// The values under one pattern. Most patterns have one, which then needs no allocation.
 #[derive(Debug, Clone, Default)]
 pub(super) enum Values<V> {
-    /// A place that is free.
+    /// A free arena slot.
     #[default]
     None,
     One(V),
@@ -39,7 +39,7 @@ impl<V: Copy + Eq> Values<V> {
                 match values.as_slice() {
                     // Not empty: there were two or more.
                     [last] => *self = Self::One(*last),
-                    // Gives back what a crowd left behind.
+                    // Release the capacity of a list that was once much longer.
                     few if few.len() < values.capacity() / 4 => values.shrink_to(2 * values.len()),
                     _ => {}
                 }

@@ -22,8 +22,8 @@ fn assert_control(control: &Control, golden: &str) {
     assert_eq!(Control::decode(body).as_ref(), Ok(control));
 }
 
-/// Where each variant stands. Without a wildcard: a new variant doesn't compile until it has a place, and the test
-/// fails until it has golden bytes.
+/// Each variant's index. The match has no wildcard, so a new variant needs an index to compile and golden bytes to
+/// pass.
 const fn place(control: &Control) -> usize {
     match control {
         Control::Hello(_) => 0,

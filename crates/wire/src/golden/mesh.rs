@@ -3,7 +3,7 @@ use bytes::BytesMut;
 use super::{hex, unhex};
 use crate::{Features, HEADER_LEN, MeshControl, PeerId, encode_mesh};
 
-/// Where each variant between nodes stands.
+/// Each variant's index.
 const fn mesh_place(control: &MeshControl) -> usize {
     match control {
         MeshControl::Accepted { .. } => 0,
