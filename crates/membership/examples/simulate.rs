@@ -66,7 +66,7 @@ fn totals(world: &World) -> Counters {
     })
 }
 
-/// What a signature and its check take here; the simulation itself uses cheap ones.
+/// The real cost of signing and verifying. The simulation itself uses cheap signatures.
 fn signature_costs() -> (Duration, Duration) {
     let key = ring::signature::Ed25519KeyPair::from_seed_unchecked(&[7; 32]).expect("32 bytes are a seed");
     let public = ring::signature::KeyPair::public_key(&key).as_ref().try_into().expect("32 bytes");
@@ -182,7 +182,7 @@ fn main() {
     });
     world.run(Duration::from_secs(3));
 
-    // How long a change takes to everybody.
+    // How long a change takes to reach all nodes.
     let (changed, key) = (world.now, Key::Interest("site.0.news".to_owned()));
     let value = Value::Interest(Interest { direct: 1, ..Interest::default() });
     world.set(0, key.clone(), Some(value));
@@ -200,7 +200,7 @@ fn main() {
     }
     println!("a change is known to half after {:?}, to all after {:?}", half.unwrap_or_default(), world.now - changed);
 
-    // How long a crash takes to everybody: ten in turn, of nodes that the others do not need.
+    // How long all nodes take to notice a crash, for ten crashes of non-seed nodes.
     let mut took = Vec::new();
     for victim in (1..options.nodes).rev().take(10.min(options.nodes.saturating_sub(3))) {
         let (crashed, peer) = (world.now, world.nodes[victim].peer);

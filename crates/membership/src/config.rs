@@ -1,4 +1,4 @@
-//! Limits and times of a membership.
+//! Limits and timing of the membership protocol.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,55 +6,54 @@ use std::time::Duration;
 
 use sinew_wire::PeerId;
 
-/// Limits and times. The defaults make a crash known everywhere after about 6 s, and forgive a node 2 s without CPU.
+/// Limits and timing. With the defaults, all nodes learn of a crash within about 6 s, and a pause of 2 s is tolerated.
 ///
-/// The times must be the same at all nodes of a realm.
+/// All nodes of a realm must use the same timing. Each field's comment ends with its default.
 #[derive(Debug, Clone)]
 pub struct MembershipConfig {
     /// The realm. Records of any other are refused.
     pub realm: String,
-    /// Most members, this node included: 2,048. As many are remembered after they went down.
+    /// Maximum members, including this node. The same number of down members is remembered: 2,048.
     pub max_members: usize,
-    /// Most patterns, and most services, that one node publishes: 100,000 each.
+    /// Maximum patterns and maximum services that one node publishes: 100,000 each.
     pub max_keys: usize,
-    /// Most memory for what one node publishes, in bytes: 64 MiB.
+    /// Memory limit for the state that one node publishes: 64 MiB.
     pub max_node_bytes: usize,
-    /// Most memory for what all others publish together, in bytes: 512 MiB.
+    /// Memory limit for the replicas of all other nodes: 512 MiB.
     pub max_bytes: usize,
-    /// Most removals that are remembered, so that others learn of them one by one: 4,096. Who is further behind is
-    /// told everything anew.
+    /// Maximum tombstones. A member that has missed older removals fetches the full state instead: 4,096.
     pub max_tombstones: usize,
-    /// Most outputs that wait to be fetched: 65,536. Beyond it messages are dropped and what comes in is refused.
+    /// Maximum queued outputs. At the limit, outgoing messages are dropped and input is refused: 65,536.
     pub max_outputs: usize,
-    /// Most requests under way at once: 256; one of a kind for each peer.
+    /// Maximum requests in flight, with at most one of each kind per peer: 256.
     pub max_requests: usize,
-    /// Most calls of [`crate::Membership::settle`] that are open at once: 1,024.
+    /// Maximum pending calls of [`crate::Membership::settle`]: 1,024.
     pub max_settles: usize,
-    /// How much of what changed last is put into the record itself, in bytes: 512.
+    /// Bytes of recent changes that a record carries inline: 512.
     pub inline_bytes: usize,
-    /// How long changes are collected before they are told: 5 ms; longer in large realms, by [`Self::spread`].
+    /// How long changes are batched before they are sent, plus [`Self::spread`] per member: 5 ms.
     pub coalesce: Duration,
     /// By how much [`Self::coalesce`] grows per member: 50 µs.
     pub spread: Duration,
-    /// How often a member is probed by each other: 500 ms.
+    /// How often this node probes a member: 500 ms.
     pub probe_period: Duration,
-    /// How long the answer to a probe may take before others are asked to try: 200 ms.
+    /// Timeout of a direct probe, after which other members probe indirectly: 200 ms.
     pub probe_rtt: Duration,
-    /// How long a member that does not answer has to prove the opposite: 4 s.
+    /// How long a suspected member has to refute the suspicion: 4 s.
     pub suspicion: Duration,
-    /// How often what is known is compared with others: 1 s.
+    /// Interval of the anti-entropy comparison: 1 s.
     pub anti_entropy: Duration,
-    /// How often members that are down are tried again: 1 s.
+    /// Interval for retrying failed members: 1 s.
     pub retry_down: Duration,
-    /// For how long they are tried and remembered, with what they published: 15 min.
+    /// How long a failed member is retried, and its published state kept: 15 min.
     pub forget_down: Duration,
-    /// How long the node's record is valid, unless it is renewed, which happens at a third of it: 10 min.
+    /// Lifetime of this node's record, which is renewed after a third of it: 10 min.
     pub record_lifetime: Duration,
-    /// After how long a request counts as lost: 5 s.
+    /// Timeout of a request: 5 s.
     pub request_timeout: Duration,
-    /// After how long a settle is answered with what is missing: 10 s.
+    /// Timeout after which a settle reports how many members have not confirmed: 10 s.
     pub settle_timeout: Duration,
-    /// Who checks signatures.
+    /// The signature verifier.
     pub verifier: VerifierHandle,
 }
 
@@ -94,9 +93,10 @@ pub trait Signer {
     fn sign(&self, message: &[u8]) -> [u8; 64];
 }
 
-/// Checks signatures. Anything but [`Ed25519`] is for simulations, where a thousand nodes check the same record.
+/// Verifies signatures. Production uses [`Ed25519`]. Simulations substitute a cheaper one, because a thousand nodes
+/// verify each record.
 pub trait Verifier: Send + Sync {
-    /// Whether `signature` is that of `peer`, over `message`.
+    /// Whether `peer` signed `message`.
     fn verify(&self, peer: &PeerId, message: &[u8], signature: &[u8; 64]) -> bool;
 }
 

@@ -2,57 +2,57 @@
 
 use crate::Refused;
 
-/// What happened since the start, and what is held now.
+/// Current sizes, and event counts since the start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Members that are up, without this node.
     pub members: usize,
     /// Members that are down and still remembered.
     pub remembered: usize,
-    /// Keys held of others.
+    /// Keys in all replicas.
     pub entries: usize,
-    /// What they are charged with, in bytes.
+    /// Estimated memory of those keys, in bytes.
     pub entry_bytes: usize,
     /// Keys that this node publishes.
     pub published: usize,
-    /// Removals of its own that this node remembers.
+    /// Tombstones of this node's removed keys.
     pub tombstones: usize,
     /// Outputs that wait to be fetched.
     pub outputs: usize,
     /// Requests under way.
     pub requests: usize,
-    /// Messages made.
+    /// Messages sent.
     pub messages_out: u64,
     /// Their bytes.
     pub bytes_out: u64,
-    /// Messages taken in.
+    /// Messages received.
     pub messages_in: u64,
     /// Their bytes.
     pub bytes_in: u64,
-    /// Requests made, and answers given.
+    /// Requests and responses sent.
     pub requests_out: u64,
     /// Their bytes.
     pub request_bytes_out: u64,
-    /// Requests and answers taken in.
+    /// Requests and responses received.
     pub requests_in: u64,
     /// Their bytes.
     pub request_bytes_in: u64,
     /// Requests that got no answer.
     pub requests_failed: u64,
-    /// Messages dropped because too many outputs wait.
+    /// Messages dropped because the output queue was full.
     pub messages_dropped: u64,
     /// Signatures checked.
     pub verified: u64,
     /// Records signed.
     pub signed: u64,
-    /// Records that were held already: what the epidemic costs.
+    /// Received records that were already known: the overhead of gossip.
     pub duplicates: u64,
-    /// How often the node had to contradict that it is down.
+    /// How often this node refuted a claim that it was down.
     pub renewals: u64,
-    /// How often the node was not given CPU in time, so that probes were put off.
+    /// How often this node was starved of CPU and postponed its probe deadlines.
     pub stalls: u64,
     /// Errors of the failure detector.
     pub detector_errors: u64,
-    /// What was refused, by [`Refused::index`]; their names are [`Refused::NAMES`].
+    /// Refusals per reason, indexed by [`Refused::index`] and named by [`Refused::NAMES`].
     pub refused: [u64; Refused::REASONS],
 }

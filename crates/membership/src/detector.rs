@@ -1,10 +1,9 @@
-//! The failure detector: foca, with its timers, and what foca leaves to others.
+//! The failure detector: foca (SWIM) and its timers.
 //!
-//! foca believes whatever it is told about whomever. So nothing reaches it that speaks of a node whose signed record
-//! is not held: [`Packet`] reads what came before foca does.
+//! foca trusts every update that it receives. So each [`Packet`] is first stripped of updates about nodes whose signed
+//! record is unknown.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::{Duration, Instant};
 
@@ -16,43 +15,43 @@ use foca::{
 use sinew_wire::PeerId;
 
 use crate::MembershipConfig;
-use crate::packet::{Identity, Layout, Packet};
+use crate::packet::{Packet, PacketCodec, SwimId};
 
 /// Largest packet of the detector, in bytes. It carries some 170 updates.
 pub(crate) const MAX_PACKET: usize = 8 << 10;
 
-/// What the detector found out.
+/// An event from the detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Note {
-    Up(Identity),
-    Down(Identity),
-    /// This node was held for down, and goes on under this identity.
-    Renewed(Identity),
+pub(crate) enum DetectorEvent {
+    Up(SwimId),
+    Down(SwimId),
+    /// This node was declared down, and continues under the given identity.
+    Renewed(SwimId),
 }
 
 #[derive(Debug, Default)]
 struct Effects {
-    sends: Vec<(Identity, Bytes)>,
-    notes: Vec<Note>,
-    timers: Vec<(Timer<Identity>, Duration)>,
+    sends: Vec<(SwimId, Bytes)>,
+    events: Vec<DetectorEvent>,
+    timers: Vec<(Timer<SwimId>, Duration)>,
 }
 
-impl Runtime<Identity> for Effects {
-    fn notify(&mut self, notification: Notification<'_, Identity>) {
-        self.notes.extend(match notification {
-            Notification::MemberUp(id) => Some(Note::Up(*id)),
-            Notification::MemberDown(id) => Some(Note::Down(*id)),
-            Notification::Rejoin(id) => Some(Note::Renewed(*id)),
+impl Runtime<SwimId> for Effects {
+    fn notify(&mut self, notification: Notification<'_, SwimId>) {
+        self.events.extend(match notification {
+            Notification::MemberUp(id) => Some(DetectorEvent::Up(*id)),
+            Notification::MemberDown(id) => Some(DetectorEvent::Down(*id)),
+            Notification::Rejoin(id) => Some(DetectorEvent::Renewed(*id)),
             _ => None,
         });
     }
 
-    fn send_to(&mut self, to: Identity, data: &[u8]) {
+    fn send_to(&mut self, to: SwimId, data: &[u8]) {
         self.sends.push((to, Bytes::copy_from_slice(data)));
     }
 
-    fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {
-        // Who is forgotten, and when, is decided with the records: see `Detector::forget`.
+    fn submit_after(&mut self, timer: Timer<SwimId>, after: Duration) {
+        // The member table decides when to forget a member: see `Detector::forget`.
         if !matches!(timer, Timer::RemoveDown(_)) {
             self.timers.push((timer, after));
         }
@@ -60,53 +59,31 @@ impl Runtime<Identity> for Effects {
 }
 
 #[derive(Debug)]
-struct Due {
-    at: Instant,
-    /// Timers of one instant go off in the order in which they were set.
-    number: u64,
+struct PendingTimer {
     deferred: bool,
-    timer: Timer<Identity>,
+    timer: Timer<SwimId>,
 }
 
-impl PartialEq for Due {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Due {}
-
-impl PartialOrd for Due {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Due {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
-    }
-}
-
-/// Who is there, by SWIM.
+/// Tracks which members are alive, with SWIM.
 pub(crate) struct Detector {
-    foca: Foca<Identity, Layout, ChaCha8Rng, NoCustomBroadcast>,
+    foca: Foca<SwimId, PacketCodec, ChaCha8Rng, NoCustomBroadcast>,
     config: Config,
-    timers: BinaryHeap<Reverse<Due>>,
+    /// By deadline and sequence number, so that timers with the same deadline fire in the order they were set.
+    timers: BTreeMap<(Instant, u64), PendingTimer>,
     number: u64,
     effects: Effects,
-    /// Whom this node suspects by itself, and has to contradict it.
-    accused: Vec<Identity>,
+    /// Members that failed this node's own probes and have not refuted the suspicion yet.
+    own_suspects: Vec<SwimId>,
     stall: Duration,
     errors: u64,
     stalls: u64,
 }
 
-/// Most by which a deadline is put off because the node itself was not given CPU.
+/// The longest stall of this node for which deadlines are postponed.
 const LONGEST_STALL: Duration = Duration::from_secs(3);
 
 impl Detector {
-    pub(crate) fn new(me: Identity, config: &MembershipConfig, rng: ChaCha8Rng) -> Self {
+    pub(crate) fn new(me: SwimId, config: &MembershipConfig, rng: ChaCha8Rng) -> Self {
         let fan_out = NonZeroUsize::MIN;
         let detection = Config {
             probe_period: config.probe_period,
@@ -122,12 +99,12 @@ impl Detector {
             periodic_gossip: Some(PeriodicParams { frequency: config.probe_period / 2, num_members: fan_out }),
         };
         Self {
-            foca: Foca::new(me, detection.clone(), rng, Layout),
+            foca: Foca::new(me, detection.clone(), rng, PacketCodec),
             config: detection,
-            timers: BinaryHeap::new(),
+            timers: BTreeMap::new(),
             number: 0,
             effects: Effects::default(),
-            accused: Vec::new(),
+            own_suspects: Vec::new(),
             stall: config.probe_rtt,
             errors: 0,
             stalls: 0,
@@ -142,7 +119,7 @@ impl Detector {
         self.stalls
     }
 
-    /// How many others are told of what happened, and how often, in a realm of this size.
+    /// Adapts the fan-out and the number of retransmissions to the size of the realm.
     pub(crate) fn set_size(&mut self, members: usize, fan_out: usize) {
         let often = 4 * (members.max(1).ilog10() as usize + 1);
         self.config.max_transmissions = NonZeroU8::new(often as u8).unwrap_or(NonZeroU8::MAX);
@@ -152,115 +129,109 @@ impl Detector {
         self.errors += u64::from(self.foca.set_config(self.config.clone()).is_err());
     }
 
-    /// A node has shown that it is there, or somebody has who knows it.
-    pub(crate) fn alive(&mut self, id: Identity, now: Instant) {
-        // The record spreads by itself, and everybody draws the same conclusion from it.
+    /// Marks a node as alive after its record has arrived.
+    pub(crate) fn alive(&mut self, id: SwimId, now: Instant) {
+        // No gossip is needed: every member receives the record and does the same.
         self.apply(id, State::Alive, false, now);
     }
 
-    /// A node is not there any more. `spread` tells others, too.
-    pub(crate) fn down(&mut self, id: Identity, spread: bool, now: Instant) {
+    /// Marks a node as down, and gossips that if `spread` is set.
+    pub(crate) fn down(&mut self, id: SwimId, spread: bool, now: Instant) {
         self.apply(id, State::Down, spread, now);
     }
 
-    fn apply(&mut self, id: Identity, state: State, spread: bool, now: Instant) {
-        // Incarnations begin at 0, and the highest wins: this never takes a contradiction back.
+    fn apply(&mut self, id: SwimId, state: State, spread: bool, now: Instant) {
+        // The highest SWIM incarnation wins, so 0 never overrides a refutation.
         let update = Member::new(id, 0, state);
         let done = self.foca.apply_many(std::iter::once(update), spread, &mut self.effects);
-        self.settle(done, now);
+        self.collect_timers(done, now);
     }
 
-    /// Tries a member that is down: it hears of that, if it is not.
-    pub(crate) fn announce(&mut self, id: Identity, now: Instant) {
+    /// Contacts a member that is marked down. If it is alive, it learns of the verdict and refutes it.
+    pub(crate) fn announce(&mut self, id: SwimId, now: Instant) {
         let done = self.foca.announce(id, &mut self.effects);
-        self.settle(done, now);
+        self.collect_timers(done, now);
     }
 
-    /// Takes a packet that was found good.
+    /// Handles a validated packet.
     pub(crate) fn packet(&mut self, bytes: &[u8], now: Instant) {
         let done = self.foca.handle_data(bytes, &mut self.effects);
-        self.settle(done, now);
+        self.collect_timers(done, now);
     }
 
-    /// Goes on under another identity.
-    pub(crate) fn rename(&mut self, id: Identity, now: Instant) {
+    /// Changes this node's identity.
+    pub(crate) fn rename(&mut self, id: SwimId, now: Instant) {
         let done = self.foca.change_identity(id, &mut self.effects);
-        self.settle(done, now);
+        self.collect_timers(done, now);
     }
 
     /// Forgets a member that is down.
-    pub(crate) fn forget(&mut self, id: Identity, now: Instant) {
+    pub(crate) fn forget(&mut self, id: SwimId, now: Instant) {
         let done = self.foca.handle_timer(Timer::RemoveDown(id), &mut self.effects);
-        self.settle(done, now);
+        self.collect_timers(done, now);
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.timers.peek().map(|Reverse(due)| due.at)
+        self.timers.first_key_value().map(|((at, _), _)| *at)
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        self.forgive_stall(now);
-        while let Some(Reverse(due)) = self.timers.peek() {
-            if due.at > now {
-                break;
-            }
-            let Some(Reverse(due)) = self.timers.pop() else { break };
-            let done = self.foca.handle_timer(due.timer, &mut self.effects);
-            self.settle(done, now);
+        self.postpone_after_stall(now);
+        while let Some(due) = self.timers.first_entry().filter(|due| due.key().0 <= now) {
+            let done = self.foca.handle_timer(due.remove().timer, &mut self.effects);
+            self.collect_timers(done, now);
         }
     }
 
-    /// A node that got no CPU has not heard the answers that wait for it. What it would conclude from their absence is
-    /// put off until it had the time to read them; each conclusion once, so that none is put off for ever.
-    fn forgive_stall(&mut self, now: Instant) {
+    /// Postpones the timers after a stall of this node, so that it reads the queued replies before it suspects their
+    /// senders. Each timer is postponed at most once.
+    fn postpone_after_stall(&mut self, now: Instant) {
         let Some(first) = self.next_deadline() else { return };
         let late = now.saturating_duration_since(first);
-        if late <= self.stall || self.timers.peek().is_some_and(|Reverse(due)| due.deferred) {
+        if late <= self.stall || self.timers.first_key_value().is_some_and(|(_, due)| due.deferred) {
             return;
         }
         self.stalls += 1;
         let longer = late.min(LONGEST_STALL) + self.stall;
-        let mut timers = std::mem::take(&mut self.timers).into_vec();
-        for Reverse(due) in timers.iter_mut().filter(|Reverse(due)| !due.deferred) {
-            due.at += longer;
-            due.deferred = true;
+        for ((at, number), due) in std::mem::take(&mut self.timers) {
+            self.timers
+                .insert((if due.deferred { at } else { at + longer }, number), PendingTimer { deferred: true, ..due });
         }
-        self.timers = timers.into();
     }
 
-    fn settle(&mut self, done: Result<(), foca::Error>, now: Instant) {
+    fn collect_timers(&mut self, done: Result<(), foca::Error>, now: Instant) {
         self.errors += u64::from(done.is_err());
         for (timer, after) in self.effects.timers.drain(..) {
             self.number += 1;
             if let Timer::ChangeSuspectToDown { member_id, .. } = &timer
-                && !self.accused.contains(member_id)
+                && !self.own_suspects.contains(member_id)
             {
-                self.accused.push(*member_id);
+                self.own_suspects.push(*member_id);
             }
-            self.timers.push(Reverse(Due { at: now + after, number: self.number, deferred: false, timer }));
+            self.timers.insert((now + after, self.number), PendingTimer { deferred: false, timer });
         }
     }
 
-    /// Members that did not answer, and have not contradicted yet that they are down; whoever found it out.
+    /// Members that any node suspects, and that have not refuted it yet.
     pub(crate) fn suspects(&self) -> impl Iterator<Item = PeerId> {
         self.foca.iter_members().filter(|member| member.state() == State::Suspect).map(|member| member.id().peer)
     }
 
-    /// Whether anybody has to be told that this node suspects him.
-    pub(crate) fn accuses(&self) -> bool {
-        !self.accused.is_empty()
+    /// Whether [`Self::ping_suspects`] has work to do.
+    pub(crate) fn has_own_suspects(&self) -> bool {
+        !self.own_suspects.is_empty()
     }
 
-    /// Pings those whom this node suspects, and tells them so: what foca spreads about them may reach everybody but
-    /// them, and to be contradicted it has to be heard. Their answer to this node is the contradiction.
-    pub(crate) fn confront(&mut self) {
-        let suspects: Vec<Member<Identity>> =
+    /// Sends each suspicion of this node directly to the suspect, whose reply refutes it. foca's gossip alone might
+    /// reach every member except the suspect.
+    pub(crate) fn ping_suspects(&mut self) {
+        let suspects: Vec<Member<SwimId>> =
             self.foca.iter_members().filter(|member| member.state() == State::Suspect).cloned().collect();
-        self.accused.retain(|accused| suspects.iter().any(|suspect| suspect.id() == accused));
+        self.own_suspects.retain(|own_suspects| suspects.iter().any(|suspect| suspect.id() == own_suspects));
         let src = *self.foca.identity();
-        for suspect in suspects.into_iter().filter(|suspect| self.accused.contains(suspect.id())) {
+        for suspect in suspects.into_iter().filter(|suspect| self.own_suspects.contains(suspect.id())) {
             let dst = *suspect.id();
-            // Our own incarnation is foca's secret; 0 takes nothing back.
+            // foca does not expose our SWIM incarnation. 0 is safe, because it overrides nothing.
             let header = Header { src, src_incarnation: 0, dst, message: Message::Ping(0) };
             match (Packet { header, updates: vec![suspect] }).write() {
                 Ok(packet) => self.effects.sends.push((dst, packet)),
@@ -269,11 +240,11 @@ impl Detector {
         }
     }
 
-    pub(crate) fn take_notes(&mut self) -> Vec<Note> {
-        std::mem::take(&mut self.effects.notes)
+    pub(crate) fn take_events(&mut self) -> Vec<DetectorEvent> {
+        std::mem::take(&mut self.effects.events)
     }
 
-    pub(crate) fn take_sends(&mut self) -> Vec<(Identity, Bytes)> {
+    pub(crate) fn take_sends(&mut self) -> Vec<(SwimId, Bytes)> {
         std::mem::take(&mut self.effects.sends)
     }
 }

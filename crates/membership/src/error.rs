@@ -1,4 +1,4 @@
-//! Why something was refused.
+//! The errors of this crate.
 
 use sinew_wire::DecodeError;
 
@@ -6,54 +6,54 @@ use sinew_wire::DecodeError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// Larger than such a thing may be.
+    /// A size limit was exceeded.
     #[error("{what} of {actual} bytes or entries, the limit is {allowed}")]
     TooLarge {
-        /// What.
+        /// The oversized item.
         what: &'static str,
-        /// How large it is.
+        /// Its size.
         actual: usize,
-        /// How large it may be.
+        /// The limit.
         allowed: usize,
     },
-    /// Not what a node of this version sends.
+    /// The input is not valid in this protocol version.
     #[error("malformed: {0}")]
     Malformed(String),
     /// A record of another realm.
     #[error("a record of the realm {0:?}")]
     Realm(String),
-    /// A record whose signature is not that of the node it speaks for.
+    /// A record that was not signed by the node it describes.
     #[error("a record that its node has not signed")]
     Signature,
     /// A record that is older than the one held.
     #[error("a record that is older than the one held")]
     Replayed,
-    /// A record that wants to be valid for longer than any may be, or not at all.
+    /// A record whose lifetime is zero or too long.
     #[error("a record that lives for {0} ms")]
     Lifetime(u64),
     /// A key or value that is not valid.
     #[error("a key or value that is not valid: {0}")]
     Key(&'static str),
-    /// No room for another member.
-    #[error("no room for another member: at most {0}")]
+    /// The member table is full.
+    #[error("the limit of {0} members is reached")]
     TooManyMembers(usize),
-    /// No room for more of what this member publishes.
-    #[error("no room for what the member publishes: at most {0}")]
+    /// The member's published state exceeds a limit.
+    #[error("the member's published state exceeds its key limit or {0} bytes")]
     TooMuchState(usize),
-    /// From a node whose record is not held.
-    #[error("from a node whose record is not held")]
+    /// The sender's record is unknown.
+    #[error("the sender's record is unknown")]
     Stranger,
-    /// It says that it comes from another node than it does.
-    #[error("it says that it comes from another node")]
+    /// The claimed sender differs from the authenticated one.
+    #[error("the sender claims to be another node")]
     Impostor,
-    /// An answer that nobody waits for (any more), or to another question.
-    #[error("an answer that nobody waits for")]
+    /// A response that matches no pending request.
+    #[error("a response that matches no pending request")]
     Unsolicited,
-    /// What came before it has not been fetched by [`crate::Membership::poll_output`].
-    #[error("too much output waits to be fetched")]
+    /// The queue of [`crate::Membership::poll_output`] is full.
+    #[error("the output queue is full")]
     Busy,
-    /// The membership was left.
-    #[error("the membership was left")]
+    /// This node has left the realm.
+    #[error("this node has left the realm")]
     Left,
 }
 
@@ -104,8 +104,13 @@ impl Refused {
         Self::NAMES[self.index()]
     }
 
-    /// Whether it takes a sender that is broken or hostile. The others happen between honest nodes, when messages
-    /// overtake each other or a limit is reached.
+    /// Fails with [`Self::TooLarge`] if `actual` exceeds `allowed`.
+    pub(crate) const fn check_size(what: &'static str, actual: usize, allowed: usize) -> Result<(), Self> {
+        if actual > allowed { Err(Self::TooLarge { what, actual, allowed }) } else { Ok(()) }
+    }
+
+    /// Whether only a faulty or hostile sender can cause it. The other reasons also occur between correct nodes, when
+    /// messages are reordered or a limit is reached.
     pub const fn is_hostile(&self) -> bool {
         matches!(
             self,
@@ -130,13 +135,13 @@ impl From<DecodeError> for Refused {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TooMany {
-    /// It publishes as many keys of this kind as it may.
-    #[error("the node publishes {0} keys of this kind already, the most that others take")]
+    /// The limit on keys of this kind is reached.
+    #[error("the node publishes {0} keys of this kind already, the most that other nodes accept")]
     Keys(usize),
-    /// What it publishes is as large as it may be.
-    #[error("what the node publishes would be larger than {0} bytes, the most that others take")]
+    /// The limit on the size of the published state is reached.
+    #[error("the node's published state would exceed {0} bytes, the most that other nodes accept")]
     Bytes(usize),
-    /// The others would refuse the key or its value.
-    #[error("others would refuse it: {0}")]
+    /// The key or its value is invalid.
+    #[error("other nodes would refuse it: {0}")]
     Invalid(&'static str),
 }

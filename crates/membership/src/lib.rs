@@ -1,21 +1,22 @@
-//! Who is in the realm and what they want: records, interest, epidemic, as one state machine without I/O.
+//! The members of a realm and their subscriptions and services, as a state machine without I/O.
 //!
-//! [`Membership`] is one node's view of its realm. It learns who is there, tells who went, and keeps a copy of what
-//! every member **publishes**: a map from [`Key`] to [`Value`] that tells what somebody at that node listens to or
-//! offers. Whoever owns it carries its [`Output`] to the others, gives it what they send, and wakes it at
-//! [`Membership::next_deadline`]:
+//! [`Membership`] is one node's view of its realm. It tracks which members are up and keeps a replica of each member's
+//! **published state**: a map from [`Key`] to [`Value`] that lists the subscriptions and services of the member's
+//! clients. The caller sends its [`Output`] to other nodes, passes in their messages, and wakes it at
+//! [`Membership::next_deadline`].
 //!
-//! - *Who is there* is found out by SWIM: each node probes another one every half second, and asks others to try before
-//!   it suspects. Who is suspected has [`MembershipConfig::suspicion`] to contradict.
-//! - *Records* are signed by their nodes, and spread as an epidemic: who hears a new one tells ceil(log2 N) + 1 others.
-//!   Small changes of what is published travel inside.
-//! - *What is published* has a version, which rises by one with each change. Who hears of a version that it does not
-//!   have asks the origin for what changed since, in pages.
-//! - *What was lost* is repaired: messages carry a hash of all that is known, and who sees another one compares.
+//! - *Failure detection* uses SWIM. Each node probes one member every half second, and asks others to probe it before
+//!   suspecting it. A suspect has [`MembershipConfig::suspicion`] to refute that.
+//! - *Records* are signed by their nodes and spread by gossip. A node forwards each new record to ceil(log2 N) + 1
+//!   members. A record carries small state changes inline.
+//! - *Published state* has a version that increases with each change. A node that sees a newer version pulls the
+//!   missing changes from their origin, in pages.
+//! - *Anti-entropy* repairs lost messages. Each message carries a hash of the sender's member table, and a receiver
+//!   with a different hash starts a comparison.
 //!
-//! Every bound is in [`MembershipConfig`]; what passes one is refused with a [`Refused`] that names the reason, and
-//! counted. This crate is pure: time comes in as an argument, chance from the seed. `docs/simulation.md` tells how
-//! that is used to test it.
+//! [`MembershipConfig`] has all limits. Input that exceeds one is counted and rejected with a [`Refused`]. The crate is
+//! deterministic: time is an argument, and randomness comes from a seed. `docs/simulation.md` describes the tests that
+//! rely on this.
 
 #![warn(missing_docs)]
 

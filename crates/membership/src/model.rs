@@ -1,4 +1,4 @@
-//! What is published and what others hold of it, against a plain map: whatever is lost, repeated or overtaken.
+//! Model test: a replica converges to its origin even if messages are lost, repeated or reordered.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use proptest::prelude::*;
 
 use crate::published::Published;
 use crate::record::check_changes;
-use crate::replica::{Asked, Replica, Told};
+use crate::replica::{KeyUpdate, PageCursor, Replica};
 use crate::state::Change;
 use crate::wire::Page;
 use crate::{Interest, Key, MembershipConfig, ServiceSummary, Value};
 
-/// What happens, in turn.
+/// One step of a test run.
 #[derive(Debug, Clone)]
 enum Step {
     Set(u8, Option<u8>),
-    /// The newest changes as a record would carry them, with so much room, now or later.
+    /// Creates a record with this many bytes of inline changes, and delivers it now or later.
     Inline(usize, bool),
     Ask,
     /// An answer under way arrives.
@@ -58,8 +58,8 @@ struct Model {
     at: BTreeMap<u64, BTreeMap<Key, Value>>,
 }
 
-fn page(origin: &Published, asked: Asked) -> Page {
-    origin.page(1, asked.after, asked.since)
+fn page(origin: &Published, cursor: PageCursor) -> Page {
+    origin.page(1, cursor.after, cursor.since)
 }
 
 fn held(replica: &Replica) -> BTreeMap<Key, Value> {
@@ -74,10 +74,10 @@ proptest! {
         let config = MembershipConfig { max_tombstones, ..MembershipConfig::new("model") };
         let (mut origin, mut replica, mut model) = (Published::default(), Replica::default(), Model::default());
         model.at.insert(0, BTreeMap::new());
-        // As events tell it, to somebody who sees nothing else.
+        // The state as reconstructed from events alone.
         let mut view: BTreeMap<Key, Value> = BTreeMap::new();
-        let mut told = Vec::new();
-        let mut answers: Vec<(Asked, Page)> = Vec::new();
+        let mut updates = Vec::new();
+        let mut answers: Vec<(PageCursor, Page)> = Vec::new();
         let mut records: Vec<(u64, u64, Vec<Change>)> = Vec::new();
         for step in steps {
             let before = replica.version();
@@ -97,27 +97,27 @@ proptest! {
                     let (base, changes) = origin.latest(room);
                     prop_assert!(check_changes(&changes, base, origin.version()).is_ok());
                     if now {
-                        replica.apply(base, origin.version(), &changes, &config, usize::MAX, &mut told).expect("room");
+                        replica.apply(base, origin.version(), &changes, &config, usize::MAX, &mut updates).expect("room");
                     } else {
                         records.push((base, origin.version(), changes));
                     }
                 }
                 Step::Ask => answers.push((replica.next(), page(&origin, replica.next()))),
                 Step::Answer(index) => {
-                    if let Some((asked, page)) = answers.get(index).cloned() {
+                    if let Some((cursor, page)) = answers.get(index).cloned() {
                         answers.remove(index);
-                        let start = if page.reset { 0 } else { asked.after };
+                        let start = if page.reset { 0 } else { cursor.after };
                         prop_assert!(check_changes(&page.changes, start, page.upto).is_ok());
-                        replica.apply_page(asked, page, &config, usize::MAX, &mut told).expect("room");
+                        replica.apply_page(cursor, page, &config, usize::MAX, &mut updates).expect("room");
                     }
                 }
                 Step::Hear(index) => {
                     if let Some((base, version, changes)) = records.get(index) {
-                        replica.apply(*base, *version, changes, &config, usize::MAX, &mut told).expect("room");
+                        replica.apply(*base, *version, changes, &config, usize::MAX, &mut updates).expect("room");
                     }
                 }
             }
-            for Told { key, value, .. } in told.drain(..) {
+            for KeyUpdate { key, value, .. } in updates.drain(..) {
                 match value {
                     Some(value) => view.insert(key, value),
                     None => view.remove(&key),
@@ -129,12 +129,12 @@ proptest! {
             prop_assert!(origin.tombstones() <= max_tombstones);
             prop_assert_eq!(origin.len(), model.now.len());
         }
-        // Left alone, it asks until there is no more.
+        // Without further changes, pulling must terminate.
         for round in 0.. {
             prop_assert!(round < 10, "it does not end");
-            let asked = replica.next();
-            let page = page(&origin, asked);
-            if !replica.apply_page(asked, page, &config, usize::MAX, &mut told).expect("room") {
+            let cursor = replica.next();
+            let page = page(&origin, cursor);
+            if !replica.apply_page(cursor, page, &config, usize::MAX, &mut updates).expect("room") {
                 break;
             }
         }
@@ -145,19 +145,19 @@ proptest! {
     #[test]
     fn what_is_charged_is_given_back(steps in proptest::collection::vec((0..24u8, proptest::option::of(0..4u8)), 1..100)) {
         let config = MembershipConfig::new("model");
-        let (mut origin, mut replica, mut told) = (Published::default(), Replica::default(), Vec::new());
+        let (mut origin, mut replica, mut updates) = (Published::default(), Replica::default(), Vec::new());
         for (number, set) in steps {
             let key = key(number);
             let set = set.map(|number| value(&key, number));
             origin.set(key, set, &config).expect("far from every bound");
-            let asked = replica.next();
-            replica.apply_page(asked, page(&origin, asked), &config, usize::MAX, &mut told).expect("room");
+            let cursor = replica.next();
+            replica.apply_page(cursor, page(&origin, cursor), &config, usize::MAX, &mut updates).expect("room");
         }
         for number in 0..24 {
             origin.set(key(number), None, &config).expect("removals always fit");
         }
-        let asked = replica.next();
-        replica.apply_page(asked, page(&origin, asked), &config, usize::MAX, &mut told).expect("room");
+        let cursor = replica.next();
+        replica.apply_page(cursor, page(&origin, cursor), &config, usize::MAX, &mut updates).expect("room");
         prop_assert_eq!((replica.len(), replica.bytes(), origin.len()), (0, 0, 0));
     }
 }
@@ -165,19 +165,19 @@ proptest! {
 #[test]
 fn a_large_state_comes_in_pages() {
     let config = MembershipConfig { max_tombstones: 10, ..MembershipConfig::new("model") };
-    let (mut origin, mut replica, mut told) = (Published::default(), Replica::default(), Vec::new());
+    let (mut origin, mut replica, mut updates) = (Published::default(), Replica::default(), Vec::new());
     let name = |number: usize| Key::Interest(format!("{}.{number}", "x".repeat(100)));
     let interest = || Some(Value::Interest(Interest { direct: 1, ..Interest::default() }));
-    let pull = |replica: &mut Replica, origin: &Published, told: &mut Vec<_>| {
+    let pull = |replica: &mut Replica, origin: &Published, updates: &mut Vec<_>| {
         let mut pages = 0;
         loop {
-            let asked = replica.next();
-            let page = page(origin, asked);
+            let cursor = replica.next();
+            let page = page(origin, cursor);
             let size = crate::wire::encode(&crate::wire::Response::Page(page.clone())).len();
             assert!(size <= crate::MAX_REQUEST, "a page of {size} bytes");
             pages += 1;
             assert!(pages < 100, "it does not end");
-            if !replica.apply_page(asked, page, &config, usize::MAX, told).expect("room") {
+            if !replica.apply_page(cursor, page, &config, usize::MAX, updates).expect("room") {
                 return pages;
             }
         }
@@ -185,14 +185,14 @@ fn a_large_state_comes_in_pages() {
     for number in 0..20_000 {
         origin.set(name(number), interest(), &config).expect("room");
     }
-    assert!(pull(&mut replica, &origin, &mut told) > 5);
-    assert_eq!((replica.len(), told.len()), (20_000, 20_000));
-    told.clear();
-    // More removals than are remembered, of what a replica in the middle of it holds.
+    assert!(pull(&mut replica, &origin, &mut updates) > 5);
+    assert_eq!((replica.len(), updates.len()), (20_000, 20_000));
+    updates.clear();
+    // Remove more keys than there are tombstones.
     for number in 0..5_000 {
         origin.set(name(number * 2), None, &config).expect("removals always fit");
     }
-    assert!(pull(&mut replica, &origin, &mut told) > 3, "everything is told anew");
-    assert_eq!((replica.len(), told.len()), (15_000, 5_000), "but only what changed is an event");
-    assert!(told.iter().all(|told| told.value.is_none()));
+    assert!(pull(&mut replica, &origin, &mut updates) > 3, "the full state is sent");
+    assert_eq!((replica.len(), updates.len()), (15_000, 5_000), "but only what changed is an event");
+    assert!(updates.iter().all(|updates| updates.value.is_none()));
 }

@@ -1,4 +1,4 @@
-//! What a membership asks its owner to do, and what it tells him.
+//! The messages, requests and events that a membership produces.
 
 use std::sync::Arc;
 
@@ -12,16 +12,16 @@ use crate::{Key, Record, Value};
 pub enum Output {
     /// Send this message. It may be lost.
     Send {
-        /// To whom.
+        /// The recipient.
         to: PeerId,
         /// At most [`crate::MAX_MESSAGE`] bytes.
         message: Bytes,
     },
-    /// Ask this, and give the answer, or that there is none, to [`crate::Membership::handle_response`].
+    /// Send this request, and pass its response or failure to [`crate::Membership::handle_response`].
     Request {
-        /// Given back with the answer.
+        /// The id to pass back with the response.
         id: u64,
-        /// Whom.
+        /// The recipient.
         to: PeerId,
         /// At most [`crate::MAX_REQUEST`] bytes.
         body: Bytes,
@@ -30,48 +30,49 @@ pub enum Output {
     Event(Event),
 }
 
-/// Something that happened in the realm. Events of one peer come in the order in which they have to be applied.
+/// A change in the realm. Apply the events of each peer in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// A node is there. Nothing that it publishes is known yet.
+    /// A node has joined. Its published state follows as [`Event::Changed`].
     Up(Arc<Record>),
-    /// The record of a node that is there has changed.
+    /// The record of a live member has changed.
     Updated(Arc<Record>),
-    /// A node is gone, and with it everything that it published: there is no [`Event::Changed`] for each key.
+    /// A member is down, and all its published state is void. No [`Event::Changed`] follows for the individual keys.
     ///
-    /// One that [failed](DownReason::Failed) may not have ended: [`Event::Back`] or [`Event::Forgotten`] follows.
+    /// A member that [failed](DownReason::Failed) may still be running: [`Event::Back`] or [`Event::Forgotten`]
+    /// follows.
     Down {
-        /// Who.
+        /// The member.
         peer: PeerId,
-        /// Why.
+        /// Why it is down.
         reason: DownReason,
     },
-    /// A node that had failed is there, and never ended. What it published when it went holds again; what has changed since
-    /// follows.
+    /// A failed member is reachable again and has not restarted. Its last published state is valid again, and any later
+    /// changes follow.
     Back(Arc<Record>),
-    /// A node that had failed will not be back as it was: it was started anew, has left, or was not heard of for too long.
+    /// A failed member will not return with its old state: it has restarted, has left, or was silent for too long.
     Forgotten {
-        /// Who.
+        /// The member.
         peer: PeerId,
     },
-    /// A node that is there published something else than before under this key; nothing any more without a value.
+    /// A live member has changed or removed a key.
     Changed {
-        /// Who.
+        /// The member.
         peer: PeerId,
-        /// What.
+        /// The changed key.
         key: Key,
-        /// As it is now.
+        /// The new value, or `None` if the key was removed.
         value: Option<Value>,
-        /// Version of what the node publishes, with this change.
+        /// The version of the member's state after this change.
         version: u64,
     },
     /// The answer to [`crate::Membership::settle`].
     Settled {
-        /// As it was given.
+        /// The caller's token.
         token: u64,
         /// Members that are up.
         nodes: u32,
-        /// Those of them that may not know what the node published before it asked.
+        /// How many of them have not confirmed the state.
         missing: u32,
     },
 }
@@ -79,10 +80,10 @@ pub enum Event {
 /// Why a member went down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DownReason {
-    /// It does not answer, or nobody renews its record.
+    /// It does not answer, or its record has expired.
     Failed,
     /// It said goodbye.
     Left,
-    /// It was started anew: [`Event::Up`] follows.
+    /// It has restarted. [`Event::Up`] follows.
     Restarted,
 }

@@ -1,15 +1,15 @@
-//! Layout of the detector's packets, and a look into them before foca gets them.
+//! The wire layout of the detector's packets, which are parsed and filtered before foca sees them.
 //!
 //! `src identity | incarnation u16 | dst identity | message u8 (probe u8, identity) | count u16 | count x (identity |
-//! incarnation u16 | state u8)`, big endian, as foca counts; an identity is `peer [u8;32] | epoch u64 | life u32`.
+//! incarnation u16 | state u8)`, big endian like foca's count; an identity is `peer [u8;32] | epoch u64 | life u32`.
 
-use bytes::{Buf, BufMut, Bytes};
-use foca::{Codec, Header, Incarnation, Member, Message, State};
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use foca::{Codec, Header, Member, Message, State};
 use sinew_wire::PeerId;
 
-/// One life of one run of a node, to the failure detector: who was declared down comes back with another one.
+/// A node's identity in the failure detector. A restart raises `epoch`, and refuting a down verdict raises `life`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct SwimId {
     pub(crate) peer: PeerId,
     pub(crate) epoch: u64,
     pub(crate) life: u32,
@@ -18,14 +18,14 @@ pub(crate) struct Identity {
 const IDENTITY: usize = PeerId::LEN + 12;
 const MEMBER: usize = IDENTITY + 3;
 
-impl Identity {
+impl SwimId {
     /// Of two identities of a node, the higher one is newer.
     pub(crate) const fn order(&self) -> (u64, u32) {
         (self.epoch, self.life)
     }
 }
 
-impl foca::Identity for Identity {
+impl foca::Identity for SwimId {
     type Addr = PeerId;
 
     fn renew(&self) -> Option<Self> {
@@ -42,44 +42,38 @@ impl foca::Identity for Identity {
 }
 
 /// Why bytes are not a packet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum BadPacket {
-    #[error("a packet of the detector that is cut short")]
-    Short,
-    #[error("a packet of the detector with an unknown message or state")]
+    #[error("a truncated detector packet")]
+    Short(#[from] TryGetError),
+    #[error("a detector packet with an unknown message or state")]
     Unknown,
-    #[error("a packet of the detector with something behind it")]
+    #[error("a detector packet with trailing bytes")]
     Trailing,
-    #[error("no room for a packet of the detector")]
+    #[error("the detector packet does not fit its buffer")]
     NoRoom,
 }
 
-/// The layout, for foca.
+/// Implements the layout for foca.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Layout;
+pub(crate) struct PacketCodec;
 
-fn put_identity(id: &Identity, buf: &mut impl BufMut) {
+fn put_identity(id: &SwimId, buf: &mut impl BufMut) {
     buf.put_slice(id.peer.public_key());
     buf.put_u64(id.epoch);
     buf.put_u32(id.life);
 }
 
-fn get_identity(buf: &mut impl Buf) -> Result<Identity, BadPacket> {
+fn get_identity(buf: &mut impl Buf) -> Result<SwimId, BadPacket> {
     let mut key = [0; PeerId::LEN];
-    buf.try_copy_to_slice(&mut key).map_err(|_| BadPacket::Short)?;
-    let epoch = buf.try_get_u64().map_err(|_| BadPacket::Short)?;
-    let life = buf.try_get_u32().map_err(|_| BadPacket::Short)?;
-    Ok(Identity { peer: PeerId::from_public_key(key), epoch, life })
+    buf.try_copy_to_slice(&mut key)?;
+    Ok(SwimId { peer: PeerId::from_public_key(key), epoch: buf.try_get_u64()?, life: buf.try_get_u32()? })
 }
 
-fn get_incarnation(buf: &mut impl Buf) -> Result<Incarnation, BadPacket> {
-    buf.try_get_u16().map_err(|_| BadPacket::Short)
-}
-
-impl Codec<Identity> for Layout {
+impl Codec<SwimId> for PacketCodec {
     type Error = BadPacket;
 
-    fn encode_header(&mut self, header: &Header<Identity>, mut buf: impl BufMut) -> Result<(), BadPacket> {
+    fn encode_header(&mut self, header: &Header<SwimId>, mut buf: impl BufMut) -> Result<(), BadPacket> {
         if buf.remaining_mut() < 3 * IDENTITY + 4 {
             return Err(BadPacket::NoRoom);
         }
@@ -109,12 +103,12 @@ impl Codec<Identity> for Layout {
         Ok(())
     }
 
-    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, BadPacket> {
+    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<SwimId>, BadPacket> {
         let src = get_identity(&mut buf)?;
-        let src_incarnation = get_incarnation(&mut buf)?;
+        let src_incarnation = buf.try_get_u16()?;
         let dst = get_identity(&mut buf)?;
-        let kind = buf.try_get_u8().map_err(|_| BadPacket::Short)?;
-        let probe_number = if kind <= 5 { buf.try_get_u8().map_err(|_| BadPacket::Short)? } else { 0 };
+        let kind = buf.try_get_u8()?;
+        let probe_number = if kind <= 5 { buf.try_get_u8()? } else { 0 };
         let message = match kind {
             0 => Message::Ping(probe_number),
             1 => Message::Ack(probe_number),
@@ -132,7 +126,7 @@ impl Codec<Identity> for Layout {
         Ok(Header { src, src_incarnation, dst, message })
     }
 
-    fn encode_member(&mut self, member: &Member<Identity>, mut buf: impl BufMut) -> Result<(), BadPacket> {
+    fn encode_member(&mut self, member: &Member<SwimId>, mut buf: impl BufMut) -> Result<(), BadPacket> {
         if buf.remaining_mut() < MEMBER {
             return Err(BadPacket::NoRoom);
         }
@@ -146,43 +140,42 @@ impl Codec<Identity> for Layout {
         Ok(())
     }
 
-    fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, BadPacket> {
+    fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<SwimId>, BadPacket> {
         let id = get_identity(&mut buf)?;
-        let incarnation = get_incarnation(&mut buf)?;
-        let state = match buf.try_get_u8() {
-            Ok(0) => State::Alive,
-            Ok(1) => State::Suspect,
-            Ok(2) => State::Down,
-            Ok(_) => return Err(BadPacket::Unknown),
-            Err(_) => return Err(BadPacket::Short),
+        let incarnation = buf.try_get_u16()?;
+        let state = match buf.try_get_u8()? {
+            0 => State::Alive,
+            1 => State::Suspect,
+            2 => State::Down,
+            _ => return Err(BadPacket::Unknown),
         };
         Ok(Member::new(id, incarnation, state))
     }
 }
 
-/// A packet, read.
+/// A parsed packet.
 #[derive(Debug)]
 pub(crate) struct Packet {
-    pub(crate) header: Header<Identity>,
-    pub(crate) updates: Vec<Member<Identity>>,
+    pub(crate) header: Header<SwimId>,
+    pub(crate) updates: Vec<Member<SwimId>>,
 }
 
 impl Packet {
-    /// Reads all of `bytes`, whose size was checked.
+    /// Parses all of `bytes`. The caller must have checked the size.
     pub(crate) fn read(mut bytes: &[u8]) -> Result<Self, BadPacket> {
-        let header = Layout.decode_header(&mut bytes)?;
+        let header = PacketCodec.decode_header(&mut bytes)?;
         let mut updates = Vec::new();
         if !bytes.is_empty() {
-            let count = bytes.try_get_u16().map_err(|_| BadPacket::Short)?;
+            let count = bytes.try_get_u16()?;
             for _ in 0..count {
-                updates.push(Layout.decode_member(&mut bytes)?);
+                updates.push(PacketCodec.decode_member(&mut bytes)?);
             }
         }
         if bytes.is_empty() { Ok(Self { header, updates }) } else { Err(BadPacket::Trailing) }
     }
 
-    /// Whom the message itself speaks of, beside its sender and receiver, when foca would write to them.
-    pub(crate) const fn third(&self) -> Option<Identity> {
+    /// The third node to which foca would forward this message, if any.
+    pub(crate) const fn third(&self) -> Option<SwimId> {
         match self.header.message {
             Message::PingReq { target, .. } | Message::IndirectAck { target, .. } => Some(target),
             _ => None,
@@ -191,11 +184,11 @@ impl Packet {
 
     pub(crate) fn write(&self) -> Result<Bytes, BadPacket> {
         let mut bytes = Vec::new();
-        Layout.encode_header(&self.header, &mut bytes)?;
+        PacketCodec.encode_header(&self.header, &mut bytes)?;
         if !matches!(self.header.message, Message::Announce | Message::TurnUndead | Message::Broadcast) {
             bytes.put_u16(u16::try_from(self.updates.len()).map_err(|_| BadPacket::NoRoom)?);
             for update in &self.updates {
-                Layout.encode_member(update, &mut bytes)?;
+                PacketCodec.encode_member(update, &mut bytes)?;
             }
         }
         Ok(bytes.into())

@@ -1,4 +1,4 @@
-//! What this node publishes, by key and in the order of the changes.
+//! This node's published state, indexed by key and by version.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use crate::state::{Change, weight};
 use crate::wire::{PAGE_ROOM, Page};
 use crate::{Key, MembershipConfig, TooMany, Value};
 
-/// Keys and values with the version of their last change. Removals are kept as long as there is room for them.
+/// Keys and values with the version of their last change. Removed keys stay as tombstones, up to a limit.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
     entries: BTreeMap<Key, (u64, Option<Value>)>,
     order: BTreeMap<u64, Key>,
     version: u64,
-    /// Removals up to this version are forgotten.
+    /// Tombstones up to this version have been dropped.
     floor: u64,
     interests: usize,
     services: usize,
@@ -34,7 +34,7 @@ impl Published {
         self.tombstones
     }
 
-    /// Returns the version since which it is so.
+    /// Sets or removes a key. Returns the version from which it has this value.
     pub(crate) fn set(&mut self, key: Key, value: Option<Value>, config: &MembershipConfig) -> Result<u64, TooMany> {
         let before = self.entries.get(&key);
         let had = before.and_then(|(_, value)| value.as_ref());
@@ -77,7 +77,7 @@ impl Published {
         Ok(version)
     }
 
-    /// Drops the oldest half of the removals when there are too many, so that the search for them is paid rarely.
+    /// Drops the oldest tombstones at the limit. It drops half of them, so that the scan runs rarely.
     fn forget(&mut self, most: usize) {
         if self.tombstones <= most {
             return;
@@ -114,7 +114,7 @@ impl Published {
             base = *version - 1;
             changes.push(change);
         }
-        // Who has everything before what is told here can go on from there; unless a removal that is forgotten came later.
+        // The changes apply to any replica that has the preceding entry, unless a dropped tombstone is newer.
         let before = self.order.range(..=base).next_back().map_or(0, |(version, _)| *version);
         base = before.max(self.floor);
         changes.retain(|change| change.version > base);
@@ -122,8 +122,8 @@ impl Published {
         (base, changes)
     }
 
-    /// What changed after a version, for one who has to hear of removals since another: who was told everything from
-    /// the beginning needs none that came before that.
+    /// The next page of changes after version `after`. The requester needs only tombstones newer than `since`: during a
+    /// full transfer, older removals do not concern it.
     pub(crate) fn page(&self, epoch: u64, after: u64, since: u64) -> Page {
         let forgotten = after > 0 && since < self.floor && cfg!(not(feature = "planted-bug-1"));
         let reset = forgotten || after > self.version;
@@ -132,7 +132,7 @@ impl Published {
         let mut upto = self.version;
         for (version, key) in self.order.range(start + 1..) {
             let Some(change) = self.change(*version, key) else { continue };
-            // Who knows nothing need not hear of removals.
+            // A full transfer needs no tombstones on its first page.
             if start == 0 && change.value.is_none() {
                 continue;
             }
@@ -149,7 +149,7 @@ impl Published {
     }
 }
 
-/// About what a change takes on the wire.
+/// The approximate encoded size of a change.
 fn encoded(change: &Change) -> usize {
     let groups = match &change.value {
         Some(Value::Interest(interest)) => interest.groups.iter().map(|(group, _)| group.len() + 12).sum(),

@@ -1,8 +1,8 @@
 //! The signed record of a node.
 //!
-//! On the wire: `peer [u8;32] | epoch u64 | seq u64 | body | signature [u8;64]`, little endian; the body is what
-//! [`sinew_wire::codec`] makes of [`Body`]. What comes first tells whether the record is news, before anything is
-//! decoded or checked. The signature covers all that stands before it, after [`DOMAIN`].
+//! Wire layout: `peer [u8;32] | epoch u64 | seq u64 | body | signature [u8;64]`, little endian. The body is a [`Body`]
+//! encoded by [`sinew_wire::codec`]. The prefix shows whether the record is new without decoding or verifying it. The
+//! signature covers [`DOMAIN`], the prefix and the body.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 use sinew_wire::{PeerId, check_realm, codec};
 
 use crate::state::Change;
+use crate::wire::{Blob, RECORDS_ROOM};
 use crate::{Refused, Signer, Verifier};
 
 /// Largest record, in bytes.
 pub const MAX_RECORD: usize = 8 << 10;
 
-/// Most addresses of one plane in a record.
+/// Maximum addresses in each of a record's two lists.
 pub const MAX_ADDRESSES: usize = 32;
 
 /// Longest address, in bytes.
@@ -26,70 +27,80 @@ pub const MAX_ADDRESS: usize = 256;
 /// Longest label of a region, in bytes.
 pub const MAX_REGION: usize = 64;
 
-/// Longest life of a record that is not renewed: one hour.
+/// Maximum lifetime of a record: one hour.
 pub const MAX_LIFETIME: Duration = Duration::from_secs(3_600);
 
-/// Epochs and sequence numbers stay far from where they could overflow.
+/// Upper bound for epochs and sequence numbers, far from overflow.
 pub(crate) const MAX_COUNT: u64 = 1 << 60;
 
-/// So that no signature under this can stand for anything else that the key signs.
+/// Domain separation: keeps a record's signature from being valid for any other purpose.
 const DOMAIN: &[u8] = b"sinew membership record 1\0";
 
 const PREFIX: usize = PeerId::LEN + 16;
 const SIGNATURE: usize = 64;
 
-/// What a node says of itself.
+/// A node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
     /// Its identity.
     pub peer: PeerId,
     /// When it was started: milliseconds of the wall clock, higher with each start.
     pub epoch: u64,
-    /// Where its client listeners are, as URLs. At most [`MAX_ADDRESSES`].
+    /// The URLs of its client listeners. At most [`MAX_ADDRESSES`].
     pub data: Vec<String>,
-    /// Where the overlay reaches it, as multiaddresses. At most [`MAX_ADDRESSES`].
+    /// Its overlay multiaddresses. At most [`MAX_ADDRESSES`].
     pub mesh: Vec<String>,
-    /// Where it stands, as people call it. At most [`MAX_REGION`] bytes.
+    /// A free-form label for its location. At most [`MAX_REGION`] bytes.
     pub region: String,
-    /// What it can do, as bits. This crate gives them no meaning.
+    /// Feature bits. This crate does not interpret them.
     pub features: u64,
 }
 
 /// A record that its node has signed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
-    /// What the node says of itself.
+    /// The node's description of itself.
     pub info: NodeInfo,
-    /// Version of what it published when it signed this.
+    /// The version of its published state at the time of signing.
     pub version: u64,
-    /// How long the record is valid after it was first heard, if no newer one comes.
+    /// How long the record stays valid after it was first received.
     pub expires_after: Duration,
     /// Rises with each record of an epoch.
     pub seq: u64,
-    /// Rises each time the node hears that it is held for down.
+    /// Rises each time the node refutes that it is down.
     pub(crate) life: u32,
-    /// It says goodbye.
+    /// The node has left the realm.
     pub(crate) left: bool,
-    /// `changes` lead from here to `version`.
+    /// The version to which `changes` apply. They lead to `version`.
     pub(crate) base: u64,
     pub(crate) changes: Vec<Change>,
-    /// As it travels.
+    /// The encoded record with its signature.
     pub(crate) signed: Bytes,
 }
 
 impl Record {
-    /// Whose it is.
+    /// The node that the record describes.
     pub const fn peer(&self) -> PeerId {
         self.info.peer
     }
 
-    /// Which of two records of a node is newer.
+    /// Orders the records of one node: higher is newer.
     pub(crate) const fn stamp(&self) -> (u64, u64) {
         (self.info.epoch, self.seq)
     }
 }
 
-/// What the signature covers beside the prefix.
+/// As many of the records as fit into one response.
+pub(crate) fn fill_response<'a>(records: impl Iterator<Item = &'a Arc<Record>>) -> Vec<Blob> {
+    let mut room = RECORDS_ROOM;
+    let fitting = records.map_while(|record| {
+        room = room.checked_sub(record.signed.len() + 8)?;
+        Some(Blob(record.signed.clone()))
+    });
+    fitting.collect()
+}
+
+/// The part of a record between prefix and signature.
 #[derive(Debug, Serialize, Deserialize)]
 struct Body {
     realm: String,
@@ -105,7 +116,7 @@ struct Body {
     changes: Vec<Change>,
 }
 
-/// What a node puts into its next record.
+/// The content of a record before it is signed.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     pub(crate) realm: &'a str,
@@ -156,27 +167,28 @@ impl Draft<'_> {
     }
 }
 
-/// A record as it came, of which only the size and the beginning were looked at.
+/// A received record of which only the size and the prefix have been checked.
 #[derive(Debug)]
-pub(crate) struct Unchecked<'a> {
+pub(crate) struct UnverifiedRecord<'a> {
     pub(crate) peer: PeerId,
     pub(crate) epoch: u64,
     pub(crate) seq: u64,
     bytes: &'a [u8],
 }
 
-impl<'a> Unchecked<'a> {
+fn truncated() -> Refused {
+    Refused::Malformed("a truncated record".to_owned())
+}
+
+impl<'a> UnverifiedRecord<'a> {
     pub(crate) fn peek(bytes: &'a [u8]) -> Result<Self, Refused> {
-        if bytes.len() > MAX_RECORD {
-            return Err(Refused::TooLarge { what: "a record", actual: bytes.len(), allowed: MAX_RECORD });
-        }
-        let short = || Refused::Malformed("a record that is cut short".to_owned());
+        Refused::check_size("a record", bytes.len(), MAX_RECORD)?;
         if bytes.len() < PREFIX + SIGNATURE {
-            return Err(short());
+            return Err(truncated());
         }
-        let (peer, rest) = bytes.split_first_chunk::<{ PeerId::LEN }>().ok_or_else(short)?;
-        let (epoch, rest) = rest.split_first_chunk::<8>().ok_or_else(short)?;
-        let (seq, _) = rest.split_first_chunk::<8>().ok_or_else(short)?;
+        let (peer, rest) = bytes.split_first_chunk::<{ PeerId::LEN }>().ok_or_else(truncated)?;
+        let (epoch, rest) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
+        let (seq, _) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
         let (epoch, seq) = (u64::from_le_bytes(*epoch), u64::from_le_bytes(*seq));
         if epoch > MAX_COUNT || seq > MAX_COUNT {
             return Err(Refused::Malformed(format!("a record of epoch {epoch}, number {seq}")));
@@ -186,13 +198,10 @@ impl<'a> Unchecked<'a> {
 
     /// Checks everything else, the signature last, because it costs most.
     pub(crate) fn check(self, realm: &str, verifier: &dyn Verifier) -> Result<Record, Refused> {
-        let (said, signature) = self
-            .bytes
-            .split_last_chunk::<SIGNATURE>()
-            .ok_or_else(|| Refused::Malformed("a record that is cut short".to_owned()))?;
-        let body: Body = codec::decode(said.get(PREFIX..).unwrap_or_default())?;
+        let (content, signature) = self.bytes.split_last_chunk::<SIGNATURE>().ok_or_else(truncated)?;
+        let body: Body = codec::decode(content.get(PREFIX..).unwrap_or_default())?;
         body.check(realm)?;
-        let message = [DOMAIN, said].concat();
+        let message = [DOMAIN, content].concat();
         if !verifier.verify(&self.peer, &message, signature) {
             return Err(Refused::Signature);
         }
@@ -234,9 +243,7 @@ impl Body {
                 return Err(Refused::TooLarge { what: "a list of addresses", actual, allowed: MAX_ADDRESSES });
             }
         }
-        if self.region.len() > MAX_REGION {
-            return Err(Refused::TooLarge { what: "a region", actual: self.region.len(), allowed: MAX_REGION });
-        }
+        Refused::check_size("a region", self.region.len(), MAX_REGION)?;
         let texts = self.data.iter().chain(&self.mesh).chain([&self.region]);
         if texts.flat_map(|text| text.chars()).any(char::is_control) {
             return Err(Refused::Malformed("a control character in an address or region".to_owned()));
@@ -248,7 +255,7 @@ impl Body {
     }
 }
 
-/// Changes are valid, and their versions rise from after `base` to at most `version`.
+/// Checks that the changes are valid and that their versions increase within `base + 1..=version`.
 pub(crate) fn check_changes(changes: &[Change], base: u64, version: u64) -> Result<(), Refused> {
     let mut last = base;
     for change in changes {

@@ -1,4 +1,4 @@
-//! The copy of what another node publishes.
+//! The local copy of another node's published state.
 
 use std::collections::BTreeMap;
 
@@ -6,63 +6,63 @@ use crate::state::{Change, weight};
 use crate::wire::Page;
 use crate::{Key, MembershipConfig, Refused, Value};
 
-/// What is held of one member. Everything in it came from the member itself: in its signed record, or over a
-/// connection that has proven who it is.
+/// One member's state. All of it came from the member itself, in a signed record or over an authenticated connection.
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
-    entries: BTreeMap<Key, Held>,
+    entries: BTreeMap<Key, Entry>,
     version: u64,
     interests: usize,
     services: usize,
     bytes: usize,
-    /// What comes in several pages, and is not complete.
-    telling: Option<Telling>,
+    /// The unfinished multi-page transfer, if any.
+    transfer: Option<Transfer>,
     round: u32,
 }
 
 #[derive(Debug)]
-struct Held {
+struct Entry {
     value: Value,
-    /// When it was last told, in rounds of telling everything anew.
+    /// The number of the last full transfer that included this key.
     round: u32,
 }
 
-/// While pages are missing nothing is known up to any later version: what changed twice is told last.
+/// A multi-page transfer. The replica's version advances only after the last page, because a key that changed twice
+/// appears only at its later version.
 #[derive(Debug, Clone, Copy)]
-struct Telling {
-    asked: Asked,
-    /// It began with the first key that there is: what does not occur in it is gone.
-    whole: bool,
+struct Transfer {
+    cursor: PageCursor,
+    /// It is a full transfer: keys that it does not include have been removed.
+    is_full: bool,
 }
 
-/// Where a page goes on.
+/// The position of the next page to request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Asked {
-    /// After this version.
+pub(crate) struct PageCursor {
+    /// The page starts after this version.
     pub(crate) after: u64,
-    /// Removals since this version matter.
+    /// The replica needs the tombstones newer than this version.
     pub(crate) since: u64,
 }
 
-/// What became of a key, and with which version.
+/// A change that was applied to a replica.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Told {
+pub(crate) struct KeyUpdate {
     pub(crate) key: Key,
     pub(crate) value: Option<Value>,
     pub(crate) version: u64,
 }
 
 impl Replica {
-    /// Everything up to here is known.
+    /// The replica is complete up to this version.
     pub(crate) const fn version(&self) -> u64 {
         self.version
     }
 
-    /// Where the next page has to go on.
-    pub(crate) const fn next(&self) -> Asked {
-        match self.telling {
-            Some(telling) => telling.asked,
-            None => Asked { after: self.version, since: self.version },
+    /// The position of the next page to request.
+    pub(crate) const fn next(&self) -> PageCursor {
+        match self.transfer {
+            Some(transfer) => transfer.cursor,
+            None => PageCursor { after: self.version, since: self.version },
         }
     }
 
@@ -74,13 +74,12 @@ impl Replica {
         self.bytes
     }
 
-    /// All that is held.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Key, &Value)> {
-        self.entries.iter().map(|(key, held)| (key, &held.value))
+        self.entries.iter().map(|(key, entry)| (key, &entry.value))
     }
 
-    /// Takes checked changes that lead from `base` to `version`, if they go on from what is held. `spare` bounds by
-    /// how many bytes it may grow.
+    /// Applies validated changes from `base` to `version`, unless that would leave a gap. The replica may grow by at
+    /// most `spare` bytes.
     pub(crate) fn apply(
         &mut self,
         base: u64,
@@ -88,110 +87,110 @@ impl Replica {
         changes: &[Change],
         config: &MembershipConfig,
         spare: usize,
-        told: &mut Vec<Told>,
+        updates: &mut Vec<KeyUpdate>,
     ) -> Result<(), Refused> {
-        let whole = self.telling.is_some_and(|telling| telling.whole);
-        if whole || base > self.version || version <= self.version {
+        let is_full = self.transfer.is_some_and(|transfer| transfer.is_full);
+        if is_full || base > self.version || version <= self.version {
             return Ok(());
         }
         let news: Vec<Change> = changes.iter().filter(|change| change.version > self.version).cloned().collect();
-        self.take(news, config, spare, told)?;
+        self.apply_changes(news, config, spare, updates)?;
         self.version = version;
-        self.telling = None;
+        self.transfer = None;
         Ok(())
     }
 
-    /// Takes a checked page, for which was `asked`. Says whether there is more to ask for.
+    /// Applies a validated page that was requested at `cursor`. Returns whether more pages are needed.
     pub(crate) fn apply_page(
         &mut self,
-        asked: Asked,
+        cursor: PageCursor,
         page: Page,
         config: &MembershipConfig,
         spare: usize,
-        told: &mut Vec<Told>,
+        updates: &mut Vec<KeyUpdate>,
     ) -> Result<bool, Refused> {
-        if asked != self.next() {
-            // Something else has brought us further meanwhile: what is missing is asked for from there.
+        if cursor != self.next() {
+            // The replica has advanced since the request. Continue from its new position.
             return Ok(page.more || self.next().after < page.upto);
         }
-        let begins = page.reset || asked.after == 0;
-        let before = if begins { None } else { self.telling };
+        let begins = page.reset || cursor.after == 0;
+        let before = if begins { None } else { self.transfer };
         if begins {
             self.round = self.round.wrapping_add(1);
-            self.telling = None;
+            self.transfer = None;
         }
-        let whole = begins || before.is_some_and(|telling| telling.whole);
+        let is_full = begins || before.is_some_and(|transfer| transfer.is_full);
         let since = match before {
-            Some(telling) if telling.whole => telling.asked.since,
-            _ if whole => page.version,
+            Some(transfer) if transfer.is_full => transfer.cursor.since,
+            _ if is_full => page.version,
             _ => page.upto,
         };
         if page.more || begins {
-            // Also should there be no room for all of it: it is not complete then.
+            // Set even for a single page, because the transfer stays incomplete if it exceeds the memory limit.
             let after = if page.more { page.upto } else { 0 };
-            self.telling = Some(Telling { asked: Asked { after, since }, whole });
+            self.transfer = Some(Transfer { cursor: PageCursor { after, since }, is_full });
         }
-        self.take(page.changes, config, spare, told)?;
+        self.apply_changes(page.changes, config, spare, updates)?;
         if !page.more {
-            if whole {
-                self.drop_stale(page.upto, told);
+            if is_full {
+                self.drop_stale(page.upto, updates);
             }
-            self.telling = None;
+            self.transfer = None;
             self.version = self.version.max(page.upto);
         }
         Ok(page.more)
     }
 
-    /// Whatever was not told anew is gone.
-    fn drop_stale(&mut self, version: u64, told: &mut Vec<Told>) {
+    /// Removes the keys that the current full transfer has not included.
+    fn drop_stale(&mut self, version: u64, updates: &mut Vec<KeyUpdate>) {
         let round = self.round;
         let stale: Vec<Key> =
-            self.entries.iter().filter(|(_, held)| held.round != round).map(|(key, _)| key.clone()).collect();
+            self.entries.iter().filter(|(_, entry)| entry.round != round).map(|(key, _)| key.clone()).collect();
         for key in stale {
             self.remove(&key);
-            told.push(Told { key, value: None, version });
+            updates.push(KeyUpdate { key, value: None, version });
         }
     }
 
-    fn take(
+    fn apply_changes(
         &mut self,
         changes: Vec<Change>,
         config: &MembershipConfig,
         spare: usize,
-        told: &mut Vec<Told>,
+        updates: &mut Vec<KeyUpdate>,
     ) -> Result<(), Refused> {
         let ceiling = self.bytes.saturating_add(spare).min(config.max_node_bytes);
         for Change { version, key, value } in changes {
             let Some(value) = value else {
                 if self.remove(&key) {
-                    told.push(Told { key, value: None, version });
+                    updates.push(KeyUpdate { key, value: None, version });
                 }
                 continue;
             };
             if !self.has_room(&key, &value, config, ceiling) {
-                // What is told anew may bring back what is dropped here; it has no room until then.
-                if self.telling.is_some_and(|telling| telling.whole) {
-                    self.drop_stale(version, told);
+                // Make room by dropping the keys not transferred yet. Later pages restore those that still exist.
+                if self.transfer.is_some_and(|transfer| transfer.is_full) {
+                    self.drop_stale(version, updates);
                 }
                 if !self.has_room(&key, &value, config, ceiling) {
                     return Err(Refused::TooMuchState(ceiling));
                 }
             }
             if self.insert(key.clone(), value.clone()) {
-                told.push(Told { key, value: Some(value), version });
+                updates.push(KeyUpdate { key, value: Some(value), version });
             }
         }
         Ok(())
     }
 
     fn has_room(&self, key: &Key, value: &Value, config: &MembershipConfig, ceiling: usize) -> bool {
-        let held = self.entries.get(key);
-        let freed = held.map_or(0, |held| weight(key, Some(&held.value)));
+        let entry = self.entries.get(key);
+        let freed = entry.map_or(0, |entry| weight(key, Some(&entry.value)));
         let count = match key {
             Key::Interest(_) => self.interests,
             Key::Service(_) => self.services,
         };
-        (held.is_some() || count < config.max_keys) && self.bytes - freed + weight(key, Some(value)) <= ceiling
+        (entry.is_some() || count < config.max_keys) && self.bytes - freed + weight(key, Some(value)) <= ceiling
     }
 
     fn count(&mut self, key: &Key) -> &mut usize {
@@ -201,28 +200,28 @@ impl Replica {
         }
     }
 
-    /// Whether that changes anything.
+    /// Returns whether the value changed.
     fn insert(&mut self, key: Key, value: Value) -> bool {
         let round = self.round;
-        if let Some(held) = self.entries.get_mut(&key) {
-            held.round = round;
-            if held.value == value {
+        if let Some(entry) = self.entries.get_mut(&key) {
+            entry.round = round;
+            if entry.value == value {
                 return false;
             }
-            self.bytes = self.bytes - weight(&key, Some(&held.value)) + weight(&key, Some(&value));
-            held.value = value;
+            self.bytes = self.bytes - weight(&key, Some(&entry.value)) + weight(&key, Some(&value));
+            entry.value = value;
             return true;
         }
         self.bytes += weight(&key, Some(&value));
         *self.count(&key) += 1;
-        self.entries.insert(key, Held { value, round });
+        self.entries.insert(key, Entry { value, round });
         true
     }
 
-    /// Whether there was anything.
+    /// Returns whether the key existed.
     fn remove(&mut self, key: &Key) -> bool {
-        let Some(held) = self.entries.remove(key) else { return false };
-        self.bytes -= weight(key, Some(&held.value));
+        let Some(entry) = self.entries.remove(key) else { return false };
+        self.bytes -= weight(key, Some(&entry.value));
         *self.count(key) -= 1;
         true
     }

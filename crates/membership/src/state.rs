@@ -1,4 +1,4 @@
-//! What a node publishes: keys, values, and what makes them valid.
+//! The keys and values of the published state, and their validation.
 
 use std::collections::BTreeSet;
 
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::check_group;
 
-/// Most queue groups in one [`Interest`].
+/// Maximum queue groups in one [`Interest`].
 pub const MAX_GROUPS: usize = 1_024;
 
-/// What a node tells the others something about.
+/// A key of the published state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Key {
-    /// A pattern that somebody at the node subscribes to. The text is a valid [`Pattern`].
+    /// A valid [`Pattern`] that the node's clients subscribe to.
     Interest(String),
-    /// The name of a service that somebody at the node offers. Named like a topic.
+    /// A service that the node's clients provide. The name has the syntax of a topic.
     Service(String),
 }
 
@@ -35,27 +35,27 @@ impl Key {
     }
 }
 
-/// What is said about a [`Key`]; always the variant of the same name.
+/// The value of a [`Key`]. Its variant must match the key's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Value {
-    /// About a pattern.
+    /// The value of a pattern.
     Interest(Interest),
-    /// About a service.
+    /// The value of a service.
     Service(ServiceSummary),
 }
 
-/// How many listen at a node, to one pattern.
+/// A node's subscriptions to one pattern.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interest {
     /// Subscriptions outside of queue groups.
     pub direct: u32,
-    /// Those of them that hold publishers back.
+    /// How many of `direct` can block publishers.
     pub blocking: u32,
-    /// Queue groups, each once, with their members at the node. At most [`MAX_GROUPS`].
+    /// The distinct queue groups, each with its number of members at the node. At most [`MAX_GROUPS`].
     pub groups: Vec<(String, u32)>,
 }
 
-/// What is offered at a node, under one name.
+/// A node's instances of one service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceSummary {
     /// Providers at the node.
@@ -88,7 +88,7 @@ impl Interest {
     }
 }
 
-/// One key as it is since `version`; without a value it was removed.
+/// The value of a key from `version` on. `None` means that the key was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) version: u64,
@@ -103,7 +103,7 @@ impl Change {
     }
 }
 
-/// Memory that a key and its value are charged with, in bytes: their texts, and what the tables around them take.
+/// The estimated memory of an entry in bytes, including table overhead.
 pub(crate) fn weight(key: &Key, value: Option<&Value>) -> usize {
     const TABLES: usize = 128;
     let groups = match value {

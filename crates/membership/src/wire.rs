@@ -1,4 +1,4 @@
-//! What nodes send each other.
+//! The messages, requests and responses of the membership protocol.
 
 use std::fmt;
 
@@ -15,21 +15,21 @@ pub const MAX_MESSAGE: usize = 60 << 10;
 /// Largest request or answer, in bytes: 512 KiB.
 pub const MAX_REQUEST: usize = 512 << 10;
 
-/// What records and changes may take of one, so that what stands around them has room too.
+/// Space for records or changes in a message or response. The rest is reserved for the other fields.
 pub(crate) const MESSAGE_ROOM: usize = 48 << 10;
 pub(crate) const RECORDS_ROOM: usize = 256 << 10;
 pub(crate) const PAGE_ROOM: usize = 256 << 10;
 
-/// Most buckets of a comparison.
+/// Maximum buckets in a comparison.
 pub(crate) const BUCKETS: usize = 256;
 
-/// Most members asked for in one request.
+/// Maximum records that one request asks for.
 pub(crate) const MAX_ASKED: usize = 1_024;
 
-/// What a node of this version writes first.
+/// The first byte of every message, request and response.
 const VERSION: u8 = 1;
 
-/// Opaque bytes, without serde's detour over single bytes.
+/// Opaque bytes that serde handles as one block instead of byte by byte.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Blob(pub(crate) Bytes);
 
@@ -72,9 +72,9 @@ impl fmt::Debug for Blob {
 /// One message, which may be lost.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Message {
-    /// Hash of the newest stamps of all members that the sender holds for up.
+    /// Hash of the record versions of the sender's live members.
     pub(crate) summary: u64,
-    /// What the sender holds of the receiver.
+    /// The sender's knowledge of the receiver.
     pub(crate) holds: Holds,
     /// For the failure detector; may be empty.
     pub(crate) swim: Blob,
@@ -82,7 +82,7 @@ pub(crate) struct Message {
     pub(crate) records: Vec<Blob>,
 }
 
-/// Under which identity a node is known, and up to which version what it published.
+/// The identity under which a node is known, and the version of its replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holds {
     pub(crate) epoch: u64,
@@ -90,13 +90,13 @@ pub(crate) struct Holds {
     pub(crate) version: u64,
 }
 
-/// Newest record of a member, by its numbers.
+/// The version of a member's latest record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     pub(crate) peer: PeerId,
     pub(crate) epoch: u64,
     pub(crate) seq: u64,
-    /// The record says goodbye.
+    /// The member has left.
     pub(crate) left: bool,
 }
 
@@ -110,19 +110,19 @@ pub(crate) struct Gone {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Here is my record, and a hash per bucket of the members that I know. Without buckets: I know nobody.
+    /// The sender's record and a hash per bucket of its members. No buckets means that it knows no members.
     Compare { record: Blob, buckets: Vec<u64> },
-    /// The records of these.
+    /// Requests the records of these nodes.
     Records { peers: Vec<PeerId> },
-    /// What you published in this epoch, after this version; I need no removals before the other one.
+    /// Requests the changes of `epoch` after version `after`, with the tombstones newer than `since`.
     Pull { epoch: u64, after: u64, since: u64 },
-    /// Here is my record. What do you hold of what I published?
+    /// Carries the sender's record and asks which version of its state the receiver has.
     Confirm { record: Blob },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Response {
-    /// What is in the buckets that differ; with records for somebody who knows nobody.
+    /// The content of the buckets that differ. `records` is filled only for a requester that knows no members.
     Differ {
         differing: Vec<u16>,
         stamps: Vec<Stamp>,
@@ -139,13 +139,13 @@ pub(crate) enum Response {
     },
 }
 
-/// What changed after the version asked for, up to and with `upto`.
+/// The changes after the requested version, up to and including `upto`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Page {
     pub(crate) epoch: u64,
-    /// The changes are not told one by one any more: this begins with the first key that there is.
+    /// The requested changes are no longer available, so this page starts a full transfer.
     pub(crate) reset: bool,
-    /// What the newest version is.
+    /// The origin's current version.
     pub(crate) version: u64,
     pub(crate) upto: u64,
     pub(crate) more: bool,
@@ -165,11 +165,9 @@ pub(crate) fn encode<T: Serialize>(content: &T) -> Vec<u8> {
 
 /// Decodes any of the above, which may have at most `allowed` bytes.
 pub(crate) fn decode<T: de::DeserializeOwned>(bytes: &[u8], what: &'static str, allowed: usize) -> Result<T, Refused> {
-    if bytes.len() > allowed {
-        return Err(Refused::TooLarge { what, actual: bytes.len(), allowed });
-    }
+    Refused::check_size(what, bytes.len(), allowed)?;
     if bytes.first().is_some_and(|version| *version != VERSION) {
-        return Err(Refused::Malformed("of another version of the protocol".to_owned()));
+        return Err(Refused::Malformed("unsupported protocol version".to_owned()));
     }
     Ok(codec::decode::<Versioned<T>>(bytes)?.content)
 }

@@ -1,7 +1,8 @@
-//! Anti-entropy: two nodes find out what one of them has missed.
+//! Anti-entropy: two nodes find the records that either has missed.
 //!
-//! Each message carries a hash of all that its sender knows. Who keeps seeing another one sends a hash per bucket of
-//! members, hears what stands in those that differ, asks for what is newer there, and tells what is newer here.
+//! Each message carries a hash of the sender's member table. A node that sees a different hash sends one hash per
+//! bucket of members, and gets back the record versions in the buckets that differ. It then requests the records that
+//! it lacks and sends those that the peer lacks.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -10,26 +11,26 @@ use bytes::Bytes;
 use sinew_wire::PeerId;
 
 use super::Membership;
-use super::requests::Purpose;
+use super::pending::Purpose;
 use super::table::{bucket, sample};
 use crate::Refused;
-use crate::packet::Identity;
-use crate::record::Record;
-use crate::wire::{BUCKETS, Blob, Gone, RECORDS_ROOM, Request, Response, Stamp};
+use crate::packet::SwimId;
+use crate::record::{Record, fill_response};
+use crate::wire::{BUCKETS, Blob, Gone, Request, Response, Stamp};
 
-/// Most comparisons at once. While news are on their way everybody seems to know something else; what was lost is
-/// known to nearly everybody else, so few are enough.
+/// Maximum comparisons per round. While gossip is spreading, almost every hash differs. But almost every member has any
+/// record that was lost, so a few comparisons are enough.
 const MAX_COMPARED: usize = 3;
 
-/// Most records that are told after one comparison.
-const MAX_TOLD: usize = 256;
+/// Maximum records sent after one comparison.
+const MAX_PUSHED: usize = 256;
 
 fn stamp(record: &Record) -> Stamp {
     Stamp { peer: record.peer(), epoch: record.info.epoch, seq: record.seq, left: record.left }
 }
 
 impl Membership {
-    /// Compares with some of those that knew something else just now, and tells some what is known here.
+    /// Compares with a few members whose hash differed, and advertises our hash after recent changes.
     pub(super) fn start_comparisons(&mut self, now: Instant) {
         let differing: Vec<PeerId> =
             self.table.iter_up().filter(|member| member.differs).map(|member| member.record.peer()).collect();
@@ -39,16 +40,15 @@ impl Membership {
         for peer in sample(&differing, MAX_COMPARED, &mut self.rng) {
             self.start_comparison(peer, now);
         }
-        // In a realm where nothing happens the detector's messages say it often enough.
-        if self.clock.is_restless(self.table.summary(), now) {
+        // In a quiet realm, the detector's messages carry the hash often enough.
+        if self.schedule.changed_recently(self.table.summary(), now) {
             for peer in self.table.choose(self.fan_out(), &mut self.rng) {
                 self.send(peer, Bytes::new(), Vec::new());
             }
         }
     }
 
-    /// Whether the question could be asked.
-    pub(super) fn start_comparison(&mut self, peer: PeerId, now: Instant) -> bool {
+    pub(super) fn start_comparison(&mut self, peer: PeerId, now: Instant) {
         let members = self.table.up_len();
         let count = if members == 0 { 0 } else { members.next_power_of_two().min(BUCKETS) };
         let buckets = if count == 0 { Vec::new() } else { self.table.buckets(count) };
@@ -56,10 +56,10 @@ impl Membership {
             member.differs = false;
         }
         let request = Request::Compare { record: Blob(self.own.record().signed.clone()), buckets };
-        self.ask(peer, &request, Purpose::Compare { buckets: count }, now).is_some()
+        self.ask(peer, &request, Purpose::Compare { buckets: count }, now);
     }
 
-    /// The answer to somebody's question.
+    /// Answers a peer's comparison request.
     pub(super) fn compare(&self, from: PeerId, theirs: &[u64]) -> Result<Response, Refused> {
         if !(theirs.is_empty() || theirs.len() <= BUCKETS && theirs.len().is_power_of_two()) {
             return Err(Refused::TooLarge { what: "a list of buckets", actual: theirs.len(), allowed: BUCKETS });
@@ -71,7 +71,7 @@ impl Membership {
         };
         let me = self.own.record();
         let (mut stamps, mut gone) = (Vec::new(), Vec::new());
-        // What is held of the one who asks, so that it hears when it is behind itself.
+        // Always include the requester's own record, so that it notices a previous incarnation with a higher epoch.
         let asking = self.table.get(&from).map(|member| &member.record);
         stamps.extend(asking.map(|record| stamp(record)));
         if differs(&me.peer()) {
@@ -85,7 +85,7 @@ impl Membership {
             if member.is_up() || record.left {
                 stamps.push(stamp(record));
             } else if !theirs.is_empty() {
-                let Identity { peer, epoch, life } = member.identity();
+                let SwimId { peer, epoch, life } = member.identity();
                 gone.push(Gone { peer, epoch, life });
             }
         }
@@ -95,21 +95,14 @@ impl Membership {
         Ok(Response::Differ { differing, stamps, gone, records })
     }
 
-    /// Everybody's record, as far as there is room, for one who knows nobody.
+    /// As many records as fit into a response, for a node that knows no members yet.
     fn introduction(&self, to: PeerId) -> Vec<Blob> {
-        let mut room = RECORDS_ROOM;
-        std::iter::once(self.own.record())
-            .chain(self.table.iter_up().map(|member| &member.record))
-            .filter(|record| record.peer() != to)
-            .map_while(|record| {
-                room = room.checked_sub(record.signed.len() + 8)?;
-                Some(Blob(record.signed.clone()))
-            })
-            .collect()
+        let records = std::iter::once(self.own.record()).chain(self.table.iter_up().map(|member| &member.record));
+        fill_response(records.filter(|record| record.peer() != to))
     }
 
-    /// What the other knows, where it knows something else.
-    pub(super) fn differ(
+    /// Handles the response to our comparison request.
+    pub(super) fn on_differences(
         &mut self,
         from: PeerId,
         buckets: usize,
@@ -120,15 +113,15 @@ impl Membership {
     ) {
         let most = self.config.max_members.saturating_mul(2);
         let former = stamps.iter().find(|theirs| theirs.peer == self.own.record().peer());
-        if let Some(former) = former.filter(|former| self.own.believes(former.epoch, now)) {
-            self.contested(former.epoch, now);
+        if let Some(former) = former.filter(|former| self.own.accepts_unsigned_epoch(former.epoch, now)) {
+            self.supersede_epoch(former.epoch, now);
         }
         let me = self.own.record().clone();
         let (mut wanted, mut behind) = (Vec::new(), Vec::new());
-        let mut spoken_of: BTreeSet<PeerId> = BTreeSet::from([from]);
+        let mut mentioned: BTreeSet<PeerId> = BTreeSet::from([from]);
         for theirs in stamps.iter().take(most) {
             let stamp = (theirs.epoch, theirs.seq);
-            spoken_of.insert(theirs.peer);
+            mentioned.insert(theirs.peer);
             let held =
                 if theirs.peer == me.peer() { Some(&me) } else { self.table.get(&theirs.peer).map(|m| &m.record) };
             match held.map(|record| record.stamp()) {
@@ -140,19 +133,19 @@ impl Membership {
             }
         }
         for gone in gone.iter().take(most) {
-            spoken_of.insert(gone.peer);
-            self.doubt(Identity { peer: gone.peer, epoch: gone.epoch, life: gone.life }, now);
+            mentioned.insert(gone.peer);
+            self.doubt(SwimId { peer: gone.peer, epoch: gone.epoch, life: gone.life }, now);
         }
-        // Of whom it does not speak, though the bucket differs, it does not know.
+        // The peer lacks every member of a differing bucket that it did not mention.
         if buckets > 0 {
             let differing: BTreeSet<usize> = differing.iter().map(|index| usize::from(*index)).collect();
             let silent = self.table.iter_up().map(|member| member.record.peer());
-            behind.extend(silent.filter(|p| !spoken_of.contains(p) && differing.contains(&bucket(p, buckets))));
+            behind.extend(silent.filter(|p| !mentioned.contains(p) && differing.contains(&bucket(p, buckets))));
         }
         self.ask_records(from, wanted, now);
         let news: Vec<Blob> = behind
             .into_iter()
-            .take(MAX_TOLD)
+            .take(MAX_PUSHED)
             .filter_map(|peer| {
                 if peer == me.peer() {
                     return Some(Blob(me.signed.clone()));
@@ -161,6 +154,6 @@ impl Membership {
                 Some(Blob(member.record.signed.clone()))
             })
             .collect();
-        self.tell(from, news);
+        self.send_records(from, news);
     }
 }

@@ -1,4 +1,4 @@
-//! Between the failure detector and the table of members.
+//! Connects the failure detector to the member table.
 
 use std::time::Instant;
 
@@ -7,9 +7,9 @@ use foca::{Message, State};
 use sinew_wire::PeerId;
 
 use super::Membership;
-use super::member::{Doubt, Status};
-use crate::detector::{MAX_PACKET, Note};
-use crate::packet::{BadPacket, Identity, Packet};
+use super::member::Doubt;
+use crate::detector::{DetectorEvent, MAX_PACKET};
+use crate::packet::{BadPacket, Packet, SwimId};
 use crate::wire::MAX_ASKED;
 use crate::{DownReason, Event, Refused};
 
@@ -20,15 +20,9 @@ impl From<BadPacket> for Refused {
 }
 
 impl Membership {
-    /// Gives the detector a packet, without what speaks of nodes whose record is not held.
-    pub(super) fn take_packet(&mut self, from: PeerId, bytes: &Bytes, now: Instant) -> Result<(), Refused> {
-        if bytes.len() > MAX_PACKET {
-            return Err(Refused::TooLarge {
-                what: "a packet of the detector",
-                actual: bytes.len(),
-                allowed: MAX_PACKET,
-            });
-        }
+    /// Passes a packet to the detector, without the updates about nodes whose record is unknown.
+    pub(super) fn on_packet(&mut self, from: PeerId, bytes: &Bytes, now: Instant) -> Result<(), Refused> {
+        Refused::check_size("a detector packet", bytes.len(), MAX_PACKET)?;
         let mut packet = Packet::read(bytes)?;
         let (src, dst) = (packet.header.src, packet.header.dst);
         let me = self.own.identity();
@@ -36,19 +30,19 @@ impl Membership {
             return Err(Refused::Impostor);
         }
         if dst.peer != me.peer || matches!(packet.header.message, Message::Broadcast) {
-            return Err(Refused::Malformed("a packet of the detector that is not for this node".to_owned()));
+            return Err(Refused::Malformed("a detector packet for another node".to_owned()));
         }
         let Some(member) = self.table.get_mut(&from) else { return Err(Refused::Stranger) };
         let held = member.identity();
         if src != held {
             if src.order() > held.order() {
-                // Its newest record was lost.
+                // We have missed its latest record.
                 self.ask_records(from, vec![from], now);
             }
             return Ok(());
         }
         if dst != me && !matches!(packet.header.message, Message::Announce) {
-            // It does not know our newest life yet: the record goes along.
+            // It has an outdated identity of ours. `send` attaches our record.
             if member.is_up() {
                 self.send(from, Bytes::new(), Vec::new());
             }
@@ -75,8 +69,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Drops updates that no record bears out. Returns who is said to be there and has no record yet.
-    fn filter(&mut self, packet: &mut Packet, me: Identity, may_renew: bool) -> Vec<PeerId> {
+    /// Drops the updates that match no known record. Returns the live nodes whose records we should request.
+    fn filter(&mut self, packet: &mut Packet, me: SwimId, may_renew: bool) -> Vec<PeerId> {
         let mut unknown = Vec::new();
         let table = &self.table;
         packet.updates.retain(|update| {
@@ -94,29 +88,28 @@ impl Membership {
         unknown
     }
 
-    /// Whether it is a member under just this identity.
-    fn is_held(&self, id: &Identity) -> bool {
+    /// Whether a member has exactly this identity.
+    fn is_held(&self, id: &SwimId) -> bool {
         self.table.get(&id.peer).is_some_and(|member| member.identity() == *id)
     }
 
-    /// Does what the detector wants done.
+    /// Applies the detector's events and sends its packets.
     pub(super) fn apply_detector(&mut self, now: Instant) {
         loop {
-            let notes = self.detector.take_notes();
-            let done = notes.is_empty();
-            for note in notes {
-                match note {
-                    Note::Up(id) => self.set_up(id.peer, now),
-                    Note::Down(id) => {
+            let events = self.detector.take_events();
+            if events.is_empty() {
+                break;
+            }
+            for event in events {
+                match event {
+                    DetectorEvent::Up(id) => self.set_up(id.peer, now),
+                    DetectorEvent::Down(id) => {
                         let left = self.table.get(&id.peer).is_some_and(|member| member.record.left);
                         let reason = if left { DownReason::Left } else { DownReason::Failed };
                         self.set_down(id.peer, reason, now);
                     }
-                    Note::Renewed(id) => self.renewed(id, now),
+                    DetectorEvent::Renewed(id) => self.renewed(id, now),
                 }
-            }
-            if done {
-                break;
             }
         }
         for (to, packet) in self.detector.take_sends() {
@@ -132,7 +125,7 @@ impl Membership {
         let record = member.record.clone();
         self.event(if was_away { Event::Back(record.clone()) } else { Event::Up(record.clone()) });
         self.resize();
-        self.take_inline(&record, now);
+        self.apply_inline(&record, now);
     }
 
     pub(super) fn set_down(&mut self, peer: PeerId, reason: DownReason, now: Instant) {
@@ -147,7 +140,7 @@ impl Membership {
         self.resize();
     }
 
-    /// Forgets what a member publishes.
+    /// Drops a member's replica and releases its memory.
     fn drop_replica(&mut self, peer: &PeerId) {
         let Some(member) = self.table.get_mut(peer) else { return };
         let dropped = std::mem::take(&mut member.replica);
@@ -155,19 +148,19 @@ impl Membership {
         self.held_bytes -= dropped.bytes();
     }
 
-    /// A member that is away will not be back as it was.
-    pub(super) fn end_absence(&mut self, peer: PeerId) {
+    /// Drops the replica that was kept for a failed member in case it returned.
+    pub(super) fn forget_replica(&mut self, peer: PeerId) {
         if self.table.get_mut(&peer).is_some_and(|member| std::mem::take(&mut member.away)) {
             self.drop_replica(&peer);
             self.event(Event::Forgotten { peer });
         }
     }
 
-    /// There is no room for what members publish: makes some, at the expense of the one that is away for longest.
-    pub(super) fn shed_absent(&mut self) {
+    /// Frees memory by dropping the replica of the member that failed longest ago.
+    pub(super) fn evict_oldest_replica(&mut self) {
         let absent = self.table.iter().filter(|member| member.away && member.replica.len() > 0);
         if let Some(peer) = absent.min_by_key(|member| member.since).map(|member| member.record.peer()) {
-            self.end_absence(peer);
+            self.forget_replica(peer);
         }
     }
 
@@ -177,16 +170,16 @@ impl Membership {
     }
 
     /// Forgets a member that is down.
-    pub(super) fn forget(&mut self, id: Identity, now: Instant) {
+    pub(super) fn forget(&mut self, id: SwimId, now: Instant) {
         self.detector.down(id, false, now);
         self.apply_detector(now);
         self.detector.forget(id, now);
-        self.end_absence(id.peer);
+        self.forget_replica(id.peer);
         self.table.remove(&id.peer);
     }
 
-    /// Keeps at most so many members that are down: those that went last.
-    pub(super) fn shed_remembered(&mut self, most: usize, now: Instant) {
+    /// Forgets the members that have been down longest, until fewer than `most` remain.
+    pub(super) fn evict_down_members(&mut self, most: usize, now: Instant) {
         while self.table.down_len() >= most.max(1) {
             let oldest = self.table.iter().filter(|member| !member.is_up()).min_by_key(|member| member.since);
             let Some(id) = oldest.map(|member| member.identity()) else { return };
@@ -194,20 +187,20 @@ impl Membership {
         }
     }
 
-    /// Somebody says that this member is gone. Others have found it out, but it may have been them that were cut off:
-    /// so it is asked itself.
-    pub(super) fn doubt(&mut self, id: Identity, now: Instant) {
+    /// Handles a peer's claim that a member has failed. That peer may be the one that was cut off, so this node checks
+    /// with the member directly.
+    pub(super) fn doubt(&mut self, id: SwimId, now: Instant) {
         let Some(member) = self.table.get_up(&id.peer) else { return };
         if member.identity() == id && member.doubt == Doubt::None {
             member.doubt = Doubt::Asking(0);
             member.direct = false;
-            self.ask_doubted(id, now);
+            self.check_doubted(id, now);
         }
     }
 
-    /// The answer to that.
-    pub(super) fn doubted(&mut self, id: Identity, answered: bool, now: Instant) {
-        /// Requests in a row without an answer that it takes to believe it.
+    /// Handles the result of the check that [`Self::doubt`] started.
+    pub(super) fn on_doubt_checked(&mut self, id: SwimId, answered: bool, now: Instant) {
+        /// Consecutive unanswered requests that confirm the failure.
         const ENOUGH: u32 = 3;
         let Some(member) = self.table.get_up(&id.peer) else { return };
         let Doubt::Asking(failed) = member.doubt else { return };
@@ -217,15 +210,10 @@ impl Membership {
         }
         if failed + 1 < ENOUGH {
             member.doubt = Doubt::Asking(failed + 1);
-            self.ask_doubted(id, now);
+            self.check_doubted(id, now);
         } else {
             self.detector.down(id, true, now);
             self.apply_detector(now);
         }
-    }
-
-    /// Whether a member is down because it failed: it is tried again.
-    pub(super) const fn is_failed(status: Status) -> bool {
-        matches!(status, Status::Down(DownReason::Failed))
     }
 }

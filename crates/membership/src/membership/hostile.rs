@@ -1,4 +1,4 @@
-//! What broken and hostile nodes send: refused with a reason, counted, and nothing grows.
+//! Input from faulty or hostile nodes is refused with a reason, is counted, and uses no memory.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use sinew_wire::PeerId;
 
 use super::Membership;
-use crate::packet::{Identity, Packet};
+use crate::packet::{Packet, SwimId};
 use crate::record::{Draft, MAX_COUNT};
 use crate::state::Change;
 use crate::wire::{self, Blob, Holds, Message, Page, Request, Response};
@@ -55,7 +55,7 @@ fn node(number: u32, now: Instant) -> Membership {
     Membership::new(config(), info(peer, 100), Box::new(key), 1, now)
 }
 
-/// A record that can be bent.
+/// A record whose fields a test can falsify.
 struct Forged<'a> {
     key: &'a Key25519,
     claims: PeerId,
@@ -118,7 +118,7 @@ fn drain(node: &mut Membership) -> Vec<Output> {
     std::iter::from_fn(|| node.poll_output()).collect()
 }
 
-/// It refuses this, counts it once, and is what it was before.
+/// Asserts that the message is refused, counted once, and changes nothing.
 fn refuses(reason: &str, forge: impl FnOnce(&Key25519) -> Vec<u8>) {
     let (now, stranger) = (now(), Key25519::new(77));
     let mut node = node(1, now);
@@ -142,7 +142,7 @@ fn signed_by_another() {
 }
 
 #[test]
-fn one_bit_is_another() {
+fn a_flipped_bit() {
     refuses("signature", |key| {
         let mut bytes = Forged { region: "north".to_owned(), ..Forged::new(key) }.blob().0.to_vec();
         let at = bytes.windows(5).position(|window| window == b"north").expect("the region");
@@ -214,7 +214,7 @@ fn a_hundred_thousand_bogus_records() {
     let mut node = node(1, now);
     node.handle_message(peer.peer(), &with_record(Forged::new(&peer).blob()), now).expect("a member");
     drain(&mut node);
-    // Real signatures of keys that nobody stands behind; and more than anybody would check.
+    // Validly signed records of nonexistent nodes, then a flood that would be too costly to verify.
     for number in 0..100 {
         let bogus = Key25519::new(1_000 + number);
         let _ = node.handle_message(peer.peer(), &with_record(Forged::new(&bogus).blob()), now);
@@ -231,7 +231,7 @@ fn a_hundred_thousand_bogus_records() {
     assert!(counters.verified < 10, "checked {} signatures though there is no room", counters.verified);
     assert_eq!(count(&node, "too_many_members"), 100_000 + 98);
     assert!(drain(&mut node).len() < 10);
-    // Who comes itself finds room all the same.
+    // A node that connects directly is still admitted.
     let late = Key25519::new(3);
     node.handle_message(late.peer(), &with_record(Forged::new(&late).blob()), now).expect("in the place of hearsay");
     assert!(node.members().any(|member| member.record().peer() == late.peer()));
@@ -248,18 +248,18 @@ fn one_bad_signature_ends_a_message() {
     assert_eq!(node.counters().verified, 1);
 }
 
-fn identity(key: &Key25519) -> Identity {
-    Identity { peer: key.peer(), epoch: 100, life: 0 }
+fn identity(key: &Key25519) -> SwimId {
+    SwimId { peer: key.peer(), epoch: 100, life: 0 }
 }
 
 /// A packet of the detector from one to another, with updates.
-fn packet(src: Identity, dst: Identity, updates: Vec<foca::Member<Identity>>) -> Bytes {
+fn packet(src: SwimId, dst: SwimId, updates: Vec<foca::Member<SwimId>>) -> Bytes {
     let header = foca::Header { src, src_incarnation: 0, dst, message: foca::Message::Gossip };
     Packet { header, updates }.write().expect("few updates")
 }
 
 #[test]
-fn the_detector_hears_only_of_those_who_signed() {
+fn the_detector_ignores_nodes_without_a_record() {
     let (now, peer) = (now(), Key25519::new(2));
     let mut node = node(1, now);
     let me = identity(&Key25519::new(1));
@@ -267,7 +267,7 @@ fn the_detector_hears_only_of_those_who_signed() {
     for round in 0..100 {
         let strangers = (0..100).map(|number| {
             let peer = PeerId::from_public_key([number as u8 ^ round; 32]);
-            foca::Member::new(Identity { peer, epoch: u64::MAX, life: u32::MAX }, u16::MAX, foca::State::Alive)
+            foca::Member::new(SwimId { peer, epoch: u64::MAX, life: u32::MAX }, u16::MAX, foca::State::Alive)
         });
         let bytes = message(vec![], packet(identity(&peer), me, strangers.collect()));
         node.handle_message(peer.peer(), &bytes, now).expect("not an offence: a record may have been lost");
@@ -278,7 +278,7 @@ fn the_detector_hears_only_of_those_who_signed() {
 }
 
 #[test]
-fn who_has_left_before_it_was_known_is_asked_for_once() {
+fn the_record_of_an_unknown_departed_node_is_requested_once() {
     let (now, peer, gone) = (now(), Key25519::new(2), Key25519::new(3));
     let mut node = node(1, now);
     let me = identity(&Key25519::new(1));
@@ -295,7 +295,7 @@ fn who_has_left_before_it_was_known_is_asked_for_once() {
 }
 
 #[test]
-fn nobody_speaks_for_another() {
+fn a_false_sender_is_refused() {
     let (now, peer, other) = (now(), Key25519::new(2), Key25519::new(3));
     let mut node = node(1, now);
     let me = identity(&Key25519::new(1));
@@ -315,7 +315,7 @@ fn saying_that_a_node_is_down_does_not_keep_it_busy() {
     let mut node = node(1, now);
     node.handle_message(peer.peer(), &with_record(Forged::new(&peer).blob()), now).expect("a member");
     for _ in 0..1_000 {
-        let me = Identity { life: node.record().life, ..identity(&Key25519::new(1)) };
+        let me = SwimId { life: node.record().life, ..identity(&Key25519::new(1)) };
         let down = foca::Member::new(me, 0, foca::State::Down);
         let bytes = message(vec![], packet(identity(&peer), me, vec![down]));
         let _ = node.handle_message(peer.peer(), &bytes, now);
@@ -399,7 +399,7 @@ fn pages_out_of_order_or_of_something_else() {
 }
 
 #[test]
-fn what_nobody_fetches_is_bounded() {
+fn the_output_queue_is_bounded() {
     let (now, key) = (now(), Key25519::new(1));
     let narrow = MembershipConfig { max_outputs: 50, max_members: 1_000, ..config() };
     let mut node = Membership::new(narrow, info(key.peer(), 100), Box::new(key), 1, now);

@@ -1,4 +1,4 @@
-//! What comes in: messages, and the records in them.
+//! Handles incoming messages and their records.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,30 +7,21 @@ use sinew_wire::PeerId;
 
 use super::Membership;
 use super::member::{Status, identity};
-use crate::record::Unchecked;
-use crate::wire::{self, Message};
+use crate::record::UnverifiedRecord;
+use crate::wire::{self, Blob, Message};
 use crate::{DownReason, Event, MAX_MESSAGE, Record, Refused};
 
 impl Membership {
-    pub(super) fn take_message(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
+    pub(super) fn on_message(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
         let message: Message = wire::decode(bytes, "a message", MAX_MESSAGE)?;
-        let mut outcome = Ok(());
-        for record in &message.records {
-            if let Err(refused) = self.take_record(from, &record.0, now) {
-                if refused.is_hostile() {
-                    return Err(refused);
-                }
-                // The first is counted with the message.
-                match outcome {
-                    Ok(()) => outcome = Err(refused),
-                    Err(_) => self.count(&refused),
-                }
-            }
+        let outcome = self.on_records(from, &message.records, now);
+        if outcome.as_ref().is_err_and(Refused::is_hostile) {
+            return outcome;
         }
         let me = self.own.identity();
-        let (known, summary) = (self.own.published().version(), self.table.summary());
+        let (known, summary) = (self.own.published.version(), self.table.summary());
         let Some(member) = self.table.get_mut(&from) else {
-            // It has a connection to us, or it could not send: so it can be asked who it is.
+            // The sender is connected, so we can ask it for its record.
             self.join(from, now);
             return outcome.and(Err(Refused::Stranger));
         };
@@ -42,20 +33,37 @@ impl Membership {
             member.knows = holds.life == me.life;
         }
         if !message.swim.0.is_empty() {
-            self.take_packet(from, &message.swim.0, now)?;
+            self.on_packet(from, &message.swim.0, now)?;
         }
         outcome
     }
 
-    /// Takes a record that may be news, whoever brings it.
-    pub(super) fn take_record(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
-        let unchecked = Unchecked::peek(bytes)?;
+    /// Returns the first refusal, for the caller to count, and counts later ones. Stops at a hostile record.
+    pub(super) fn on_records(&mut self, from: PeerId, records: &[Blob], now: Instant) -> Result<(), Refused> {
+        let mut outcome = Ok(());
+        for record in records {
+            if let Err(refused) = self.on_record(from, &record.0, now) {
+                if refused.is_hostile() {
+                    return Err(refused);
+                }
+                match outcome {
+                    Ok(()) => outcome = Err(refused),
+                    Err(_) => self.count(&refused),
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Handles a record, which any node may have forwarded.
+    pub(super) fn on_record(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
+        let unchecked = UnverifiedRecord::peek(bytes)?;
         let peer = unchecked.peer;
         let stamp = (unchecked.epoch, unchecked.seq);
         if peer == self.own.record().peer() {
             if stamp > self.own.record().stamp() {
                 self.check(unchecked)?;
-                self.contested(stamp.0, now);
+                self.supersede_epoch(stamp.0, now);
             }
             return Ok(());
         }
@@ -76,20 +84,20 @@ impl Membership {
         Ok(())
     }
 
-    fn check(&mut self, unchecked: Unchecked<'_>) -> Result<Record, Refused> {
+    fn check(&mut self, unchecked: UnverifiedRecord<'_>) -> Result<Record, Refused> {
         self.counters.verified += 1;
         unchecked.check(&self.config.realm, self.config.verifier.0.as_ref())
     }
 
-    /// A member that is only known by hearsay makes room for one that has come itself.
-    fn room_for_another(&mut self, came_itself: bool, now: Instant) -> Result<(), Refused> {
+    /// Checks the member limit. A node that contacts us directly may evict a member known only from gossip.
+    fn room_for_another(&mut self, is_direct: bool, now: Instant) -> Result<(), Refused> {
         let most = self.config.max_members.saturating_sub(1);
         if self.table.up_len() < most {
             return Ok(());
         }
-        let hearsay = self.table.iter_up().find(|member| !member.is_direct()).map(|member| member.identity());
-        match hearsay {
-            Some(id) if came_itself => {
+        let indirect = self.table.iter_up().find(|member| !member.is_direct()).map(|member| member.identity());
+        match indirect {
+            Some(id) if is_direct => {
                 self.set_down(id.peer, DownReason::Failed, now);
                 self.forget(id, now);
                 Ok(())
@@ -98,7 +106,7 @@ impl Membership {
         }
     }
 
-    /// A checked record that is newer than any before.
+    /// Stores a verified record that is newer than any known one.
     fn accept(&mut self, from: PeerId, record: Arc<Record>, now: Instant) {
         let id = identity(&record);
         let Some(held) = self.table.get(&id.peer) else {
@@ -112,27 +120,27 @@ impl Membership {
             return;
         };
         let (before, status) = (held.record.clone(), held.status);
-        let (reborn, restarted) = (id.order() > held.identity().order(), before.info.epoch != id.epoch);
+        let (has_new_identity, restarted) = (id.order() > held.identity().order(), before.info.epoch != id.epoch);
         if status == Status::Up && restarted {
             self.set_down(id.peer, DownReason::Restarted, now);
         }
         self.table.replace(record.clone(), now);
         if restarted || record.left {
-            self.end_absence(id.peer);
+            self.forget_replica(id.peer);
         }
         if record.left {
             self.detector.alive(id, now);
             self.detector.down(id, true, now);
             self.apply_detector(now);
-        } else if reborn {
+        } else if has_new_identity {
             self.detector.alive(id, now);
             self.apply_detector(now);
             if status == Status::Up && restarted {
-                // To the detector it never went.
+                // The detector never saw it go down, so it will not report it as up.
                 self.set_up(id.peer, now);
             }
         }
-        // What is said about a member that is down goes no further, but for its goodbye.
+        // Records of down members are not forwarded, except for a goodbye.
         let up = self.table.get_up(&id.peer).is_some();
         if up || (status == Status::Up && record.left) {
             self.rumours.add(id.peer, Some(from));
@@ -142,13 +150,13 @@ impl Membership {
             if record.info != before.info {
                 self.event(Event::Updated(record.clone()));
             }
-            self.take_inline(&record, now);
+            self.apply_inline(&record, now);
         }
     }
 
-    /// Adds a member that is not up yet, in the place of the one that has been down for longest if there are too many.
+    /// Adds a member as down. At the limit, evicts the member that has been down longest.
     fn remember(&mut self, record: Arc<Record>, now: Instant) {
-        self.shed_remembered(self.config.max_members.saturating_sub(1), now);
+        self.evict_down_members(self.config.max_members.saturating_sub(1), now);
         self.table.insert(record, now);
     }
 }

@@ -1,9 +1,9 @@
-//! What is held of another node.
+//! The local state for one member.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::packet::Identity;
+use crate::packet::SwimId;
 use crate::replica::Replica;
 use crate::{DownReason, Key, Record, Value};
 
@@ -12,27 +12,26 @@ use crate::{DownReason, Key, Record, Value};
 pub struct Member {
     pub(super) record: Arc<Record>,
     pub(super) status: Status,
-    /// It was up, and has failed: what it published is kept, for it may be back.
+    /// It has failed, and its replica is kept in case it returns.
     pub(super) away: bool,
-    /// Since when it has that status.
+    /// When `status` last changed.
     pub(super) since: Instant,
-    /// When its newest record came.
+    /// When its latest record arrived.
     pub(super) heard: Instant,
-    /// Whether a message of its own has come, which only the member itself can send.
+    /// It has sent a message to this node directly.
     pub(super) direct: bool,
-    /// Whether it has shown that it holds our newest record.
+    /// It has confirmed that it knows our current identity.
     pub(super) knows: bool,
-    /// Which version of ours it holds, if it has told since our record was another one.
+    /// The version of our state that it last confirmed. Reset when our identity changes.
     pub(super) confirmed: Option<u64>,
-    /// It has asked what we hold, and is to be told when that is all there is.
+    /// It awaits a confirmation, which we send once our replica is complete.
     pub(super) asked: bool,
-    /// It knows something else than we do.
+    /// The hash of its member table differed from ours.
     pub(super) differs: bool,
     pub(super) replica: Replica,
     pub(super) pull: Pull,
-    /// Failures of it in a row.
+    /// Consecutive failed pulls.
     pub(super) pull_failures: u32,
-    /// Requests under way to check whether it is gone, and how many had no answer in a row.
     pub(super) doubt: Doubt,
 }
 
@@ -42,25 +41,25 @@ pub(super) enum Status {
     Down(DownReason),
 }
 
-/// How far the fetching of what a member publishes is.
+/// The progress of pulling a member's published state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Pull {
     #[default]
     Idle,
-    /// It waits for its turn.
+    /// Waiting for a free request slot.
     Queued,
-    /// The request has this number.
+    /// The request with this id is in flight.
     Asked(u64),
-    /// It failed, and is tried again then.
+    /// The pull failed and is retried at this time.
     Later(Instant),
 }
 
-/// Somebody else says that it is gone.
+/// The check that runs after a peer has claimed that this member failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Doubt {
     #[default]
     None,
-    /// So many requests had no answer.
+    /// The check is running, and this many requests went unanswered.
     Asking(u32),
 }
 
@@ -89,27 +88,27 @@ impl Member {
         &self.record
     }
 
-    /// Since when it is up, or down.
+    /// When it last went up or down.
     pub const fn since(&self) -> Instant {
         self.since
     }
 
-    /// The version up to which is known what it publishes; less than that of its record while it is being fetched.
+    /// The version of our replica of its state. Lower than its record's version while changes are being pulled.
     pub const fn version(&self) -> u64 {
         self.replica.version()
     }
 
-    /// How many keys of it are held.
+    /// Number of keys in the replica.
     pub fn keys(&self) -> usize {
         self.replica.len()
     }
 
-    /// What it publishes, as far as known.
+    /// The entries of the replica.
     pub fn published(&self) -> impl Iterator<Item = (&Key, &Value)> {
         self.replica.iter()
     }
 
-    /// Whether a message of its own has come, other than what others say about it.
+    /// Whether it has contacted this node directly, and is not only known from gossip.
     pub const fn is_direct(&self) -> bool {
         self.direct
     }
@@ -118,11 +117,15 @@ impl Member {
         self.status == Status::Up
     }
 
-    pub(super) fn identity(&self) -> Identity {
+    pub(super) fn has_failed(&self) -> bool {
+        self.status == Status::Down(DownReason::Failed)
+    }
+
+    pub(super) fn identity(&self) -> SwimId {
         identity(&self.record)
     }
 }
 
-pub(super) fn identity(record: &Record) -> Identity {
-    Identity { peer: record.peer(), epoch: record.info.epoch, life: record.life }
+pub(super) fn identity(record: &Record) -> SwimId {
+    SwimId { peer: record.peer(), epoch: record.info.epoch, life: record.life }
 }

@@ -1,4 +1,4 @@
-//! One node's view of its realm.
+//! One node's view of its realm. `own`, `member`, `table` and `pending` hold state. The other files add operations.
 
 mod compare;
 mod detect;
@@ -7,6 +7,7 @@ mod hostile;
 mod intake;
 mod member;
 mod own;
+mod pending;
 mod pull;
 mod requests;
 mod rumours;
@@ -24,47 +25,43 @@ use rand_core::SeedableRng;
 use sinew_wire::PeerId;
 
 pub use self::member::Member;
-use self::own::Own;
-use self::requests::Ask;
-use self::rumours::Rumours;
-use self::settle::Settle;
-use self::table::Table;
-use self::tick::{Clock, Join};
+use self::own::LocalNode;
+use self::pending::{Join, PendingRequest, Rumours, Schedule, Settle};
+use self::table::MemberTable;
 use crate::detector::Detector;
 use crate::wire::{self, Blob, Holds, Message};
 use crate::{Counters, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Output, Refused, Signer, TooMany, Value};
 
 /// One node's view of its realm. See the [crate] documentation.
 ///
-/// After each call that takes `&mut self`, fetch what there is from [`Self::poll_output`], and ask
-/// [`Self::next_deadline`] again. An answer of [`Self::handle_request`] is to be sent after the events of the same
-/// call were carried out: it may say that the node knows now what they tell.
+/// After each call that takes `&mut self`, drain [`Self::poll_output`] and check [`Self::next_deadline`] again. Apply
+/// the events of [`Self::handle_request`] before sending its response, because the response may confirm those changes.
 pub struct Membership {
     config: MembershipConfig,
     signer: Box<dyn Signer + Send>,
-    own: Own,
-    table: Table,
+    own: LocalNode,
+    table: MemberTable,
     detector: Detector,
     rng: ChaCha8Rng,
     outputs: VecDeque<Output>,
     rumours: Rumours,
-    asks: BTreeMap<u64, Ask>,
-    next_ask: u64,
+    requests: BTreeMap<u64, PendingRequest>,
+    next_request: u64,
     joins: BTreeMap<PeerId, Join>,
-    /// Members whose changes are fetched as soon as there is room for another request.
+    /// Members whose changes are pulled when a request slot is free.
     pulls: VecDeque<PeerId>,
-    /// Whether some wait for another try.
+    /// At least one failed pull is waiting for its retry.
     pulls_paused: bool,
     settles: Vec<Settle>,
-    clock: Clock,
-    /// What all replicas are charged with.
+    schedule: Schedule,
+    /// Estimated memory of all replicas.
     held_bytes: usize,
     held_entries: usize,
     counters: Counters,
 }
 
 impl Membership {
-    /// A node that knows nobody yet. `seed` is the source of all chance; who knows it knows whom the node will ask.
+    /// Creates a node that knows no members. `seed` determines all random choices, so keep it secret.
     pub fn new(
         config: MembershipConfig,
         info: NodeInfo,
@@ -73,12 +70,12 @@ impl Membership {
         now: Instant,
     ) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let own = Own::new(&config, info, signer.as_ref(), now);
+        let own = LocalNode::new(&config, info, signer.as_ref(), now);
         let detector = Detector::new(own.identity(), &config, ChaCha8Rng::from_rng(&mut rng));
-        let mut table = Table::new();
+        let mut table = MemberTable::new();
         table.toggle(own.record());
         Self {
-            clock: Clock::new(&config, now),
+            schedule: Schedule::new(&config, now),
             config,
             signer,
             own,
@@ -87,8 +84,8 @@ impl Membership {
             rng,
             outputs: VecDeque::new(),
             rumours: Rumours::default(),
-            asks: BTreeMap::new(),
-            next_ask: 0,
+            requests: BTreeMap::new(),
+            next_request: 0,
             joins: BTreeMap::new(),
             pulls: VecDeque::new(),
             pulls_paused: false,
@@ -99,52 +96,52 @@ impl Membership {
         }
     }
 
-    /// The overlay has a connection to a node of the realm. Call it again when there is a new one.
+    /// Reports that the overlay has connected to a node of the realm. Call it for each new connection.
     pub fn introduce(&mut self, peer: PeerId, now: Instant) {
-        if !self.own.left() {
+        if !self.own.left {
             self.join(peer, now);
             self.finish(now);
         }
     }
 
-    /// The node has other addresses than before. Others refuse more than [`crate::MAX_ADDRESSES`], or longer ones than
-    /// [`crate::MAX_ADDRESS`]: what is beyond is left out.
+    /// Updates this node's addresses. Omits those beyond [`crate::MAX_ADDRESSES`] or longer than
+    /// [`crate::MAX_ADDRESS`], which other nodes would refuse.
     pub fn set_addresses(&mut self, data: Vec<String>, mesh: Vec<String>, now: Instant) {
         if self.own.set_addresses(data, mesh) {
             self.schedule_flush(now);
         }
     }
 
-    /// Publishes a value, or nothing any more, and returns the version of that. The others are told within
-    /// milliseconds.
+    /// Publishes a value, or removes the key if it is `None`, and returns the version of the change. Gossip starts
+    /// within milliseconds.
     ///
     /// # Errors
-    /// When the others would refuse it; nothing has changed then.
+    /// If other nodes would refuse the change. The state is then unchanged.
     pub fn set(&mut self, key: Key, value: Option<Value>, now: Instant) -> Result<u64, TooMany> {
-        let version = self.own.set(key, value, &self.config)?;
+        let version = self.own.published.set(key, value, &self.config)?;
         if self.own.is_dirty() {
             self.schedule_flush(now);
         }
         Ok(version)
     }
 
-    /// Takes a message of another node, whose identity the transport has proven.
+    /// Handles a message from a node that the transport has authenticated.
     ///
     /// # Errors
-    /// The first thing that was refused. What stood before it in the message has taken effect; what comes after it
-    /// too, unless the reason [is hostile](Refused::is_hostile).
+    /// The first refusal. Earlier parts of the message have been applied, and so have later parts unless the reason
+    /// [is hostile](Refused::is_hostile).
     pub fn handle_message(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
         self.counters.messages_in += 1;
         self.counters.bytes_in += bytes.len() as u64;
-        let outcome = self.admit().and_then(|()| self.take_message(from, bytes, now));
+        let outcome = self.admit().and_then(|()| self.on_message(from, bytes, now));
         self.finish(now);
         self.counted(outcome)
     }
 
-    /// Takes a request of another node, whose identity the transport has proven, and returns the answer.
+    /// Handles a request from a node that the transport has authenticated, and returns the response.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// Why the request was refused.
     pub fn handle_request(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<Vec<u8>, Refused> {
         self.counters.requests_in += 1;
         self.counters.request_bytes_in += bytes.len() as u64;
@@ -157,10 +154,10 @@ impl Membership {
         self.counted(outcome)
     }
 
-    /// Takes the answer to a request of this node, or that there is none.
+    /// Handles the response to one of our requests, or its failure.
     ///
     /// # Errors
-    /// Why the answer is worth nothing. The request is done with then, too.
+    /// Why the response was refused. The request then counts as failed.
     pub fn handle_response(
         &mut self,
         from: PeerId,
@@ -172,14 +169,14 @@ impl Membership {
             self.counters.requests_in += 1;
             self.counters.request_bytes_in += bytes.len() as u64;
         }
-        let outcome = self.take_response(from, request, outcome, now);
+        let outcome = self.on_response(from, request, outcome, now);
         self.finish(now);
         self.counted(outcome)
     }
 
-    /// The time of [`Self::next_deadline`] has come. Does nothing before.
+    /// Runs the work that is due. Does nothing before [`Self::next_deadline`].
     pub fn handle_timeout(&mut self, now: Instant) {
-        if self.own.left() {
+        if self.own.left {
             return;
         }
         self.detector.handle_timeout(now);
@@ -189,31 +186,31 @@ impl Membership {
         self.finish(now);
     }
 
-    /// When [`Self::handle_timeout`] has something to do; never again after [`Self::leave`].
+    /// When to call [`Self::handle_timeout`] next. `None` after [`Self::leave`].
     pub fn next_deadline(&self) -> Option<Instant> {
-        if self.own.left() {
+        if self.own.left {
             return None;
         }
-        let work = [self.detector.next_deadline(), self.rumours.due(), Some(self.next_tick())];
+        let work = [self.detector.next_deadline(), self.rumours.flush_at, Some(self.next_tick())];
         work.into_iter().flatten().min()
     }
 
-    /// The next thing to do or to tell.
+    /// Takes the next message, request or event.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Asks whether all members that are up know what this node has published until now. [`Event::Settled`] answers as
-    /// soon as they all do, or with how many may not after [`MembershipConfig::settle_timeout`]. Nodes that were
-    /// introduced and have not answered yet are waited for, too.
+    /// Requests an [`Event::Settled`] once all live members have confirmed this node's current state. Also waits for
+    /// introduced nodes that have not answered yet. After [`MembershipConfig::settle_timeout`], the event reports how
+    /// many members have not confirmed.
     pub fn settle(&mut self, token: u64, now: Instant) {
         self.open_settle(token, now);
         self.finish(now);
     }
 
-    /// Says goodbye to all members. What comes in afterwards is refused; what is to be sent has to be fetched.
+    /// Queues a goodbye for all members and refuses further input. Drain [`Self::poll_output`] afterwards.
     pub fn leave(&mut self, now: Instant) {
-        if !self.own.left() {
+        if !self.own.left {
             self.say_goodbye(now);
         }
     }
@@ -228,16 +225,16 @@ impl Membership {
         self.table.get(peer)
     }
 
-    /// Members that are up and under suspicion: they did not answer, and are taken for gone unless they contradict within
+    /// Members that missed a probe. They are declared down unless they refute the suspicion within
     /// [`MembershipConfig::suspicion`].
     pub fn suspects(&self) -> impl Iterator<Item = PeerId> {
         self.detector.suspects()
     }
 
-    /// Members that are down because they failed, for as long as they are remembered and tried again
-    /// ([`MembershipConfig::forget_down`]). [`Member::since`] says since when.
+    /// Failed members that are still being retried ([`MembershipConfig::forget_down`]). [`Member::since`] is the time
+    /// of the failure.
     pub fn failed(&self) -> impl Iterator<Item = &Member> {
-        self.table.iter().filter(|member| Self::is_failed(member.status))
+        self.table.iter().filter(|member| member.has_failed())
     }
 
     /// Plain numbers for metrics.
@@ -247,10 +244,10 @@ impl Membership {
             remembered: self.table.down_len(),
             entries: self.held_entries,
             entry_bytes: self.held_bytes,
-            published: self.own.published().len(),
-            tombstones: self.own.published().tombstones(),
+            published: self.own.published.len(),
+            tombstones: self.own.published.tombstones(),
             outputs: self.outputs.len(),
-            requests: self.asks.len(),
+            requests: self.requests.len(),
             stalls: self.detector.stalls(),
             detector_errors: self.detector.errors(),
             ..self.counters
@@ -262,9 +259,9 @@ impl Membership {
         self.own.record()
     }
 
-    /// Whether there is room for what a stranger may cause.
+    /// Refuses input after leaving, or while the output queue is full.
     fn admit(&self) -> Result<(), Refused> {
-        if self.own.left() {
+        if self.own.left {
             return Err(Refused::Left);
         }
         if self.outputs.len() >= self.config.max_outputs { Err(Refused::Busy) } else { Ok(()) }
@@ -277,15 +274,12 @@ impl Membership {
     }
 
     fn counted<T>(&mut self, outcome: Result<T, Refused>) -> Result<T, Refused> {
-        if let Err(refused) = &outcome {
-            self.count(refused);
-        }
-        outcome
+        outcome.inspect_err(|refused| self.count(refused))
     }
 
-    /// What every call ends with.
+    /// Runs the follow-up work at the end of a public call.
     fn finish(&mut self, now: Instant) {
-        if self.own.left() {
+        if self.own.left {
             return;
         }
         self.apply_detector(now);
@@ -317,7 +311,7 @@ impl Membership {
         let holds = member.map_or_else(Holds::default, |member| Holds {
             epoch: member.record.info.epoch,
             life: member.record.life,
-            // To the owner of this node it publishes nothing while it is away.
+            // A failed member's replica is not in use, so do not confirm it.
             version: if member.away { 0 } else { member.replica.version() },
         });
         let message = wire::encode(&Message { summary: self.table.summary(), holds, swim: Blob(swim), records });

@@ -1,4 +1,4 @@
-//! Fetching what members publish.
+//! Pulls the published state of members.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,28 +7,29 @@ use sinew_wire::PeerId;
 
 use super::Membership;
 use super::member::Pull;
-use super::requests::Purpose;
-use crate::packet::Identity;
+use super::pending::Purpose;
+use crate::packet::SwimId;
 use crate::record::check_changes;
-use crate::replica::{Asked, Told};
+use crate::replica::{KeyUpdate, PageCursor};
 use crate::wire::{Page, Request};
 use crate::{Event, Record, Refused};
 
-/// First pause after a failure; it doubles up to [`LONGEST`].
+/// Delay after the first failure. It doubles up to [`LONGEST`].
 const PAUSE: Duration = Duration::from_millis(250);
 const LONGEST: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Takes the changes inside a record, or queues the fetching of what it does not tell.
-    pub(super) fn take_inline(&mut self, record: &Arc<Record>, now: Instant) {
+    /// Applies the changes that a record carries inline, and queues a pull if they are not enough.
+    pub(super) fn apply_inline(&mut self, record: &Arc<Record>, now: Instant) {
         let spare = self.config.max_bytes.saturating_sub(self.held_bytes);
         let Some(member) = self.table.get_up(&record.peer()) else { return };
-        let mut told = Vec::new();
+        let mut updates = Vec::new();
         let before = (member.replica.len(), member.replica.bytes());
-        let taken = member.replica.apply(record.base, record.version, &record.changes, &self.config, spare, &mut told);
+        let taken =
+            member.replica.apply(record.base, record.version, &record.changes, &self.config, spare, &mut updates);
         let after = (member.replica.len(), member.replica.bytes());
         self.account(before, after);
-        self.tell_changes(record.peer(), told);
+        self.emit_changes(record.peer(), updates);
         if let Err(refused) = taken {
             self.count(&refused);
             self.make_room(&refused);
@@ -36,12 +37,12 @@ impl Membership {
             return;
         }
         self.queue_pull(record.peer());
-        self.answer_asked(record.peer());
+        self.confirm_if_complete(record.peer());
     }
 
     fn make_room(&mut self, refused: &Refused) {
         if matches!(refused, Refused::TooMuchState(_)) {
-            self.shed_absent();
+            self.evict_oldest_replica();
         }
     }
 
@@ -50,13 +51,13 @@ impl Membership {
         self.held_bytes = self.held_bytes + after.1 - before.1;
     }
 
-    fn tell_changes(&mut self, peer: PeerId, told: Vec<Told>) {
-        for Told { key, value, version } in told {
+    fn emit_changes(&mut self, peer: PeerId, updates: Vec<KeyUpdate>) {
+        for KeyUpdate { key, value, version } in updates {
             self.event(Event::Changed { peer, key, value, version });
         }
     }
 
-    /// Puts a member into the queue, if something is missing and nothing is under way.
+    /// Queues a pull if the member's replica is behind and no pull is pending.
     fn queue_pull(&mut self, peer: PeerId) {
         let Some(member) = self.table.get_up(&peer) else { return };
         if member.replica.version() < member.record.version && member.pull == Pull::Idle {
@@ -65,9 +66,9 @@ impl Membership {
         }
     }
 
-    /// Asks as many as may be asked at once.
+    /// Starts queued pulls, up to the request limit.
     pub(super) fn start_pulls(&mut self, now: Instant) {
-        while self.asks.len() < self.config.max_requests && self.outputs.len() < self.config.max_outputs {
+        while self.requests.len() < self.config.max_requests && self.outputs.len() < self.config.max_outputs {
             let Some(peer) = self.pulls.pop_front() else { break };
             let Some(member) = self.table.get_up(&peer).filter(|member| member.pull == Pull::Queued) else { continue };
             let (id, asked) = (member.identity(), member.replica.next());
@@ -80,7 +81,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn take_page(&mut self, id: Identity, asked: Asked, page: Page, now: Instant) -> Result<(), Refused> {
+    pub(super) fn on_page(&mut self, id: SwimId, asked: PageCursor, page: Page, now: Instant) -> Result<(), Refused> {
         let spare = self.config.max_bytes.saturating_sub(self.held_bytes);
         let Some(member) = self.table.get_up(&id.peer) else { return Ok(()) };
         if member.record.info.epoch != id.epoch {
@@ -89,16 +90,16 @@ impl Membership {
         member.pull = Pull::Idle;
         let start = if page.reset { 0 } else { asked.after };
         let valid = if page.epoch != id.epoch || page.upto < start || page.version < page.upto {
-            Err(Refused::Malformed("a page of something else".to_owned()))
+            Err(Refused::Malformed("a page that does not match the request".to_owned()))
         } else {
             check_changes(&page.changes, start, page.upto)
         };
         let before = (member.replica.len(), member.replica.bytes());
-        let mut told = Vec::new();
-        let taken = valid.and_then(|()| member.replica.apply_page(asked, page, &self.config, spare, &mut told));
+        let mut updates = Vec::new();
+        let taken = valid.and_then(|()| member.replica.apply_page(asked, page, &self.config, spare, &mut updates));
         let after = (member.replica.len(), member.replica.bytes());
         self.account(before, after);
-        self.tell_changes(id.peer, told);
+        self.emit_changes(id.peer, updates);
         match taken {
             Ok(more) => {
                 let Some(member) = self.table.get_up(&id.peer) else { return Ok(()) };
@@ -109,7 +110,7 @@ impl Membership {
                 } else {
                     self.queue_pull(id.peer);
                 }
-                self.answer_asked(id.peer);
+                self.confirm_if_complete(id.peer);
                 Ok(())
             }
             Err(refused) => {
@@ -120,8 +121,8 @@ impl Membership {
         }
     }
 
-    /// Tries again, later each time.
-    pub(super) fn pull_failed(&mut self, id: Identity, now: Instant) {
+    /// Schedules a retry with backoff.
+    pub(super) fn pull_failed(&mut self, id: SwimId, now: Instant) {
         let Some(member) = self.table.get_up(&id.peer) else { return };
         if member.record.info.epoch != id.epoch {
             return;
@@ -132,7 +133,7 @@ impl Membership {
         self.pulls_paused = true;
     }
 
-    /// Puts those back into the queue whose pause is over.
+    /// Queues the pulls whose retry is due.
     pub(super) fn retry_pulls(&mut self, now: Instant) {
         if !self.pulls_paused {
             return;

@@ -1,80 +1,35 @@
-//! Requests of this node that are under way, and the answers to those of others.
+//! Sends requests, handles their responses, and answers the requests of other nodes.
 
 use std::collections::BTreeSet;
+use std::mem::discriminant;
 use std::time::Instant;
 
 use bytes::Bytes;
 use sinew_wire::PeerId;
 
 use super::Membership;
-use crate::packet::Identity;
-use crate::record::Unchecked;
-use crate::replica::Asked;
-use crate::wire::{self, Blob, MAX_ASKED, RECORDS_ROOM, Request, Response};
+use super::pending::{PendingRequest, Purpose};
+use crate::packet::SwimId;
+use crate::record::{UnverifiedRecord, fill_response};
+use crate::wire::{self, Blob, MAX_ASKED, Request, Response};
 use crate::{MAX_REQUEST, Output, Refused};
 
-/// A request under way.
-#[derive(Debug)]
-pub(super) struct Ask {
-    pub(super) to: PeerId,
-    pub(super) purpose: Purpose,
-    pub(super) deadline: Instant,
-}
-
-/// What it is for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Purpose {
-    Compare {
-        /// Into how many buckets; none when nobody was known.
-        buckets: usize,
-    },
-    /// These, and those that come after them.
-    Records {
-        asked: Vec<PeerId>,
-        rest: Vec<PeerId>,
-    },
-    Pull {
-        id: Identity,
-        asked: Asked,
-    },
-    Confirm,
-    Doubt(Identity),
-}
-
-impl Purpose {
-    /// One of each kind may be under way to a peer.
-    const fn kind(&self) -> u8 {
-        match self {
-            Self::Compare { .. } => 0,
-            Self::Records { .. } => 1,
-            Self::Pull { .. } => 2,
-            Self::Confirm => 3,
-            Self::Doubt(_) => 4,
-        }
-    }
-}
-
-/// Whose record this says it is.
+/// The node that a record claims to describe.
 fn peer_of(record: &Blob) -> Result<PeerId, Refused> {
-    Ok(Unchecked::peek(&record.0)?.peer)
+    Ok(UnverifiedRecord::peek(&record.0)?.peer)
 }
 
 impl Membership {
-    /// Whether such a request may be made now.
-    pub(super) fn may_ask(&self, to: PeerId, purpose: &Purpose) -> bool {
-        let twice = || self.asks.values().any(|ask| ask.to == to && ask.purpose.kind() == purpose.kind());
-        self.asks.len() < self.config.max_requests && self.outputs.len() < self.config.max_outputs && !twice()
-    }
-
-    /// Returns the number of the request, if it may be made.
+    /// Sends a request and returns its id. Returns `None` at a limit, or if the peer has one of this kind in flight.
     pub(super) fn ask(&mut self, to: PeerId, request: &Request, purpose: Purpose, now: Instant) -> Option<u64> {
-        if !self.may_ask(to, &purpose) {
+        let is_full = self.requests.len() >= self.config.max_requests || self.outputs.len() >= self.config.max_outputs;
+        if is_full || self.is_asking(to, |other| discriminant(other) == discriminant(&purpose)) {
             return None;
         }
         let body: Bytes = wire::encode(request).into();
-        self.next_ask += 1;
-        let id = self.next_ask;
-        self.asks.insert(id, Ask { to, purpose, deadline: now + self.config.request_timeout });
+        self.next_request += 1;
+        let id = self.next_request;
+        self.requests.insert(id, PendingRequest { to, purpose, deadline: now + self.config.request_timeout });
         self.counters.requests_out += 1;
         self.counters.request_bytes_out += body.len() as u64;
         self.outputs.push_back(Output::Request { id, to, body });
@@ -82,7 +37,7 @@ impl Membership {
     }
 
     pub(super) fn is_asking(&self, to: PeerId, wanted: impl Fn(&Purpose) -> bool) -> bool {
-        self.asks.values().any(|ask| ask.to == to && wanted(&ask.purpose))
+        self.requests.values().any(|ask| ask.to == to && wanted(&ask.purpose))
     }
 
     pub(super) fn ask_records(&mut self, to: PeerId, mut peers: Vec<PeerId>, now: Instant) {
@@ -93,7 +48,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn ask_doubted(&mut self, id: Identity, now: Instant) {
+    pub(super) fn check_doubted(&mut self, id: SwimId, now: Instant) {
         let request = Request::Confirm { record: Blob(self.own.record().signed.clone()) };
         if self.ask(id.peer, &request, Purpose::Doubt(id), now).is_none()
             && let Some(member) = self.table.get_up(&id.peer)
@@ -107,44 +62,38 @@ impl Membership {
         let request: Request = wire::decode(bytes, "a request", MAX_REQUEST)?;
         let response = match request {
             Request::Compare { record, buckets } => {
-                self.take_own_record(from, &record, now)?;
+                self.on_sender_record(from, &record, now)?;
                 self.compare(from, &buckets)?
             }
             Request::Records { peers } => {
-                if peers.len() > MAX_ASKED {
-                    return Err(Refused::TooLarge {
-                        what: "a list of members",
-                        actual: peers.len(),
-                        allowed: MAX_ASKED,
-                    });
-                }
+                Refused::check_size("a list of members", peers.len(), MAX_ASKED)?;
                 self.known(from, now)?;
                 Response::Records { records: self.records_of(&peers, from) }
             }
             Request::Pull { epoch, after, since } => {
                 self.known(from, now)?;
-                if epoch != self.own.epoch() {
-                    // It asks for what was before this node was started anew.
+                if epoch != self.own.info.epoch {
+                    // The request is for a previous incarnation of this node.
                     let record = Blob(self.own.record().signed.clone());
-                    self.tell(from, vec![record]);
+                    self.send_records(from, vec![record]);
                     return Err(Refused::Replayed);
                 }
-                Response::Page(self.own.page(after, since))
+                Response::Page(self.own.published.page(epoch, after, since))
             }
             Request::Confirm { record } => {
-                self.take_own_record(from, &record, now)?;
+                self.on_sender_record(from, &record, now)?;
                 self.confirm(from)
             }
         };
         Ok(wire::encode(&response))
     }
 
-    /// A record that came with a request, and must be that of who asks. One that is not news is as good.
-    fn take_own_record(&mut self, from: PeerId, record: &Blob, now: Instant) -> Result<(), Refused> {
+    /// Handles the record in a request, which must be the sender's own. An outdated one is not an error.
+    fn on_sender_record(&mut self, from: PeerId, record: &Blob, now: Instant) -> Result<(), Refused> {
         if peer_of(record)? != from {
             return Err(Refused::Impostor);
         }
-        match self.take_record(from, &record.0, now) {
+        match self.on_record(from, &record.0, now) {
             Err(refused @ Refused::Replayed) => self.count(&refused),
             other => other?,
         }
@@ -162,7 +111,7 @@ impl Membership {
         Ok(())
     }
 
-    /// The records of these, as far as they are held and there is room, for one who asks.
+    /// The known records of `peers`, as many as fit into a response.
     fn records_of(&self, peers: &[PeerId], to: PeerId) -> Vec<Blob> {
         let me = self.own.record();
         let held = peers.iter().filter_map(|peer| {
@@ -170,29 +119,24 @@ impl Membership {
                 return Some(me);
             }
             let member = self.table.get(peer)?;
-            // What is said of those that failed would bring them back; but who asks for its own is back, and hears of its former
-            // incarnation.
+            // A failed member's record would revive it at the requester, so it is withheld. The exception is a
+            // restarted node that asks for the record of its own previous incarnation.
             (member.is_up() || member.record.left || *peer == to).then_some(&member.record)
         });
-        let mut room = RECORDS_ROOM;
-        held.map_while(|record| {
-            room = room.checked_sub(record.signed.len() + 8)?;
-            Some(Blob(record.signed.clone()))
-        })
-        .collect()
+        fill_response(held)
     }
 
-    pub(super) fn take_response(
+    pub(super) fn on_response(
         &mut self,
         from: PeerId,
         request: u64,
         outcome: Result<&[u8], ()>,
         now: Instant,
     ) -> Result<(), Refused> {
-        if self.asks.get(&request).is_none_or(|ask| ask.to != from) {
+        if self.requests.get(&request).is_none_or(|ask| ask.to != from) {
             return Err(Refused::Unsolicited);
         }
-        let Some(ask) = self.asks.remove(&request) else { return Err(Refused::Unsolicited) };
+        let Some(ask) = self.requests.remove(&request) else { return Err(Refused::Unsolicited) };
         let response = outcome.map(|bytes| wire::decode::<Response>(bytes, "an answer", MAX_REQUEST));
         match response {
             Ok(Ok(response)) => self.answered(ask, response, now),
@@ -207,67 +151,52 @@ impl Membership {
         }
     }
 
-    fn answered(&mut self, ask: Ask, response: Response, now: Instant) -> Result<(), Refused> {
+    fn answered(&mut self, ask: PendingRequest, response: Response, now: Instant) -> Result<(), Refused> {
         let from = ask.to;
         match (ask.purpose, response) {
             (Purpose::Compare { buckets }, Response::Differ { differing, stamps, gone, records }) => {
                 self.joins.remove(&from);
-                let taken = self.take_records(from, &records, now);
-                self.differ(from, buckets, &differing, &stamps, &gone, now);
+                let taken = self.on_records(from, &records, now);
+                self.on_differences(from, buckets, &differing, &stamps, &gone, now);
                 taken
             }
             (Purpose::Records { asked, rest }, Response::Records { records }) => {
-                let taken = self.take_records(from, &records, now);
-                // What had no room in the answer is asked for again; what the other does not hold is not.
-                let told: BTreeSet<PeerId> = records.iter().filter_map(|record| peer_of(record).ok()).collect();
+                let taken = self.on_records(from, &records, now);
+                // Request again the records that may not have fitted. If none was returned, the peer does not have
+                // them.
+                let received: BTreeSet<PeerId> = records.iter().filter_map(|record| peer_of(record).ok()).collect();
                 let mut missing = rest;
-                if asked.iter().any(|peer| told.contains(peer)) {
-                    let untold = |peer: &PeerId| !told.contains(peer) && self.table.get(peer).is_none();
-                    missing.extend(asked.into_iter().filter(untold));
+                if asked.iter().any(|peer| received.contains(peer)) {
+                    let is_missing = |peer: &PeerId| !received.contains(peer) && self.table.get(peer).is_none();
+                    missing.extend(asked.into_iter().filter(is_missing));
                 }
                 self.ask_records(from, missing, now);
                 taken
             }
-            (Purpose::Pull { id, asked }, Response::Page(page)) => self.take_page(id, asked, page, now),
+            (Purpose::Pull { id, asked }, Response::Page(page)) => self.on_page(id, asked, page, now),
             (Purpose::Confirm, Response::Held { epoch, version }) => {
-                self.take_held(from, epoch, version);
+                self.on_confirmed(from, epoch, version);
                 Ok(())
             }
             (Purpose::Doubt(id), Response::Held { .. }) => {
-                self.doubted(id, true, now);
+                self.on_doubt_checked(id, true, now);
                 Ok(())
             }
             (purpose, _) => {
-                self.unanswered(Ask { to: from, purpose, deadline: ask.deadline }, now);
+                self.unanswered(PendingRequest { to: from, purpose, deadline: ask.deadline }, now);
                 Err(Refused::Unsolicited)
             }
         }
     }
 
-    /// No answer came, or none that is worth anything.
-    pub(super) fn unanswered(&mut self, ask: Ask, now: Instant) {
+    /// Handles a request that got no valid response.
+    pub(super) fn unanswered(&mut self, ask: PendingRequest, now: Instant) {
         self.counters.requests_failed += 1;
         match ask.purpose {
             Purpose::Compare { .. } => self.join_failed(ask.to, now),
             Purpose::Pull { id, .. } => self.pull_failed(id, now),
-            Purpose::Doubt(id) => self.doubted(id, false, now),
+            Purpose::Doubt(id) => self.on_doubt_checked(id, false, now),
             Purpose::Records { .. } | Purpose::Confirm => {}
         }
-    }
-
-    fn take_records(&mut self, from: PeerId, records: &[Blob], now: Instant) -> Result<(), Refused> {
-        let mut outcome = Ok(());
-        for record in records {
-            if let Err(refused) = self.take_record(from, &record.0, now) {
-                if refused.is_hostile() {
-                    return Err(refused);
-                }
-                match outcome {
-                    Ok(()) => outcome = Err(refused),
-                    Err(_) => self.count(&refused),
-                }
-            }
-        }
-        outcome
     }
 }

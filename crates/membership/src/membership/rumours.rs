@@ -1,40 +1,76 @@
-//! News that are to be told to others.
+//! Signs this node's records, and spreads new records by gossip.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_wire::PeerId;
 
 use super::Membership;
+use crate::packet::SwimId;
+use crate::record::MAX_COUNT;
 use crate::wire::{Blob, MESSAGE_ROOM};
 
-/// Whose records are news, and from whom they came.
-#[derive(Debug, Default)]
-pub(super) struct Rumours {
-    news: BTreeMap<PeerId, Option<PeerId>>,
-    flush_at: Option<Instant>,
-    flushed_at: Option<Instant>,
-}
-
-impl Rumours {
-    pub(super) fn add(&mut self, subject: PeerId, source: Option<PeerId>) {
-        self.news.insert(subject, source);
-    }
-
-    /// When they are told.
-    pub(super) const fn due(&self) -> Option<Instant> {
-        self.flush_at
-    }
-
-    /// They are told at once.
-    pub(super) const fn hurry(&mut self, now: Instant) {
-        self.flush_at = Some(now);
-    }
-}
-
 impl Membership {
-    /// For how long news are collected. Grows with the realm, in which more happens, so that it costs less per member.
+    /// Signs a new record and queues it for gossip.
+    pub(super) fn sign(&mut self, now: Instant) {
+        let old = self.own.sign(&self.config, self.signer.as_ref(), now);
+        self.table.toggle(&old);
+        self.table.toggle(self.own.record());
+        self.counters.signed += 1;
+        self.rumours.add(old.peer(), None);
+    }
+
+    /// Refutes a claim that this node is down, by continuing under the identity that the detector chose.
+    pub(super) fn renewed(&mut self, id: SwimId, now: Instant) {
+        self.own.life = id.life;
+        self.own.renewed_at = Some(now);
+        self.publish_identity(now);
+    }
+
+    /// Moves past `epoch`, after seeing a record of this node that is newer than its own. Either the clock was set back
+    /// since the last start, which this fixes, or another process uses the same key. In that case the conflict repeats
+    /// at a limited rate and shows in the `renewals` counter.
+    pub(super) fn supersede_epoch(&mut self, epoch: u64, now: Instant) {
+        let own = &mut self.own;
+        let soon = own.superseded_at.is_some_and(|at| now.saturating_duration_since(at) < self.config.anti_entropy);
+        if soon || epoch >= MAX_COUNT {
+            return;
+        }
+        own.superseded_at = Some(now);
+        own.info.epoch = epoch + 1;
+        own.life = 0;
+        self.publish_identity(now);
+        self.detector.rename(self.own.identity(), now);
+    }
+
+    fn publish_identity(&mut self, now: Instant) {
+        self.counters.renewals += 1;
+        // Earlier confirmations referred to the old identity.
+        for member in self.table.iter_mut() {
+            (member.confirmed, member.knows) = (None, false);
+        }
+        self.sign(now);
+        self.rumours.flush_at = Some(now);
+    }
+
+    pub(super) fn say_goodbye(&mut self, now: Instant) {
+        self.own.left = true;
+        self.sign(now);
+        // Send it once to each member. Gossip covers any losses.
+        let record = Blob(self.own.record().signed.clone());
+        let mut members: Vec<_> = self.table.iter_up().map(|member| member.record.peer()).collect();
+        // Introduced nodes may already know this node.
+        members.extend(self.joins.keys().copied());
+        for peer in members {
+            self.send(peer, Bytes::new(), vec![record.clone()]);
+        }
+        self.end_settles();
+        self.requests.clear();
+        self.joins.clear();
+        self.pulls.clear();
+    }
+
+    /// How long records are batched. It grows with the realm, to limit the message rate per member.
     pub(super) fn window(&self) -> Duration {
         let members = u32::try_from(self.table.up_len()).unwrap_or(u32::MAX);
         self.config.coalesce + self.config.spread.saturating_mul(members)
@@ -55,7 +91,7 @@ impl Membership {
         }
     }
 
-    /// Tells what is new to as many others as make sure that all hear of it.
+    /// Sends the queued records to enough random members for the gossip to reach everyone.
     pub(super) fn flush(&mut self, now: Instant) {
         self.rumours.flush_at = None;
         self.rumours.flushed_at = Some(now);
@@ -75,13 +111,13 @@ impl Membership {
             })
             .collect();
         for to in self.table.choose(self.fan_out(), &mut self.rng) {
-            let told = records.iter().filter(|(subject, source, _)| *subject != to && *source != Some(to));
-            self.tell(to, told.map(|(_, _, record)| record.clone()).collect());
+            let relevant = records.iter().filter(|(subject, source, _)| *subject != to && *source != Some(to));
+            self.send_records(to, relevant.map(|(_, _, record)| record.clone()).collect());
         }
     }
 
     /// Sends these records, in as many messages as it takes.
-    pub(super) fn tell(&mut self, to: PeerId, records: Vec<Blob>) {
+    pub(super) fn send_records(&mut self, to: PeerId, records: Vec<Blob>) {
         let (mut batch, mut room) = (Vec::new(), MESSAGE_ROOM);
         for record in records {
             let size = record.0.len() + 8;

@@ -1,4 +1,4 @@
-//! All members, and a hash of what is known of them.
+//! The member table and its hash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use crate::{DownReason, Record};
 
 /// Members that are up, and those that went down and are remembered.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct MemberTable {
     members: BTreeMap<PeerId, Member>,
-    /// Those that are up, in no order: for choosing some at random.
+    /// The live members in arbitrary order, for random sampling.
     up: Vec<PeerId>,
-    /// Over the stamps of those that are up, and of this node.
+    /// Hashes of the record versions of this node and all live members.
     buckets: [u64; BUCKETS],
 }
 
-impl Table {
+impl MemberTable {
     pub(super) fn new() -> Self {
         Self { members: BTreeMap::new(), up: Vec::new(), buckets: [0; BUCKETS] }
     }
@@ -31,7 +31,7 @@ impl Table {
         self.members.get(peer)
     }
 
-    /// For everything but the status and the record, which [`Self::up`], [`Self::down`] and [`Self::replace`] change.
+    /// Do not change the status or the record through this: use [`Self::up`], [`Self::down`] and [`Self::replace`].
     pub(super) fn get_mut(&mut self, peer: &PeerId) -> Option<&mut Member> {
         self.members.get_mut(peer)
     }
@@ -66,7 +66,7 @@ impl Table {
         self.members.insert(record.peer(), Member::new(record, now));
     }
 
-    /// A newer record.
+    /// Replaces a member's record with a newer one.
     pub(super) fn replace(&mut self, record: Arc<Record>, now: Instant) {
         let Some(member) = self.members.get_mut(&record.peer()) else { return };
         let up = member.is_up();
@@ -109,12 +109,12 @@ impl Table {
         self.buckets[bucket(&record.peer(), BUCKETS)] ^= hash(record);
     }
 
-    /// Over everything.
+    /// The hash of the whole table.
     pub(super) fn summary(&self) -> u64 {
         self.buckets.iter().enumerate().fold(0, |all, (index, bucket)| all ^ mix(bucket ^ index as u64))
     }
 
-    /// As `count` buckets, a power of two up to [`BUCKETS`].
+    /// The hashes folded into `count` buckets, a power of two up to [`BUCKETS`].
     pub(super) fn buckets(&self, count: usize) -> Vec<u64> {
         let mut folded = vec![0; count];
         for (index, bucket) in self.buckets.iter().enumerate() {
@@ -123,8 +123,8 @@ impl Table {
         folded
     }
 
-    /// Some members that are up, at random, each once. Those that have sent something to this node come first: a connection to
-    /// them exists, and a realm that starts all at once does not need one between every two nodes for its news to spread.
+    /// Samples distinct live members. Prefers those that have contacted this node, because they are already connected.
+    /// That way, a realm that starts all at once can gossip without first connecting every pair of nodes.
     pub(super) fn choose(&self, wanted: usize, rng: &mut ChaCha8Rng) -> Vec<PeerId> {
         let (near, far): (Vec<PeerId>, Vec<PeerId>) =
             self.up.iter().partition(|peer| self.members.get(*peer).is_some_and(|member| member.direct));
@@ -134,7 +134,7 @@ impl Table {
     }
 }
 
-/// Its status changes: what is known about it begins anew, what it publishes stays.
+/// Resets a member's protocol state when its status changes. Keeps the replica.
 fn renew(member: &mut Member, now: Instant) {
     *member = Member {
         direct: member.direct,
@@ -145,9 +145,9 @@ fn renew(member: &mut Member, now: Instant) {
     };
 }
 
-/// Some of these, at random, each once.
+/// A random sample without replacement.
 pub(super) fn sample(from: &[PeerId], wanted: usize, rng: &mut ChaCha8Rng) -> Vec<PeerId> {
-    // Floyd's way: as many draws as are wanted, whatever there is to choose from.
+    // Floyd's algorithm, which needs only `wanted` draws.
     let wanted = wanted.min(from.len());
     let mut chosen: Vec<usize> = Vec::with_capacity(wanted);
     for top in from.len() - wanted..from.len() {
@@ -157,23 +157,18 @@ pub(super) fn sample(from: &[PeerId], wanted: usize, rng: &mut ChaCha8Rng) -> Ve
     chosen.into_iter().filter_map(|index| from.get(index).copied()).collect()
 }
 
-/// In which of `count` buckets a member is.
+/// The index of a member's bucket, out of `count`.
 pub(super) fn bucket(peer: &PeerId, count: usize) -> usize {
     peer.public_key()[0] as usize % count
 }
 
 fn hash(record: &Record) -> u64 {
-    let key = record.info.peer.public_key();
-    let mut all = 0;
-    for part in key.chunks_exact(8) {
-        let mut word = [0; 8];
-        word.copy_from_slice(part);
-        all = mix(all ^ u64::from_le_bytes(word));
-    }
+    let (words, _) = record.info.peer.public_key().as_chunks::<8>();
+    let all = words.iter().fold(0, |all, word| mix(all ^ u64::from_le_bytes(*word)));
     mix(mix(all ^ record.info.epoch) ^ record.seq)
 }
 
-/// The finalizer of splitmix64. Who wants to collide can; it costs him what he does not hear of.
+/// The finalizer of splitmix64. It is not collision-resistant, but a node that forges a collision only misses updates.
 const fn mix(word: u64) -> u64 {
     let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,69 +1,26 @@
-//! What is done from time to time.
+//! Joins and periodic work.
 
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
 
 use super::Membership;
-use super::requests::Purpose;
+use super::pending::{Join, Purpose};
 use super::table::sample;
-use crate::MembershipConfig;
-use crate::packet::Identity;
+use crate::packet::SwimId;
 
-/// How often the node looks after what is under way, while there is anything.
+/// Interval for checking timeouts and retries while any work is pending.
 const BUSY: Duration = Duration::from_millis(50);
 
-/// How long after a change what is known is told without being asked.
-const RESTLESS: Duration = Duration::from_secs(10);
-
-/// Most nodes that were introduced and are not members yet.
+/// Maximum pending joins.
 const MAX_JOINS: usize = 1_024;
 
-/// How often a node that was introduced is asked, and how long it is waited for before that the first time; twice as
-/// long each time.
+/// Attempts per join, and the base of their exponential backoff.
 const TRIES: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 
-/// When what is due next.
-#[derive(Debug)]
-pub(super) struct Clock {
-    busy_at: Instant,
-    compare_at: Instant,
-    retry_at: Instant,
-    confront_at: Instant,
-    /// What was known when it was last looked, and since when that is so.
-    known: (u64, Instant),
-}
-
-/// A node that was introduced.
-#[derive(Debug)]
-pub(super) struct Join {
-    tries: u32,
-    again_at: Instant,
-}
-
-impl Clock {
-    pub(super) fn new(config: &MembershipConfig, now: Instant) -> Self {
-        Self {
-            busy_at: now,
-            compare_at: now + config.anti_entropy,
-            retry_at: now + config.retry_down,
-            confront_at: now,
-            known: (0, now),
-        }
-    }
-
-    /// Whether anything has changed a short while ago.
-    pub(super) fn is_restless(&mut self, summary: u64, now: Instant) -> bool {
-        if self.known.0 != summary {
-            self.known = (summary, now);
-        }
-        now.saturating_duration_since(self.known.1) < RESTLESS
-    }
-}
-
 impl Membership {
-    /// Asks a node that is no member who is there.
+    /// Asks a node that is not a live member for its member list.
     pub(super) fn join(&mut self, peer: PeerId, now: Instant) {
         if peer == self.own.record().peer() || self.joins.contains_key(&peer) || self.table.get_up(&peer).is_some() {
             return;
@@ -80,7 +37,7 @@ impl Membership {
         join.again_at = now + FIRST_PAUSE * 2u32.saturating_pow(join.tries.min(6));
         let down = self.table.get(&peer).map(|member| member.identity());
         self.start_comparison(peer, now);
-        // If it is held for down it has to hear of that, so that it contradicts.
+        // If we have marked it as down, it must learn that in order to refute it.
         if let Some(id) = down {
             self.detector.announce(id, now);
             self.apply_detector(now);
@@ -96,29 +53,30 @@ impl Membership {
         }
     }
 
-    /// Whether a node that was introduced has not had the time to answer.
+    /// Whether any join is still in its first attempts.
     pub(super) fn is_joining(&self) -> bool {
         self.joins.values().any(|join| join.tries <= 2)
     }
 
     pub(super) fn next_tick(&self) -> Instant {
-        let often = self.clock.compare_at.min(self.clock.retry_at);
-        let often = if self.detector.accuses() { often.min(self.clock.confront_at) } else { often };
-        let idle = self.asks.is_empty() && self.joins.is_empty() && self.settles.is_empty() && self.pulls.is_empty();
+        let often = self.schedule.compare_at.min(self.schedule.retry_at);
+        let often = if self.detector.has_own_suspects() { often.min(self.schedule.ping_suspects_at) } else { often };
+        let idle =
+            self.requests.is_empty() && self.joins.is_empty() && self.settles.is_empty() && self.pulls.is_empty();
         let busy = !idle || self.pulls_paused;
-        if busy { often.min(self.clock.busy_at) } else { often }
+        if busy { often.min(self.schedule.busy_at) } else { often }
     }
 
     pub(super) fn tick(&mut self, now: Instant) {
-        if self.clock.busy_at <= now {
-            self.clock.busy_at = now + BUSY;
+        if self.schedule.busy_at <= now {
+            self.schedule.busy_at = now + BUSY;
             self.time_out(now);
             self.retry_joins(now);
             self.retry_pulls(now);
             self.ask_unconfirmed(now);
         }
-        if self.clock.compare_at <= now {
-            self.clock.compare_at = now + self.config.anti_entropy;
+        if self.schedule.compare_at <= now {
+            self.schedule.compare_at = now + self.config.anti_entropy;
             self.start_comparisons(now);
             self.expire(now);
             if self.own.is_stale(&self.config, now) {
@@ -126,22 +84,22 @@ impl Membership {
                 self.schedule_flush(now);
             }
         }
-        if self.clock.confront_at <= now {
-            self.clock.confront_at = now + self.config.probe_period / 2;
-            self.detector.confront();
+        if self.schedule.ping_suspects_at <= now {
+            self.schedule.ping_suspects_at = now + self.config.probe_period / 2;
+            self.detector.ping_suspects();
             self.apply_detector(now);
         }
-        if self.clock.retry_at <= now {
-            self.clock.retry_at = now + self.config.retry_down;
+        if self.schedule.retry_at <= now {
+            self.schedule.retry_at = now + self.config.retry_down;
             self.retry_down(now);
         }
     }
 
-    /// Requests whose answer was not given back in time.
+    /// Fails the requests that have timed out.
     fn time_out(&mut self, now: Instant) {
-        let late: Vec<u64> = self.asks.iter().filter(|(_, ask)| ask.deadline <= now).map(|(id, _)| *id).collect();
+        let late: Vec<u64> = self.requests.iter().filter(|(_, ask)| ask.deadline <= now).map(|(id, _)| *id).collect();
         for id in late {
-            if let Some(ask) = self.asks.remove(&id) {
+            if let Some(ask) = self.requests.remove(&id) {
                 self.unanswered(ask, now);
             }
         }
@@ -162,10 +120,10 @@ impl Membership {
         }
     }
 
-    /// Members whose record was not renewed go; members that are down are forgotten after a while.
+    /// Marks members with expired records as down, and forgets members that have been down for too long.
     fn expire(&mut self, now: Instant) {
         let age = |since: Instant| now.saturating_duration_since(since);
-        let expired: Vec<Identity> = self
+        let expired: Vec<SwimId> = self
             .table
             .iter_up()
             .filter(|member| age(member.heard) >= member.record.expires_after)
@@ -175,7 +133,7 @@ impl Membership {
             self.detector.down(id, false, now);
             self.apply_detector(now);
         }
-        let forgotten: Vec<Identity> = self
+        let forgotten: Vec<SwimId> = self
             .table
             .iter()
             .filter(|member| !member.is_up() && age(member.since) >= self.config.forget_down)
@@ -188,12 +146,8 @@ impl Membership {
 
     /// Tries some of the members that failed: a partition may have healed.
     fn retry_down(&mut self, now: Instant) {
-        let failed: Vec<PeerId> = self
-            .table
-            .iter()
-            .filter(|member| Self::is_failed(member.status))
-            .map(|member| member.record.peer())
-            .collect();
+        let failed: Vec<PeerId> =
+            self.table.iter().filter(|member| member.has_failed()).map(|member| member.record.peer()).collect();
         for peer in sample(&failed, self.fan_out().max(2), &mut self.rng) {
             if let Some(id) = self.table.get(&peer).map(|member| member.identity()) {
                 self.detector.announce(id, now);

@@ -1,4 +1,4 @@
-//! How soon two nodes that took each other for gone, though both live, are one realm again.
+//! How soon two live nodes reunite after declaring each other down.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use sinew_membership::MembershipConfig;
 use crate::world::World;
 use crate::world::net::Net;
 
-/// Between two looks.
+/// Interval between checks.
 const STEP: Duration = Duration::from_millis(50);
 
 /// A pair that loses every fifth packet each way.
@@ -30,7 +30,7 @@ fn cut(world: &mut World) {
     world.cut(1, 0);
 }
 
-/// A standstill, as TCP has it now and then where packets get lost, is shorter than what a suspect is granted.
+/// A typical TCP stall under packet loss is shorter than the suspicion timeout.
 #[test]
 fn a_standstill_of_three_seconds_is_no_death() {
     for seed in 0..200 {
@@ -44,8 +44,7 @@ fn a_standstill_of_three_seconds_is_no_death() {
     }
 }
 
-/// Nobody tells them that the way is open again: no connection was lost, and none is new. It takes four messages, and each
-/// of them may be one of the lost.
+/// No connection event signals that the path works again. Reuniting takes four messages, any of which may be lost.
 #[test]
 fn who_was_taken_for_gone_is_back_in_about_a_second() {
     let mut took: Vec<Duration> = (0..200).map(back).collect();
@@ -55,13 +54,13 @@ fn who_was_taken_for_gone_is_back_in_about_a_second() {
     assert!(most <= Duration::from_millis(2_500), "19 of 20 took up to {most:?}");
 }
 
-/// After a cut in which both took each other for gone.
+/// After a cut during which both declared each other down.
 fn back(seed: u64) -> Duration {
     let mut world = lossy_pair(seed);
     cut(&mut world);
     world.run(Duration::from_secs(12));
     assert!(world.nodes.iter().all(|node| node.view.is_empty()), "seed {seed}: not noticed in 12 s");
-    // Not always at the same moment of what is done every second.
+    // Vary the phase relative to the periodic work.
     world.run(Duration::from_millis(seed * 37 % 2_000));
     world.heal();
     let healed = world.now;

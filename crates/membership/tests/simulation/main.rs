@@ -1,7 +1,7 @@
 //! The membership in a simulated realm: virtual time, everything drawn from a seed, and a network that loses, delays,
 //! repeats, reorders and cuts; nodes that crash, leave, come back, and get no CPU.
 //!
-//! `SINEW_SEEDS` says how many seeds the small realms get, `SINEW_SEED` which one alone. `docs/simulation.md` tells more.
+//! `SINEW_SEEDS` sets the number of seeds for small realms, and `SINEW_SEED` selects one. See `docs/simulation.md`.
 
 mod back;
 mod invariants;

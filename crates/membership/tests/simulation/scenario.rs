@@ -52,7 +52,7 @@ impl Scenario {
         }
     }
 
-    /// Little time, since each second of it is a second here.
+    /// Keep it short: at this size, the simulation runs no faster than real time.
     pub(crate) fn huge(seed: u64) -> Self {
         Self {
             trouble: Duration::from_secs(1),
@@ -62,7 +62,7 @@ impl Scenario {
         }
     }
 
-    /// Runs it. What is wrong, if anything.
+    /// Runs the scenario and returns the first violation.
     pub(crate) fn run(&self) -> Result<World, String> {
         let mut chance = Chance::new(self.seed.wrapping_mul(0x9e37_79b9).wrapping_add(self.nodes as u64));
         let net = Net {
@@ -98,7 +98,7 @@ impl Scenario {
                 restart(&mut world, index, &mut chance);
             }
         }
-        // Every connection is made again some time: what was cut off from the beginning has nobody to go to.
+        // Reconnect all nodes, because one that was cut off from the start knows no member to retry.
         reconnect(&mut world);
         let end = world.now + self.quiet;
         while world.now < end {
@@ -177,7 +177,7 @@ fn at(world: &World, name: &str, wrong: &str) -> String {
     format!("{name}, after {:.3} s: {wrong}", world.elapsed().as_secs_f64())
 }
 
-/// Adds, changes or removes one of few keys, so that they meet each other; sometimes many at once.
+/// Adds, changes or removes keys from a small set, so that changes overlap. Sometimes many at once.
 pub(crate) fn change(world: &mut World, index: usize, chance: &mut Chance) {
     let count = if chance.happens(0.1) { 30 } else { 1 };
     for _ in 0..count {
@@ -222,7 +222,7 @@ fn partition(world: &mut World, chance: &mut Chance) {
     }
 }
 
-/// What overlays do on their own: they dial their bootstrap nodes again. Here each its neighbour, in a ring.
+/// Simulates the overlay redialling its bootstrap nodes: each node dials its neighbour in a ring.
 fn reconnect(world: &mut World) {
     let alive = world.alive();
     for pair in alive.windows(2) {

@@ -1,5 +1,4 @@
-//! Some seconds after the last fault everybody alive knows everybody alive and exactly what they publish, and goes on
-//! knowing it: a healed partition, a restarted node, a false suspicion need no more.
+//! A few seconds after the last fault, all live nodes know each other and their exact state, and this stays true.
 
 use std::time::Duration;
 
@@ -8,8 +7,8 @@ use crate::world::World;
 
 pub(super) struct Converged;
 
-/// After the last fault. What crashed has to be found out first, perhaps anew by those who were told of it when a
-/// partition healed; where a fifth of all messages is lost, it takes longer.
+/// The time allowed after the last fault. It is longer with 20 % loss, and after a crash, which may have to be detected
+/// again once a partition heals.
 pub(crate) fn patience(world: &World) -> Duration {
     let crashed =
         world.nodes.iter().filter_map(|node| node.ended).any(|(at, _)| world.now < at + Duration::from_secs(30));

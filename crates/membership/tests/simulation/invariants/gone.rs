@@ -1,4 +1,4 @@
-//! Ten seconds after a crash nobody counts on the node any more; after a goodbye much sooner.
+//! No node lists a member as up ten seconds after its crash, or shortly after its goodbye.
 
 use std::time::Duration;
 
@@ -20,13 +20,13 @@ impl Invariant for Gone {
     fn look(&mut self, world: &World) -> Result<(), String> {
         for ended in &world.nodes {
             let Some((at, reason)) = ended.ended else { continue };
-            // A goodbye that could not arrive is a crash to those whom it did not reach.
+            // A node that the goodbye could not reach has to detect a crash instead.
             let heard = world.net.loss == 0.0 && world.calm() > LEFT && world.cut_at.is_none_or(|cut| cut < at);
             let left = reason == DownReason::Left && heard;
             let patience = if left { LEFT } else { CRASHED };
             for index in world.alive() {
                 let node = &world.nodes[index];
-                // Who was cut off, or had no CPU, had something else to find out.
+                // Nodes that were cut off or stalled get more time.
                 let busy = node.starved_until.max(node.started);
                 let cut = world.cut_at.map_or(at, |cut| cut.max(at));
                 let since = at.max(busy).max(cut);

@@ -9,7 +9,7 @@ use crate::world::{Told, World};
 
 pub(super) struct Known;
 
-/// For so long after a fault that explains it.
+/// How long a fault excuses a down verdict.
 const REASON: Duration = Duration::from_secs(12);
 
 impl Invariant for Known {

@@ -16,7 +16,7 @@ pub(crate) trait Invariant {
     /// What is printed when it is broken.
     fn name(&self) -> &'static str;
 
-    /// A node told its owner something.
+    /// A node has emitted an event.
     fn told(&mut self, world: &World, told: &Told) -> Result<(), String> {
         let _ = (world, told);
         Ok(())

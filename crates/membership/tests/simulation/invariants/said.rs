@@ -1,4 +1,4 @@
-//! Nobody is said to publish what it never published.
+//! A replica contains only values that its origin has published.
 
 use sinew_membership::Event;
 

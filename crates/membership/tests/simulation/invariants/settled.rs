@@ -1,4 +1,4 @@
-//! "All know" is never said when somebody who is up does not.
+//! A settle succeeds only if every live member has the state.
 
 use sinew_membership::Event;
 
@@ -13,7 +13,7 @@ impl Invariant for Settled {
     }
 
     fn told(&mut self, _world: &World, told: &Told) -> Result<(), String> {
-        // Looked at when it happened: a step later may be too late.
+        // Judged at the time of the event, because the state may change within a step.
         match &told.event {
             Event::Settled { .. } => told.wrong.clone().map_or(Ok(()), Err),
             _ => Ok(()),
@@ -21,7 +21,7 @@ impl Invariant for Settled {
     }
 }
 
-/// Who is up, in the eyes of the node, and does not know what it had published when it asked.
+/// Finds a member that the node considers up, but that lacks the state from the time of the settle.
 pub(crate) fn ignorant(world: &World, node: usize, token: u64) -> Option<String> {
     let waiting = world.nodes[node].waiting.get(&token)?;
     let me = &world.nodes[node];
@@ -29,14 +29,14 @@ pub(crate) fn ignorant(world: &World, node: usize, token: u64) -> Option<String>
     for (peer, seen) in &me.view {
         let other = &world.nodes[world.index(peer)?];
         let Some(membership) = &other.membership else { continue };
-        // Who was started anew meanwhile, unknown to us, counts with what it was.
+        // A member that restarted unnoticed still counts as its previous incarnation.
         if membership.record().info.epoch != seen.epoch {
             continue;
         }
         let held = membership.members().find(|member| member.record().peer() == me.peer);
         let knows =
             held.is_some_and(|member| member.record().info.epoch == epoch && member.version() >= waiting.version);
-        // It knew, and then took us for dead: that is told it next.
+        // It had the state and then declared us down, which we will refute next.
         let forgot = held.is_none() && other.lost.contains_key(&me.peer);
         if !knows && !forgot {
             return Some(format!(

@@ -1,4 +1,4 @@
-//! What is known of a node never gets older, as long as it is up.
+//! A replica's version never decreases while its node is up.
 
 use sinew_membership::Event;
 use sinew_wire::PeerId;
@@ -6,11 +6,11 @@ use sinew_wire::PeerId;
 use super::Invariant;
 use crate::world::{Told, World};
 
-/// In which run of the one who holds it, and the epoch and version held.
+/// The holder's incarnation, and the epoch and version of its replica.
 type Held = (u64, u64, u64);
 
-/// Of each pair: what was held last. By the one who holds it, in the order of identities: a thousand nodes make a million pairs,
-/// which are walked through side by side with what is held now.
+/// The last state of each pair, per holder and sorted by peer id. A thousand nodes make a million pairs, so they are
+/// compared in one merge pass.
 #[derive(Default)]
 pub(super) struct Versions {
     held: Vec<Vec<(PeerId, Held)>>,

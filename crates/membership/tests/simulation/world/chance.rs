@@ -1,4 +1,4 @@
-//! The one source of chance.
+//! The only source of randomness.
 
 use chacha20::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
@@ -15,7 +15,7 @@ impl Chance {
         self.0.next_u64()
     }
 
-    /// From 0 to `end`, without it.
+    /// A number in `0..end`.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         (self.word() % end.max(1) as u64) as usize
     }

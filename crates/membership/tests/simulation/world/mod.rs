@@ -31,7 +31,7 @@ enum Happening {
         to: usize,
         bytes: Bytes,
     },
-    /// With the run of who asks, so that nobody gets the answers to who was there before.
+    /// Includes the requester's incarnation, so that a restarted node gets no stale responses.
     Request {
         from: usize,
         run: u64,
@@ -75,7 +75,7 @@ impl Ord for Scheduled {
     }
 }
 
-/// An event that a node has told its owner.
+/// An event that a node has emitted.
 #[derive(Debug)]
 pub(crate) struct Told {
     pub(crate) node: usize,
@@ -84,7 +84,7 @@ pub(crate) struct Told {
     pub(crate) wrong: Option<String>,
 }
 
-/// What is wrong with "all know", said to a node in answer to a token.
+/// Checks a successful settle, given the node and the token.
 pub(crate) type Judge = fn(&World, usize, u64) -> Option<String>;
 
 pub(crate) struct World {
@@ -228,7 +228,7 @@ impl World {
         self.after(index);
     }
 
-    /// A connection between two nodes: both overlays tell it.
+    /// Introduces two nodes to each other, as their overlays would.
     pub(crate) fn connect(&mut self, one: usize, other: usize) {
         for (a, b) in [(one, other), (other, one)] {
             let (now, peer) = (self.now, self.nodes[b].peer);
@@ -267,7 +267,7 @@ impl World {
         }
     }
 
-    /// No CPU for so long.
+    /// Stalls a node for a while.
     pub(crate) fn starve(&mut self, index: usize, time: Duration) {
         self.trace(|| format!("node {index} gets no CPU for {time:?}"));
         self.nodes[index].starved_until = self.now + time;
@@ -355,7 +355,7 @@ impl World {
         self.queue.push(Reverse(Scheduled { at, number: self.number, what }));
     }
 
-    /// Carries out what a node wants, and sets its alarm clock.
+    /// Processes a node's outputs and schedules its next deadline.
     fn after(&mut self, index: usize) {
         loop {
             let Some(membership) = &mut self.nodes[index].membership else { return };
@@ -403,7 +403,7 @@ impl World {
         }
     }
 
-    /// Lets time pass, and everything happen that falls into it.
+    /// Advances virtual time and runs the events that are due.
     pub(crate) fn run(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(Reverse(next)) = self.queue.peek() {
@@ -424,7 +424,7 @@ impl World {
         };
         if self.nodes[node].starved_until > self.now {
             let at = self.nodes[node].starved_until;
-            // Who wakes up does not first read what came: the alarm clock rings as loudly.
+            // After a stall, timers may fire before the queued input is read.
             self.schedule(at, next.what);
             return;
         }
@@ -486,10 +486,10 @@ impl World {
         }
     }
 
-    /// Whether everybody alive knows everybody alive and exactly what they publish; what is wrong, if not.
+    /// Checks that all live nodes know each other and their exact published state.
     pub(crate) fn unconverged(&self) -> Option<String> {
         let alive = self.alive();
-        // In the order of the views, so that they can be walked through side by side: a thousand nodes are a million pairs.
+        // Sorted like the views, so that a million pairs can be compared in one merge pass.
         let epoch = |index: usize| self.nodes[index].membership.as_ref().map_or(0, |m| m.record().info.epoch);
         let mut there: Vec<_> = alive.iter().map(|index| (self.nodes[*index].peer, *index, epoch(*index))).collect();
         there.sort_unstable();

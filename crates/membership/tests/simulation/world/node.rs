@@ -1,4 +1,4 @@
-//! One node, and what its owner has been told.
+//! One node, and the view built from its events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -36,9 +36,9 @@ pub(crate) struct Node {
     pub(crate) starved_until: Instant,
     pub(crate) starved_for: std::time::Duration,
     pub(crate) view: BTreeMap<PeerId, Seen>,
-    /// Who failed and may be back, as it was then.
+    /// The last state of failed members that may return.
     pub(crate) away: BTreeMap<PeerId, Seen>,
-    /// Whom it lost, when last, and why.
+    /// When and why each member last went down.
     pub(crate) lost: BTreeMap<PeerId, (Instant, DownReason)>,
     /// What it publishes now, and ever did.
     pub(crate) truth: BTreeMap<Key, Value>,
@@ -60,7 +60,7 @@ impl Node {
         self.membership.is_some()
     }
 
-    /// Applies an event as an owner would; says what no owner could make sense of.
+    /// Applies an event to the view, and reports an inconsistent one.
     pub(crate) fn told(&mut self, event: &Event, now: Instant) -> Result<(), String> {
         match event {
             Event::Up(record) => {

@@ -1,0 +1,102 @@
+//! The state of unfinished work: requests, gossip, settles, joins and periodic jobs.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use sinew_wire::PeerId;
+
+use crate::MembershipConfig;
+use crate::packet::SwimId;
+use crate::replica::PageCursor;
+
+/// How long after a change this node keeps advertising its hash.
+const RECENT: Duration = Duration::from_secs(10);
+
+/// A request in flight.
+#[derive(Debug)]
+pub(super) struct PendingRequest {
+    pub(super) to: PeerId,
+    pub(super) purpose: Purpose,
+    pub(super) deadline: Instant,
+}
+
+/// The purpose of a request. Each peer can have one request of each kind in flight.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Compare {
+        /// The number of buckets, or 0 if this node knew no members.
+        buckets: usize,
+    },
+    /// Fetches the records of `asked`. Those of `rest` follow in later requests.
+    Records {
+        asked: Vec<PeerId>,
+        rest: Vec<PeerId>,
+    },
+    Pull {
+        id: SwimId,
+        asked: PageCursor,
+    },
+    Confirm,
+    Doubt(SwimId),
+}
+
+/// Records that wait to be gossiped.
+#[derive(Debug, Default)]
+pub(super) struct Rumours {
+    /// Maps the node that a record describes to the peer that sent it to us.
+    pub(super) news: BTreeMap<PeerId, Option<PeerId>>,
+    pub(super) flush_at: Option<Instant>,
+    pub(super) flushed_at: Option<Instant>,
+}
+
+impl Rumours {
+    pub(super) fn add(&mut self, subject: PeerId, source: Option<PeerId>) {
+        self.news.insert(subject, source);
+    }
+}
+
+/// A pending call of `Membership::settle`.
+#[derive(Debug)]
+pub(super) struct Settle {
+    pub(super) token: u64,
+    pub(super) version: u64,
+    pub(super) deadline: Instant,
+}
+
+/// A connected node that is not a member yet.
+#[derive(Debug)]
+pub(super) struct Join {
+    pub(super) tries: u32,
+    pub(super) again_at: Instant,
+}
+
+/// When each periodic job is due.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    pub(super) busy_at: Instant,
+    pub(super) compare_at: Instant,
+    pub(super) retry_at: Instant,
+    pub(super) ping_suspects_at: Instant,
+    /// The last hash of the member table, and when it changed.
+    known: (u64, Instant),
+}
+
+impl Schedule {
+    pub(super) fn new(config: &MembershipConfig, now: Instant) -> Self {
+        Self {
+            busy_at: now,
+            compare_at: now + config.anti_entropy,
+            retry_at: now + config.retry_down,
+            ping_suspects_at: now,
+            known: (0, now),
+        }
+    }
+
+    /// Whether the member table has changed recently.
+    pub(super) fn changed_recently(&mut self, summary: u64, now: Instant) -> bool {
+        if self.known.0 != summary {
+            self.known = (summary, now);
+        }
+        now.saturating_duration_since(self.known.1) < RECENT
+    }
+}
