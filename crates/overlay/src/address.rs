@@ -1,38 +1,38 @@
-//! Multiaddresses: which are served, and what is in them.
+//! Validation and inspection of multiaddresses.
 
 use std::net::{IpAddr, SocketAddr};
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 
-/// Far more than an address over a relay has.
+/// Maximum length in bytes. Even a relayed address is much shorter.
 const MAX_LEN: usize = 512;
 
-/// Parses an address that can be dialled, or say why it cannot.
+/// Parses a dialable address, or explains what is wrong with it.
 pub(crate) fn parse(text: &str) -> Result<Multiaddr, String> {
     if text.len() > MAX_LEN {
-        return Err(format!("{} bytes; at most {MAX_LEN} are read", text.len()));
+        return Err(format!("{} bytes; at most {MAX_LEN} are allowed", text.len()));
     }
     let address: Multiaddr = text.parse().map_err(|error: libp2p::multiaddr::Error| error.to_string())?;
     check(&address)?;
     Ok(address)
 }
 
-/// `host/transport[/p2p/ID]`, and behind it, for relayed ones, `/p2p-circuit[/p2p/ID]`.
+/// Accepts `host/transport[/p2p/ID]`, followed by `/p2p-circuit[/p2p/ID]` if the address is relayed.
 pub(crate) fn check(address: &Multiaddr) -> Result<(), String> {
     if address.len() > MAX_LEN {
-        return Err(format!("{} bytes; at most {MAX_LEN} are read", address.len()));
+        return Err(format!("{} bytes; at most {MAX_LEN} are allowed", address.len()));
     }
     let mut parts = address.iter().peekable();
     match parts.next() {
         Some(Protocol::Ip4(_) | Protocol::Ip6(_) | Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)) => {}
-        Some(other) => return Err(format!("begins with {other}; /ip4, /ip6, /dns, /dns4 and /dns6 are served")),
+        Some(other) => return Err(format!("begins with {other}; /ip4, /ip6, /dns, /dns4 and /dns6 are supported")),
         None => return Err("empty".into()),
     }
     match parts.next() {
         Some(Protocol::Tcp(_)) => {}
         Some(Protocol::Udp(_)) if parts.next() == Some(Protocol::QuicV1) => {}
-        _ => return Err("needs /tcp/PORT or /udp/PORT/quic-v1 behind the host".into()),
+        _ => return Err("needs /tcp/PORT or /udp/PORT/quic-v1 after the host".into()),
     }
     let relay = parts.next_if(|part| matches!(part, Protocol::P2p(_)));
     if parts.next_if(|part| matches!(part, Protocol::P2pCircuit)).is_some() {
@@ -43,7 +43,7 @@ pub(crate) fn check(address: &Multiaddr) -> Result<(), String> {
     }
     match parts.next() {
         None => Ok(()),
-        Some(rest) => Err(format!("{rest} is not served there")),
+        Some(rest) => Err(format!("{rest} is not supported there")),
     }
 }
 
@@ -81,8 +81,8 @@ pub(crate) fn ip(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
-/// The host and port that an address leads to first, whatever the transport.
-pub(crate) fn place(address: &Multiaddr) -> Option<Multiaddr> {
+/// The first host and port of an address, normalised so that QUIC and TCP compare equal.
+pub(crate) fn host_and_port(address: &Multiaddr) -> Option<Multiaddr> {
     let mut parts = address.iter();
     match (parts.next()?, parts.next()?) {
         (host, Protocol::Udp(port) | Protocol::Tcp(port)) => Some(Multiaddr::from(host).with(Protocol::Tcp(port))),
@@ -94,7 +94,7 @@ pub(crate) fn is_loopback(address: &Multiaddr) -> bool {
     ip(address).is_some_and(|ip| ip.is_loopback())
 }
 
-/// Of no use to anybody else: not an address, or one that needs to know the interface.
+/// Whether the address is unspecified or link-local, and so useless to other hosts.
 pub(crate) fn is_local_only(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_unspecified(),
@@ -103,26 +103,21 @@ pub(crate) fn is_local_only(address: &Multiaddr) -> bool {
     }
 }
 
-/// Over QUIC; a relayed one, if the way to the relay is.
+/// Whether the address uses QUIC. For a relayed address, this refers to the hop to the relay.
 pub(crate) fn is_quic(address: &Multiaddr) -> bool {
     matches!(address.iter().nth(2), Some(Protocol::QuicV1))
 }
 
 /// The socket of a QUIC address.
 pub(crate) fn quic_socket(address: &Multiaddr) -> Option<SocketAddr> {
-    let mut parts = address.iter();
-    let ip = match parts.next()? {
-        Protocol::Ip4(ip) => ip.into(),
-        Protocol::Ip6(ip) => ip.into(),
-        _ => return None,
-    };
+    let mut parts = address.iter().skip(1);
     match (parts.next()?, parts.next()?) {
-        (Protocol::Udp(port), Protocol::QuicV1) => Some(SocketAddr::new(ip, port)),
+        (Protocol::Udp(port), Protocol::QuicV1) => Some(SocketAddr::new(ip(address)?, port)),
         _ => None,
     }
 }
 
-/// Whether a name stands where an IP address is needed.
+/// Whether the host is a DNS name.
 pub(crate) fn has_name(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)))
 }
@@ -134,7 +129,7 @@ mod tests {
     const ID: &str = "12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X";
 
     #[test]
-    fn what_is_served() {
+    fn supported_addresses() {
         for good in [
             "/ip4/127.0.0.1/tcp/4500".to_owned(),
             "/ip6/::1/udp/4500/quic-v1".to_owned(),
@@ -147,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not() {
+    fn unsupported_addresses() {
         for bad in [
             String::new(),
             "localhost:4500".into(),

@@ -1,29 +1,23 @@
-//! What identify says of the program at the other end: its name, and which run of it this is.
+//! The agent string of the identify protocol: the program's name and a random id of its incarnation.
 //!
-//! libp2p has no word for the latter. It tells a peer that was killed and started again from one that has a second connection:
-//! `Peer::runs_as` closes what leads to the former run.
+//! libp2p cannot distinguish a restarted peer from one that opens a second connection. With the id,
+//! `Peer::set_incarnation` finds the connections to the previous incarnation.
 
-/// Between name and run.
 const SEPARATOR: &str = ";run=";
 
-/// Characters of a name that are told.
-const NAME: usize = 64;
+/// Longer names are cut to this many characters.
+const MAX_NAME: usize = 64;
 
 /// `name;run=1f`.
-pub(crate) fn join(name: &str, run: u64) -> String {
-    let name: String = name.chars().take(NAME).collect();
-    format!("{name}{SEPARATOR}{run:x}")
+pub(crate) fn join(name: &str, incarnation: u64) -> String {
+    let name: String = name.chars().take(MAX_NAME).collect();
+    format!("{name}{SEPARATOR}{incarnation:x}")
 }
 
-/// Name and run. A program that tells none may be anything that speaks libp2p.
+/// Splits an agent string into name and incarnation. Other libp2p programs send no incarnation.
 pub(crate) fn split(agent: &str) -> (&str, Option<u64>) {
-    match agent.rsplit_once(SEPARATOR) {
-        Some((name, run)) => match u64::from_str_radix(run, 16) {
-            Ok(run) => (name, Some(run)),
-            Err(_) => (agent, None),
-        },
-        None => (agent, None),
-    }
+    let parsed = agent.rsplit_once(SEPARATOR).map(|(name, id)| (name, u64::from_str_radix(id, 16)));
+    if let Some((name, Ok(id))) = parsed { (name, Some(id)) } else { (agent, None) }
 }
 
 #[cfg(test)]
@@ -31,15 +25,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_joined_is_split() {
+    fn round_trip() {
         for name in ["sinew/0.1.0", "", "a;run=b", "ä"] {
             assert_eq!(split(&join(name, u64::MAX)), (name, Some(u64::MAX)));
         }
-        assert_eq!(join(&"x".repeat(100), 0).len(), NAME + SEPARATOR.len() + 1);
+        assert_eq!(join(&"x".repeat(100), 0).len(), MAX_NAME + SEPARATOR.len() + 1);
     }
 
     #[test]
-    fn others_tell_no_run() {
+    fn other_programs_have_no_incarnation() {
         for agent in ["", "rust-libp2p/0.57", "a;run=", "a;run=xyz", "a;run=11112222333344445"] {
             assert_eq!(split(agent), (agent, None));
         }

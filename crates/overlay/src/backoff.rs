@@ -1,4 +1,4 @@
-//! How long to leave a peer alone whose dials failed.
+//! Backoff for peers whose dials failed.
 
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
@@ -7,20 +7,20 @@ use lru::LruCache;
 use rand::RngExt;
 use sinew_wire::PeerId;
 
-/// Peers remembered: those that failed last.
+/// Maximum number of tracked peers. The oldest failure is forgotten first.
 const PEERS: usize = 4096;
 
-/// First wait; it doubles.
+/// The first delay. It doubles with each failure.
 const FIRST: Duration = Duration::from_millis(250);
 
-/// Longest wait while the failure is young. A partition that heals is to be noticed within a few seconds, and the
-/// membership asks for its lost members every second.
-const YOUNG: Duration = Duration::from_secs(2);
+/// Maximum delay during [`RECENT`]. The membership retries lost members every second, so a short partition is noticed
+/// to have healed within a few seconds.
+const LONGEST_IF_RECENT: Duration = Duration::from_secs(2);
 
-/// How long it is young.
-const YOUTH: Duration = Duration::from_secs(120);
+/// How long after the first failure the shorter maximum applies.
+const RECENT: Duration = Duration::from_secs(120);
 
-/// Longest wait at all.
+/// Maximum delay after that.
 const LONGEST: Duration = Duration::from_secs(15);
 
 struct Failed {
@@ -29,7 +29,7 @@ struct Failed {
     until: Instant,
 }
 
-/// Which peers are not to be dialled yet.
+/// The peers that must not be dialled yet.
 pub(crate) struct Backoff {
     failed: LruCache<PeerId, Failed>,
 }
@@ -46,8 +46,8 @@ impl Backoff {
     pub(crate) fn failed(&mut self, peer: PeerId, now: Instant) {
         let failed = self.failed.get_or_insert_mut(peer, || Failed { since: now, times: 0, until: now });
         failed.times = failed.times.saturating_add(1);
-        let most = if now.saturating_duration_since(failed.since) < YOUTH { YOUNG } else { LONGEST };
-        failed.until = now + jittered(FIRST, failed.times, most);
+        let max = if now.saturating_duration_since(failed.since) < RECENT { LONGEST_IF_RECENT } else { LONGEST };
+        failed.until = now + jittered(FIRST, failed.times, max);
     }
 
     pub(crate) fn succeeded(&mut self, peer: &PeerId) {
@@ -55,9 +55,9 @@ impl Backoff {
     }
 }
 
-/// `first`, doubled with each failure after the first one up to `most`, less up to a quarter of it.
-pub(crate) fn jittered(first: Duration, times: u32, most: Duration) -> Duration {
-    let doubled = first.saturating_mul(1 << times.saturating_sub(1).min(16)).min(most);
+/// The delay after `times` failures: exponential from `first` up to `max`, then randomly reduced by up to a quarter.
+pub(crate) fn jittered(first: Duration, times: u32, max: Duration) -> Duration {
+    let doubled = first.saturating_mul(1 << times.saturating_sub(1).min(16)).min(max);
     doubled.mul_f64(rand::rng().random_range(0.75..=1.0))
 }
 
@@ -79,7 +79,7 @@ mod tests {
                     !backoff.may_dial(&peer, now + Duration::from_millis(150)),
                     "at least three quarters of 250 ms"
                 );
-                assert!(backoff.may_dial(&peer, now + YOUNG));
+                assert!(backoff.may_dial(&peer, now + LONGEST_IF_RECENT));
             }
             now += Duration::from_millis(50);
         }

@@ -1,7 +1,6 @@
-//! Which protocols of libp2p are used, and how they are set.
+//! The libp2p protocols of a node, and their settings.
 
 use std::collections::HashSet;
-use std::io;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -20,48 +19,48 @@ use libp2p::{
 };
 use parking_lot::Mutex;
 
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::codec::Codec;
-use crate::status::Meters;
+use crate::status::AtomicCounters;
 use crate::store::{Quotas, Store};
 use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, streams};
 
-/// A ping per connection and this time. It tells the round trip, and in the end that the peer is gone; sooner the membership
-/// finds that out, which asks all of them in turn, and has the connections closed. So a connection that nobody uses costs next to
-/// nothing, and a realm can have one for each pair of nodes.
+/// Ping interval of each connection. Pings measure the round trip and are only a fallback for detecting dead peers,
+/// which the membership finds sooner. The long interval makes idle connections cheap enough to keep one per pair of
+/// nodes.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Requests of ours and of the peer under way on one connection, for each purpose. What is beyond is dropped without a word,
-/// ours too, so that it has to be more than [`REQUESTS_PER_PEER`] and what honest peers ask at once.
+/// Concurrent requests per connection and purpose, in both directions together. libp2p silently drops any excess, so
+/// this must cover [`REQUESTS_PER_PEER`] plus the peer's own requests.
 const REQUESTS_PER_CONNECTION: usize = 128;
 
-/// Requests of ours under way to one peer.
+/// Maximum outgoing requests in flight to one peer.
 pub(crate) const REQUESTS_PER_PEER: usize = 64;
 
-/// How long a request may take at all. Callers say how long they wait; this ends what they gave up.
+/// Callers have their own timeouts. This one cleans up the requests that they abandon.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a query of the DHT may take at all.
+/// Upper bound for the duration of a DHT query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connections to one peer. Two are usual for a moment (both sides dialled), a third and a fourth while a relayed path
-/// becomes a direct one or an address is tried out.
+/// Maximum connections to one peer. There are briefly two when both sides dial, and more during hole punching or an
+/// AutoNAT test.
 const PER_PEER: u32 = 6;
 
-/// Handshakes under way, in each direction.
+/// Maximum pending handshakes in each direction.
 const PENDING: u32 = 256;
 
-/// A reservation and a circuit last as long as their connection. (The relay tells the end of a reservation as a time of day, and
-/// the other side subtracts its own clock: anything shorter fails where the two clocks differ by more.)
+/// Makes reservations and circuits last as long as their connection. The relay sends the expiry as wall-clock time, so
+/// a short duration would fail when the clocks of relay and client differ.
 const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// Addresses that others say they see us at, which are tried out.
+/// Maximum number of observed addresses that AutoNAT tests.
 const CANDIDATES: usize = 256;
 
 /// The names of our protocols. The realm is part of each.
 #[derive(Debug, Clone)]
-pub(crate) struct Names {
-    /// What identify says.
+pub(crate) struct ProtocolNames {
+    /// The protocol version that identify reports.
     pub(crate) version: String,
     pub(crate) kad: StreamProtocol,
     pub(crate) message: StreamProtocol,
@@ -70,10 +69,8 @@ pub(crate) struct Names {
     discovery: StreamProtocol,
 }
 
-impl Names {
-    /// # Errors
-    ///
-    /// [`OverlayError::Realm`].
+impl ProtocolNames {
+    /// Fails with [`OverlayError::Realm`] if the realm is not a valid name.
     pub(crate) fn new(realm: &str) -> Result<Self, OverlayError> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         if realm.is_empty() || realm.len() > 64 || !realm.bytes().all(fits) {
@@ -108,7 +105,7 @@ pub(crate) struct Behaviour {
     pub(crate) relay_client: relay::client::Behaviour,
     pub(crate) relay_server: Toggle<relay::Behaviour>,
     pub(crate) dcutr: dcutr::Behaviour,
-    pub(crate) autonat_client: Candidates<autonat::v2::client::Behaviour>,
+    pub(crate) autonat_client: CandidateFilter<autonat::v2::client::Behaviour>,
     pub(crate) autonat_server: autonat::v2::server::Behaviour,
     pub(crate) mdns: Toggle<mdns::tokio::Behaviour>,
 }
@@ -116,24 +113,19 @@ pub(crate) struct Behaviour {
 impl Behaviour {
     pub(crate) fn new(
         keypair: &Keypair,
-        names: &Names,
+        names: &ProtocolNames,
         config: &OverlayConfig,
         relay_client: relay::client::Behaviour,
-        book: Arc<Mutex<Book>>,
-        meters: &Arc<Meters>,
+        book: Arc<Mutex<AddressBook>>,
+        counters: &Arc<AtomicCounters>,
     ) -> Result<Self, OverlayError> {
         let public = keypair.public();
         let peer = public.to_peer_id();
-        let mdns = match config.mdns {
-            true => Some(
-                mdns::tokio::Behaviour::new(mdns::Config::default(), peer)
-                    .map_err(|source| OverlayError::Setup { what: "multicast DNS", source })?,
-            ),
-            false => None,
-        };
+        let mdns = config.mdns.then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), peer)).transpose();
+        let mdns = mdns.map_err(|source| OverlayError::Setup { what: "multicast DNS", source })?;
         let autonat = autonat::v2::client::Config::default().with_probe_interval(Duration::from_secs(2));
         Ok(Self {
-            gate: gate::Behaviour::new(book, Arc::clone(meters)),
+            gate: gate::Behaviour::new(book, Arc::clone(counters)),
             limits: connection_limits::Behaviour::new(limits(config.max_connections)),
             identify: identify::Behaviour::new(
                 identify::Config::new(names.version.clone(), public)
@@ -143,13 +135,13 @@ impl Behaviour {
             ),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_INTERVAL)),
             streams: streams::Behaviour::new(names.message.clone(), names.link.clone()),
-            membership: requests(names, Purpose::Membership, meters),
-            discovery: requests(names, Purpose::Discovery, meters),
+            membership: requests(names, Purpose::Membership, counters),
+            discovery: requests(names, Purpose::Discovery, counters),
             kad: kademlia(peer, names, config),
             relay_client,
             relay_server: config.relay_server.then(|| relay_server(peer)).into(),
             dcutr: dcutr::Behaviour::new(peer),
-            autonat_client: Candidates::new(autonat::v2::client::Behaviour::new(rand::make_rng(), autonat)),
+            autonat_client: CandidateFilter::new(autonat::v2::client::Behaviour::new(rand::make_rng(), autonat)),
             autonat_server: autonat::v2::server::Behaviour::default(),
             mdns: mdns.into(),
         })
@@ -169,12 +161,16 @@ fn limits(connections: u32) -> connection_limits::ConnectionLimits {
         .with_max_pending_incoming(Some(PENDING))
         .with_max_pending_outgoing(Some(PENDING))
         .with_max_established(Some(connections))
-        // Whoever floods us with connections leaves us some to dial with.
+        // Reserve an eighth for our own dials, in case of a flood of incoming connections.
         .with_max_established_incoming(Some((connections / 8 * 7).max(1)))
         .with_max_established_per_peer(Some(PER_PEER))
 }
 
-fn requests(names: &Names, purpose: Purpose, meters: &Arc<Meters>) -> request_response::Behaviour<Codec> {
+fn requests(
+    names: &ProtocolNames,
+    purpose: Purpose,
+    counters: &Arc<AtomicCounters>,
+) -> request_response::Behaviour<Codec> {
     let name = match purpose {
         Purpose::Membership => &names.membership,
         Purpose::Discovery => &names.discovery,
@@ -183,20 +179,20 @@ fn requests(names: &Names, purpose: Purpose, meters: &Arc<Meters>) -> request_re
         .with_request_timeout(REQUEST_TIMEOUT)
         .with_max_concurrent_streams(REQUESTS_PER_CONNECTION);
     let protocols = [(name.clone(), request_response::ProtocolSupport::Full)];
-    request_response::Behaviour::with_codec(Codec::new(Arc::clone(meters)), protocols, config)
+    request_response::Behaviour::with_codec(Codec::new(Arc::clone(counters)), protocols, config)
 }
 
-fn kademlia(peer: PeerId, names: &Names, config: &OverlayConfig) -> kad::Behaviour<Store> {
+fn kademlia(peer: PeerId, names: &ProtocolNames, config: &OverlayConfig) -> kad::Behaviour<Store> {
     let mut settings = kad::Config::new(names.kad.clone());
     settings
-        // By default everything that is sent is stored, and every peer that connects is in the table.
+        // The defaults would store every record and add every connected peer to the routing table.
         .set_record_filtering(kad::StoreInserts::FilterBoth)
         .set_kbucket_inserts(kad::BucketInserts::Manual)
         .set_caching(kad::Caching::Disabled)
         .set_record_ttl(Some(Duration::from_secs(1)))
         .set_replication_interval(None)
         .set_publication_interval(None)
-        // We publish our provider records ourselves: again as soon as a new node joins, and paced.
+        // The task republishes provider records itself, so that it can pace them and react to joining nodes.
         .set_provider_publication_interval(None)
         .set_provider_record_ttl(Some(config.provider_ttl))
         .set_query_timeout(QUERY_TIMEOUT)
@@ -207,10 +203,10 @@ fn kademlia(peer: PeerId, names: &Names, config: &OverlayConfig) -> kad::Behavio
     kad
 }
 
-/// A relay for a realm, not for the public: circuits carry the data plane of nodes that have no other path, so neither their
-/// bytes nor their time are limited, only their number.
-fn relay_server(peer: PeerId) -> relay::Behaviour {
-    let config = relay::Config {
+/// The relay serves only its realm. Circuits carry the data plane of nodes without another path, so their number is
+/// limited, but not their bytes or duration.
+fn relay_config() -> relay::Config {
+    relay::Config {
         max_reservations: 1024,
         max_reservations_per_peer: 4,
         reservation_duration: UNLIMITED,
@@ -222,29 +218,32 @@ fn relay_server(peer: PeerId) -> relay::Behaviour {
         circuit_src_rate_limiters: Vec::new(),
     }
     .reservation_rate_per_peer(const { std::num::NonZeroU32::new(30).unwrap() }, Duration::from_secs(10))
-    .circuit_src_per_peer(const { std::num::NonZeroU32::new(60).unwrap() }, Duration::from_secs(1));
-    let mut relay = relay::Behaviour::new(peer, config);
+    .circuit_src_per_peer(const { std::num::NonZeroU32::new(60).unwrap() }, Duration::from_secs(1))
+}
+
+fn relay_server(peer: PeerId) -> relay::Behaviour {
+    let mut relay = relay::Behaviour::new(peer, relay_config());
     relay.set_status(Some(relay::Status::Enable));
     relay
 }
 
-/// A protocol that has addresses tested at which others say they see us.
+/// Filters the observed addresses that reach the AutoNAT client.
 ///
-/// It hears of at most [`CANDIDATES`] of them, and would keep all that anybody ever names; of none on loopback, where nobody
-/// else could dial. An address that we listen on anyway is not confirmed: that would be told to all peers, as if it were news.
-pub(crate) struct Candidates<B> {
+/// The client never forgets a candidate, so it gets at most [`CANDIDATES`], and no loopback addresses. Confirmations of
+/// our own listen addresses are dropped, because each would trigger a needless update to all peers.
+pub(crate) struct CandidateFilter<B> {
     inner: B,
-    heard: HashSet<Multiaddr>,
+    forwarded: HashSet<Multiaddr>,
     listening: HashSet<Multiaddr>,
 }
 
-impl<B> Candidates<B> {
+impl<B> CandidateFilter<B> {
     fn new(inner: B) -> Self {
-        Self { inner, heard: HashSet::new(), listening: HashSet::new() }
+        Self { inner, forwarded: HashSet::new(), listening: HashSet::new() }
     }
 }
 
-impl<B: NetworkBehaviour> NetworkBehaviour for Candidates<B> {
+impl<B: NetworkBehaviour> NetworkBehaviour for CandidateFilter<B> {
     type ConnectionHandler = B::ConnectionHandler;
     type ToSwarm = B::ToSwarm;
 
@@ -275,11 +274,11 @@ impl<B: NetworkBehaviour> NetworkBehaviour for Candidates<B> {
                 if address::is_loopback(candidate.addr) {
                     return;
                 }
-                if !self.heard.contains(candidate.addr) {
-                    if self.heard.len() >= CANDIDATES {
+                if !self.forwarded.contains(candidate.addr) {
+                    if self.forwarded.len() >= CANDIDATES {
                         return;
                     }
-                    self.heard.insert(candidate.addr.clone());
+                    self.forwarded.insert(candidate.addr.clone());
                 }
             }
             FromSwarm::NewListenAddr(new) => {
@@ -308,22 +307,24 @@ impl<B: NetworkBehaviour> NetworkBehaviour for Candidates<B> {
     }
 }
 
-/// An error of a library, as one of the system.
-pub(crate) fn io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
-    io::Error::other(error)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn realms_are_parts_of_names() {
-        let names = Names::new("blue-7_a.b").unwrap();
+        let names = ProtocolNames::new("blue-7_a.b").unwrap();
         assert_eq!(names.kad.as_ref(), "/sinew/blue-7_a.b/kad/1");
         assert_eq!(names.version, "/sinew/blue-7_a.b/1");
         for bad in ["", "a/b", "a b", "ä", &"a".repeat(65)] {
-            assert!(matches!(Names::new(bad), Err(OverlayError::Realm(_))), "{bad}");
+            assert!(matches!(ProtocolNames::new(bad), Err(OverlayError::Realm(_))), "{bad}");
         }
+    }
+
+    #[test]
+    fn circuits_have_no_practical_limit_on_time_or_bytes() {
+        let config = relay_config();
+        let seconds = u32::try_from(config.max_circuit_duration.as_secs()).expect("libp2p panics above 32 bits");
+        assert!(seconds > 50 * 365 * 24 * 60 * 60 && config.max_circuit_bytes == 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Where peers may be dialled, as their signed records say.
+//! The addresses of peers, taken from their signed records.
 
 use std::num::NonZeroUsize;
 
@@ -8,32 +8,32 @@ use sinew_wire::PeerId;
 
 use crate::address;
 
-/// Peers kept: those used last.
+/// Maximum number of peers. The least recently used one is evicted.
 const PEERS: usize = 4096;
 
-/// Addresses kept of each.
+/// Maximum addresses per peer.
 pub(crate) const PER_PEER: usize = 16;
 
 /// The address book. Bounded by [`PEERS`] times [`PER_PEER`].
-pub(crate) struct Book {
+pub(crate) struct AddressBook {
     addresses: LruCache<PeerId, Vec<Multiaddr>>,
 }
 
-impl Book {
+impl AddressBook {
     pub(crate) fn new() -> Self {
         Self { addresses: LruCache::new(const { NonZeroUsize::new(PEERS).unwrap() }) }
     }
 
-    /// Takes the place of what was known before. Returns how many are no addresses that can be dialled.
+    /// Replaces a peer's addresses. Returns how many were rejected as not dialable.
     pub(crate) fn set(&mut self, peer: PeerId, texts: &[String]) -> u64 {
-        let theirs = crate::peer_id::theirs(&peer);
+        let libp2p_id = crate::peer_id::to_libp2p(&peer);
         let mut refused = 0;
         let mut known = Vec::with_capacity(texts.len().min(PER_PEER));
         for text in texts {
             match address::parse(text) {
                 Ok(address) if !address::is_local_only(&address) => {
                     let (bare, of) = address::split_peer(address);
-                    if of.is_some_and(|of| of != theirs) {
+                    if of.is_some_and(|of| of != libp2p_id) {
                         refused += 1;
                     } else if known.len() < PER_PEER && !known.contains(&bare) {
                         known.push(bare);
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn keeps_what_can_be_dialled() {
-        let mut book = Book::new();
+        let mut book = AddressBook::new();
         let (peer, other) = (Identity::generate().peer_id(), Identity::generate().peer_id());
         let refused = book.set(
             peer,

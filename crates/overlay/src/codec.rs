@@ -11,24 +11,24 @@ use libp2p::request_response;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::MAX_REQUEST;
-use crate::status::Meters;
+use crate::status::AtomicCounters;
 
-/// Memory for bodies of all requests and replies that are being read or wait to be taken, in KiB.
+/// Memory limit for all incoming requests and replies that are being read or are queued, in KiB.
 const MEMORY_KIB: usize = 64 << 10;
 
-/// What is allocated before anything of the body was read.
+/// Maximum allocation before any of the body has arrived.
 const FIRST: usize = 16 << 10;
 
-/// A body, and its share of the memory that bodies from outside may take.
+/// A request or reply. An incoming one holds its share of [`MEMORY_KIB`].
 #[derive(Debug)]
 pub(crate) struct Body {
     pub(crate) bytes: Bytes,
-    pub(crate) held: Option<OwnedSemaphorePermit>,
+    pub(crate) memory: Option<OwnedSemaphorePermit>,
 }
 
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Self {
-        Self { bytes, held: None }
+        Self { bytes, memory: None }
     }
 }
 
@@ -36,12 +36,12 @@ impl From<Bytes> for Body {
 #[derive(Clone)]
 pub(crate) struct Codec {
     memory: Arc<Semaphore>,
-    meters: Arc<Meters>,
+    counters: Arc<AtomicCounters>,
 }
 
 impl Codec {
-    pub(crate) fn new(meters: Arc<Meters>) -> Self {
-        Self { memory: Arc::new(Semaphore::new(MEMORY_KIB)), meters }
+    pub(crate) fn new(counters: Arc<AtomicCounters>) -> Self {
+        Self { memory: Arc::new(Semaphore::new(MEMORY_KIB)), counters }
     }
 
     async fn read<T: AsyncRead + Unpin + Send>(&self, io: &mut T) -> io::Result<Body> {
@@ -49,12 +49,12 @@ impl Codec {
         io.read_exact(&mut length).await?;
         let length = u32::from_be_bytes(length);
         let Some(size) = usize::try_from(length).ok().filter(|size| *size <= MAX_REQUEST) else {
-            self.meters.refused_request_size.fetch_add(1, Ordering::Relaxed);
+            self.counters.refused_request_size.fetch_add(1, Ordering::Relaxed);
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a body of {length} bytes")));
         };
         let kib = length.div_ceil(1024);
-        let Ok(held) = Arc::clone(&self.memory).try_acquire_many_owned(kib) else {
-            self.meters.refused_requests_busy.fetch_add(1, Ordering::Relaxed);
+        let Ok(memory) = Arc::clone(&self.memory).try_acquire_many_owned(kib) else {
+            self.counters.refused_requests_busy.fetch_add(1, Ordering::Relaxed);
             return Err(io::Error::new(io::ErrorKind::OutOfMemory, "too many bodies at once"));
         };
         let mut body = Vec::with_capacity(size.min(FIRST));
@@ -62,7 +62,7 @@ impl Codec {
         if body.len() < size {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        Ok(Body { bytes: body.into(), held: Some(held) })
+        Ok(Body { bytes: body.into(), memory: Some(memory) })
     }
 
     async fn write<T: AsyncWrite + Unpin + Send>(io: &mut T, body: &Bytes) -> io::Result<()> {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn there_and_back() {
+    async fn round_trip() {
         let codec = Codec::new(Arc::default());
         for size in [0, 1, 1023, 1024, 1025, MAX_REQUEST] {
             let body = Bytes::from(vec![7; size]);
@@ -140,7 +140,7 @@ mod tests {
                 io::ErrorKind::InvalidData
             );
         }
-        assert_eq!(codec.meters.read().refused_request_size, 2);
+        assert_eq!(codec.counters.read().refused_request_size, 2);
         let cut = [&8_u32.to_be_bytes()[..], b"short"].concat();
         assert_eq!(read(&codec, cut).await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
@@ -149,13 +149,13 @@ mod tests {
     async fn memory_is_bounded() {
         let codec = Codec::new(Arc::default());
         let wire = [&(MAX_REQUEST as u32).to_be_bytes()[..], &vec![0; MAX_REQUEST]].concat();
-        let mut held = Vec::new();
+        let mut memory = Vec::new();
         while let Ok(body) = read(&codec, wire.clone()).await {
-            held.push(body);
+            memory.push(body);
         }
-        assert_eq!(held.len(), MEMORY_KIB * 1024 / MAX_REQUEST);
-        assert_eq!(codec.meters.read().refused_requests_busy, 1);
-        held.pop();
+        assert_eq!(memory.len(), MEMORY_KIB * 1024 / MAX_REQUEST);
+        assert_eq!(codec.counters.read().refused_requests_busy, 1);
+        memory.pop();
         assert!(read(&codec, wire).await.is_ok());
     }
 }

@@ -9,7 +9,7 @@ pub enum OverlayError {
     /// A realm that cannot be part of a protocol name.
     #[error("realm {0:?} is not 1 to 64 characters of a-z, A-Z, 0-9, '.', '_' and '-'")]
     Realm(String),
-    /// An address that is no multiaddress, or of a kind that is not served.
+    /// A malformed or unsupported multiaddress.
     #[error("address {address:?}: {problem}")]
     Address {
         /// The address as it was given.
@@ -17,29 +17,29 @@ pub enum OverlayError {
         /// What is wrong with it.
         problem: String,
     },
-    /// The system refused to let us listen.
+    /// A listen address could not be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address as it was given.
         address: String,
-        /// What the system said.
+        /// The underlying error.
         r#source: io::Error,
     },
     /// Multicast DNS or a transport could not be set up.
     #[error("cannot set up {what}: {source}")]
     Setup {
-        /// What it was.
+        /// The component that failed.
         what: &'static str,
         /// What went wrong.
         r#source: io::Error,
     },
-    /// The peer cannot be reached now: no address is known, or no dial came through, or the last ones just failed.
+    /// The peer has no known address, the dial failed, or its backoff is still running.
     #[error("no connection to {0}")]
     Unreachable(PeerId),
-    /// The peer does not take links.
-    #[error("{0} takes no links")]
+    /// The peer does not support the link protocol.
+    #[error("{0} does not support links")]
     Unsupported(PeerId),
-    /// The peer hung up while the link was opened.
+    /// The connection failed while the link was being opened.
     #[error("the link to {peer} broke while it was opened: {source}")]
     Broken {
         /// The peer.
@@ -47,38 +47,38 @@ pub enum OverlayError {
         /// What happened.
         r#source: io::Error,
     },
-    /// It took longer than the caller wanted to wait.
+    /// The caller's timeout expired.
     #[error("no link to {peer} within {timeout:?}")]
     TimedOut {
         /// The peer.
         peer: PeerId,
-        /// What the caller allowed.
+        /// The timeout.
         timeout: Duration,
     },
     /// The command queue is full, or too many links are being opened.
-    #[error("the overlay has too much to do")]
+    #[error("the overlay is overloaded")]
     Busy,
     /// The overlay has shut down.
     #[error("the overlay has shut down")]
     Closed,
 }
 
-/// Why a message was not taken.
+/// Why a message was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// Larger than [`MAX_MESSAGE`](crate::MAX_MESSAGE).
-    #[error("a message of {size} bytes; at most {limit} are sent")]
+    #[error("a message of {size} bytes; at most {limit} are allowed")]
     TooLarge {
-        /// What it has.
+        /// Its size in bytes.
         size: usize,
-        /// What it may have.
+        /// The maximum size.
         limit: usize,
     },
-    /// To ourselves.
+    /// The recipient is this node.
     #[error("a message to ourselves")]
     Ourselves,
-    /// The command queue is full, or the messages on their way fill the memory they may have.
-    #[error("the overlay has too much to send")]
+    /// The command queue or the memory for outgoing messages is full.
+    #[error("the overlay's send queue is full")]
     Busy,
     /// The overlay has shut down.
     #[error("the overlay has shut down")]
@@ -89,18 +89,17 @@ pub enum SendError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// Larger than [`MAX_REQUEST`](crate::MAX_REQUEST).
-    #[error("a request of {size} bytes; at most {limit} are sent")]
+    #[error("a request of {size} bytes; at most {limit} are allowed")]
     TooLarge {
-        /// What it has.
+        /// Its size in bytes.
         size: usize,
-        /// What it may have.
+        /// The maximum size.
         limit: usize,
     },
-    /// To ourselves.
+    /// The recipient is this node.
     #[error("a request to ourselves")]
     Ourselves,
-    /// The peer cannot be reached now: no address is known, or no dial came through, or the last ones just failed. It
-    /// certainly did not get the request.
+    /// The peer has no known address, the dial failed, or its backoff is still running. The request was not sent.
     #[error("no connection to the peer")]
     Unreachable,
     /// No reply in time. Whether the peer got the request is not known.
@@ -109,7 +108,7 @@ pub enum RequestError {
     /// The connection was lost. Whether the peer got the request is not known.
     #[error("the connection was lost before the reply came")]
     Lost,
-    /// The peer took the request and gave no reply, or one that is too large.
+    /// The peer received the request and sent no reply, or an oversized one.
     #[error("the peer refused the request")]
     Refused,
     /// The command queue is full, or too many requests are under way.
@@ -126,14 +125,14 @@ pub enum DhtError {
     /// The key does not have [`KEY_LEN`](crate::KEY_LEN) bytes.
     #[error("a key of {0} bytes; keys have 32")]
     Key(usize),
-    /// This node knows no other node, so that nothing can be said about what others provide.
+    /// This node knows no other node to query.
     #[error("no peers")]
     NoPeers,
     /// No node answered in time.
     #[error("no answer in time")]
     TimedOut,
-    /// This node provides as many keys as it may.
-    #[error("{0} keys are provided already, as many as may be")]
+    /// This node already provides the maximum number of keys.
+    #[error("the limit of {0} provided keys is reached")]
     TooMany(usize),
     /// The command queue is full, or too many queries are under way.
     #[error("too many queries under way")]

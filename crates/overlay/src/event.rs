@@ -19,11 +19,11 @@ pub enum Purpose {
     Discovery,
 }
 
-/// What happens in the overlay. All events are of peers of the realm: the first one of a peer is `Connected`, and nothing
-/// of it follows `Disconnected` until it is connected again, except messages that were on their way.
+/// An event of the overlay. Only peers of the realm cause events. A peer's first event is `Connected`. After
+/// `Disconnected`, only messages that were already in flight can follow until it reconnects.
 ///
-/// The queue is bounded. While it is full, messages of others wait with their senders (who drop their oldest), requests are
-/// refused and counted; changes of connections are not lost: those of one peer collapse into the newest.
+/// The event queue is bounded. While it is full, senders queue their messages and drop the oldest, and requests are
+/// refused and counted. Connection changes are never lost, but those of one peer are merged into the latest.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "few events wait, and a link is moved once")]
 pub enum Event {
@@ -31,14 +31,14 @@ pub enum Event {
     Connected {
         /// The peer.
         peer: PeerId,
-        /// Whether a connection leads to it directly, not only through a relay.
+        /// Whether there is a direct connection, and not only a relayed one.
         direct: bool,
     },
-    /// The way to a connected peer has changed: a hole was punched, or a direct connection was lost and a relayed one is left.
+    /// The path to a connected peer has changed from relayed to direct, or back.
     Path {
         /// The peer.
         peer: PeerId,
-        /// Whether a connection leads to it directly now.
+        /// Whether there is a direct connection now.
         direct: bool,
     },
     /// The last connection to this peer is gone.
@@ -46,36 +46,36 @@ pub enum Event {
         /// The peer.
         peer: PeerId,
     },
-    /// A message came.
+    /// A message arrived.
     Message {
-        /// Its sender, proven by the connection.
+        /// The authenticated sender.
         from: PeerId,
         /// At most [`MAX_MESSAGE`](crate::MAX_MESSAGE) bytes.
         body: Bytes,
     },
-    /// A request of [`Purpose::Membership`] came.
+    /// A request of [`Purpose::Membership`] arrived.
     Request(Ask),
     /// A peer has opened a link to us. It carries the frames of the data plane, and begins with a hello of the peer.
     Link(Link),
-    /// What [`Overlay::listen_addresses`](crate::Overlay::listen_addresses) says has changed.
+    /// The value of [`Overlay::listen_addresses`](crate::Overlay::listen_addresses) has changed.
     ListenAddresses(Vec<String>),
 }
 
-/// A request of another node, to be answered with [`Ask::reply`]. Dropped, it is refused: the peer gets
+/// A request from another node. Answer it with [`Ask::reply`]. If it is dropped instead, the peer gets
 /// [`RequestError::Refused`](crate::RequestError::Refused).
 pub struct Ask {
-    /// The asker, proven by the connection.
+    /// The authenticated sender.
     pub from: PeerId,
     /// At most [`MAX_REQUEST`] bytes.
     pub body: Bytes,
-    pub(crate) answer: Answer,
-    /// Its share of the memory that requests may take.
-    pub(crate) _held: Option<OwnedSemaphorePermit>,
+    pub(crate) answer: ReplySlot,
+    /// Its share of the memory limit for requests.
+    pub(crate) _memory: Option<OwnedSemaphorePermit>,
 }
 
-/// The way back, with a place in the queue to the task that is reserved already: replies never wait and are never refused.
-pub(crate) struct Answer {
-    pub(crate) place: OwnedPermit<Reply>,
+/// A reserved slot in the task's reply queue, so that replying never blocks or fails.
+pub(crate) struct ReplySlot {
+    pub(crate) permit: OwnedPermit<Reply>,
     pub(crate) channel: ResponseChannel<Body>,
     pub(crate) purpose: Purpose,
 }
@@ -88,11 +88,11 @@ pub(crate) struct Reply {
 }
 
 impl Ask {
-    /// Answers. A body larger than [`MAX_REQUEST`] is not sent, and the request refused instead. Never waits.
+    /// Sends the reply without blocking. A body larger than [`MAX_REQUEST`] refuses the request instead.
     pub fn reply(self, body: Bytes) {
         if body.len() <= MAX_REQUEST {
-            let Answer { place, channel, purpose } = self.answer;
-            place.send(Reply { channel, purpose, body });
+            let ReplySlot { permit, channel, purpose } = self.answer;
+            permit.send(Reply { channel, purpose, body });
         }
     }
 }

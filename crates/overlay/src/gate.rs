@@ -1,4 +1,4 @@
-//! Who may connect at all, and where peers are dialled.
+//! Admits or denies connections, and supplies the addresses for dials.
 
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
@@ -17,53 +17,53 @@ use libp2p::{Multiaddr, PeerId};
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::peer_id;
-use crate::status::Meters;
+use crate::status::AtomicCounters;
 
-/// Peers of other realms that are remembered: the last ones.
+/// How many peers of other realms are remembered. The oldest is evicted.
 const REMEMBERED: usize = 1024;
 
-/// Why a peer was turned away.
+/// Why a connection was denied.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum TurnedAway {
+pub(crate) enum DenyReason {
     #[error("that node serves another realm: {0:?}")]
     Realm(String),
-    #[error("that is no node of Sinew")]
+    #[error("that is not a Sinew node")]
     Kind,
     #[error("its key is not an Ed25519 key")]
     Key,
-    #[error("nothing waits for a connection to it")]
+    #[error("no connection to it is needed")]
     Needless,
 }
 
-impl TurnedAway {
-    /// What a peer is that names this version, and not ours.
-    pub(crate) fn by(version: &str) -> Self {
+impl DenyReason {
+    /// The reason to deny a peer that reports `version` instead of ours.
+    pub(crate) fn for_version(version: &str) -> Self {
         let realm = version.strip_prefix("/sinew/").and_then(|rest| rest.strip_suffix("/1"));
         realm.map_or(Self::Kind, |realm| Self::Realm(realm.chars().take(64).collect()))
     }
 }
 
-/// Turns away peers of other realms for a while, and peers whose keys are of another kind. Knows the address book, so that
-/// whichever protocol dials a peer uses it.
+/// Denies peers without an Ed25519 key and, for a while, peers of other realms. Adds the entries of the address book to
+/// the dials of every protocol.
 ///
-/// While no query of ours is under way, the DHT may not dial: it would look through the whole realm whenever a node joins, and
-/// connect all nodes with each other at the same moment. The table is filled from the connections that there are.
+/// The DHT may dial only while one of our queries is running. Otherwise it would crawl the realm whenever a node joins
+/// and connect all nodes to each other at once. Existing connections fill its routing table instead.
 pub(crate) struct Behaviour {
-    book: Arc<Mutex<Book>>,
-    meters: Arc<Meters>,
-    foreign: LruCache<PeerId, (Instant, TurnedAway)>,
-    /// The dial that the overlay is about to begin by itself.
+    book: Arc<Mutex<AddressBook>>,
+    counters: Arc<AtomicCounters>,
+    foreign: LruCache<PeerId, (Instant, DenyReason)>,
+    /// The dial that the overlay task is about to start.
     expected: Option<ConnectionId>,
-    /// Queries of ours are under way.
+    /// One of our DHT queries is running.
     querying: bool,
 }
 
 impl Behaviour {
-    pub(crate) fn new(book: Arc<Mutex<Book>>, meters: Arc<Meters>) -> Self {
+    pub(crate) fn new(book: Arc<Mutex<AddressBook>>, counters: Arc<AtomicCounters>) -> Self {
         let foreign = LruCache::new(const { NonZeroUsize::new(REMEMBERED).unwrap() });
-        Self { book, meters, foreign, expected: None, querying: false }
+        Self { book, counters, foreign, expected: None, querying: false }
     }
 
     pub(crate) const fn expect(&mut self, dial: ConnectionId) {
@@ -74,14 +74,14 @@ impl Behaviour {
         self.querying = querying;
     }
 
-    pub(crate) fn remember(&mut self, peer: PeerId, until: Instant, why: TurnedAway) {
+    pub(crate) fn remember(&mut self, peer: PeerId, until: Instant, why: DenyReason) {
         self.foreign.put(peer, (until, why));
     }
 
     fn check(&mut self, peer: &PeerId) -> Result<(), ConnectionDenied> {
         match self.foreign.peek(peer) {
             Some((until, why)) if *until > Instant::now() => {
-                self.meters.refused_remembered.fetch_add(1, Ordering::Relaxed);
+                self.counters.refused_remembered.fetch_add(1, Ordering::Relaxed);
                 return Err(ConnectionDenied::new(why.clone()));
             }
             Some(_) => {
@@ -89,9 +89,9 @@ impl Behaviour {
             }
             None => {}
         }
-        if peer_id::ours(peer).is_none() {
-            self.meters.refused_key.fetch_add(1, Ordering::Relaxed);
-            return Err(ConnectionDenied::new(TurnedAway::Key));
+        if peer_id::from_libp2p(peer).is_none() {
+            self.counters.refused_key.fetch_add(1, Ordering::Relaxed);
+            return Err(ConnectionDenied::new(DenyReason::Key));
         }
         Ok(())
     }
@@ -118,16 +118,16 @@ impl NetworkBehaviour for Behaviour {
         addresses: &[Multiaddr],
         _: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
-        let Some(theirs) = peer else { return Ok(Vec::new()) };
-        self.check(&theirs)?;
+        let Some(libp2p_id) = peer else { return Ok(Vec::new()) };
+        self.check(&libp2p_id)?;
         // Protocols other than the DHT name the address that they dial.
         if self.expected.take() != Some(dial) && addresses.is_empty() && !self.querying {
-            return Err(ConnectionDenied::new(TurnedAway::Needless));
+            return Err(ConnectionDenied::new(DenyReason::Needless));
         }
-        let Some(peer) = peer_id::ours(&theirs) else { return Ok(Vec::new()) };
-        // With the peer, as the other protocols write them: the swarm would dial an address that comes in two forms twice.
+        let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return Ok(Vec::new()) };
+        // Append the peer id, as the other protocols do. Otherwise the swarm would dial both forms of the address.
         let known = self.book.lock().get(&peer).to_vec();
-        Ok(known.into_iter().filter_map(|address| address.with_p2p(theirs).ok()).collect())
+        Ok(known.into_iter().filter_map(|address| address.with_p2p(libp2p_id).ok()).collect())
     }
 
     fn handle_established_outbound_connection(

@@ -17,21 +17,21 @@ use crate::{
     RequestError, SendError, Status,
 };
 
-/// Events that wait for the membership.
+/// Capacity of the event queue.
 const EVENTS: usize = 256;
 
-/// Requests that wait for the discovery.
+/// Capacity of the queue of discovery requests.
 const ASKS: usize = 256;
 
-/// How much longer than asked for a query of the DHT is waited for: the task answers by itself.
+/// Extra wait beyond the timeout of a DHT query, because the task returns the partial result at the deadline.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// A started overlay, and the queues it fills. Both are to be emptied, or dropped: what nobody takes is refused.
+/// A started overlay and its output queues. Read or drop each queue: requests are refused while it is full.
 #[derive(Debug)]
 pub struct Started {
     /// The handle.
     pub overlay: Overlay,
-    /// What happens, for the membership.
+    /// Events for the membership.
     pub events: mpsc::Receiver<Event>,
     /// Requests of [`Purpose::Discovery`].
     pub asks: mpsc::Receiver<Ask>,
@@ -55,13 +55,13 @@ impl Overlay {
     ///
     /// # Errors
     ///
-    /// [`OverlayError::Realm`], [`OverlayError::Address`], [`OverlayError::Listen`] and [`OverlayError::Setup`]. That no
-    /// bootstrap address answers is no error: they are tried for ever.
+    /// [`OverlayError::Realm`], [`OverlayError::Address`], [`OverlayError::Listen`] and [`OverlayError::Setup`].
+    /// Unreachable bootstrap addresses are not an error: they are retried forever.
     pub async fn start(identity: &Identity, config: OverlayConfig) -> Result<Started, OverlayError> {
         Self::starting(identity, config).await
     }
 
-    /// Boxed: a future is compiled where it is awaited, and the swarm takes longer than all that awaits it.
+    /// Boxed to save build time: otherwise each crate that awaits this future would compile the swarm again.
     fn starting(identity: &Identity, config: OverlayConfig) -> BoxFuture<'_, Result<Started, OverlayError>> {
         Box::pin(async move {
             let shared = Shared::new(identity.peer_id());
@@ -75,7 +75,7 @@ impl Overlay {
         })
     }
 
-    /// Shows somebody that the task comes round, from now on. Only the first call counts.
+    /// Registers the heartbeat callback of the overlay task. Only the first call has an effect.
     pub fn on_beat(&self, beat: Beat) {
         let _others_came_first = self.shared.beat.set(beat);
     }
@@ -85,18 +85,18 @@ impl Overlay {
         self.shared.peer
     }
 
-    /// Multiaddresses at which others may dial this node, each with `/p2p/ID` and its real port: what it listens on, what is
-    /// known of it from outside, and what relays keep for it. Loopback addresses are left out where there are others.
+    /// Multiaddresses at which peers can dial this node: its listen, external and relayed addresses, each with the
+    /// actual port and `/p2p/ID`. Loopback addresses are included only if there are no others.
     pub fn listen_addresses(&self) -> Vec<String> {
         self.shared.addresses.load().to_vec()
     }
 
-    /// The connected peers of the realm, as of a moment ago.
+    /// A recent snapshot of the connected peers of the realm.
     pub fn peers(&self) -> Arc<Vec<OverlayPeer>> {
         self.shared.peers.load_full()
     }
 
-    /// How the overlay fares, as of a moment ago; the counters as of now.
+    /// A recent snapshot of the overlay's state, with current counters.
     pub fn status(&self) -> Status {
         Status {
             provided: self.shared.provided.lock().due.len(),
@@ -105,13 +105,13 @@ impl Overlay {
             commands_capacity: self.commands.max_capacity(),
             messages_queued_bytes: self.shared.budget.used(),
             messages_capacity_bytes: self.shared.budget.limit(),
-            counters: self.shared.meters.read(),
+            counters: self.shared.counters.read(),
             ..Status::clone(&self.shared.status.load())
         }
     }
 
-    /// Sends a message to a peer, which is dialled if it must be. Never waits. It arrives at most once, and in order with the
-    /// others to that peer while one connection lasts; when it does not arrive, that is counted, or answered here.
+    /// Queues a message without blocking, and dials the peer if necessary. Delivery is at most once, and in order
+    /// within one connection. A message that is dropped after this call is counted.
     ///
     /// # Errors
     ///
@@ -124,12 +124,11 @@ impl Overlay {
             return Err(SendError::Ourselves);
         }
         let message = self.shared.budget.admit(message).ok_or(SendError::Busy)?;
-        self.command(Command::Send { to, message })
-            .map_err(|full| if full { SendError::Busy } else { SendError::Closed })
+        self.command(Command::Send { to, message }, SendError::Busy, SendError::Closed)
     }
 
-    /// Asks a peer, which is dialled if it must be. `timeout` is for everything together. Dropping the future gives the
-    /// request up; the peer may get it all the same. At most 64 requests are under way to one peer; 960 more wait their turn.
+    /// Sends a request, and dials the peer if necessary. `timeout` includes the dial. Dropping the future cancels the
+    /// request, but the peer may still receive it. Each peer can have 64 requests in flight and 960 more queued.
     ///
     /// # Errors
     ///
@@ -141,84 +140,72 @@ impl Overlay {
         body: Bytes,
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
-        let asked = self.ask(to, purpose, body);
+        let (reply, answer) = oneshot::channel();
+        let queued = if body.len() > MAX_REQUEST {
+            Err(RequestError::TooLarge { size: body.len(), limit: MAX_REQUEST })
+        } else if to == self.shared.peer {
+            Err(RequestError::Ourselves)
+        } else {
+            self.command(Command::Request { to, purpose, body, reply }, RequestError::Busy, RequestError::Closed)
+        };
         async move {
-            let reply = asked?;
-            let answered = tokio::time::timeout(timeout, reply).await.map_err(|_| RequestError::TimedOut)?;
+            queued?;
+            let answered = tokio::time::timeout(timeout, answer).await.map_err(|_| RequestError::TimedOut)?;
             answered.unwrap_or(Err(RequestError::Closed))
         }
     }
 
-    fn ask(
-        &self,
-        to: PeerId,
-        purpose: Purpose,
-        body: Bytes,
-    ) -> Result<oneshot::Receiver<Result<Bytes, RequestError>>, RequestError> {
-        if body.len() > MAX_REQUEST {
-            return Err(RequestError::TooLarge { size: body.len(), limit: MAX_REQUEST });
-        }
-        if to == self.shared.peer {
-            return Err(RequestError::Ourselves);
-        }
-        let (reply, answer) = oneshot::channel();
-        self.command(Command::Request { to, purpose, body, reply })
-            .map_err(|full| if full { RequestError::Busy } else { RequestError::Closed })?;
-        Ok(answer)
-    }
-
-    /// Tells where a peer may be dialled, from its signed record. It takes the place of what was told before. At most 16
-    /// addresses are kept, of at most 4096 peers (those used last); what is no address is counted and left out.
+    /// Replaces a peer's addresses with those from its signed record. The address book holds 16 addresses each for the
+    /// 4096 most recently used peers. Invalid addresses are counted and skipped.
     pub fn add_addresses(&self, peer: PeerId, addresses: &[String]) {
         if peer != self.shared.peer {
             let refused = self.shared.book.lock().set(peer, addresses);
-            self.shared.meters.refused_addresses.fetch_add(refused, Ordering::Relaxed);
+            self.shared.counters.refused_addresses.fetch_add(refused, Ordering::Relaxed);
         }
     }
 
-    /// Says in the DHT that this node provides a key of 32 bytes, and keeps saying so. Returns when the first publication is
-    /// done, or at once if there is nobody to tell yet: then it is done when there is.
+    /// Publishes in the DHT that this node provides a 32-byte key, and republishes it periodically. Returns after the
+    /// first publication. If no other node is known, returns at once and publishes when one joins.
     ///
     /// # Errors
     ///
-    /// [`DhtError::Key`], [`DhtError::TooMany`], [`DhtError::Busy`], [`DhtError::Closed`]. Dropping the future does not take
-    /// the key back.
+    /// [`DhtError::Key`], [`DhtError::TooMany`], [`DhtError::Busy`], [`DhtError::Closed`]. Dropping the future does not
+    /// withdraw the key.
     pub async fn provide(&self, key: &[u8]) -> Result<(), DhtError> {
         let key = Key::try_from(key).map_err(|_| DhtError::Key(key.len()))?;
         let (reply, answer) = oneshot::channel();
-        self.command(Command::Provide { key, reply }).map_err(dht_error)?;
+        self.command(Command::Provide { key, reply }, DhtError::Busy, DhtError::Closed)?;
         answer.await.unwrap_or(Err(DhtError::Closed))
     }
 
-    /// Stops saying so. What others keep is gone when its life ends ([`OverlayConfig::provider_ttl`]): the DHT knows no
-    /// withdrawal, so ask the provider.
+    /// Stops republishing a key. The DHT cannot withdraw records, so other nodes keep theirs for
+    /// [`OverlayConfig::provider_ttl`]. A lookup must therefore confirm its result with the provider.
     pub fn stop_providing(&self, key: &[u8]) {
         if let Ok(key) = Key::try_from(key) {
             self.shared.provided.lock().remove(key);
         }
     }
 
-    /// Who provides a key, this node included. What was found within `timeout`, even if not all were asked. Nodes that do not
-    /// answer are not waited for longer than 2 s, once as many others have answered.
+    /// Looks up the providers of a key, including this node. Returns a partial result when `timeout` expires. Waits at
+    /// most 2 s for silent nodes, once at least as many others have answered.
     ///
     /// # Errors
     ///
-    /// [`DhtError::NoPeers`] if no other node is known and this one does not provide it; [`DhtError::TimedOut`] if nothing was
-    /// found and the query did not end in time; those of [`Overlay::provide`]. An empty list means that the nodes nearest to
-    /// the key know of nobody.
+    /// [`DhtError::NoPeers`] if no other node is known and this one does not provide the key. [`DhtError::TimedOut`] if
+    /// the query timed out without a result. Also the errors of [`Overlay::provide`]. An empty list means that the
+    /// nodes closest to the key know no provider.
     pub async fn providers(&self, key: &[u8], timeout: Duration) -> Result<Vec<PeerId>, DhtError> {
         let key = Key::try_from(key).map_err(|_| DhtError::Key(key.len()))?;
         let (reply, answer) = oneshot::channel();
         let deadline = Instant::now() + timeout.min(Duration::from_secs(3600));
-        self.command(Command::Providers { key, deadline, reply }).map_err(dht_error)?;
+        self.command(Command::Providers { key, deadline, reply }, DhtError::Busy, DhtError::Closed)?;
         match tokio::time::timeout(timeout.saturating_add(GRACE), answer).await {
             Ok(answered) => answered.unwrap_or(Err(DhtError::Closed)),
             Err(_) => Err(DhtError::TimedOut),
         }
     }
 
-    /// Opens a link to a peer: a stream of the overlay connection, direct if there is a direct one, else relayed. The peer is
-    /// dialled if it must be.
+    /// Opens a link over a stream of an overlay connection, preferring a direct one. Dials the peer if necessary.
     ///
     /// # Errors
     ///
@@ -229,41 +216,36 @@ impl Overlay {
             return Err(OverlayError::Unreachable(peer));
         }
         let (reply, answer) = oneshot::channel();
-        self.command(Command::OpenLink { peer, reply })
-            .map_err(|full| if full { OverlayError::Busy } else { OverlayError::Closed })?;
+        self.command(Command::OpenLink { peer, reply }, OverlayError::Busy, OverlayError::Closed)?;
         let answered = timeout(timeout_after, answer).await;
         let answered = answered.map_err(|_| OverlayError::TimedOut { peer, timeout: timeout_after })?;
         answered.unwrap_or(Err(OverlayError::Closed))
     }
 
-    /// A peer does not answer though it is connected. It may have been killed and started again, or its path may be dead: so
-    /// another connection is made, and takes the place of the others if it leads to another run of the peer.
+    /// Reports that a connected peer does not answer. It may have restarted or its path may be broken, so the overlay
+    /// dials it again. The new connection replaces the old ones if it reaches a new incarnation.
     pub fn doubt(&self, peer: PeerId) {
-        // Without room for it, its pings tell in the end.
-        let _busy = self.command(Command::Doubt { peer, gone: false });
+        // If the queue is full, pings detect the problem later.
+        let _busy = self.commands.try_send(Command::Doubt { peer, gone: false });
     }
 
-    /// A peer is taken for gone: its connections are closed, and it is dialled anew by whoever has something for it.
+    /// Closes the connections to a peer that is considered dead. The next message for it dials again.
     pub fn disconnect(&self, peer: PeerId) {
-        let _busy = self.command(Command::Doubt { peer, gone: true });
+        let _busy = self.commands.try_send(Command::Doubt { peer, gone: true });
     }
 
     /// Closes all connections and listeners, and returns when the task has ended. Messages that wait for connected peers
     /// still go out, for half a second at most; everything else that is under way fails.
     pub async fn shutdown(self) {
         let (reply, answer) = oneshot::channel();
-        // Waits for room in the queue: the task is ending, or it is emptying it.
+        // Waiting is safe: the task either drains the queue or is already ending.
         if self.commands.send(Command::Shutdown { reply }).await.is_ok() {
             let _ended = answer.await;
         }
     }
 
-    /// Whether the queue was full, else the task has ended.
-    fn command(&self, command: Command) -> Result<(), bool> {
-        self.commands.try_send(command).map_err(|error| matches!(error, mpsc::error::TrySendError::Full(_)))
+    /// Queues a command. Fails with `busy` if the queue is full, and with `closed` if the task has ended.
+    fn command<E>(&self, command: Command, busy: E, closed: E) -> Result<(), E> {
+        self.commands.try_send(command).map_err(|_| if self.commands.is_closed() { closed } else { busy })
     }
-}
-
-fn dht_error(full: bool) -> DhtError {
-    if full { DhtError::Busy } else { DhtError::Closed }
 }

@@ -9,10 +9,9 @@
 //!                                                   └── asks (bounded) ─────────────────────► discovery
 //! ```
 //!
-//! The task awaits nothing but the swarm, its queues and its timers. What finds no room is refused or dropped, and counted in
-//! [`Counters`]. Types of libp2p do not leave this crate: addresses are text (multiaddresses), peers are
-//! [`sinew_wire::PeerId`]. What libp2p is used for, and what of it is switched off, stands in
-//! `docs/decisions/0005-overlay.md`.
+//! The task awaits only the swarm, its queues and its timers. When a queue is full, the item is refused or dropped and
+//! counted in [`Counters`]. The API exposes no libp2p types: addresses are multiaddress strings, and peers are
+//! [`sinew_wire::PeerId`]. `docs/decisions/0005-overlay.md` lists which parts of libp2p are used.
 
 #![warn(missing_docs)]
 
@@ -52,5 +51,5 @@ pub const MAX_MESSAGE: usize = 60 << 10;
 /// Largest body of a request or of its reply, in bytes.
 pub const MAX_REQUEST: usize = 512 << 10;
 
-/// Length of a key of the DHT, in bytes: that of a hash.
+/// Length of a DHT key in bytes. Keys are hashes.
 pub const KEY_LEN: usize = 32;

@@ -1,4 +1,4 @@
-//! Messages on their way to one peer.
+//! The queue of outgoing messages for one peer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Messages that wait for one peer, at most.
+/// Maximum queued messages per peer.
 const MESSAGES: usize = 256;
 
-/// Bytes that wait for one peer, at most.
+/// Maximum queued bytes per peer.
 const BYTES: usize = 1 << 20;
 
-/// Memory of all messages that wait to be written.
+/// The memory limit shared by all outgoing messages.
 #[derive(Debug)]
 pub(crate) struct Budget {
     used: AtomicUsize,
@@ -26,12 +26,11 @@ impl Budget {
         Arc::new(Self { used: AtomicUsize::new(0), limit })
     }
 
-    /// Takes a message in, if there is room for it.
+    /// Charges a message to the budget. Returns `None` if it does not fit.
     pub(crate) fn admit(self: &Arc<Self>, body: Bytes) -> Option<Outgoing> {
-        let size = body.len();
-        let admit = |used: usize| used.checked_add(size).filter(|used| *used <= self.limit);
+        let admit = |used: usize| used.checked_add(body.len()).filter(|used| *used <= self.limit);
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, admit).ok()?;
-        Some(Outgoing { body, size, budget: Arc::clone(self) })
+        Some(Outgoing { body, budget: Arc::clone(self) })
     }
 
     pub(crate) fn used(&self) -> usize {
@@ -43,11 +42,10 @@ impl Budget {
     }
 }
 
-/// A message that was taken in. Its memory is given back when it is dropped.
+/// A message that counts against the budget until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     body: Bytes,
-    size: usize,
     budget: Arc<Budget>,
 }
 
@@ -59,11 +57,11 @@ impl Outgoing {
 
 impl Drop for Outgoing {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.size, Ordering::Relaxed);
+        self.budget.used.fetch_sub(self.body.len(), Ordering::Relaxed);
     }
 }
 
-/// A bounded queue that drops its oldest.
+/// A bounded queue that drops its oldest messages when full.
 #[derive(Default)]
 pub(crate) struct Mailbox {
     queue: Mutex<Queue>,
@@ -77,15 +75,15 @@ struct Queue {
 }
 
 impl Mailbox {
-    /// Returns how many were dropped for it.
+    /// Appends a message and returns how many old ones were dropped.
     pub(crate) fn push(&self, message: Outgoing) -> u64 {
         let mut queue = self.queue.lock();
-        queue.bytes += message.size;
+        queue.bytes += message.body.len();
         queue.messages.push_back(message);
         let mut dropped = 0;
         while queue.messages.len() > MESSAGES || queue.bytes > BYTES {
             let Some(oldest) = queue.messages.pop_front() else { break };
-            queue.bytes -= oldest.size;
+            queue.bytes -= oldest.body.len();
             dropped += 1;
         }
         drop(queue);
@@ -96,11 +94,11 @@ impl Mailbox {
     pub(crate) fn pop(&self) -> Option<Outgoing> {
         let mut queue = self.queue.lock();
         let message = queue.messages.pop_front()?;
-        queue.bytes -= message.size;
+        queue.bytes -= message.body.len();
         Some(message)
     }
 
-    /// Waits for the next one. For one task.
+    /// Waits for the next message. Only one task may wait.
     pub(crate) async fn next(&self) -> Outgoing {
         loop {
             if let Some(message) = self.pop() {
@@ -114,12 +112,9 @@ impl Mailbox {
         self.queue.lock().messages.is_empty()
     }
 
-    /// Drops all, and returns how many.
+    /// Drops all messages and returns their number.
     pub(crate) fn clear(&self) -> u64 {
-        let mut queue = self.queue.lock();
-        let dropped = queue.messages.len() as u64;
-        *queue = Queue::default();
-        dropped
+        std::mem::take(&mut *self.queue.lock()).messages.len() as u64
     }
 }
 

@@ -1,7 +1,6 @@
-//! Names in multiaddresses, resolved by the system, anew each time.
+//! Resolves DNS names in multiaddresses with the system resolver, on every dial.
 //!
-//! Not libp2p's own resolver: it keeps answers for as long as their life says, and a container that was started again has
-//! another address long before that.
+//! libp2p's resolver caches answers for their TTL, but a restarted container changes its address long before that.
 
 use std::io;
 use std::net::IpAddr;
@@ -21,13 +20,13 @@ use tokio::time::timeout;
 
 use crate::address;
 
-/// How long the system may take.
+/// Timeout of one lookup.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Addresses of one name that are used, at most.
+/// Maximum number of addresses used per name.
 pub(crate) const MAX_PER_NAME: usize = 16;
 
-/// The address with the IP addresses of its name in place of it; itself, if it has none.
+/// Returns one address for each IP address of the name. An address without a name is returned unchanged.
 pub(crate) async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
     let (name, v4, v6) = match address.iter().next() {
         Some(Protocol::Dns(name)) => (name.into_owned(), true, true),
@@ -57,18 +56,18 @@ pub(crate) async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
     Ok(resolved)
 }
 
-/// A transport that takes names too.
-pub(crate) struct Named<T> {
+/// Adds name resolution to a transport.
+pub(crate) struct DnsTransport<T> {
     inner: Arc<Mutex<T>>,
 }
 
-impl<T> Named<T> {
+impl<T> DnsTransport<T> {
     pub(crate) fn new(inner: T) -> Self {
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 }
 
-impl<T> Transport for Named<T>
+impl<T> Transport for DnsTransport<T>
 where
     T: Transport<Error = io::Error> + Send + Unpin + 'static,
     T::Dial: Send + 'static,
@@ -128,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_is_none() {
+    async fn an_invalid_name_fails() {
         assert!(resolve("/dns4/a name with spaces/tcp/1".parse().unwrap()).await.is_err());
     }
 }

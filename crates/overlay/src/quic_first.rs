@@ -1,7 +1,7 @@
-//! One connection for a pair of nodes, not one over each transport.
+//! Gives QUIC a head start over TCP, so that two nodes open only one connection.
 //!
-//! libp2p dials an address over TCP 30 ms after the one over QUIC, whether or not that is under way. A machine that is busy,
-//! because many nodes meet at once, takes longer than that for a handshake, and would make two for each peer.
+//! libp2p starts the TCP dial 30 ms after the QUIC dial. When many nodes connect at once, a handshake takes longer than
+//! that, and each peer would get two connections.
 
 use std::io;
 use std::pin::Pin;
@@ -20,26 +20,24 @@ use tokio::time::timeout;
 
 use crate::address;
 
-/// How long a dial over TCP leaves the first go to one over QUIC to the same host and port. Where datagrams do not pass, a
-/// connection comes about so much later.
+/// How long a TCP dial waits for a pending QUIC dial to the same host and port. If UDP is blocked, this delays the
+/// connection.
 const HEAD_START: Duration = Duration::from_millis(500);
 
-/// Dials over QUIC that are under way, by the host and port that they lead to.
+/// The number of pending QUIC dials per host and port.
 #[derive(Default)]
-struct UnderWay {
+struct PendingDials {
     dials: Mutex<HashMap<Multiaddr, usize>>,
     ended: Notify,
 }
 
-impl UnderWay {
-    /// Waits until there is none to this place.
-    async fn none(&self, place: &Multiaddr) {
+impl PendingDials {
+    /// Waits until no dial to `target` is pending.
+    async fn wait_for(&self, target: &Multiaddr) {
         loop {
+            // Created before the check, so that no notification is missed.
             let ended = self.ended.notified();
-            tokio::pin!(ended);
-            // Before looking, so that no end is missed in between.
-            ended.as_mut().enable();
-            if !self.dials.lock().contains_key(place) {
+            if !self.dials.lock().contains_key(target) {
                 return;
             }
             ended.await;
@@ -47,42 +45,42 @@ impl UnderWay {
     }
 }
 
-/// Counts as under way until it is dropped.
-struct Dial {
-    place: Multiaddr,
-    under_way: Arc<UnderWay>,
+/// Counts one dial as pending until it is dropped.
+struct DialGuard {
+    target: Multiaddr,
+    pending: Arc<PendingDials>,
 }
 
-impl Dial {
-    fn new(place: Multiaddr, under_way: &Arc<UnderWay>) -> Self {
-        *under_way.dials.lock().entry(place.clone()).or_default() += 1;
-        Self { place, under_way: Arc::clone(under_way) }
+impl DialGuard {
+    fn new(target: Multiaddr, pending: &Arc<PendingDials>) -> Self {
+        *pending.dials.lock().entry(target.clone()).or_default() += 1;
+        Self { target, pending: Arc::clone(pending) }
     }
 }
 
-impl Drop for Dial {
+impl Drop for DialGuard {
     fn drop(&mut self) {
-        let mut dials = self.under_way.dials.lock();
-        if let Some(count) = dials.get_mut(&self.place) {
+        let mut dials = self.pending.dials.lock();
+        if let Some(count) = dials.get_mut(&self.target) {
             *count -= 1;
             if *count == 0 {
-                dials.remove(&self.place);
+                dials.remove(&self.target);
             }
         }
         drop(dials);
-        self.under_way.ended.notify_waiters();
+        self.pending.ended.notify_waiters();
     }
 }
 
-/// A transport for QUIC and TCP that tries TCP where QUIC fails or takes long.
+/// A transport that falls back to TCP if QUIC fails or is slow.
 pub(crate) struct QuicFirst<T> {
     inner: T,
-    under_way: Arc<UnderWay>,
+    pending: Arc<PendingDials>,
 }
 
 impl<T> QuicFirst<T> {
     pub(crate) fn new(inner: T) -> Self {
-        Self { inner, under_way: Arc::default() }
+        Self { inner, pending: Arc::default() }
     }
 }
 
@@ -105,11 +103,11 @@ where
     }
 
     fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        let (place, is_quic) = (address::place(&address), address::is_quic(&address));
+        let (target, is_quic) = (address::host_and_port(&address), address::is_quic(&address));
         let dial = self.inner.dial(address, options)?;
-        let Some(place) = place else { return Ok(dial.boxed()) };
+        let Some(target) = target else { return Ok(dial.boxed()) };
         if is_quic {
-            let counted = Dial::new(place, &self.under_way);
+            let counted = DialGuard::new(target, &self.pending);
             return Ok(async move {
                 let dialled = dial.await;
                 drop(counted);
@@ -117,10 +115,10 @@ where
             }
             .boxed());
         }
-        let under_way = Arc::clone(&self.under_way);
+        let pending = Arc::clone(&self.pending);
         Ok(async move {
-            // Dropped meanwhile if QUIC came through.
-            let _takes_long = timeout(HEAD_START, under_way.none(&place)).await;
+            // The swarm drops this future if the QUIC dial succeeds.
+            let _takes_long = timeout(HEAD_START, pending.wait_for(&target)).await;
             dial.await
         }
         .boxed())

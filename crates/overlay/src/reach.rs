@@ -1,4 +1,4 @@
-//! Whether others can dial this node: what it concludes from the tests of others, and from where they see it.
+//! Decides whether peers can dial this node, from AutoNAT tests and the addresses that peers observe.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -7,26 +7,25 @@ use libp2p::Multiaddr;
 
 use crate::{Nat, address};
 
-/// Addresses remembered of each outcome.
+/// Maximum number of stored addresses per outcome.
 const TESTED: usize = 64;
 
-/// What tests came to, by IP address.
+/// AutoNAT results by IP address.
 ///
-/// Others test every address that they are asked to, also one that only neighbours can dial: two hosts behind the same router
-/// reach each other at their private addresses, and nobody else does. So it is not the kind of address that decides, but
-/// whether somebody sees this node at one that it does not have itself. If so, a router translates, and only a test of that
-/// outer address counts.
+/// AutoNAT also tests private addresses, so two hosts behind one NAT would confirm each other as public. The node knows
+/// that it is behind a NAT when a peer observes it at an address that it does not own. Then only tests of that external
+/// address count.
 #[derive(Debug, Default)]
-pub(crate) struct Reach {
+pub(crate) struct Reachability {
     reached: HashSet<IpAddr>,
     missed: HashSet<IpAddr>,
 }
 
-impl Reach {
-    /// A peer that sees this node at `seen` has tried to dial it at `tested`.
+impl Reachability {
+    /// Records that a peer, which observes this node at `seen`, tried to dial it at `tested`.
     pub(crate) fn tested(&mut self, tested: &Multiaddr, seen: Option<IpAddr>, reached: bool) {
         let Some(ip) = address::ip(tested) else { return };
-        // One behind the same router may get in from inside.
+        // A peer behind the same NAT may succeed through hairpinning.
         if reached && seen != Some(ip) {
             return;
         }
@@ -38,11 +37,11 @@ impl Reach {
         }
     }
 
-    /// For a node that has these addresses, and is seen by its peers at those. `dialled`: somebody has dialled it.
+    /// The verdict for a node that owns the addresses `own` and is observed at `seen`. `dialled` means that it has a
+    /// direct incoming connection.
     pub(crate) fn verdict(&self, own: &HashSet<IpAddr>, seen: &HashSet<IpAddr>, dialled: bool) -> Nat {
-        let mut outer = seen.iter().filter(|ip| !own.contains(*ip) && !ip.is_loopback()).peekable();
-        let (reached, missed) = if outer.peek().is_some() {
-            let outer: Vec<&IpAddr> = outer.collect();
+        let outer: Vec<&IpAddr> = seen.iter().filter(|ip| !own.contains(*ip) && !ip.is_loopback()).collect();
+        let (reached, missed) = if !outer.is_empty() {
             (outer.iter().any(|ip| self.reached.contains(*ip)), outer.iter().any(|ip| self.missed.contains(*ip)))
         } else {
             (dialled || !self.reached.is_empty(), !self.missed.is_empty())
@@ -66,9 +65,9 @@ mod tests {
         ips.iter().map(|ip| ip.parse().expect("an IP address")).collect()
     }
 
-    /// The tests are (address, seen at by who tests, reached).
+    /// Each test is (tested address, address that the tester observes, success).
     fn verdict(tests: &[(&str, &str, bool)], seen: &[&str]) -> Nat {
-        let mut reach = Reach::default();
+        let mut reach = Reachability::default();
         for (tested, by, reached) in tests {
             let tested = format!("/ip4/{tested}/udp/4500/quic-v1").parse().expect("an address");
             reach.tested(&tested, by.parse().ok(), *reached);
@@ -82,13 +81,13 @@ mod tests {
         assert_eq!(verdict(&[by_neighbour], &[INNER]), Nat::Public, "nobody is farther away");
         assert_eq!(verdict(&[by_neighbour], &[INNER, OUTER]), Nat::Unknown);
         assert_eq!(verdict(&[by_neighbour, (OUTER, OUTER, false)], &[INNER, OUTER]), Nat::Private);
-        // The router lets it in from inside.
+        // Hairpinning.
         assert_eq!(verdict(&[by_neighbour, (OUTER, INNER, true)], &[INNER, OUTER]), Nat::Unknown);
     }
 
     #[test]
-    fn who_was_dialled_can_be_dialled_unless_a_router_translates() {
-        let verdict = |seen: &[&str]| Reach::default().verdict(&set(&[INNER]), &set(seen), true);
+    fn an_incoming_connection_means_public_unless_behind_a_nat() {
+        let verdict = |seen: &[&str]| Reachability::default().verdict(&set(&[INNER]), &set(seen), true);
         assert_eq!((verdict(&[]), verdict(&[INNER]), verdict(&[OUTER])), (Nat::Public, Nat::Public, Nat::Unknown));
     }
 
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_not_tried_does_not_know() {
+    fn an_untested_node_is_unknown() {
         assert_eq!(verdict(&[], &[]), Nat::Unknown);
         assert_eq!(verdict(&[], &[OUTER]), Nat::Unknown);
         assert_eq!(verdict(&[(INNER, INNER, false)], &[INNER]), Nat::Private);

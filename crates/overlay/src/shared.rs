@@ -1,4 +1,4 @@
-//! What the handles and the task share.
+//! State and commands shared by the handles and the task.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
@@ -8,29 +8,28 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 use parking_lot::Mutex;
 use sinew_link::Link;
 use sinew_wire::PeerId;
 use tokio::sync::oneshot;
 
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::mailbox::{Budget, Outgoing};
-use crate::status::Meters;
+use crate::status::AtomicCounters;
 use crate::{DhtError, KEY_LEN, OverlayError, OverlayPeer, Purpose, RequestError, Status};
 
 pub(crate) type Key = [u8; KEY_LEN];
 
-/// Commands that wait for the task.
+/// Capacity of the command queue.
 pub(crate) const COMMANDS: usize = 4096;
 
-/// Memory of messages that wait to be written, to all peers together, in bytes.
+/// Memory limit for the outgoing messages to all peers, in bytes.
 const MESSAGE_MEMORY: usize = 32 << 20;
 
-/// Keys that this node provides, at most.
+/// Maximum number of keys that this node provides.
 pub(crate) const PROVIDED: usize = 131_072;
 
-/// What a handle wants of the task.
+/// A command from a handle to the task.
 #[derive(Debug)]
 pub(crate) enum Command {
     Send { to: PeerId, message: Outgoing },
@@ -42,23 +41,22 @@ pub(crate) enum Command {
     Shutdown { reply: oneshot::Sender<()> },
 }
 
-/// Called by the overlay's task, and awaited there, several times a second: it shows that the task comes round. What it
-/// returns has to be ready at once.
+/// A heartbeat callback, which shows that the overlay task is not stuck. The task calls and awaits it several times a
+/// second, so the future must be ready at once.
 pub type Beat = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// State that is read often, or written without a queue.
 pub(crate) struct Shared {
     pub(crate) peer: PeerId,
-    pub(crate) meters: Arc<Meters>,
-    pub(crate) book: Arc<Mutex<Book>>,
+    pub(crate) counters: Arc<AtomicCounters>,
+    pub(crate) book: Arc<Mutex<AddressBook>>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) links: Arc<AtomicUsize>,
     pub(crate) provided: Mutex<Provided>,
     pub(crate) peers: ArcSwap<Vec<OverlayPeer>>,
-    /// Without the numbers that a handle reads by itself.
+    /// Excludes the fields that a handle reads directly.
     pub(crate) status: ArcSwap<Status>,
     pub(crate) addresses: ArcSwap<Vec<String>>,
-    /// Who is shown that the task comes round.
     pub(crate) beat: OnceLock<Beat>,
 }
 
@@ -66,8 +64,8 @@ impl Shared {
     pub(crate) fn new(peer: PeerId) -> Arc<Self> {
         Arc::new(Self {
             peer,
-            meters: Arc::default(),
-            book: Arc::new(Mutex::new(Book::new())),
+            counters: Arc::default(),
+            book: Arc::new(Mutex::new(AddressBook::new())),
             budget: Budget::new(MESSAGE_MEMORY),
             links: Arc::default(),
             provided: Mutex::default(),
@@ -83,25 +81,17 @@ impl Shared {
 #[derive(Default)]
 pub(crate) struct Provided {
     pub(crate) due: HashMap<Key, Instant>,
-    /// Taken back, and still in the store.
+    /// Keys that are no longer provided but are still in the store.
     withdrawn: Vec<Key>,
 }
 
 impl Provided {
-    /// # Errors
-    ///
-    /// [`DhtError::TooMany`].
+    /// Fails with [`DhtError::TooMany`] at the limit.
     pub(crate) fn insert(&mut self, key: Key, due: Instant) -> Result<(), DhtError> {
-        let many = self.due.len();
-        match self.due.entry(key) {
-            Entry::Occupied(mut known) => {
-                known.insert(due);
-            }
-            Entry::Vacant(_) if many >= PROVIDED => return Err(DhtError::TooMany(many)),
-            Entry::Vacant(new) => {
-                new.insert(due);
-            }
+        if self.due.len() >= PROVIDED && !self.due.contains_key(&key) {
+            return Err(DhtError::TooMany(self.due.len()));
         }
+        self.due.insert(key, due);
         Ok(())
     }
 
@@ -111,7 +101,7 @@ impl Provided {
         }
     }
 
-    /// What is to be removed from the store.
+    /// Takes the keys to remove from the store.
     pub(crate) fn take_withdrawn(&mut self) -> Vec<Key> {
         let mut withdrawn = std::mem::take(&mut self.withdrawn);
         withdrawn.retain(|key| !self.due.contains_key(key));

@@ -5,17 +5,17 @@ use sinew_wire::PeerId;
 /// Whether others can dial this node, as far as it knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Nat {
-    /// Nobody has tried yet.
+    /// No test result yet.
     #[default]
     Unknown,
-    /// It was dialled at an address that it claims, or is configured to know one.
+    /// A peer has dialled it successfully, or it is configured as reachable.
     Public,
-    /// Others tried all addresses it might have, and none led here.
+    /// Peers tested its addresses and could not reach it.
     Private,
 }
 
 impl Nat {
-    /// For people and metrics.
+    /// The name for display and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -32,24 +32,24 @@ pub struct OverlayPeer {
     pub peer: PeerId,
     /// Multiaddresses of the connections that are open, the one in use first.
     pub addresses: Vec<String>,
-    /// Whether a connection leads to it directly, not only through a relay.
+    /// Whether there is a direct connection, and not only a relayed one.
     pub direct: bool,
     /// The last round trip, once one was measured.
     pub rtt: Option<Duration>,
-    /// Since when it has been connected.
+    /// When it connected.
     pub since: Instant,
-    /// What it calls itself: at most 64 characters, none of them control characters.
+    /// Its program name: at most 64 characters, without control characters.
     pub agent: String,
 }
 
-/// How one address of [`OverlayConfig::bootstrap`](crate::OverlayConfig::bootstrap) fares.
+/// The state of one address of [`OverlayConfig::bootstrap`](crate::OverlayConfig::bootstrap).
 #[derive(Debug, Clone)]
 pub struct BootstrapStatus {
-    /// As it was configured.
+    /// The address as configured.
     pub address: String,
-    /// The peer it led to, while that is connected.
+    /// The peer at this address, while it is connected.
     pub peer: Option<PeerId>,
-    /// It leads to ourselves and to nobody else, and is left alone.
+    /// The address leads only to this node, and is not dialled.
     pub ourselves: bool,
     /// Attempts that failed since it was last connected.
     pub failures: u32,
@@ -57,7 +57,7 @@ pub struct BootstrapStatus {
     pub problem: Option<String>,
 }
 
-/// A look at the overlay, for people, health checks and metrics.
+/// A snapshot of the overlay, for display, health checks and metrics.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// Whether others can dial this node.
@@ -66,7 +66,7 @@ pub struct Status {
     pub bootstrap: Vec<BootstrapStatus>,
     /// Connected peers of the realm.
     pub peers: usize,
-    /// Open connections, those of peers that are not identified yet included.
+    /// Open connections, including those to unidentified peers.
     pub connections: usize,
     /// Nodes in the routing table of the DHT.
     pub table: usize,
@@ -74,27 +74,27 @@ pub struct Status {
     pub provided: usize,
     /// Provider records that it keeps for others.
     pub records: usize,
-    /// Relays that keep an address for this node.
+    /// Relays at which this node has a reservation.
     pub relays: Vec<PeerId>,
-    /// Reservations of others that this node keeps as a relay.
+    /// Reservations that this node has granted as a relay.
     pub reservations: usize,
     /// Links that run over the overlay now.
     pub links: usize,
     /// Commands that wait for the task.
     pub commands_queued: usize,
-    /// How many may wait.
+    /// Capacity of the command queue.
     pub commands_capacity: usize,
     /// Bytes of messages that wait to be written.
     pub messages_queued_bytes: usize,
-    /// How many may wait.
+    /// Limit on those bytes.
     pub messages_capacity_bytes: usize,
-    /// What has been counted since the start.
+    /// Event counts since the start.
     pub counters: Counters,
 }
 
 impl Status {
-    /// Why this node knows no other one, though it was told where to find some; `None` if it knows one, or has nobody to look
-    /// for.
+    /// Explains why this node has no peer despite its bootstrap addresses. `None` if it has a peer, or no bootstrap
+    /// address other than its own.
     pub fn alone(&self) -> Option<String> {
         let mut others = self.bootstrap.iter().filter(|one| !one.ourselves).peekable();
         if self.peers > 0 || others.peek().is_none() {
@@ -110,26 +110,26 @@ impl Status {
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Numbers since the start. They only rise.
+        /// Monotonic counters since the start.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         pub struct Counters {
             $($(#[$doc])* pub $name: u64,)*
         }
 
         impl Counters {
-            /// All of them with their names, for metrics.
+            /// All counters with their names, for metrics.
             pub fn each(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
                 [$((stringify!($name), self.$name),)*].into_iter()
             }
         }
 
-        /// Where the overlay counts.
+        /// The live values behind [`Counters`].
         #[derive(Debug, Default)]
-        pub(crate) struct Meters {
+        pub(crate) struct AtomicCounters {
             $(pub(crate) $name: std::sync::atomic::AtomicU64,)*
         }
 
-        impl Meters {
+        impl AtomicCounters {
             pub(crate) fn read(&self) -> Counters {
                 Counters { $($name: self.$name.load(std::sync::atomic::Ordering::Relaxed),)* }
             }
@@ -140,11 +140,11 @@ macro_rules! counters {
 counters! {
     /// Messages handed to the transport.
     messages_sent,
-    /// Bytes of them.
+    /// Bytes of sent messages.
     message_bytes_sent,
-    /// Messages that came and were passed on.
+    /// Messages received and delivered.
     messages_received,
-    /// Bytes of them.
+    /// Bytes of received messages.
     message_bytes_received,
     /// Messages not sent, because the queue of their peer was full: the oldest were dropped.
     dropped_queue_full,
@@ -156,11 +156,11 @@ counters! {
     refused_message_size,
     /// Requests sent.
     requests_sent,
-    /// Requests that came and were passed on.
+    /// Requests received and delivered.
     requests_received,
-    /// Requests of ours that failed.
+    /// Outgoing requests that failed.
     requests_failed,
-    /// Requests of others refused, because nobody took them in time or the memory for them was full.
+    /// Incoming requests refused, because their queue or memory was full.
     refused_requests_busy,
     /// Requests or replies refused, because they announced too many bytes.
     refused_request_size,
@@ -168,15 +168,15 @@ counters! {
     links_opened,
     /// Links opened by others.
     links_accepted,
-    /// Links of others refused, because too many waited to be taken.
+    /// Incoming links refused, because too many were queued.
     refused_links_busy,
-    /// Streams of peers refused, because they had too many.
+    /// Incoming streams refused, because the peer had too many.
     refused_streams,
-    /// Dials begun, those that libp2p began by itself included.
+    /// Dials started, including libp2p's own.
     dials,
     /// Dials that failed.
     dials_failed,
-    /// Dials not made, because the last ones to that peer had just failed.
+    /// Dials skipped because of backoff.
     dials_held_back,
     /// Connections that were opened, both directions.
     connections_opened,
@@ -186,31 +186,31 @@ counters! {
     refused_connections,
     /// Peers of another realm that were disconnected.
     refused_realm,
-    /// Connections of peers refused, because they had been of another realm a short while ago.
+    /// Connections refused, because the peer recently reported another realm.
     refused_remembered,
     /// Peers refused, because their key is not an Ed25519 key.
     refused_key,
-    /// Peers disconnected, because they did not say who they are in time.
+    /// Peers disconnected, because they did not identify themselves in time.
     refused_unidentified,
     /// Connections closed, because the peer did not answer pings.
     pings_lost,
     /// Connections closed, because nothing used them.
     closed_idle,
-    /// Connections closed, because another one to the same peer does.
+    /// Connections closed, because a better one to the same peer exists.
     closed_duplicate,
-    /// Records that others wanted us to keep; we keep none but provider records.
+    /// DHT value records refused. Only provider records are stored.
     refused_records,
-    /// Provider records refused, because their key is no hash.
+    /// Provider records refused, because their key has the wrong length.
     refused_provider_key,
-    /// Provider records refused, because a quota was used up: of their key, of their peer, or of this node.
+    /// Provider records refused, because the quota per key, per peer or in total was reached.
     refused_provider_quota,
-    /// Addresses given to us that are none, or of a kind that is not dialled.
+    /// Malformed or unsupported addresses that were ignored.
     refused_addresses,
-    /// Queries of the DHT begun.
+    /// DHT queries started.
     queries,
     /// Queries of the DHT that failed or timed out.
     queries_failed,
-    /// Queries of the DHT that ended without the nodes that did not answer, because others had.
+    /// DHT queries that stopped waiting for silent nodes, because enough others had answered.
     queries_cut,
     /// Holes punched.
     holes_punched,

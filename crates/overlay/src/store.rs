@@ -1,6 +1,6 @@
-//! The records that this node keeps for the DHT: provider records, within quotas, and no others.
+//! The DHT's record store. It holds only provider records, within quotas.
 //!
-//! Time comes in with the records; what is over goes when it is asked for, or with [`Store::expire`].
+//! It reads no clock. Expired records are removed when they are queried, or by [`Store::expire`].
 
 use std::borrow::Cow;
 use std::iter::{Empty, empty};
@@ -11,21 +11,19 @@ use libp2p::kad::store::{Error, RecordStore, Result as StoreResult};
 use libp2p::kad::{ProviderRecord, Record, RecordKey};
 use libp2p::{Multiaddr, PeerId};
 
-use crate::KEY_LEN;
+use crate::shared::{Key, PROVIDED};
 
-type Key = [u8; KEY_LEN];
-
-/// Addresses kept of one provider.
+/// Maximum addresses per provider.
 pub(crate) const ADDRESSES: usize = 4;
 
-/// How much a store keeps.
+/// The limits of a store.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Quotas {
     /// Providers of one key.
     pub(crate) per_key: usize,
     /// Keys of one provider.
     pub(crate) per_peer: usize,
-    /// Records in all, our own not counted.
+    /// Total records of other nodes.
     pub(crate) total: usize,
     /// Keys of our own.
     pub(crate) own: usize,
@@ -33,21 +31,21 @@ pub(crate) struct Quotas {
 
 impl Default for Quotas {
     fn default() -> Self {
-        Self { per_key: 64, per_peer: 65_536, total: 262_144, own: 131_072 }
+        Self { per_key: 64, per_peer: 65_536, total: 262_144, own: PROVIDED }
     }
 }
 
-/// What became of a record that was offered.
+/// The result of [`Store::offer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Offered {
     Stored,
-    /// Its key is no hash.
+    /// The key has the wrong length.
     Key,
     /// A quota is used up.
     Quota,
 }
 
-struct Kept {
+struct StoredRecord {
     provider: PeerId,
     expires: Option<Instant>,
 }
@@ -55,17 +53,16 @@ struct Kept {
 #[derive(Default)]
 struct Provider {
     keys: usize,
-    /// Once for all keys.
+    /// Shared by all keys of the provider.
     addresses: Vec<Multiaddr>,
 }
 
-/// See the module.
 pub(crate) struct Store {
     own: PeerId,
     quotas: Quotas,
-    keys: HashMap<Key, Vec<Kept>>,
+    keys: HashMap<Key, Vec<StoredRecord>>,
     providers: HashMap<PeerId, Provider>,
-    /// Records of others.
+    /// Number of records of other nodes.
     total: usize,
 }
 
@@ -74,7 +71,7 @@ impl Store {
         Self { own, quotas, keys: HashMap::new(), providers: HashMap::new(), total: 0 }
     }
 
-    /// Keeps a record, if there is room. A record that is kept already lives on; nobody is pushed out.
+    /// Stores a record if the quotas allow it, or renews an existing one. Never evicts.
     pub(crate) fn offer(&mut self, record: ProviderRecord) -> Offered {
         let Ok(key) = Key::try_from(record.key.as_ref()) else { return Offered::Key };
         let peer = record.provider;
@@ -85,15 +82,15 @@ impl Store {
             false => (self.quotas.per_peer, self.total >= self.quotas.total),
         };
         let at = self.keys.get_mut(&key);
-        let known = at.as_ref().is_some_and(|kept| kept.iter().any(|one| one.provider == peer));
+        let known = at.as_ref().is_some_and(|records| records.iter().any(|one| one.provider == peer));
         if !known {
-            let crowded = at.as_ref().is_some_and(|kept| kept.len() >= self.quotas.per_key) && !mine;
+            let crowded = at.as_ref().is_some_and(|records| records.len() >= self.quotas.per_key) && !mine;
             if crowded || full || held >= per_peer {
                 return Offered::Quota;
             }
-            self.keys.entry(key).or_default().push(Kept { provider: peer, expires: record.expires });
+            self.keys.entry(key).or_default().push(StoredRecord { provider: peer, expires: record.expires });
             self.total += usize::from(!mine);
-        } else if let Some(one) = at.and_then(|kept| kept.iter_mut().find(|one| one.provider == peer)) {
+        } else if let Some(one) = at.and_then(|records| records.iter_mut().find(|one| one.provider == peer)) {
             one.expires = record.expires;
         }
         let provider = self.providers.entry(peer).or_default();
@@ -105,22 +102,22 @@ impl Store {
         Offered::Stored
     }
 
-    /// Drops what is over.
+    /// Removes expired records.
     pub(crate) fn expire(&mut self, now: Instant) {
         let Self { own, keys, providers, total, .. } = self;
-        keys.retain(|_, kept| {
-            kept.retain(|one| {
+        keys.retain(|_, records| {
+            records.retain(|one| {
                 let stays = one.expires.is_none_or(|expires| expires > now);
                 if !stays {
                     forget(providers, own, total, &one.provider);
                 }
                 stays
             });
-            !kept.is_empty()
+            !records.is_empty()
         });
     }
 
-    /// Records of others.
+    /// Number of records of other nodes.
     pub(crate) const fn len(&self) -> usize {
         self.total
     }
@@ -130,7 +127,7 @@ impl Store {
     }
 }
 
-/// One record of a provider is gone.
+/// Updates the counts after one of a provider's records was removed.
 fn forget(providers: &mut HashMap<PeerId, Provider>, own: &PeerId, total: &mut usize, peer: &PeerId) {
     if peer != own {
         *total = total.saturating_sub(1);
@@ -166,30 +163,30 @@ impl RecordStore for Store {
     }
 
     fn providers(&self, key: &RecordKey) -> Vec<ProviderRecord> {
-        let kept = Key::try_from(key.as_ref()).ok().and_then(|key| self.keys.get(&key));
-        let record = |one: &Kept| ProviderRecord {
+        let records = Key::try_from(key.as_ref()).ok().and_then(|key| self.keys.get(&key));
+        let record = |one: &StoredRecord| ProviderRecord {
             key: key.clone(),
             provider: one.provider,
             expires: one.expires,
             addresses: self.providers.get(&one.provider).map_or_else(Vec::new, |provider| provider.addresses.clone()),
         };
-        kept.into_iter().flatten().map(record).collect()
+        records.into_iter().flatten().map(record).collect()
     }
 
-    /// Nothing: we publish our own records again ourselves.
+    /// Empty, because the task republishes our records itself.
     fn provided(&self) -> Self::ProvidedIter<'_> {
         empty()
     }
 
     fn remove_provider(&mut self, key: &RecordKey, provider: &PeerId) {
         let Ok(key) = Key::try_from(key.as_ref()) else { return };
-        let Some(kept) = self.keys.get_mut(&key) else { return };
-        let before = kept.len();
-        kept.retain(|one| one.provider != *provider);
-        if kept.len() < before {
+        let Some(records) = self.keys.get_mut(&key) else { return };
+        let before = records.len();
+        records.retain(|one| one.provider != *provider);
+        if records.len() < before {
             forget(&mut self.providers, &self.own, &mut self.total, provider);
         }
-        if kept.is_empty() {
+        if records.is_empty() {
             self.keys.remove(&key);
         }
     }
@@ -207,7 +204,7 @@ mod tests {
     const QUOTAS: Quotas = Quotas { per_key: 3, per_peer: 5, total: 12, own: 4 };
 
     fn key(number: u8) -> RecordKey {
-        RecordKey::new(&[number; KEY_LEN])
+        RecordKey::new(&[number; crate::KEY_LEN])
     }
 
     fn record(number: u8, provider: PeerId, expires: Instant) -> ProviderRecord {
@@ -231,7 +228,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a flat table: what is kept, that quotas hold, and that nothing is left behind.
+        /// Compares the store with a simple model, and checks that expiry leaves nothing behind.
         #[test]
         fn like_a_flat_table(steps in steps()) {
             let peers: Vec<PeerId> = (0..6).map(|_| PeerId::random()).collect();
@@ -266,10 +263,10 @@ mod tests {
                     }
                 }
                 for number in 0..8 {
-                    let kept: BTreeSet<PeerId> = store.providers(&key(number)).into_iter().map(|one| one.provider).collect();
+                    let records: BTreeSet<PeerId> = store.providers(&key(number)).into_iter().map(|one| one.provider).collect();
                     let expected: BTreeSet<PeerId> =
                         model.keys().filter(|(other, _)| *other == number).map(|(_, peer)| peers[*peer]).collect();
-                    prop_assert_eq!(kept, expected);
+                    prop_assert_eq!(records, expected);
                 }
                 prop_assert_eq!(store.len(), model.keys().filter(|(_, peer)| *peer != 0).count());
                 prop_assert_eq!(store.providers.values().map(|one| one.keys).sum::<usize>(), model.len());

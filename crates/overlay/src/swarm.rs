@@ -1,4 +1,4 @@
-//! The swarm: its transports, and its protocols on them.
+//! Builds the swarm and its transports.
 
 use std::future::ready;
 use std::io;
@@ -14,29 +14,28 @@ use libp2p::identity::Keypair;
 use libp2p::{PeerId, Swarm, noise, quic, relay, swarm, tcp, yamux};
 use parking_lot::Mutex;
 
-use crate::behaviour::{Behaviour, Names, io_error};
-use crate::book::Book;
-use crate::names::Named;
+use crate::behaviour::{Behaviour, ProtocolNames};
+use crate::book::AddressBook;
+use crate::names::DnsTransport;
 use crate::quic_first::QuicFirst;
-use crate::status::Meters;
+use crate::status::AtomicCounters;
 use crate::{OverlayConfig, OverlayError, address};
 
-/// Time for a connection, its handshake included. Dials that fail are made again, so it need not suit the slowest.
+/// Timeout of a direct connection, including its handshake. It can be short, because failed dials are retried.
 const HANDSHAKE: Duration = Duration::from_secs(4);
 
-/// Time for a connection through a relay: two handshakes, one of them end to end.
+/// Timeout of a relayed connection, which needs two handshakes.
 const CONNECT: Duration = Duration::from_secs(10);
 
-/// A QUIC connection without a packet for so long is lost. Of a peer that was killed the membership knows sooner.
+/// QUIC's idle timeout. The membership detects a killed peer sooner.
 const QUIC_IDLE: Duration = Duration::from_secs(30);
 
-/// Packets to keep it alive.
 const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// Bytes a peer may send on one stream that are not read yet.
+/// Receive window of a stream, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-/// Bytes a peer may send on one connection that are not read yet.
+/// Receive window of a connection, in bytes.
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
 /// Streams a peer may have open on one connection.
@@ -44,15 +43,15 @@ const STREAMS: u32 = 256;
 
 pub(crate) fn build(
     keypair: &Keypair,
-    names: &Names,
+    names: &ProtocolNames,
     config: &OverlayConfig,
-    book: Arc<Mutex<Book>>,
-    meters: &Arc<Meters>,
+    book: Arc<Mutex<AddressBook>>,
+    counters: &Arc<AtomicCounters>,
 ) -> Result<Swarm<Behaviour>, OverlayError> {
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
     let transport = transport(keypair, relay_transport)?;
-    let behaviour = Behaviour::new(keypair, names, config, relay_client, book, meters)?;
+    let behaviour = Behaviour::new(keypair, names, config, relay_client, book, counters)?;
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
         .with_max_negotiating_inbound_streams(64)
@@ -64,8 +63,8 @@ fn transport(
     keypair: &Keypair,
     relay: relay::client::Transport,
 ) -> Result<Boxed<(PeerId, StreamMuxerBox)>, OverlayError> {
-    let noise =
-        noise::Config::new(keypair).map_err(|error| OverlayError::Setup { what: "noise", source: io_error(error) })?;
+    let noise = noise::Config::new(keypair)
+        .map_err(|error| OverlayError::Setup { what: "noise", source: io::Error::other(error) })?;
     let mut muxer = yamux::Config::default();
     muxer.set_max_num_streams(STREAMS as usize);
 
@@ -87,7 +86,7 @@ fn transport(
 
     let direct = quic.or_transport(tcp).map(|either, _| either.into_inner());
     let direct = direct.and_then(|(peer, muxer), point| ready(check_peer(peer, point).map(|()| (peer, muxer)))).boxed();
-    let direct = Named::new(QuicFirst::new(direct));
+    let direct = DnsTransport::new(QuicFirst::new(direct));
     let relayed = relay
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
@@ -97,8 +96,8 @@ fn transport(
     Ok(TransportTimeout::new(all, CONNECT).boxed())
 }
 
-/// Fails one address of a dial when another node answers there. The swarm checks only the address that answers first, and then
-/// gives up the others; and the first is this very node where a peer also listens on loopback, or on a bridge that every host has.
+/// Fails a single address of a dial if the wrong node answers there. The swarm would instead fail the whole dial on the
+/// first answer. That answer often comes from this node itself, when the peer also lists a loopback or bridge address.
 fn check_peer(found: PeerId, point: ConnectedPoint) -> io::Result<()> {
     let ConnectedPoint::Dialer { address, .. } = point else { return Ok(()) };
     match address::split_peer(address).1 {

@@ -5,11 +5,11 @@ mod common;
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
-use common::{Node, PATIENCE, config, node, pair, start, until};
+use common::{Node, TIMEOUT, config, node, pair, start, until};
 use sinew_link::Identity;
 use sinew_overlay::{OverlayConfig, OverlayError};
 
-/// One that is free, and stays so with some luck.
+/// A port that is free now.
 fn free_port() -> u16 {
     UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
@@ -88,13 +88,13 @@ async fn another_realm_is_refused() {
     let bootstrap = first.addresses();
     let foreign = OverlayConfig { realm: "other".into(), bootstrap, ..config() };
     let second = start(&Identity::generate(), foreign).await;
-    // The one that is faster hangs up, and turns the other one away from then on.
+    // The faster node disconnects, and then denies the other one.
     let counters = |node: &Node| node.overlay.status().counters;
     until("one refuses", || counters(&first).refused_realm + counters(&second).refused_realm > 0).await;
     until("and remembers", || counters(&first).refused_remembered + counters(&second).refused_remembered > 0).await;
     until("they part", || first.overlay.status().connections == 0 && second.overlay.status().connections == 0).await;
     assert!(first.overlay.peers().is_empty() && second.overlay.peers().is_empty());
-    // Whoever asks why a node is alone reads it there.
+    // The status explains why the node is alone.
     let reason = || second.overlay.status().alone().unwrap_or_default();
     until("the reason is shown", || reason().ends_with("that node serves another realm: \"test\"")).await;
     let stays = Instant::now() + Duration::from_secs(3);
@@ -160,7 +160,7 @@ async fn shutdown_leaves_nothing_behind() {
     let (id, addresses) = (first.id(), first.bare("/"));
     first.overlay.send(second.id(), "last words".into()).unwrap();
     let kept = first.overlay.clone();
-    tokio::time::timeout(PATIENCE, first.overlay.shutdown()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, first.overlay.shutdown()).await.unwrap();
     assert_eq!(second.message().await, (id, "last words".into()));
     second.disconnected(id).await;
     assert!(kept.send(second.id(), "more".into()).is_err());

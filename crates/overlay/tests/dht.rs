@@ -1,10 +1,10 @@
-//! Who provides what.
+//! Provider records in the DHT.
 
 mod common;
 
 use std::time::Duration;
 
-use common::{Node, PATIENCE, config, node, pair, start, until};
+use common::{Node, TIMEOUT, config, node, pair, start, until};
 use futures::StreamExt;
 use libp2p::kad::store::MemoryStore;
 use libp2p::kad::{self, Quorum, Record, RecordKey};
@@ -17,11 +17,11 @@ use tokio::runtime::Builder;
 
 const KEY: [u8; 32] = [7; 32];
 
-/// Asks until the answer has so many.
+/// Repeats the lookup until it finds the expected number of providers.
 async fn found(node: &Node, key: &[u8], many: usize) -> Vec<PeerId> {
     let search = async {
         loop {
-            match node.overlay.providers(key, PATIENCE).await {
+            match node.overlay.providers(key, TIMEOUT).await {
                 Ok(mut found) if found.len() == many => {
                     found.sort_unstable();
                     return found;
@@ -33,7 +33,7 @@ async fn found(node: &Node, key: &[u8], many: usize) -> Vec<PeerId> {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, search).await.expect("providers are found")
+    tokio::time::timeout(TIMEOUT, search).await.expect("providers are found")
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn over_five_nodes() {
     for node in &nodes {
         assert_eq!(found(node, &KEY, 2).await, expected);
     }
-    assert_eq!(nodes[2].overlay.providers(&[8; 32], PATIENCE).await, Ok(Vec::new()), "asked, and there is none");
+    assert_eq!(nodes[2].overlay.providers(&[8; 32], TIMEOUT).await, Ok(Vec::new()), "asked, and there is none");
     let status = nodes[1].overlay.status();
     assert_eq!(status.provided, 1);
     assert!(status.table >= 1 && status.counters.queries > 0, "{status:?}");
@@ -66,12 +66,12 @@ async fn over_five_nodes() {
 #[tokio::test]
 async fn a_lonely_node() {
     let lonely = node(&[]).await;
-    assert_eq!(lonely.overlay.providers(&KEY, PATIENCE).await, Err(DhtError::NoPeers));
+    assert_eq!(lonely.overlay.providers(&KEY, TIMEOUT).await, Err(DhtError::NoPeers));
     assert_eq!(lonely.overlay.provide(&KEY[..31]).await, Err(DhtError::Key(31)));
-    assert_eq!(lonely.overlay.providers(b"", PATIENCE).await, Err(DhtError::Key(0)));
+    assert_eq!(lonely.overlay.providers(b"", TIMEOUT).await, Err(DhtError::Key(0)));
     lonely.overlay.provide(&KEY).await.unwrap();
-    assert_eq!(lonely.overlay.providers(&KEY, PATIENCE).await, Ok(vec![lonely.id()]));
-    // Who joins later finds it too.
+    assert_eq!(lonely.overlay.providers(&KEY, TIMEOUT).await, Ok(vec![lonely.id()]));
+    // A node that joins later finds it too.
     let joined = node(&lonely.addresses()).await;
     let third = node(&joined.addresses()).await;
     assert_eq!(found(&third, &KEY, 1).await, [lonely.id()]);
@@ -186,5 +186,5 @@ async fn a_flood_of_records_is_bounded() {
     assert_eq!(victim.overlay.status().records, 100, "one for each key that is one");
     // The victim goes on, and does not hand out what it refused.
     victim.overlay.provide(&KEY).await.unwrap();
-    assert!(victim.overlay.providers(&KEY, PATIENCE).await.unwrap().contains(&victim.id()));
+    assert!(victim.overlay.providers(&KEY, TIMEOUT).await.unwrap().contains(&victim.id()));
 }

@@ -4,7 +4,7 @@ mod common;
 
 use std::time::Duration;
 
-use common::{Node, PATIENCE, node, until};
+use common::{Node, TIMEOUT, node, until};
 use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, SwarmBuilder, identify, noise, swarm, tcp, yamux};
@@ -17,7 +17,7 @@ struct Hostile {
     stream: libp2p_stream::Behaviour,
 }
 
-/// A peer that says the right realm, or nothing, and then whatever it likes.
+/// A peer that reports the right realm or none, and then sends arbitrary data.
 async fn hostile(victim: &Node, says_who: bool) -> (PeerId, Control) {
     let address: Multiaddr = victim.addresses().iter().find(|one| one.contains("/tcp/")).unwrap().parse().unwrap();
     let mut swarm = SwarmBuilder::with_new_identity()
@@ -54,7 +54,7 @@ async fn open(control: &mut Control, victim: PeerId, protocol: &'static str) -> 
 /// The victim hangs up without an answer.
 async fn is_ended(mut stream: Stream) {
     let mut rest = Vec::new();
-    let ended = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await.expect("the stream ends");
+    let ended = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.expect("the stream ends");
     assert!(ended.is_err() || rest.is_empty());
 }
 
@@ -81,7 +81,7 @@ async fn announced_lengths_are_checked() {
         assert_eq!(counters(&victim).refused_request_size, refused);
     }
 
-    // Less than it said.
+    // A body shorter than announced.
     let mut stream = open(&mut control, id, "/sinew/test/membership/1").await;
     stream.write_all(&[0, 0, 0, 200, 1, 2, 3]).await.unwrap();
     stream.close().await.unwrap();

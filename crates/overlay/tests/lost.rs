@@ -27,7 +27,7 @@ async fn the_connections_of_a_peer_that_is_taken_for_gone_close() {
         first.connected(id).await;
         doomed.shutdown_background();
         let overlay = first.overlay.clone();
-        // Not as long as it may only be busy.
+        // It stays connected while it may just be busy.
         let insisting = async {
             loop {
                 overlay.disconnect(id);
@@ -61,8 +61,7 @@ async fn idle_connections_close() {
     assert_eq!(second.message().await.1.as_ref(), b"again");
 }
 
-/// A peer that was killed and is back at once has connections that nobody told to be dead. What goes to it goes to its new
-/// process, not there.
+/// A quickly restarted peer leaves stale connections behind. Messages must use the connection to its new process.
 #[tokio::test]
 async fn a_peer_that_is_killed_and_back_is_spoken_to_at_once() {
     let mut first = node(&[]).await;

@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{Node, PATIENCE, carries, config, start, until};
+use common::{Node, TIMEOUT, carries, config, start, until};
 use sinew_link::Identity;
 use sinew_overlay::{Event, Nat, OverlayConfig, Reserve};
 
@@ -27,7 +27,7 @@ async fn a_node_that_listens_at_a_relay_only() {
 
         let mut dialler = start(&Identity::generate(), OverlayConfig { listen: Vec::new(), ..config() }).await;
         dialler.overlay.add_addresses(hidden.id(), &circuits(&hidden));
-        let ours = dialler.overlay.open_link(hidden.id(), PATIENCE).await.unwrap();
+        let ours = dialler.overlay.open_link(hidden.id(), TIMEOUT).await.unwrap();
         assert!(ours.remote().contains("/p2p-circuit"), "{}", ours.remote());
         assert!(!dialler.connected(hidden.id()).await, "not directly");
         assert!(!hidden.connected(dialler.id()).await, "not directly");
@@ -70,7 +70,7 @@ async fn the_path_becomes_direct_where_it_can() {
     })
     .await;
     // Links run over the direct one from now on.
-    let link = dialler.overlay.open_link(hidden.id(), PATIENCE).await.unwrap();
+    let link = dialler.overlay.open_link(hidden.id(), TIMEOUT).await.unwrap();
     assert!(!link.remote().contains("/p2p-circuit"), "{}", link.remote());
     assert_eq!(hidden.link().await.peer(), dialler.id());
 }

@@ -5,7 +5,7 @@ mod common;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::{PATIENCE, carries, node, pair, until};
+use common::{TIMEOUT, carries, node, pair, until};
 use sinew_link::{Identity, Transport};
 use sinew_overlay::{MAX_MESSAGE, MAX_REQUEST, OverlayError, Purpose, RequestError, SendError};
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ async fn messages_arrive_in_order() {
     for size in sizes {
         assert_eq!(second.message().await, (first.id(), vec![7; size].into()));
     }
-    // The way back is its own.
+    // The reverse direction uses its own stream.
     second.overlay.send(first.id(), "back".into()).unwrap();
     assert_eq!(first.message().await, (second.id(), "back".into()));
     for number in 0..200_u32 {
@@ -40,7 +40,7 @@ async fn what_is_too_large_is_refused() {
     let error = first.overlay.send(second.id(), vec![0; MAX_MESSAGE + 1].into()).unwrap_err();
     assert_eq!(error, SendError::TooLarge { size: MAX_MESSAGE + 1, limit: MAX_MESSAGE });
     let body = Bytes::from(vec![0; MAX_REQUEST + 1]);
-    let error = first.overlay.request(second.id(), Purpose::Membership, body, PATIENCE).await.unwrap_err();
+    let error = first.overlay.request(second.id(), Purpose::Membership, body, TIMEOUT).await.unwrap_err();
     assert_eq!(error, RequestError::TooLarge { size: MAX_REQUEST + 1, limit: MAX_REQUEST });
     assert_eq!(first.overlay.send(first.id(), Bytes::new()), Err(SendError::Ourselves));
 }
@@ -59,7 +59,7 @@ async fn a_peer_is_dialled_when_something_is_to_be_sent() {
 async fn requests_are_answered() {
     let (mut first, mut second) = pair().await;
     let large = Bytes::from(vec![9; MAX_REQUEST]);
-    let asking = first.overlay.request(second.id(), Purpose::Membership, large.clone(), PATIENCE);
+    let asking = first.overlay.request(second.id(), Purpose::Membership, large.clone(), TIMEOUT);
     let asking = tokio::spawn(asking);
     let ask = second.ask().await;
     assert_eq!((ask.from, ask.body.len()), (first.id(), MAX_REQUEST));
@@ -67,19 +67,19 @@ async fn requests_are_answered() {
     assert_eq!(asking.await.unwrap(), Ok(large));
 
     // The two purposes have queues of their own.
-    let asking = tokio::spawn(second.overlay.request(first.id(), Purpose::Discovery, "who".into(), PATIENCE));
-    let ask = timeout(PATIENCE, first.asks.recv()).await.unwrap().unwrap();
+    let asking = tokio::spawn(second.overlay.request(first.id(), Purpose::Discovery, "who".into(), TIMEOUT));
+    let ask = timeout(TIMEOUT, first.asks.recv()).await.unwrap().unwrap();
     assert_eq!((ask.from, ask.body.as_ref()), (second.id(), &b"who"[..]));
     ask.reply("me".into());
     assert_eq!(asking.await.unwrap(), Ok("me".into()));
 }
 
-/// More than a peer is asked at a time: the others wait their turn, as many as there may be.
+/// Exceed the in-flight limit: the rest are queued, up to the queue's limit.
 #[tokio::test]
 async fn many_requests_at_once() {
     let (first, mut second) = pair().await;
     let to = second.id();
-    let ask = |n: u32| first.overlay.request(to, Purpose::Membership, n.to_be_bytes().to_vec().into(), PATIENCE);
+    let ask = |n: u32| first.overlay.request(to, Purpose::Membership, n.to_be_bytes().to_vec().into(), TIMEOUT);
     let asking: Vec<_> = (0..1_000_u32).map(|n| tokio::spawn(ask(n))).collect();
     for _ in 0..1_000 {
         let ask = second.ask().await;
@@ -104,15 +104,15 @@ async fn many_requests_at_once() {
 async fn a_request_that_nobody_answers() {
     let (first, mut second) = pair().await;
     // Dropped.
-    let asking = tokio::spawn(first.overlay.request(second.id(), Purpose::Membership, "a".into(), PATIENCE));
+    let asking = tokio::spawn(first.overlay.request(second.id(), Purpose::Membership, "a".into(), TIMEOUT));
     drop(second.ask().await);
     assert_eq!(asking.await.unwrap(), Err(RequestError::Refused));
     // Too large.
-    let asking = tokio::spawn(first.overlay.request(second.id(), Purpose::Membership, "b".into(), PATIENCE));
+    let asking = tokio::spawn(first.overlay.request(second.id(), Purpose::Membership, "b".into(), TIMEOUT));
     second.ask().await.reply(vec![0; MAX_REQUEST + 1].into());
     assert_eq!(asking.await.unwrap(), Err(RequestError::Refused));
     // Kept.
-    // Long enough to go out: what nobody waits for any more does not.
+    // The timeout must let the request go out, because cancelled ones are not sent.
     let short = Duration::from_millis(500);
     let asking = tokio::spawn(first.overlay.request(second.id(), Purpose::Membership, "c".into(), short));
     let kept = second.ask().await;
@@ -120,11 +120,11 @@ async fn a_request_that_nobody_answers() {
     kept.reply("too late".into());
     // Nobody takes requests at all.
     drop(second.asks);
-    let asking = first.overlay.request(second.overlay.peer_id(), Purpose::Discovery, "d".into(), PATIENCE);
+    let asking = first.overlay.request(second.overlay.peer_id(), Purpose::Discovery, "d".into(), TIMEOUT);
     assert_eq!(asking.await, Err(RequestError::Refused));
-    // The asked one goes away.
+    // The peer shuts down.
     let asking =
-        tokio::spawn(first.overlay.request(second.overlay.peer_id(), Purpose::Membership, "e".into(), PATIENCE));
+        tokio::spawn(first.overlay.request(second.overlay.peer_id(), Purpose::Membership, "e".into(), TIMEOUT));
     let _held = loop {
         if let sinew_overlay::Event::Request(ask) = second.events.recv().await.unwrap() {
             break ask;
@@ -139,19 +139,19 @@ async fn unknown_and_dead_peers_fail_fast() {
     let first = node(&[]).await;
     let unknown = Identity::generate().peer_id();
     let start = Instant::now();
-    let asked = first.overlay.request(unknown, Purpose::Membership, "a".into(), PATIENCE).await;
+    let asked = first.overlay.request(unknown, Purpose::Membership, "a".into(), TIMEOUT).await;
     assert_eq!(asked, Err(RequestError::Unreachable));
     assert!(
-        matches!(first.overlay.open_link(unknown, PATIENCE).await, Err(OverlayError::Unreachable(peer)) if peer == unknown)
+        matches!(first.overlay.open_link(unknown, TIMEOUT).await, Err(OverlayError::Unreachable(peer)) if peer == unknown)
     );
     assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
     first.overlay.send(unknown, "lost".into()).unwrap();
     until("it is counted", || first.overlay.status().counters.dropped_unreachable == 1).await;
 
-    // One that is known and does not answer costs few dials, however much is wanted of it.
+    // An unreachable peer causes few dials, however many messages it is sent.
     first.overlay.add_addresses(unknown, &["/ip4/127.0.0.1/tcp/9".into()]);
     for _ in 0..50 {
-        let asked = first.overlay.request(unknown, Purpose::Membership, "a".into(), PATIENCE).await;
+        let asked = first.overlay.request(unknown, Purpose::Membership, "a".into(), TIMEOUT).await;
         assert_eq!(asked, Err(RequestError::Unreachable));
     }
     let counters = first.overlay.status().counters;
@@ -192,7 +192,7 @@ async fn a_receiver_that_does_not_read_costs_the_oldest() {
 #[tokio::test]
 async fn links_carry_frames() {
     let (first, mut second) = pair().await;
-    let ours = first.overlay.open_link(second.id(), PATIENCE).await.unwrap();
+    let ours = first.overlay.open_link(second.id(), TIMEOUT).await.unwrap();
     assert_eq!((ours.peer(), ours.transport()), (second.id(), Transport::Overlay));
     assert!(ours.remote().contains("127.0.0.1"), "{}", ours.remote());
     let theirs = second.link().await;

@@ -6,34 +6,22 @@ use hashbrown::HashMap;
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::{
-    ConnectionClosed, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, Stream,
-    StreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+    ConnectionClosed, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, StreamProtocol,
+    THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
 };
 use libp2p::{Multiaddr, PeerId};
 
-use super::handler::{Handler, In, Out};
-use super::{Kind, Problem};
+use super::handler::{Handler, OpenStream};
+use super::{Event, Kind, Problem};
 
-/// Streams being opened on one connection, at most.
+/// Maximum number of streams being opened per connection.
 const OPENING: usize = 32;
 
-/// What happened to a stream.
-#[derive(Debug)]
-pub(crate) enum Event {
-    /// The peer opened one.
-    Inbound { peer: PeerId, connection: ConnectionId, kind: Kind, stream: Stream },
-    /// One of ours is open.
-    Opened { token: u64, connection: ConnectionId, stream: Stream },
-    /// One of ours will not be.
-    Failed { token: u64, problem: Problem },
-}
-
-/// See the module.
 pub(crate) struct Behaviour {
     message: StreamProtocol,
     link: StreamProtocol,
-    events: VecDeque<ToSwarm<Event, In>>,
-    /// Streams that are being opened.
+    events: VecDeque<ToSwarm<Event, OpenStream>>,
+    /// Tokens of the streams being opened.
     opening: HashMap<ConnectionId, Vec<u64>>,
 }
 
@@ -42,7 +30,7 @@ impl Behaviour {
         Self { message, link, events: VecDeque::new(), opening: HashMap::new() }
     }
 
-    /// Opens a stream on a connection that is open. Answered by an event with this token, in every case.
+    /// Opens a stream on an established connection. An event with this token always follows.
     pub(crate) fn open(&mut self, peer: PeerId, connection: ConnectionId, kind: Kind, token: u64) {
         let opening = self.opening.entry(connection).or_default();
         if opening.len() >= OPENING {
@@ -51,7 +39,7 @@ impl Behaviour {
         }
         opening.push(token);
         let handler = NotifyHandler::One(connection);
-        self.events.push_back(ToSwarm::NotifyHandler { peer_id: peer, handler, event: In { kind, token } });
+        self.events.push_back(ToSwarm::NotifyHandler { peer_id: peer, handler, event: OpenStream { kind, token } });
     }
 
     fn opened(&mut self, connection: ConnectionId, token: u64) {
@@ -63,8 +51,8 @@ impl Behaviour {
         }
     }
 
-    fn handler(&self) -> Handler {
-        Handler::new(self.message.clone(), self.link.clone())
+    fn handler(&self, peer: PeerId, connection: ConnectionId) -> Handler {
+        Handler::new(peer, connection, [self.message.clone(), self.link.clone()])
     }
 }
 
@@ -74,23 +62,23 @@ impl NetworkBehaviour for Behaviour {
 
     fn handle_established_inbound_connection(
         &mut self,
-        _: ConnectionId,
-        _: PeerId,
+        connection: ConnectionId,
+        peer: PeerId,
         _: &Multiaddr,
         _: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        Ok(self.handler())
+        Ok(self.handler(peer, connection))
     }
 
     fn handle_established_outbound_connection(
         &mut self,
-        _: ConnectionId,
-        _: PeerId,
+        connection: ConnectionId,
+        peer: PeerId,
         _: &Multiaddr,
         _: Endpoint,
         _: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        Ok(self.handler())
+        Ok(self.handler(peer, connection))
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
@@ -102,18 +90,10 @@ impl NetworkBehaviour for Behaviour {
         }
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, connection: ConnectionId, event: THandlerOutEvent<Self>) {
-        let event = match event {
-            Out::Inbound { kind, stream } => Event::Inbound { peer, connection, kind, stream },
-            Out::Opened { token, stream } => {
-                self.opened(connection, token);
-                Event::Opened { token, connection, stream }
-            }
-            Out::Failed { token, problem } => {
-                self.opened(connection, token);
-                Event::Failed { token, problem }
-            }
-        };
+    fn on_connection_handler_event(&mut self, _: PeerId, connection: ConnectionId, event: THandlerOutEvent<Self>) {
+        if let Event::Opened { token, .. } | Event::Failed { token, .. } = event {
+            self.opened(connection, token);
+        }
         self.events.push_back(ToSwarm::GenerateEvent(event));
     }
 

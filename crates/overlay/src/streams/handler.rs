@@ -5,102 +5,87 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use libp2p::core::upgrade::{InboundUpgrade, OutboundUpgrade, UpgradeInfo};
+use libp2p::PeerId;
+use libp2p::core::upgrade::{InboundUpgrade, ReadyUpgrade, UpgradeInfo};
 use libp2p::swarm::handler::{ConnectionEvent, DialUpgradeError, FullyNegotiatedInbound, FullyNegotiatedOutbound};
 use libp2p::swarm::{
-    ConnectionHandler, ConnectionHandlerEvent, Stream, StreamProtocol, StreamUpgradeError, SubstreamProtocol,
+    ConnectionHandler, ConnectionHandlerEvent, ConnectionId, Stream, StreamProtocol, StreamUpgradeError,
+    SubstreamProtocol,
 };
 
-use super::{Kind, Problem};
+use super::{Event, Kind, Problem};
 
-/// Time to agree on the protocol of a stream.
+/// Timeout for negotiating a stream's protocol.
 const NEGOTIATION: Duration = Duration::from_secs(5);
 
-/// Inbound streams that wait for the behaviour, at most. It takes them with the next poll.
+/// Maximum inbound streams queued between two polls.
 const WAITING: usize = 64;
 
 /// A stream to open.
 #[derive(Debug)]
-pub(crate) struct In {
+pub(crate) struct OpenStream {
     pub(super) kind: Kind,
     pub(super) token: u64,
 }
 
-/// What became of one.
-#[derive(Debug)]
-pub(crate) enum Out {
-    Inbound { kind: Kind, stream: Stream },
-    Opened { token: u64, stream: Stream },
-    Failed { token: u64, problem: Problem },
-}
-
-/// One per connection.
+/// Opens and accepts the streams of one connection.
 pub(crate) struct Handler {
-    message: StreamProtocol,
-    link: StreamProtocol,
-    wanted: VecDeque<In>,
-    out: VecDeque<Out>,
+    peer: PeerId,
+    connection: ConnectionId,
+    protocols: Protocols,
+    wanted: VecDeque<OpenStream>,
+    events: VecDeque<Event>,
 }
 
 impl Handler {
-    pub(super) fn new(message: StreamProtocol, link: StreamProtocol) -> Self {
-        Self { message, link, wanted: VecDeque::new(), out: VecDeque::new() }
-    }
-
-    fn protocol(&self, kind: Kind) -> Protocols {
-        Protocols(vec![match kind {
-            Kind::Message => (self.message.clone(), kind),
-            Kind::Link => (self.link.clone(), kind),
-        }])
+    pub(super) fn new(peer: PeerId, connection: ConnectionId, protocols: [StreamProtocol; 2]) -> Self {
+        Self { peer, connection, protocols: Protocols(protocols), wanted: VecDeque::new(), events: VecDeque::new() }
     }
 }
 
 impl ConnectionHandler for Handler {
-    type FromBehaviour = In;
-    type ToBehaviour = Out;
+    type FromBehaviour = OpenStream;
+    type ToBehaviour = Event;
     type InboundProtocol = Protocols;
-    type OutboundProtocol = Protocols;
+    type OutboundProtocol = ReadyUpgrade<StreamProtocol>;
     type InboundOpenInfo = ();
     type OutboundOpenInfo = u64;
 
     fn listen_protocol(&self) -> SubstreamProtocol<Protocols> {
-        let both = vec![(self.message.clone(), Kind::Message), (self.link.clone(), Kind::Link)];
-        SubstreamProtocol::new(Protocols(both), ()).with_timeout(NEGOTIATION)
+        SubstreamProtocol::new(self.protocols.clone(), ()).with_timeout(NEGOTIATION)
     }
 
-    /// The task that owns the swarm closes what is idle: it alone knows which connections matter.
+    /// The overlay task closes idle connections, because only it knows which ones are needed.
     fn connection_keep_alive(&self) -> bool {
         true
     }
 
-    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Protocols, u64, Out>> {
-        if let Some(out) = self.out.pop_front() {
-            return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(out));
+    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Self::OutboundProtocol, u64, Event>> {
+        if let Some(event) = self.events.pop_front() {
+            return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(event));
         }
-        if let Some(In { kind, token }) = self.wanted.pop_front() {
-            let protocol = SubstreamProtocol::new(self.protocol(kind), token).with_timeout(NEGOTIATION);
+        if let Some(OpenStream { kind, token }) = self.wanted.pop_front() {
+            let upgrade = ReadyUpgrade::new(self.protocols.0[kind as usize].clone());
+            let protocol = SubstreamProtocol::new(upgrade, token).with_timeout(NEGOTIATION);
             return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
         }
         Poll::Pending
     }
 
-    fn on_behaviour_event(&mut self, event: In) {
+    fn on_behaviour_event(&mut self, event: OpenStream) {
         self.wanted.push_back(event);
     }
 
-    fn on_connection_event(&mut self, event: ConnectionEvent<'_, Protocols, Protocols, (), u64>) {
+    fn on_connection_event(&mut self, event: ConnectionEvent<'_, Protocols, Self::OutboundProtocol, (), u64>) {
         match event {
-            // More than that between two polls is no honest peer; the streams are reset.
+            // Only a misbehaving peer exceeds the limit. Its extra streams are reset.
             ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound { protocol: (stream, kind), .. })
-                if self.out.len() < WAITING =>
+                if self.events.len() < WAITING =>
             {
-                self.out.push_back(Out::Inbound { kind, stream });
+                self.events.push_back(Event::Inbound { peer: self.peer, connection: self.connection, kind, stream });
             }
-            ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound {
-                protocol: (stream, _),
-                info: token,
-            }) => {
-                self.out.push_back(Out::Opened { token, stream });
+            ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound { protocol: stream, info: token }) => {
+                self.events.push_back(Event::Opened { token, connection: self.connection, stream });
             }
             ConnectionEvent::DialUpgradeError(DialUpgradeError { info: token, error }) => {
                 let problem = match error {
@@ -109,28 +94,23 @@ impl ConnectionHandler for Handler {
                     StreamUpgradeError::Io(error) => Problem::Io(error),
                     StreamUpgradeError::Apply(never) => match never {},
                 };
-                self.out.push_back(Out::Failed { token, problem });
+                self.events.push_back(Event::Failed { token, problem });
             }
             _ => {}
         }
     }
 }
 
-/// An upgrade to nothing but the stream itself.
-pub(crate) struct Protocols(Vec<(StreamProtocol, Kind)>);
-
-impl Protocols {
-    fn kind(&self, protocol: &StreamProtocol) -> Kind {
-        self.0.iter().find(|(ours, _)| ours == protocol).map_or(Kind::Message, |(_, kind)| *kind)
-    }
-}
+/// The protocol names, indexed by [`Kind`]. As an upgrade, it returns the stream unchanged with its kind.
+#[derive(Clone)]
+pub(crate) struct Protocols([StreamProtocol; 2]);
 
 impl UpgradeInfo for Protocols {
     type Info = StreamProtocol;
-    type InfoIter = std::vec::IntoIter<StreamProtocol>;
+    type InfoIter = [StreamProtocol; 2];
 
     fn protocol_info(&self) -> Self::InfoIter {
-        self.0.iter().map(|(protocol, _)| protocol.clone()).collect::<Vec<_>>().into_iter()
+        self.0.clone()
     }
 }
 
@@ -140,16 +120,6 @@ impl InboundUpgrade<Stream> for Protocols {
     type Future = Ready<Result<Self::Output, Infallible>>;
 
     fn upgrade_inbound(self, stream: Stream, protocol: StreamProtocol) -> Self::Future {
-        ready(Ok((stream, self.kind(&protocol))))
-    }
-}
-
-impl OutboundUpgrade<Stream> for Protocols {
-    type Output = (Stream, Kind);
-    type Error = Infallible;
-    type Future = Ready<Result<Self::Output, Infallible>>;
-
-    fn upgrade_outbound(self, stream: Stream, protocol: StreamProtocol) -> Self::Future {
-        ready(Ok((stream, self.kind(&protocol))))
+        ready(Ok((stream, if protocol == self.0[Kind::Link as usize] { Kind::Link } else { Kind::Message })))
     }
 }

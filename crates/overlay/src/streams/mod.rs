@@ -1,13 +1,25 @@
 //! Plain streams of two protocols, messages and links, on a connection that the caller chooses.
 //!
-//! It does what `libp2p-stream` does, with three differences that matter here: the caller says which connection (a direct one
-//! where a relayed one is open too), an inbound stream is never dropped because two came at once, and nothing is kept of
-//! connections that are closed. It never dials.
+//! It differs from `libp2p-stream` in three ways. The caller picks the connection, and so can prefer a direct one.
+//! Inbound streams that arrive together are not dropped. Closed connections leave no state behind. It never dials.
 
 mod behaviour;
 mod handler;
 
-pub(crate) use behaviour::{Behaviour, Event};
+pub(crate) use behaviour::Behaviour;
+use libp2p::PeerId;
+use libp2p::swarm::{ConnectionId, Stream};
+
+/// What happened to a stream.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// The peer opened a stream.
+    Inbound { peer: PeerId, connection: ConnectionId, kind: Kind, stream: Stream },
+    /// An outgoing stream is open.
+    Opened { token: u64, connection: ConnectionId, stream: Stream },
+    /// An outgoing stream could not be opened.
+    Failed { token: u64, problem: Problem },
+}
 
 /// What a stream is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

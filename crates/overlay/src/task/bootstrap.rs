@@ -1,86 +1,105 @@
-//! The addresses to begin with: dialled until there is a connection, and again when it is lost, for ever.
+//! Dials the bootstrap addresses until they connect, and again whenever they disconnect.
 //!
-//! Says what to do, and is told what came of it; the task does it.
+//! This is a state machine without I/O: the task runs its actions and reports the results.
 
 use std::time::{Duration, Instant};
 
 use hashbrown::{HashMap, HashSet};
 use libp2p::swarm::ConnectionId;
-use libp2p::{Multiaddr, PeerId as Theirs};
+use libp2p::{Multiaddr, PeerId as Libp2pId};
 use sinew_wire::PeerId;
 
 use crate::backoff::jittered;
 use crate::names::MAX_PER_NAME;
 use crate::{BootstrapStatus, address};
 
-/// Wait after the first failure; it doubles.
+/// Delay after the first failure. It doubles with each failure.
 const FIRST: Duration = Duration::from_secs(1);
 
-/// Longest wait.
+/// Maximum delay.
 const LONGEST: Duration = Duration::from_secs(30);
 
-/// A dial that has no answer after this time is made once more beside it, while the entry is young: a node that starts a
-/// moment later than this one does not hear the first packet, and QUIC sends the next ones ever more seldom.
-const BESIDE: Duration = Duration::from_secs(1);
+/// An unanswered dial is repeated in parallel after this time. A node that starts just after this one misses the first
+/// packet, and QUIC retransmits at growing intervals.
+const PARALLEL_AFTER: Duration = Duration::from_secs(1);
 
-/// Dials of one entry at once, if its name does not lead to more.
-const AT_ONCE: usize = 3;
+/// Maximum parallel dials per entry, unless its name resolves to more addresses.
+const MAX_PARALLEL: usize = 3;
 
-/// How much later the first try over TCP is made: most nodes are reached at the same port over QUIC, and one connection is
-/// enough.
+/// Delay of the first TCP dial. Most nodes also answer over QUIC on the same port, and one connection is enough.
 const AFTER_QUIC: Duration = Duration::from_millis(300);
 
-/// Failures after which an entry is not young any more.
-const YOUNG: u32 = 5;
+/// After this many failures, an entry gets no more parallel dials.
+const PARALLEL_UNTIL_FAILURES: u32 = 5;
 
-/// Wait before an address that led to ourselves alone is looked at again, if it has a name: names change.
-const OURSELVES: Duration = Duration::from_secs(30);
+/// Delay before resolving a name again that led only to this node.
+const RECHECK_OWN_NAME: Duration = Duration::from_secs(30);
 
-/// What to do about an entry now.
+/// An action for the entry with the given index.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Resolve(usize, Multiaddr),
-    Dial(usize, Multiaddr, Option<Theirs>),
+    Dial(usize, Multiaddr, Option<Libp2pId>),
 }
 
 struct Entry {
-    /// As it was configured.
+    /// The address as configured.
     text: String,
     /// Without `/p2p/ID`.
     address: Multiaddr,
-    expected: Option<Theirs>,
-    /// When to try again, while nothing is under way and nobody is connected.
+    expected: Option<Libp2pId>,
+    /// When to retry. Set only while the entry is idle and disconnected.
     next: Option<Instant>,
     resolving: bool,
-    /// When to dial once more, though a dial is under way.
-    beside: Option<Instant>,
-    /// Dials under way.
+    /// When to start a parallel dial.
+    parallel: Option<Instant>,
+    /// Number of pending dials.
     dials: usize,
-    /// Peers it led to that are connected.
+    /// Connected peers that were reached through this entry.
     peers: HashSet<PeerId>,
-    /// Of those, one that proved to be of the realm.
+    /// One of `peers` that belongs to the realm.
     member: Option<PeerId>,
     failures: u32,
     problem: Option<String>,
-    /// Everything that the last try dialled was ourselves.
+    /// The last attempt reached only this node.
     ourselves: bool,
 }
 
-/// See the module.
+impl Entry {
+    fn set_member(&mut self, peer: PeerId) {
+        self.member = Some(peer);
+        self.failures = 0;
+        self.problem = None;
+    }
+
+    /// Schedules the next attempt, unless one is pending or a peer is connected.
+    fn schedule_retry(&mut self, now: Instant) {
+        if self.resolving || self.dials > 0 || !self.peers.is_empty() {
+            return;
+        }
+        if self.ourselves && self.problem.is_none() {
+            self.next = address::has_name(&self.address).then(|| now + RECHECK_OWN_NAME);
+            return;
+        }
+        self.failures = self.failures.saturating_add(1);
+        self.next = Some(now + jittered(FIRST, self.failures, LONGEST));
+    }
+}
+
 pub(super) struct Bootstrap {
-    own: Theirs,
+    own: Libp2pId,
     entries: Vec<Entry>,
     dials: HashMap<ConnectionId, (usize, Multiaddr)>,
-    /// Addresses that led to ourselves: not dialled again.
+    /// Addresses that led to this node. They are not dialled again.
     ours: HashSet<Multiaddr>,
 }
 
 impl Bootstrap {
-    pub(super) fn new(own: Theirs) -> Self {
+    pub(super) fn new(own: Libp2pId) -> Self {
         Self { own, entries: Vec::new(), dials: HashMap::new(), ours: HashSet::new() }
     }
 
-    /// An address that was checked.
+    /// Adds a validated address.
     pub(super) fn add(&mut self, text: &str, address: Multiaddr, now: Instant) {
         let (address, expected) = address::split_peer(address);
         let ourselves = expected == Some(self.own);
@@ -91,7 +110,7 @@ impl Bootstrap {
             expected,
             next: (!ourselves).then_some(first),
             resolving: false,
-            beside: None,
+            parallel: None,
             dials: 0,
             peers: HashSet::new(),
             member: None,
@@ -101,19 +120,19 @@ impl Bootstrap {
         });
     }
 
-    /// What is due now.
+    /// The actions that are due.
     pub(super) fn due(&mut self, now: Instant) -> Vec<Action> {
         let mut actions = Vec::new();
         for (index, entry) in self.entries.iter_mut().enumerate() {
-            let beside = entry.beside.take_if(|beside| *beside <= now).is_some()
+            let parallel = entry.parallel.take_if(|parallel| *parallel <= now).is_some()
                 && entry.peers.is_empty()
                 && !entry.resolving
-                && (1..AT_ONCE).contains(&entry.dials)
-                && entry.failures < YOUNG;
-            if entry.next.take_if(|next| *next <= now).is_none() && !beside {
+                && (1..MAX_PARALLEL).contains(&entry.dials)
+                && entry.failures < PARALLEL_UNTIL_FAILURES;
+            if entry.next.take_if(|next| *next <= now).is_none() && !parallel {
                 continue;
             }
-            entry.beside = Some(now + BESIDE);
+            entry.parallel = Some(now + PARALLEL_AFTER);
             if address::has_name(&entry.address) {
                 entry.resolving = true;
                 actions.push(Action::Resolve(index, entry.address.clone()));
@@ -126,7 +145,7 @@ impl Bootstrap {
         actions
     }
 
-    /// A name was resolved. Returns what to dial.
+    /// Records the result of a name lookup and returns the dials to start.
     pub(super) fn resolved(
         &mut self,
         index: usize,
@@ -141,19 +160,19 @@ impl Bootstrap {
                     addresses.into_iter().filter(|one| !self.ours.contains(one)).take(MAX_PER_NAME).collect();
                 entry.ourselves = others.is_empty();
                 if others.is_empty() {
-                    entry.next = Some(now + OURSELVES);
+                    entry.next = Some(now + RECHECK_OWN_NAME);
                 }
                 others.into_iter().map(|one| Action::Dial(index, one, entry.expected)).collect()
             }
             Err(problem) => {
                 entry.problem = Some(problem);
-                self.rest(index, now);
+                entry.schedule_retry(now);
                 Vec::new()
             }
         }
     }
 
-    /// A dial of [`Action::Dial`] began.
+    /// Records that a dial has started.
     pub(super) fn dialling(&mut self, index: usize, address: Multiaddr, connection: ConnectionId) {
         if let Some(entry) = self.entries.get_mut(index) {
             entry.dials += 1;
@@ -161,11 +180,11 @@ impl Bootstrap {
         }
     }
 
-    /// A dial of [`Action::Dial`] did not even begin.
+    /// Records that a dial could not be started.
     pub(super) fn not_dialled(&mut self, index: usize, problem: String, now: Instant) {
         if let Some(entry) = self.entries.get_mut(index) {
             entry.problem = Some(problem);
-            self.rest(index, now);
+            entry.schedule_retry(now);
         }
     }
 
@@ -174,9 +193,7 @@ impl Bootstrap {
         if let Some(entry) = self.entries.get_mut(index) {
             entry.peers.insert(peer);
             if is_member {
-                entry.member = Some(peer);
-                entry.failures = 0;
-                entry.problem = None;
+                entry.set_member(peer);
             }
         }
     }
@@ -190,7 +207,7 @@ impl Bootstrap {
         }
     }
 
-    /// `to_ourselves`: it led to this node.
+    /// Records a failed dial. `to_ourselves` means that it reached this node.
     pub(super) fn failed(
         &mut self,
         connection: ConnectionId,
@@ -202,7 +219,7 @@ impl Bootstrap {
         let Some(entry) = self.entries.get_mut(index) else { return };
         entry.dials = entry.dials.saturating_sub(1);
         if to_ourselves {
-            // As many as may be, and no more: the names of a large service may lead anywhere.
+            // Bounded, because a name may resolve to ever new addresses.
             if self.ours.len() < 1024 {
                 self.ours.insert(address);
             }
@@ -213,18 +230,12 @@ impl Bootstrap {
             entry.ourselves = false;
             entry.problem = Some(problem());
         }
-        self.rest(index, now);
+        entry.schedule_retry(now);
     }
 
-    /// The peer is of the realm.
+    /// Records that the peer belongs to the realm.
     pub(super) fn member(&mut self, peer: PeerId) {
-        for entry in &mut self.entries {
-            if entry.peers.contains(&peer) {
-                entry.member = Some(peer);
-                entry.failures = 0;
-                entry.problem = None;
-            }
-        }
+        self.entries.iter_mut().filter(|entry| entry.peers.contains(&peer)).for_each(|entry| entry.set_member(peer));
     }
 
     /// The last connection of the peer has ended.
@@ -235,18 +246,15 @@ impl Bootstrap {
         self.lost(peer, None, now);
     }
 
-    /// The peer is not connected any more, or could not be.
+    /// Records that the peer has disconnected or could not be dialled.
     pub(super) fn lost(&mut self, peer: PeerId, problem: Option<&str>, now: Instant) {
-        for index in 0..self.entries.len() {
-            let entry = &mut self.entries[index];
+        for entry in &mut self.entries {
             if entry.peers.remove(&peer) {
-                if entry.member == Some(peer) {
-                    entry.member = None;
-                }
+                entry.member.take_if(|member| *member == peer);
                 if let Some(problem) = problem {
                     entry.problem = Some(problem.to_owned());
                 }
-                self.rest(index, now);
+                entry.schedule_retry(now);
             }
         }
     }
@@ -265,19 +273,5 @@ impl Bootstrap {
             problem: entry.problem.clone(),
         };
         self.entries.iter().map(status).collect()
-    }
-
-    /// Plans the next try, if nothing is under way and nobody is connected.
-    fn rest(&mut self, index: usize, now: Instant) {
-        let Some(entry) = self.entries.get_mut(index) else { return };
-        if entry.resolving || entry.dials > 0 || !entry.peers.is_empty() {
-            return;
-        }
-        if entry.ourselves && entry.problem.is_none() {
-            entry.next = address::has_name(&entry.address).then(|| now + OURSELVES);
-            return;
-        }
-        entry.failures = entry.failures.saturating_add(1);
-        entry.next = Some(now + jittered(FIRST, entry.failures, LONGEST));
     }
 }

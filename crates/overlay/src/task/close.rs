@@ -1,10 +1,10 @@
-//! The end.
+//! Shutdown of the overlay task.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures::StreamExt;
-use libp2p::PeerId as Theirs;
+use libp2p::PeerId as Libp2pId;
 use tokio::time::{self, timeout};
 
 use super::Task;
@@ -18,38 +18,38 @@ const FLUSH: Duration = Duration::from_millis(500);
 const CLOSE: Duration = Duration::from_secs(1);
 
 impl Task {
-    /// Closes everything, and returns when it is gone.
+    /// Closes all connections and listeners, and waits until their ports are free.
     pub(super) async fn end(mut self) {
         self.close().await;
         let sockets: Vec<SocketAddr> = self.swarm.listeners().filter_map(address::quic_socket).collect();
         drop(self);
-        freed(&sockets).await;
+        wait_until_free(&sockets).await;
     }
 
-    /// Lets messages out that wait for connected peers, then closes everything.
+    /// Flushes the messages queued for connected peers, then closes the connections.
     async fn close(&mut self) {
         let flushed = async {
-            let mut look = time::interval(Duration::from_millis(5));
-            while self.peers.values().any(|peer| peer.is_member() && !peer.lane.is_empty()) {
+            let mut poll = time::interval(Duration::from_millis(5));
+            while self.peers.values().any(|peer| peer.is_member() && !peer.messages.is_empty()) {
                 tokio::select! {
                     event = self.swarm.select_next_some() => self.on_swarm(event),
-                    Some(Ok(note)) = self.tasks.join_next() => self.on_note(note),
-                    _ = look.tick() => {}
+                    Some(Ok(result)) = self.tasks.join_next() => self.on_task_result(result),
+                    _ = poll.tick() => {}
                 }
             }
         };
         let _in_time = timeout(FLUSH, flushed).await;
-        self.stop_lanes();
+        self.stop_writers();
         let stopped = async {
             while !self.tasks.is_empty() && self.peers.values().any(Peer::is_writing) {
                 tokio::select! {
                     event = self.swarm.select_next_some() => self.on_swarm(event),
-                    Some(Ok(note)) = self.tasks.join_next() => self.on_note(note),
+                    Some(Ok(result)) = self.tasks.join_next() => self.on_task_result(result),
                 }
             }
         };
         let _in_time = timeout(FLUSH, stopped).await;
-        let connected: Vec<Theirs> = self.swarm.connected_peers().copied().collect();
+        let connected: Vec<Libp2pId> = self.swarm.connected_peers().copied().collect();
         for peer in connected {
             let _was_connected = self.swarm.disconnect_peer_id(peer);
         }
@@ -63,13 +63,13 @@ impl Task {
     }
 }
 
-/// Waits until the sockets of QUIC are closed. Their own task does it, when the last packets are out, and cannot be asked:
-/// so it is tried whether the ports are free, for a second at most.
-async fn freed(sockets: &[SocketAddr]) {
+/// Waits up to a second for the QUIC sockets to close. quinn closes them in a task that cannot be awaited, so this
+/// polls by binding the ports.
+async fn wait_until_free(sockets: &[SocketAddr]) {
     let free = async {
-        let mut look = time::interval(Duration::from_millis(10));
+        let mut poll = time::interval(Duration::from_millis(10));
         while !sockets.iter().all(|socket| UdpSocket::bind(socket).is_ok()) {
-            look.tick().await;
+            poll.tick().await;
         }
     };
     let _in_time = timeout(CLOSE, free).await;

@@ -1,28 +1,28 @@
-//! Who is connected, how, and of which realm.
+//! Handles swarm events: connections, identification and realm checks.
 
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use libp2p::core::ConnectedPoint;
 use libp2p::swarm::{ConnectionId, ListenError, SwarmEvent};
-use libp2p::{Multiaddr, PeerId as Theirs, autonat, connection_limits, identify, kad, mdns, ping, relay};
+use libp2p::{Multiaddr, PeerId as Libp2pId, autonat, connection_limits, identify, kad, mdns, ping, relay};
 use sinew_wire::PeerId;
 
-use super::lane::State;
+use super::messages::State;
 use super::peer::{Connection, Early, Peer};
-use super::{Task, meter};
+use super::{Task, count};
 use crate::behaviour::BehaviourEvent;
 use crate::book::PER_PEER;
-use crate::gate::TurnedAway;
+use crate::gate::DenyReason;
 use crate::{Purpose, address, agent, peer_id};
 
-/// How long a peer of another realm is turned away without being asked again.
+/// How long a peer of another realm is denied before it may identify itself again.
 const FOREIGN: Duration = Duration::from_secs(5);
 
-/// The protocol of a relay, in what identify says.
+/// The protocol that a relay lists in identify.
 const HOP: &str = "/libp2p/circuit/relay/0.2.0/hop";
 
-/// Peers found by multicast DNS that are tried again.
+/// Maximum number of mDNS peers that are remembered for redialling.
 const NEARBY: usize = 256;
 
 impl Task {
@@ -43,9 +43,9 @@ impl Task {
             SwarmEvent::IncomingConnectionError { error: ListenError::Denied { cause }, .. }
                 if cause.downcast_ref::<connection_limits::Exceeded>().is_some() =>
             {
-                meter!(self, refused_connections);
+                count!(self, refused_connections);
             }
-            SwarmEvent::Dialing { .. } => meter!(self, dials),
+            SwarmEvent::Dialing { .. } => count!(self, dials),
             SwarmEvent::NewListenAddr { listener_id, address } => {
                 if self.config.relay_server
                     && self.config.external.is_empty()
@@ -67,8 +67,8 @@ impl Task {
             }
             SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
                 if self.relays.closed(listener_id, now) {
-                    meter!(self, reservations_lost);
-                    tracing::debug!(?reason, "a relay keeps no address for us any more");
+                    count!(self, reservations_lost);
+                    tracing::debug!(?reason, "lost a relay reservation");
                 } else if let Some(address) = self.listeners.remove(&listener_id) {
                     tracing::error!(address, ?reason, "no longer listening");
                 }
@@ -86,7 +86,7 @@ impl Task {
                 self.external.remove(&address::split_peer(address).0);
                 self.addresses_dirty = true;
             }
-            SwarmEvent::ListenerError { error, .. } => tracing::warn!(%error, "a listener has trouble"),
+            SwarmEvent::ListenerError { error, .. } => tracing::warn!(%error, "listener error"),
             _ => {}
         }
     }
@@ -97,9 +97,9 @@ impl Task {
                 self.on_identified(peer_id, connection_id, info, now);
             }
             BehaviourEvent::Ping(ping::Event { peer, connection, result: Ok(rtt) }) => {
-                if let Some(peer) = peer_id::ours(&peer).and_then(|id| self.peers.get_mut(&id)) {
+                if let Some(peer) = peer_id::from_libp2p(&peer).and_then(|id| self.peers.get_mut(&id)) {
                     peer.rtt = Some(rtt);
-                    peer.spoke = now;
+                    peer.last_received = now;
                     if let Some(connection) = peer.connection(connection) {
                         connection.heard = now;
                     }
@@ -110,8 +110,8 @@ impl Task {
             BehaviourEvent::Discovery(event) => self.on_requests(Purpose::Discovery, event, now),
             BehaviourEvent::Kad(event) => self.on_kad(event, now),
             BehaviourEvent::RelayClient(relay::client::Event::ReservationReqAccepted { relay_peer_id, .. }) => {
-                meter!(self, reservations_granted);
-                if let Some(relay) = peer_id::ours(&relay_peer_id) {
+                count!(self, reservations_granted);
+                if let Some(relay) = peer_id::from_libp2p(&relay_peer_id) {
                     self.relays.granted(relay);
                 }
                 self.addresses_dirty = true;
@@ -119,13 +119,13 @@ impl Task {
             }
             BehaviourEvent::RelayServer(event) => self.on_relay_server(event),
             BehaviourEvent::Dcutr(event) => match event.result {
-                Ok(_) => meter!(self, holes_punched),
+                Ok(_) => count!(self, holes_punched),
                 Err(error) => {
-                    meter!(self, holes_failed);
-                    tracing::debug!(peer = %event.remote_peer_id, %error, "no hole");
+                    count!(self, holes_failed);
+                    tracing::debug!(peer = %event.remote_peer_id, %error, "hole punching failed");
                 }
             },
-            BehaviourEvent::AutonatClient(event) => self.on_tried(&event),
+            BehaviourEvent::AutonatClient(event) => self.on_autonat(&event),
             BehaviourEvent::Mdns(mdns::Event::Discovered(found)) => {
                 for (peer, at) in found {
                     if self.nearby.len() < NEARBY || self.nearby.contains_key(&peer) {
@@ -151,10 +151,10 @@ impl Task {
         }
     }
 
-    fn on_established(&mut self, theirs: Theirs, id: ConnectionId, point: &ConnectedPoint, now: Instant) {
-        meter!(self, connections_opened);
+    fn on_established(&mut self, libp2p_id: Libp2pId, id: ConnectionId, point: &ConnectedPoint, now: Instant) {
+        count!(self, connections_opened);
         self.dirty = true;
-        let Some(peer) = peer_id::ours(&theirs) else {
+        let Some(peer) = peer_id::from_libp2p(&libp2p_id) else {
             self.swarm.close_connection(id);
             return;
         };
@@ -162,10 +162,10 @@ impl Task {
         if entry.connections.is_empty() {
             entry.since = now;
             entry.used = now;
-            entry.straighten = (0, now);
+            entry.upgrade = (0, now);
         }
         entry.dialling = false;
-        entry.spoke = now;
+        entry.last_received = now;
         let connection = Connection::new(id, point, now);
         if let Some(relay) = connection.relay {
             *self.through.entry(relay).or_default() += 1;
@@ -176,26 +176,25 @@ impl Task {
         self.bootstrap.established(id, peer);
         if self.peers.get(&peer).is_some_and(Peer::is_member) {
             self.bootstrap.member(peer);
-            self.out.state(peer);
+            self.event_queue.peer_changed(peer);
         }
     }
 
-    fn on_closed(&mut self, theirs: Theirs, id: ConnectionId, broke: bool, now: Instant) {
-        meter!(self, connections_closed);
+    fn on_closed(&mut self, libp2p_id: Libp2pId, id: ConnectionId, broke: bool, now: Instant) {
+        count!(self, connections_closed);
         self.dirty = true;
-        let Some(peer) = peer_id::ours(&theirs) else { return };
+        let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
         let Some(entry) = self.peers.get_mut(&peer) else { return };
-        if let Some(index) = entry.connections.iter().position(|connection| connection.id == id) {
-            let relay = entry.connections.remove(index).relay;
-            if let Some(relay) = relay {
-                count_down(&mut self.through, &relay);
-            }
+        if let Some(index) = entry.connections.iter().position(|connection| connection.id == id)
+            && let Some(relay) = entry.connections.remove(index).relay
+        {
+            count_down(&mut self.through, &relay);
         }
         if entry.member.is_some() {
-            self.out.state(peer);
+            self.event_queue.peer_changed(peer);
         }
         if !entry.is_direct() {
-            self.reserved.remove(&theirs);
+            self.reserved.remove(&libp2p_id);
         }
         if !entry.connections.is_empty() {
             entry.early.retain(|early| !matches!(early, Early::Stream { connection, .. } if *connection == id));
@@ -205,39 +204,39 @@ impl Task {
         entry.foreign = None;
         entry.early.clear();
         entry.rtt = None;
-        let unwanted = entry.is_unwanted();
+        let unwanted = entry.has_nothing_queued();
         self.bootstrap.hung_up(peer, now);
         if broke {
-            // It may be dead. One that went quietly, or for lack of use, stays in the table.
-            self.forget_route(&theirs);
+            // The peer may be dead. After a clean or idle close, it stays in the routing table.
+            self.forget_route(&libp2p_id);
         }
         if unwanted {
             self.peers.remove(&peer);
         } else {
-            self.reach(peer, now);
+            self.connect(peer, now);
         }
     }
 
-    pub(super) fn forget_route(&mut self, theirs: &Theirs) {
-        if self.swarm.behaviour_mut().kad.remove_peer(theirs).is_some() {
+    pub(super) fn forget_route(&mut self, libp2p_id: &Libp2pId) {
+        if self.swarm.behaviour_mut().kad.remove_peer(libp2p_id).is_some() {
             self.count_table();
         }
     }
 
-    /// A peer said who it is.
-    fn on_identified(&mut self, theirs: Theirs, connection: ConnectionId, info: identify::Info, now: Instant) {
-        let Some(peer) = peer_id::ours(&theirs) else { return };
+    /// Handles a peer's identify message.
+    fn on_identified(&mut self, libp2p_id: Libp2pId, connection: ConnectionId, info: identify::Info, now: Instant) {
+        let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
         if info.protocol_version != self.names.version {
             return self.on_foreign(peer, &info.protocol_version, now);
         }
         let number = self.number();
         let Some(entry) = self.peers.get_mut(&peer).filter(|entry| !entry.connections.is_empty()) else { return };
-        let near = entry.connections.iter().any(|connection| address::is_loopback(&connection.remote));
-        entry.listen = listen_addresses(&theirs, &info.listen_addrs, near);
+        let same_host = entry.connections.iter().any(|connection| address::is_loopback(&connection.remote));
+        entry.listen = listen_addresses(&libp2p_id, &info.listen_addrs, same_host);
         entry.relays = info.protocols.iter().any(|protocol| protocol.as_ref() == HOP);
-        let (agent, run) = agent::split(&info.agent_version);
+        let (agent, incarnation) = agent::split(&info.agent_version);
         entry.agent = agent.chars().filter(|char| !char.is_control()).take(64).collect();
-        let former = run.map(|run| entry.runs_as(connection, run)).unwrap_or_default();
+        let former = incarnation.map(|incarnation| entry.set_incarnation(connection, incarnation)).unwrap_or_default();
         let mut routes = entry.listen.clone();
         if let Some(connection) = entry.connection(connection) {
             connection.seen_at = address::ip(&info.observed_addr).filter(|_| !connection.relayed);
@@ -251,14 +250,14 @@ impl Task {
             entry.used = now;
         }
         self.dirty = true;
-        self.set_routes(&theirs, routes);
+        self.set_routes(&libp2p_id, routes);
         if !former.is_empty() {
-            tracing::debug!(%peer, connections = former.len(), "it was restarted");
-            self.leave_former(peer, &former);
+            tracing::debug!(%peer, connections = former.len(), "the peer has restarted");
+            self.close_previous_incarnation(peer, &former);
         }
         if new {
             self.bootstrap.member(peer);
-            self.out.state(peer);
+            self.event_queue.peer_changed(peer);
             for early in early {
                 self.on_early(peer, early, now);
             }
@@ -266,67 +265,66 @@ impl Task {
         }
     }
 
-    /// A peer of another realm is turned away; not at once, so that it hears which realm this is, and can say so.
+    /// Denies a peer of another realm. It is disconnected a little later, so that it can learn and report our realm.
     fn on_foreign(&mut self, peer: PeerId, version: &str, now: Instant) {
         let Some(entry) = self.peers.get_mut(&peer) else { return };
         if entry.foreign.replace(now).is_some() {
             return;
         }
-        meter!(self, refused_realm);
-        let turned_away = TurnedAway::by(version);
-        tracing::debug!(%peer, %turned_away, "a stranger");
-        self.bootstrap.lost(peer, Some(&turned_away.to_string()), now);
-        self.swarm.behaviour_mut().gate.remember(entry.theirs, now + FOREIGN, turned_away);
+        count!(self, refused_realm);
+        let reason = DenyReason::for_version(version);
+        tracing::debug!(%peer, %reason, "denied a peer outside the realm");
+        self.bootstrap.lost(peer, Some(&reason.to_string()), now);
+        self.swarm.behaviour_mut().gate.remember(entry.libp2p_id, now + FOREIGN, reason);
     }
 
-    /// A peer that was killed and is back: nobody told that its former connections are dead, and until that is noticed all
-    /// that goes over them is lost.
-    fn leave_former(&mut self, peer: PeerId, former: &[ConnectionId]) {
+    /// Closes the connections to a peer's previous incarnation, which would lose all data until they time out.
+    fn close_previous_incarnation(&mut self, peer: PeerId, former: &[ConnectionId]) {
         if let Some(entry) = self.peers.get(&peer)
-            && let State::Open { connection, stop, .. } = &entry.lane.state
+            && let State::Open { connection, stop, .. } = &entry.messages.state
             && former.contains(connection)
         {
             stop.cancel();
         }
         for id in former {
-            meter!(self, closed_duplicate);
+            count!(self, closed_duplicate);
             self.swarm.close_connection(*id);
         }
     }
 
-    /// Puts a peer into the routing table with these addresses, and no others: by itself the table would keep all that the
-    /// peer ever named.
-    fn set_routes(&mut self, theirs: &Theirs, routes: Vec<Multiaddr>) {
+    /// Replaces a peer's addresses in the routing table, which would otherwise keep all its old ones.
+    fn set_routes(&mut self, libp2p_id: &Libp2pId, routes: Vec<Multiaddr>) {
         let kad = &mut self.swarm.behaviour_mut().kad;
-        let key = kad::KBucketKey::from(*theirs);
+        let key = kad::KBucketKey::from(*libp2p_id);
         let mut old: Vec<Multiaddr> = Vec::new();
-        if let Some(bucket) = kad.kbucket(*theirs) {
+        if let Some(bucket) = kad.kbucket(*libp2p_id) {
             let entry = bucket.iter().find(|entry| *entry.node.key == key);
             old.extend(entry.into_iter().flat_map(|entry| entry.node.value.iter().cloned()));
         }
         for address in &routes {
-            kad.add_address(theirs, address.clone());
+            kad.add_address(libp2p_id, address.clone());
         }
         for address in old {
             if !routes.contains(&address::split_peer(address.clone()).0) {
-                kad.remove_address(theirs, &address);
+                kad.remove_address(libp2p_id, &address);
             }
         }
     }
 
-    /// Others tried one of our addresses.
-    fn on_tried(&mut self, event: &autonat::v2::client::Event) {
+    /// Handles the result of an AutoNAT test of one of our addresses.
+    fn on_autonat(&mut self, event: &autonat::v2::client::Event) {
         match &event.result {
             Ok(()) => tracing::debug!(address = %event.tested_addr, by = %event.server, "can be dialled"),
-            // An address that failed is not tried again. Where it was the other side's fault, a relay more does no harm.
+            // A failed address is not tested again. If the tester was at fault, the only cost is a needless
+            // reservation.
             Err(error) => {
                 tracing::debug!(address = %event.tested_addr, by = %event.server, %error, "can't be dialled");
             }
         }
-        let server = peer_id::ours(&event.server).and_then(|server| self.peers.get(&server));
+        let server = peer_id::from_libp2p(&event.server).and_then(|server| self.peers.get(&server));
         let seen = server.and_then(|server| server.connections.iter().find_map(|connection| connection.seen_at));
         self.reach.tested(&event.tested_addr, seen, event.result.is_ok());
-        self.judge_reach();
+        self.update_nat_status();
         self.dirty = true;
     }
 
@@ -338,7 +336,7 @@ impl Task {
             relay::Event::ReservationTimedOut { src_peer_id } => {
                 self.reserved.remove(&src_peer_id);
             }
-            // Told of each connection that closes, whether or not the reservation hangs on it: see `on_closed`.
+            // libp2p reports this for every closed connection, even one without the reservation. See `on_closed`.
             relay::Event::ReservationClosed { .. } => {}
             relay::Event::CircuitReqAccepted { src_peer_id, dst_peer_id } => {
                 for end in [src_peer_id, dst_peer_id] {
@@ -356,7 +354,7 @@ impl Task {
     }
 }
 
-fn count_down(counts: &mut HashMap<Theirs, u32>, of: &Theirs) {
+fn count_down(counts: &mut HashMap<Libp2pId, u32>, of: &Libp2pId) {
     if let Some(count) = counts.get_mut(of) {
         *count = count.saturating_sub(1);
         if *count == 0 {
@@ -365,15 +363,15 @@ fn count_down(counts: &mut HashMap<Theirs, u32>, of: &Theirs) {
     }
 }
 
-/// What a peer says of itself, as far as it can be dialled from here.
-fn listen_addresses(theirs: &Theirs, said: &[Multiaddr], near: bool) -> Vec<Multiaddr> {
+/// The addresses that a peer reports, without those that cannot be dialled from here.
+fn listen_addresses(libp2p_id: &Libp2pId, reported: &[Multiaddr], same_host: bool) -> Vec<Multiaddr> {
     let mut listen: Vec<Multiaddr> = Vec::new();
-    for one in said {
-        if address::check(one).is_err() || address::is_local_only(one) || (address::is_loopback(one) && !near) {
+    for one in reported {
+        if address::check(one).is_err() || address::is_local_only(one) || (address::is_loopback(one) && !same_host) {
             continue;
         }
         let (bare, of) = address::split_peer(one.clone());
-        if of.is_none_or(|of| of == *theirs) && listen.len() < PER_PEER && !listen.contains(&bare) {
+        if of.is_none_or(|of| of == *libp2p_id) && listen.len() < PER_PEER && !listen.contains(&bare) {
             listen.push(bare);
         }
     }

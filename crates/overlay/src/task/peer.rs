@@ -9,34 +9,34 @@ use bytes::Bytes;
 use libp2p::core::ConnectedPoint;
 use libp2p::request_response::ResponseChannel;
 use libp2p::swarm::{ConnectionId, Stream};
-use libp2p::{Multiaddr, PeerId as Theirs};
+use libp2p::{Multiaddr, PeerId as Libp2pId};
 use sinew_link::Link;
 use sinew_wire::PeerId;
 use tokio::sync::oneshot;
 
-use super::lane::Lane;
+use super::messages::{MessageStream, State};
 use crate::codec::Body;
 use crate::streams::Kind;
 use crate::{OverlayError, Purpose, RequestError, address, peer_id};
 
-/// Requests and links that wait for one peer to be connected, at most.
+/// Maximum requests and links that wait for a peer to connect.
 pub(super) const WAITING: usize = 64;
 
-/// Requests that wait for a connected peer to answer others, at most.
+/// Maximum requests queued behind those in flight to a connected peer.
 pub(super) const QUEUED: usize = 960;
 
-/// What a peer sent before it was identified, and is kept for it, at most.
+/// Maximum streams and requests that are buffered until a peer is identified.
 pub(super) const EARLY: usize = 16;
 
-/// What waits for a peer to be connected, or to answer others before. Messages wait in its lane.
-pub(super) enum Want {
+/// An operation that waits for a connection or for a free request slot. Messages have their own queue.
+pub(super) enum Operation {
     Request { purpose: Purpose, body: Bytes, reply: oneshot::Sender<Result<Bytes, RequestError>> },
     Link { reply: oneshot::Sender<Result<Link, OverlayError>> },
 }
 
-impl Want {
+impl Operation {
     pub(super) fn unreachable(self, peer: PeerId) {
-        // Who does not wait any more need not be told.
+        // The caller may have stopped waiting.
         match self {
             Self::Request { reply, .. } => drop(reply.send(Err(RequestError::Unreachable))),
             Self::Link { reply } => drop(reply.send(Err(OverlayError::Unreachable(peer)))),
@@ -50,7 +50,7 @@ impl Want {
         }
     }
 
-    pub(super) fn is_given_up(&self) -> bool {
+    pub(super) fn is_cancelled(&self) -> bool {
         match self {
             Self::Request { reply, .. } => reply.is_closed(),
             Self::Link { reply } => reply.is_closed(),
@@ -58,7 +58,7 @@ impl Want {
     }
 }
 
-/// What a peer sent before it was identified.
+/// A stream or request that arrived before the peer was identified.
 pub(super) enum Early {
     Stream { connection: ConnectionId, kind: Kind, stream: Stream },
     Request { purpose: Purpose, body: Body, channel: ResponseChannel<Body> },
@@ -69,23 +69,23 @@ pub(super) struct Connection {
     pub(super) id: ConnectionId,
     /// Without `/p2p/ID` of the peer at its end.
     pub(super) remote: Multiaddr,
-    /// The relay it leads through. Nothing for a direct one.
-    pub(super) relay: Option<Theirs>,
+    /// The relay, or `None` for a direct connection.
+    pub(super) relay: Option<Libp2pId>,
     pub(super) relayed: bool,
-    /// Over QUIC; a relayed one, if it is so to the relay.
+    /// It uses QUIC. For a relayed connection, this refers to the hop to the relay.
     pub(super) quic: bool,
     /// We dialled it.
     pub(super) dialled: bool,
     pub(super) opened: Instant,
-    /// The last ping that was answered.
+    /// When the last ping was answered.
     pub(super) heard: Instant,
-    /// Links that run over it.
+    /// Number of links on this connection.
     pub(super) links: Arc<AtomicUsize>,
-    /// Streams of messages that are read from it.
+    /// Number of incoming message streams.
     pub(super) readers: Arc<AtomicUsize>,
-    /// Which run of the peer is at its end, once that was told.
-    pub(super) run: Option<u64>,
-    /// Where the peer sees us, unless through a relay.
+    /// The peer's incarnation, once it has identified itself on this connection.
+    pub(super) incarnation: Option<u64>,
+    /// Our address as the peer observes it. `None` if relayed.
     pub(super) seen_at: Option<IpAddr>,
     /// It is being closed.
     pub(super) closing: bool,
@@ -97,12 +97,9 @@ impl Connection {
             ConnectedPoint::Dialer { address, .. } => (address, address),
             ConnectedPoint::Listener { local_addr, send_back_addr } => (send_back_addr, local_addr),
         };
-        let remote = match point.is_relayed() {
-            // A dialled one ends in the peer. Of an inbound one nothing is known but the relay, which its own address names.
-            true if point.is_dialer() => address::split_peer(remote.clone()).0,
-            true => through.clone(),
-            false => address::split_peer(remote.clone()).0,
-        };
+        // For an inbound relayed connection, only the relay's address is known.
+        let is_inbound_relayed = point.is_relayed() && point.is_listener();
+        let remote = if is_inbound_relayed { through.clone() } else { address::split_peer(remote.clone()).0 };
         Self {
             id,
             relay: address::relay_of(through),
@@ -114,7 +111,7 @@ impl Connection {
             heard: now,
             links: Arc::default(),
             readers: Arc::default(),
-            run: None,
+            incarnation: None,
             seen_at: None,
             closing: false,
         }
@@ -125,37 +122,37 @@ impl Connection {
     }
 }
 
-/// A peer that is connected, or is to be.
+/// A peer that is connected or being dialled.
 pub(super) struct Peer {
     pub(super) id: PeerId,
-    pub(super) theirs: Theirs,
+    pub(super) libp2p_id: Libp2pId,
     pub(super) connections: Vec<Connection>,
-    /// It said that it is of our realm. A number that differs each time it becomes so.
+    /// Set once it has reported our realm. The number changes with each reconnect.
     pub(super) member: Option<u64>,
-    /// It said that it is of another realm, and when.
+    /// When it reported another realm.
     pub(super) foreign: Option<Instant>,
-    /// Since when there is a connection, or a dial under way.
+    /// When it connected, or when the pending dial started.
     pub(super) since: Instant,
-    /// When something came from it last, or a connection was made.
-    pub(super) spoke: Instant,
-    /// When it last failed to answer the membership; kept until a connection that was dead by then has timed out.
+    /// When it last sent something or opened a connection.
+    pub(super) last_received: Instant,
+    /// When it last failed to answer the membership. Cleared once any dead connection would have timed out.
     pub(super) suspected: Option<Instant>,
-    /// When something of ours last used it.
+    /// When a message, request or link last used it.
     pub(super) used: Instant,
     pub(super) agent: String,
     /// It relays for others.
     pub(super) relays: bool,
-    /// Where it says that it listens, without `/p2p/ID`.
+    /// The listen addresses that it reports, without `/p2p/ID`.
     pub(super) listen: Vec<Multiaddr>,
     pub(super) rtt: Option<Duration>,
-    pub(super) lane: Lane,
-    pub(super) waiting: VecDeque<Want>,
+    pub(super) messages: MessageStream,
+    pub(super) waiting: VecDeque<Operation>,
     pub(super) early: Vec<Early>,
-    /// How often its direct addresses were tried while it was behind a relay, and when they are next.
-    pub(super) straighten: (u32, Instant),
-    /// Requests of ours under way.
+    /// The number of attempts to find a better path, and the time of the next one.
+    pub(super) upgrade: (u32, Instant),
+    /// Number of outgoing requests in flight.
     pub(super) asked: usize,
-    /// A dial is under way, ours or of one of the protocols.
+    /// A dial is pending, started by the task or by a protocol.
     pub(super) dialling: bool,
 }
 
@@ -163,22 +160,22 @@ impl Peer {
     pub(super) fn new(id: PeerId, now: Instant) -> Self {
         Self {
             id,
-            theirs: peer_id::theirs(&id),
+            libp2p_id: peer_id::to_libp2p(&id),
             connections: Vec::new(),
             member: None,
             foreign: None,
             since: now,
-            spoke: now,
+            last_received: now,
             suspected: None,
             used: now,
             agent: String::new(),
             relays: false,
             listen: Vec::new(),
             rtt: None,
-            lane: Lane::new(now),
+            messages: MessageStream::new(now),
             waiting: VecDeque::new(),
             early: Vec::new(),
-            straighten: (0, now),
+            upgrade: (0, now),
             asked: 0,
             dialling: false,
         }
@@ -192,26 +189,29 @@ impl Peer {
         self.connections.iter().any(|connection| !connection.relayed)
     }
 
-    /// There is no better path than the one it has.
-    pub(super) fn is_straight(&self) -> bool {
+    /// Whether the peer already has the best possible path.
+    pub(super) fn has_direct_quic(&self) -> bool {
         self.connections.iter().any(|connection| !connection.relayed && connection.quic)
     }
 
-    /// The connection to use. Both sides come to the same one where both have a direct one: over QUIC rather than TCP, which
-    /// stands still for seconds where packets get lost, until a living peer is taken for dead; then that which the smaller
-    /// id dialled, and of several the oldest. One that has not told yet which run of the peer is at its end may lead to a
-    /// process that is no more: it has to wait. Of a suspected peer it is the one heard last: the usual one may lead to an
-    /// address that one of the two no longer has.
+    /// The connection to use. Both sides choose the same direct connection. In order, it prefers:
+    ///
+    /// 1. One to the latest incarnation. An unidentified connection may lead to a dead process.
+    /// 2. A direct one.
+    /// 3. QUIC. Under packet loss, TCP can stall until a live peer is considered dead.
+    /// 4. For a suspected peer, the one that answered last. The others may use an outdated address.
+    /// 5. One dialled by the peer with the smaller id, and then the oldest.
     pub(super) fn best(&self, own: PeerId) -> Option<&Connection> {
         let smaller_dials = own < self.id;
-        let told = self.connections.iter().filter(|connection| connection.run.is_some());
-        let run = told.max_by_key(|connection| connection.opened).and_then(|connection| connection.run);
+        let identified = self.connections.iter().filter(|connection| connection.incarnation.is_some());
+        let incarnation =
+            identified.max_by_key(|connection| connection.opened).and_then(|connection| connection.incarnation);
         self.connections
             .iter()
             .filter(|connection| !connection.closing)
             .min_by_key(|one| {
                 (
-                    one.run != run,
+                    one.incarnation != incarnation,
                     one.relayed,
                     !one.quic,
                     self.suspected.map(|_| Reverse(one.heard)),
@@ -230,18 +230,20 @@ impl Peer {
         self.connections.iter().map(Connection::links).sum()
     }
 
-    /// A connection told which run of the peer is at its end. Older connections to another run lead to a process that is no
-    /// more, and so do those that are older still: they are given, to be closed, and used no longer.
-    pub(super) fn runs_as(&mut self, id: ConnectionId, run: u64) -> Vec<ConnectionId> {
-        let Some(told) = self.connection(id) else { return Vec::new() };
-        told.run = Some(run);
-        let opened = told.opened;
-        let is_of_another = |other: &Connection| other.run.is_some_and(|other| other != run) && other.opened <= opened;
+    /// Records which incarnation a connection leads to. Returns the connections to close, and marks them as closing:
+    /// older ones to another incarnation, and unidentified ones that are older than those.
+    pub(super) fn set_incarnation(&mut self, id: ConnectionId, incarnation: u64) -> Vec<ConnectionId> {
+        let Some(identified) = self.connection(id) else { return Vec::new() };
+        identified.incarnation = Some(incarnation);
+        let opened = identified.opened;
+        let is_of_another =
+            |other: &Connection| other.incarnation.is_some_and(|other| other != incarnation) && other.opened <= opened;
         let Some(last) = self.connections.iter().filter(|other| is_of_another(other)).map(|other| other.opened).max()
         else {
             return Vec::new();
         };
-        let is_former = |other: &Connection| is_of_another(other) || (other.run.is_none() && other.opened <= last);
+        let is_former =
+            |other: &Connection| is_of_another(other) || (other.incarnation.is_none() && other.opened <= last);
         let former = self.connections.iter_mut().filter(|other| other.id != id && !other.closing && is_former(other));
         former
             .map(|other| {
@@ -251,9 +253,12 @@ impl Peer {
             .collect()
     }
 
-    /// Nothing of ours needs it.
-    pub(super) fn is_unwanted(&self) -> bool {
-        self.waiting.is_empty() && self.lane.is_empty()
+    pub(super) fn is_writing(&self) -> bool {
+        matches!(self.messages.state, State::Open { .. })
+    }
+
+    pub(super) fn has_nothing_queued(&self) -> bool {
+        self.waiting.is_empty() && self.messages.is_empty()
     }
 }
 
@@ -282,8 +287,7 @@ mod tests {
         Connection::new(ConnectionId::new_unchecked(number), &point, now)
     }
 
-    /// Whoever dialled what, and in whichever order it came about: where there is a way over QUIC, both ends take one, and
-    /// the same.
+    /// Regardless of which side dialled which connection.
     #[test]
     fn both_ends_use_the_same_connection_and_quic_before_tcp() {
         let now = Instant::now();
@@ -297,9 +301,9 @@ mod tests {
             }
             let (ours, theirs) = (here.best(there.id).unwrap(), there.best(here.id).unwrap());
             assert_eq!(ours.id, theirs.id, "{dialled:04b}");
-            assert!(ours.quic && here.is_straight(), "{dialled:04b}");
+            assert!(ours.quic && here.has_direct_quic(), "{dialled:04b}");
             here.connections.retain(|connection| !connection.quic);
-            assert!(!here.is_straight() && here.is_direct() && here.best(there.id).is_some());
+            assert!(!here.has_direct_quic() && here.is_direct() && here.best(there.id).is_some());
         }
     }
 
@@ -313,9 +317,9 @@ mod tests {
         assert_eq!(peer.best(own).unwrap().id, ConnectionId::new_unchecked(1));
     }
 
-    /// A peer that was killed may have been connected twice, and have told who it is over one of the two only.
+    /// A killed peer may have had two connections and identified itself on only one.
     #[test]
-    fn what_has_not_told_its_run_is_not_used_and_goes_with_what_came_after_it() {
+    fn unidentified_connections_are_avoided_and_closed_with_the_previous_incarnation() {
         let (now, own) = (Instant::now(), PeerId::from_public_key([1; 32]));
         let id = ConnectionId::new_unchecked;
         let best = |peer: &Peer| peer.best(own).map(|connection| connection.id);
@@ -326,14 +330,14 @@ mod tests {
         connect(&mut peer, 0, QUIC);
         assert_eq!(best(&peer), Some(id(0)), "there is no other");
         connect(&mut peer, 1, TCP);
-        assert_eq!(peer.runs_as(id(1), 7), []);
+        assert_eq!(peer.set_incarnation(id(1), 7), []);
         connect(&mut peer, 2, QUIC);
         assert_eq!(best(&peer), Some(id(1)));
-        // It is back.
+        // The peer has restarted.
         connect(&mut peer, 3, TCP);
-        assert_eq!(peer.runs_as(id(3), 8), [id(0), id(1)]);
-        assert_eq!(best(&peer), Some(id(3)), "the second may lead to either run");
-        assert_eq!(peer.runs_as(id(2), 8), [], "to the new one");
+        assert_eq!(peer.set_incarnation(id(3), 8), [id(0), id(1)]);
+        assert_eq!(best(&peer), Some(id(3)), "the second may lead to either incarnation");
+        assert_eq!(peer.set_incarnation(id(2), 8), [], "to the new one");
         assert_eq!(best(&peer), Some(id(2)));
     }
 }

@@ -1,4 +1,4 @@
-//! Relays of the realm that keep an address for this node.
+//! This node's reservations at the relays of its realm.
 
 use std::time::{Duration, Instant};
 
@@ -8,13 +8,13 @@ use sinew_wire::PeerId;
 
 use crate::backoff::jittered;
 
-/// Relays that are asked without being configured.
+/// Maximum relays to use in addition to the configured ones.
 const AUTOMATIC: usize = 2;
 
-/// Wait after the first failure; it doubles.
+/// Delay after the first failure. It doubles with each failure.
 const FIRST: Duration = Duration::from_secs(1);
 
-/// Longest wait.
+/// Maximum delay.
 const LONGEST: Duration = Duration::from_secs(30);
 
 struct Relay {
@@ -27,7 +27,6 @@ struct Relay {
     next: Instant,
 }
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct Relays {
     relays: Vec<Relay>,
@@ -39,7 +38,7 @@ impl Relays {
         self.relays.push(Relay { peer, configured, listener: None, granted: false, failures: 0, next: now });
     }
 
-    /// A peer that relays is connected directly, and an address is wanted.
+    /// Adds a directly connected relay as a candidate for a reservation.
     pub(super) fn offer(&mut self, peer: PeerId, now: Instant) {
         let automatic = self.relays.iter().filter(|relay| relay.configured.is_none()).count();
         if automatic < AUTOMATIC && !self.relays.iter().any(|relay| relay.peer == peer) {
@@ -47,7 +46,7 @@ impl Relays {
         }
     }
 
-    /// Reservations that are to be asked for now: with whom, and at which address if that is configured.
+    /// The reservations to request now, each with its configured address, if any.
     pub(super) fn due(&self, now: Instant) -> Vec<(PeerId, Option<Multiaddr>)> {
         let due = self.relays.iter().filter(|relay| relay.listener.is_none() && relay.next <= now);
         due.map(|relay| (relay.peer, relay.configured.clone())).collect()
@@ -73,11 +72,9 @@ impl Relays {
         }
     }
 
-    /// Whether the listener was one of ours. A relay that was not configured is forgotten; another, or the same, is offered
-    /// again.
+    /// Schedules a retry after a listener has closed. Returns whether the listener belonged to a reservation.
     pub(super) fn closed(&mut self, listener: ListenerId, now: Instant) -> bool {
-        let Some(index) = self.relays.iter().position(|relay| relay.listener == Some(listener)) else { return false };
-        let relay = &mut self.relays[index];
+        let Some(relay) = self.relays.iter_mut().find(|relay| relay.listener == Some(listener)) else { return false };
         relay.listener = None;
         relay.granted = false;
         relay.failures = relay.failures.saturating_add(1);
@@ -85,8 +82,8 @@ impl Relays {
         true
     }
 
-    /// Forgets relays that are not configured and not connected any more, and, if none is `wanted`, all that are not
-    /// configured. Returns the listeners to close.
+    /// Removes the automatic relays that have disconnected, or all automatic relays unless `wanted`. Returns the
+    /// listeners to close.
     pub(super) fn prune(&mut self, wanted: bool, is_connected: impl Fn(PeerId) -> bool) -> Vec<ListenerId> {
         let mut close = Vec::new();
         self.relays.retain(|relay| {
@@ -100,7 +97,7 @@ impl Relays {
         close
     }
 
-    /// Whether our reservation hangs on the connection to this peer.
+    /// Whether one of our reservations depends on the connection to this peer.
     pub(super) fn uses(&self, peer: PeerId) -> bool {
         self.relays.iter().any(|relay| relay.peer == peer && relay.listener.is_some())
     }

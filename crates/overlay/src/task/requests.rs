@@ -1,21 +1,21 @@
-//! Requests, ours and those of others.
+//! Outgoing and incoming requests.
 
-use std::io;
+use std::io::ErrorKind::{ConnectionReset, InvalidData, OutOfMemory, UnexpectedEof};
 use std::time::Instant;
 
 use bytes::Bytes;
-use libp2p::PeerId as Theirs;
+use libp2p::PeerId as Libp2pId;
 use libp2p::request_response::{self, InboundFailure, Message, OutboundFailure, OutboundRequestId, ResponseChannel};
 use sinew_wire::PeerId;
 use tokio::sync::oneshot;
 
-use super::peer::{EARLY, Early, Want};
-use super::{Asked, Task, meter};
+use super::peer::{EARLY, Early, Operation};
+use super::{SentRequest, Task, count};
 use crate::codec::Body;
-use crate::event::{Answer, Reply};
-use crate::{Ask, Purpose, RequestError, peer_id};
+use crate::event::{Reply, ReplySlot};
+use crate::{Ask, Event, Purpose, RequestError, peer_id};
 
-/// Requests of ours under way.
+/// Maximum outgoing requests in flight.
 const REQUESTS: usize = 1024;
 
 impl Task {
@@ -31,7 +31,7 @@ impl Task {
             let _gone = reply.send(Err(RequestError::Busy));
             return;
         }
-        self.want(to, Want::Request { purpose, body, reply }, now);
+        self.submit(to, Operation::Request { purpose, body, reply }, now);
     }
 
     pub(super) fn on_requests(&mut self, purpose: Purpose, event: request_response::Event<Body, Body>, now: Instant) {
@@ -43,7 +43,7 @@ impl Task {
                 self.answered(purpose, request_id, Ok(response.bytes));
             }
             request_response::Event::OutboundFailure { request_id, error, .. } => {
-                meter!(self, requests_failed);
+                count!(self, requests_failed);
                 let error = match error {
                     OutboundFailure::DialFailure => RequestError::Unreachable,
                     OutboundFailure::Timeout => RequestError::TimedOut,
@@ -51,13 +51,7 @@ impl Task {
                     OutboundFailure::UnsupportedProtocols => RequestError::Refused,
                     // The peer ended the stream without a reply, or the reply is too large.
                     OutboundFailure::Io(error)
-                        if matches!(
-                            error.kind(),
-                            io::ErrorKind::UnexpectedEof
-                                | io::ErrorKind::InvalidData
-                                | io::ErrorKind::ConnectionReset
-                                | io::ErrorKind::OutOfMemory
-                        ) =>
+                        if matches!(error.kind(), UnexpectedEof | InvalidData | ConnectionReset | OutOfMemory) =>
                     {
                         RequestError::Refused
                     }
@@ -75,70 +69,70 @@ impl Task {
     }
 
     fn answered(&mut self, purpose: Purpose, id: OutboundRequestId, answer: Result<Bytes, RequestError>) {
-        if let Some(Asked { peer, reply }) = self.requests.remove(&(purpose, id)) {
-            self.no_longer_asked(peer);
+        if let Some(SentRequest { peer, reply }) = self.requests.remove(&(purpose, id)) {
+            self.request_ended(peer);
             let _gone = reply.send(answer);
         }
     }
 
-    fn no_longer_asked(&mut self, peer: PeerId) {
+    fn request_ended(&mut self, peer: PeerId) {
         if let Some(entry) = self.peers.get_mut(&peer) {
             entry.asked = entry.asked.saturating_sub(1);
         }
         self.serve_next(peer);
     }
 
-    /// Forgets requests whose askers wait no longer. Where the protocol drops one without a word, it ends here.
+    /// Removes requests whose callers have stopped waiting. This also cleans up those that libp2p dropped silently.
     pub(super) fn sweep_requests(&mut self) {
         let gone: Vec<PeerId> =
             self.requests.extract_if(|_, asked| asked.reply.is_closed()).map(|(_, asked)| asked.peer).collect();
         for peer in gone {
-            self.no_longer_asked(peer);
+            self.request_ended(peer);
         }
     }
 
     pub(super) fn on_request(
         &mut self,
-        theirs: Theirs,
+        libp2p_id: Libp2pId,
         purpose: Purpose,
         body: Body,
         channel: ResponseChannel<Body>,
         now: Instant,
     ) {
-        let Some(from) = peer_id::ours(&theirs) else { return };
+        let Some(from) = peer_id::from_libp2p(&libp2p_id) else { return };
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if !peer.is_member() {
             if peer.early.len() < EARLY {
                 peer.early.push(Early::Request { purpose, body, channel });
             } else {
-                meter!(self, refused_requests_busy);
+                count!(self, refused_requests_busy);
             }
             return;
         }
-        (peer.used, peer.spoke) = (now, now);
-        let Ok(place) = self.replies.0.clone().try_reserve_owned() else {
-            meter!(self, refused_requests_busy);
+        (peer.used, peer.last_received) = (now, now);
+        let Ok(permit) = self.replies.0.clone().try_reserve_owned() else {
+            count!(self, refused_requests_busy);
             return;
         };
-        let ask = Ask { from, body: body.bytes, answer: Answer { place, channel, purpose }, _held: body.held };
+        let ask = Ask { from, body: body.bytes, answer: ReplySlot { permit, channel, purpose }, _memory: body.memory };
         let taken = match purpose {
-            Purpose::Membership if self.out.has_room() => {
-                self.out.request(ask);
+            Purpose::Membership if self.event_queue.has_room() => {
+                self.event_queue.push(Event::Request(ask));
                 true
             }
             Purpose::Membership => false,
             Purpose::Discovery => self.asks.try_send(ask).is_ok(),
         };
         if taken {
-            meter!(self, requests_received);
+            count!(self, requests_received);
         } else {
-            meter!(self, refused_requests_busy);
+            count!(self, refused_requests_busy);
         }
     }
 
     pub(super) fn on_reply(&mut self, reply: Reply) {
         let Reply { channel, purpose, body } = reply;
-        // The asker may be gone.
+        // The requester may have disconnected.
         let _gone = self.swarm.behaviour_mut().requests(purpose).send_response(channel, body.into());
     }
 }

@@ -1,5 +1,4 @@
-//! What is done every second: connections that nobody needs or that are dead are closed, reservations are kept, and what
-//! handles read is written down.
+//! Periodic maintenance: closes dead and unused connections, keeps up reservations and publishes snapshots.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,74 +6,67 @@ use std::time::{Duration, Instant};
 use hashbrown::HashSet;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
-use libp2p::{Multiaddr, PeerId as Theirs};
+use libp2p::{Multiaddr, PeerId as Libp2pId};
 use sinew_wire::PeerId;
 
-use super::lane::State;
+use super::messages::State;
 use super::peer::{Connection, Peer};
-use super::{Task, meter};
+use super::{Task, count};
 use crate::{Nat, OverlayPeer, Reserve, Status, address, peer_id};
 
-/// Between two sweeps.
+/// Interval between sweeps.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// A connection whose pings are not answered for so long is dead. (QUIC notices by itself a little earlier.)
+/// A connection is dead after this long without a ping reply. (QUIC's own timeout is a little shorter.)
 const DEAD: Duration = Duration::from_secs(40);
 
-/// How long a peer may take to say who it is.
+/// Timeout for a peer to identify itself.
 const UNIDENTIFIED: Duration = Duration::from_secs(5);
 
-/// How long a peer of another realm has to hear which realm this is.
-const TOLD: Duration = Duration::from_millis(500);
+/// How long a peer of another realm stays connected, so that it can learn our realm.
+const FOREIGN_GRACE: Duration = Duration::from_millis(500);
 
-/// A dial whose end was not told for so long is taken for failed.
+/// A dial without a result after this time counts as failed.
 const STUCK: Duration = Duration::from_secs(30);
 
-/// How long a connection beside a better one is kept, so that both sides have moved to the better one.
+/// How long a redundant connection stays open, so that both sides can move to the better one.
 const DUPLICATE: Duration = Duration::from_secs(3);
 
-/// How long a node waits to hear whether others can dial it, until it asks a relay all the same.
+/// How long a node waits for an AutoNAT result before it reserves at a relay anyway.
 const UNDECIDED: Duration = Duration::from_secs(5);
 
-/// Addresses of ours that are told, at most.
+/// Maximum number of our addresses to advertise.
 const ADDRESSES: usize = 16;
 
-/// Why a connection is closed.
-#[derive(Clone, Copy)]
-enum Reason {
-    Dead,
-    Duplicate,
-}
-
-/// What is to be done about a peer.
+/// The action that a peer needs.
 enum Due {
-    /// Its dial was forgotten.
+    /// Its dial never reported a result.
     Stuck,
-    /// It does not say who it is.
+    /// It has not identified itself in time.
     Unidentified,
-    /// It is of another realm.
+    /// It belongs to another realm.
     Foreign,
-    /// Its connections are looked through, and messages go over the best one.
-    Tend,
+    /// Close its dead connections and move messages to the best one.
+    Maintain,
 }
 
 impl Task {
     pub(super) fn sweep(&mut self, now: Instant) {
-        self.forgive_own_pause(now);
+        self.discount_own_pause(now);
         self.sweep_peers(now);
         self.close_duplicates(now);
         self.sweep_requests();
         self.disconnect_idle(now);
-        self.straighten(now);
-        for theirs in self.nearby.keys().copied().collect::<Vec<_>>() {
-            self.dial_nearby(theirs, now);
+        self.upgrade_paths(now);
+        for libp2p_id in self.nearby.keys().copied().collect::<Vec<_>>() {
+            self.dial_nearby(libp2p_id, now);
         }
-        self.judge_reach();
+        self.update_nat_status();
         self.dirty = true;
     }
 
-    /// If it was this task that stood still, no peer is to blame for it.
-    fn forgive_own_pause(&mut self, now: Instant) {
+    /// Does not count a stall of this task as silence of the peers.
+    fn discount_own_pause(&mut self, now: Instant) {
         let late = now.saturating_duration_since(self.next_sweep);
         self.next_sweep = now + SWEEP;
         if late > SWEEP {
@@ -86,23 +78,25 @@ impl Task {
 
     fn sweep_peers(&mut self, now: Instant) {
         let due: Vec<(PeerId, Due)> =
-            self.peers.values_mut().filter_map(|peer| Some((peer.id, is_due(peer, now)?))).collect();
+            self.peers.values_mut().filter_map(|peer| Some((peer.id, due_action(peer, now)?))).collect();
         for (id, due) in due {
             match due {
                 Due::Stuck => self.give_up(id),
                 Due::Unidentified => {
-                    meter!(self, refused_unidentified);
-                    let _was_connected = self.swarm.disconnect_peer_id(peer_id::theirs(&id));
+                    count!(self, refused_unidentified);
+                    let _was_connected = self.swarm.disconnect_peer_id(peer_id::to_libp2p(&id));
                 }
                 Due::Foreign => {
-                    let _was_connected = self.swarm.disconnect_peer_id(peer_id::theirs(&id));
+                    let _was_connected = self.swarm.disconnect_peer_id(peer_id::to_libp2p(&id));
                 }
-                Due::Tend => {
+                Due::Maintain => {
                     let Some(peer) = self.peers.get_mut(&id) else { continue };
-                    let dead: Vec<ConnectionId> = dead(peer, now).collect();
-                    move_lane(peer, self.own);
-                    self.close_all(dead, Reason::Dead);
-                    self.open_lane(id, now);
+                    for connection in dead(peer, now) {
+                        count!(self, pings_lost);
+                        self.swarm.close_connection(connection);
+                    }
+                    move_message_stream(peer, self.own);
+                    self.open_message_stream(id, now);
                 }
             }
         }
@@ -110,54 +104,47 @@ impl Task {
 
     fn close_duplicates(&mut self, now: Instant) {
         let own = self.own;
-        // Circuits and reservations hang on one connection that libp2p chose: then all are kept.
-        let carriers: HashSet<PeerId> =
-            self.peers.values().filter(|peer| self.is_carrier(peer)).map(|peer| peer.id).collect();
-        let several = self.peers.values_mut().filter(|peer| peer.connections.len() > 1 && !carriers.contains(&peer.id));
-        let needless: Vec<ConnectionId> = several.flat_map(|peer| duplicates(peer, own, now)).collect();
-        self.close_all(needless, Reason::Duplicate);
-    }
-
-    fn close_all(&mut self, connections: Vec<ConnectionId>, reason: Reason) {
-        for id in connections {
-            match reason {
-                Reason::Dead => meter!(self, pings_lost),
-                Reason::Duplicate => meter!(self, closed_duplicate),
-            }
-            self.swarm.close_connection(id);
+        // We cannot tell which connection libp2p uses for a circuit or reservation, so relay partners keep all.
+        let relay_partners: HashSet<PeerId> =
+            self.peers.values().filter(|peer| self.is_relay_partner(peer)).map(|peer| peer.id).collect();
+        let several =
+            self.peers.values_mut().filter(|peer| peer.connections.len() > 1 && !relay_partners.contains(&peer.id));
+        for connection in several.flat_map(|peer| duplicates(peer, own, now)) {
+            count!(self, closed_duplicate);
+            self.swarm.close_connection(connection);
         }
     }
 
     fn disconnect_idle(&mut self, now: Instant) {
-        let idle: Vec<Theirs> =
-            self.peers.values().filter(|peer| self.is_idle(peer, now)).map(|peer| peer.theirs).collect();
-        for theirs in idle {
-            meter!(self, closed_idle);
-            let _was_connected = self.swarm.disconnect_peer_id(theirs);
+        let idle: Vec<Libp2pId> =
+            self.peers.values().filter(|peer| self.is_idle(peer, now)).map(|peer| peer.libp2p_id).collect();
+        for libp2p_id in idle {
+            count!(self, closed_idle);
+            let _was_connected = self.swarm.disconnect_peer_id(libp2p_id);
         }
     }
 
-    /// Nothing used it for long, and nothing hangs on it.
+    /// Whether the peer has been unused for the idle timeout, and nothing depends on it.
     fn is_idle(&self, peer: &Peer, now: Instant) -> bool {
         peer.is_member()
             && now.saturating_duration_since(peer.used) > self.config.idle_timeout
             && now.saturating_duration_since(peer.since) > self.config.idle_timeout
             && peer.links() == 0
-            && peer.is_unwanted()
+            && peer.has_nothing_queued()
             && !self.bootstrap.wants(peer.id)
-            && !self.is_carrier(peer)
+            && !self.is_relay_partner(peer)
     }
 
-    /// It relays for us, or we for it.
-    fn is_carrier(&self, peer: &Peer) -> bool {
+    /// Whether the peer relays for us, or we relay for it.
+    fn is_relay_partner(&self, peer: &Peer) -> bool {
         self.relays.uses(peer.id)
-            || self.reserved.contains(&peer.theirs)
-            || self.circuits.contains_key(&peer.theirs)
-            || self.through.contains_key(&peer.theirs)
+            || self.reserved.contains(&peer.libp2p_id)
+            || self.circuits.contains_key(&peer.libp2p_id)
+            || self.through.contains_key(&peer.libp2p_id)
     }
 
     /// Decides whether others can dial this node.
-    pub(super) fn judge_reach(&mut self) {
+    pub(super) fn update_nat_status(&mut self) {
         self.nat = if self.is_public {
             Nat::Public
         } else {
@@ -169,8 +156,8 @@ impl Task {
         };
     }
 
-    /// Nobody could say for so long whether others can dial it. A relay more does no harm, and it is given back when an address
-    /// turns out to work.
+    /// Whether reachability has been unknown for too long. A needless reservation is harmless, and is released once an
+    /// address is confirmed.
     fn is_undecided(&self, now: Instant) -> bool {
         let beyond_this_host = |one: &Multiaddr| !address::is_local_only(one) && !address::is_loopback(one);
         self.nat == Nat::Unknown
@@ -178,8 +165,8 @@ impl Task {
             && self.swarm.listeners().any(beyond_this_host)
     }
 
-    /// Asks relays for what is due, and gives back what is not wanted.
-    pub(super) fn tend_relays(&mut self, now: Instant) {
+    /// Requests the reservations that are due, and releases those that are no longer needed.
+    pub(super) fn maintain_relays(&mut self, now: Instant) {
         let wanted = match self.config.reserve {
             Reserve::Always => true,
             Reserve::WhenPrivate => self.nat == Nat::Private || self.is_undecided(now),
@@ -199,7 +186,7 @@ impl Task {
             let circuit = circuit.or_else(|| {
                 let at = peer.connections.iter().find(|connection| connection.dialled && !connection.relayed);
                 let at = at.map(|connection| &connection.remote).or_else(|| peer.listen.first())?;
-                Some(at.clone().with(Protocol::P2p(peer.theirs)).with(Protocol::P2pCircuit))
+                Some(at.clone().with(Protocol::P2p(peer.libp2p_id)).with(Protocol::P2pCircuit))
             });
             match circuit.map(|circuit| self.swarm.listen_on(circuit)) {
                 Some(Ok(listener)) => self.relays.asked(id, listener),
@@ -213,14 +200,14 @@ impl Task {
         let listening: Vec<Multiaddr> = self.swarm.listeners().cloned().collect();
         let (relayed, direct): (Vec<_>, Vec<_>) = listening.into_iter().partition(address::is_relayed);
         let only_loopback = direct.iter().chain(&self.external).all(address::is_loopback);
-        let told = self.external.iter().cloned().chain(relayed).chain(direct);
-        for one in told {
+        let candidates = self.external.iter().cloned().chain(relayed).chain(direct);
+        for one in candidates {
             if address::is_local_only(&one)
                 || (address::is_loopback(&one) && !only_loopback && !address::is_relayed(&one))
             {
                 continue;
             }
-            let Ok(one) = one.with_p2p(self.theirs) else { continue };
+            let Ok(one) = one.with_p2p(self.libp2p_id) else { continue };
             if known.len() < ADDRESSES && !known.contains(&one) {
                 known.push(one);
             }
@@ -229,14 +216,14 @@ impl Task {
         texts.sort_by_cached_key(|text| (text.contains("/p2p-circuit"), !text.contains("/quic-v1"), text.clone()));
         if texts != **self.shared.addresses.load() {
             self.shared.addresses.store(Arc::new(texts));
-            self.out.addresses();
+            self.event_queue.addresses_changed();
         }
     }
 
     pub(super) fn publish_snapshots(&mut self) {
         let records = self.swarm.behaviour_mut().kad.store_mut().len();
         let members = self.peers.values().filter(|peer| peer.is_member());
-        let mut peers: Vec<OverlayPeer> = members.map(|peer| seen(peer, self.own)).collect();
+        let mut peers: Vec<OverlayPeer> = members.map(|peer| snapshot(peer, self.own)).collect();
         peers.sort_unstable_by_key(|peer| peer.peer);
         self.shared.status.store(Arc::new(Status {
             nat: self.nat,
@@ -253,22 +240,22 @@ impl Task {
     }
 }
 
-/// What waits for it and was given up is forgotten on the way.
-fn is_due(peer: &mut Peer, now: Instant) -> Option<Due> {
-    peer.waiting.retain(|want| !want.is_given_up());
+/// Returns the action that a peer needs. Also removes its cancelled operations.
+fn due_action(peer: &mut Peer, now: Instant) -> Option<Due> {
+    peer.waiting.retain(|operation| !operation.is_cancelled());
     peer.suspected.take_if(|at| now.saturating_duration_since(*at) > DEAD);
     let after = |limit: Duration| now.saturating_duration_since(peer.since) > limit;
     match (peer.connections.is_empty(), peer.member) {
         (true, _) => after(STUCK).then_some(Due::Stuck),
         (false, None) => match peer.foreign {
-            Some(at) => (now.saturating_duration_since(at) > TOLD).then_some(Due::Foreign),
+            Some(at) => (now.saturating_duration_since(at) > FOREIGN_GRACE).then_some(Due::Foreign),
             None => after(UNIDENTIFIED).then_some(Due::Unidentified),
         },
-        (false, Some(_)) => Some(Due::Tend),
+        (false, Some(_)) => Some(Due::Maintain),
     }
 }
 
-/// Connections that did not answer for too long. All of a peer at once, if all are silent.
+/// Marks and returns the connections whose pings have timed out.
 fn dead(peer: &mut Peer, now: Instant) -> impl Iterator<Item = ConnectionId> {
     peer.connections.iter_mut().filter_map(move |connection| {
         let silent = !connection.closing && now.saturating_duration_since(connection.heard) > DEAD;
@@ -277,20 +264,20 @@ fn dead(peer: &mut Peer, now: Instant) -> impl Iterator<Item = ConnectionId> {
     })
 }
 
-/// Messages go over the best connection. The writer ends after the message that it is at, and a new one begins.
-fn move_lane(peer: &Peer, own: PeerId) {
-    if let State::Open { connection, stop, .. } = &peer.lane.state
+/// Stops the writer after its current message if a better connection exists. A new writer then starts there.
+fn move_message_stream(peer: &Peer, own: PeerId) {
+    if let State::Open { connection, stop, .. } = &peer.messages.state
         && peer.best(own).is_some_and(|best| best.id != *connection)
     {
         stop.cancel();
     }
 }
 
-/// Connections that another one makes needless. The side that dialled one closes it, once nothing runs over it.
+/// Marks and returns the redundant connections. Only the side that dialled a connection closes it, once it is unused.
 fn duplicates(peer: &mut Peer, own: PeerId, now: Instant) -> impl Iterator<Item = ConnectionId> {
-    // While it is suspected the two sides may differ on which is the best, and would close both.
+    // While the peer is suspected, the two sides may prefer different connections and would close both.
     let best = peer.best(own).filter(|_| peer.suspected.is_none()).map(|best| (best.id, best.relayed, best.opened));
-    let lane = match &peer.lane.state {
+    let messages = match &peer.messages.state {
         State::Open { connection, .. } => Some(*connection),
         State::Closed(_) | State::Opening(_) => None,
     };
@@ -301,7 +288,7 @@ fn duplicates(peer: &mut Peer, own: PeerId, now: Instant) -> impl Iterator<Item 
             && !connection.closing
             && connection.dialled
             && (connection.relayed || !best_is_relayed)
-            && lane != Some(connection.id)
+            && messages != Some(connection.id)
             && connection.links() == 0
             && settled(connection.opened)
             && settled(since);
@@ -310,7 +297,7 @@ fn duplicates(peer: &mut Peer, own: PeerId, now: Instant) -> impl Iterator<Item 
     })
 }
 
-fn seen(peer: &Peer, own: PeerId) -> OverlayPeer {
+fn snapshot(peer: &Peer, own: PeerId) -> OverlayPeer {
     let best = peer.best(own).map(|best| best.id);
     let mut connections: Vec<&Connection> = peer.connections.iter().collect();
     connections.sort_by_key(|connection| Some(connection.id) != best);

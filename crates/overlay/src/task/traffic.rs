@@ -1,4 +1,4 @@
-//! Messages and links, and what waits for a connection.
+//! Sends and receives messages, and opens and accepts links.
 
 use std::io;
 use std::pin::Pin;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{AsyncRead, AsyncWrite};
-use libp2p::PeerId as Theirs;
+use libp2p::PeerId as Libp2pId;
 use libp2p::swarm::{ConnectionId, Stream};
 use sinew_link::{Link, Transport};
 use sinew_wire::PeerId;
@@ -16,27 +16,27 @@ use tokio::sync::oneshot;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 
-use super::lane::{self, Counted, State, Written};
-use super::peer::{EARLY, Early, Peer, QUEUED, WAITING, Want};
-use super::{Asked, Note, Opening, Task, meter};
+use super::messages::{self, Slot, State, Written};
+use super::peer::{EARLY, Early, Operation, Peer, QUEUED, WAITING};
+use super::{Opening, SentRequest, Task, TaskResult, count};
 use crate::behaviour::REQUESTS_PER_PEER;
 use crate::mailbox::Outgoing;
 use crate::streams::{Event as StreamEvent, Kind, Problem};
-use crate::{OverlayError, peer_id};
+use crate::{Event, OverlayError, peer_id};
 
-/// Links being opened by us.
+/// Maximum outgoing links being opened.
 const OPENING: usize = 1024;
 
-/// Links on one connection.
+/// Maximum links per connection.
 const LINKS_PER_CONNECTION: usize = 64;
 
-/// Streams of messages that are read from one connection. One is usual, two for a moment.
+/// Maximum incoming message streams per connection. Normally there is one, and briefly two.
 const READERS_PER_CONNECTION: usize = 4;
 
-/// Wait before a stream of messages that broke is opened again.
+/// Delay before reopening a broken message stream.
 const REOPEN: Duration = Duration::from_millis(200);
 
-/// Wait after one that could not be opened.
+/// Delay before retrying a message stream that failed to open.
 const REFUSED: Duration = Duration::from_secs(1);
 
 impl Task {
@@ -47,13 +47,13 @@ impl Task {
     pub(super) fn send(&mut self, to: PeerId, message: Outgoing, now: Instant) {
         let peer = self.peer_mut(to, now);
         peer.used = now;
-        let dropped = peer.lane.mailbox.push(message);
+        let dropped = peer.messages.mailbox.push(message);
         let member = peer.is_member();
-        meter!(self, dropped_queue_full, dropped);
+        count!(self, dropped_queue_full, dropped);
         if member {
-            self.open_lane(to, now);
+            self.open_message_stream(to, now);
         } else {
-            self.reach(to, now);
+            self.connect(to, now);
         }
     }
 
@@ -62,118 +62,125 @@ impl Task {
             let _gone = reply.send(Err(OverlayError::Busy));
             return;
         }
-        self.want(to, Want::Link { reply }, now);
+        self.submit(to, Operation::Link { reply }, now);
     }
 
-    /// Serves it at once if the peer is connected, else when it is.
-    pub(super) fn want(&mut self, to: PeerId, want: Want, now: Instant) {
+    /// Starts an operation, or queues it until the peer is connected.
+    pub(super) fn submit(&mut self, to: PeerId, operation: Operation, now: Instant) {
         let peer = self.peer_mut(to, now);
         peer.used = now;
         if peer.is_member() {
-            self.serve(to, want);
+            self.serve(to, operation);
             return;
         }
-        peer.waiting.retain(|want| !want.is_given_up());
+        peer.waiting.retain(|operation| !operation.is_cancelled());
         if peer.waiting.len() < WAITING {
-            peer.waiting.push_back(want);
+            peer.waiting.push_back(operation);
         } else {
-            want.refuse();
+            operation.refuse();
         }
-        self.reach(to, now);
+        self.connect(to, now);
     }
 
-    /// To a connected peer.
-    fn serve(&mut self, to: PeerId, want: Want) {
-        let Some(peer) = self.peers.get_mut(&to) else { return want.unreachable(to) };
-        let (theirs, best) = (peer.theirs, peer.best(self.own).map(|connection| connection.id));
-        match want {
-            Want::Request { purpose, body, reply } => {
+    /// Starts an operation on a connected peer.
+    fn serve(&mut self, to: PeerId, operation: Operation) {
+        let Some(peer) = self.peers.get_mut(&to) else { return operation.unreachable(to) };
+        let (libp2p_id, best) = (peer.libp2p_id, peer.best(self.own).map(|connection| connection.id));
+        match operation {
+            Operation::Request { purpose, body, reply } => {
                 if reply.is_closed() {
                     return;
                 }
                 if peer.asked >= REQUESTS_PER_PEER {
-                    let want = Want::Request { purpose, body, reply };
-                    return if peer.waiting.len() < QUEUED { peer.waiting.push_back(want) } else { want.refuse() };
+                    let operation = Operation::Request { purpose, body, reply };
+                    return if peer.waiting.len() < QUEUED {
+                        peer.waiting.push_back(operation)
+                    } else {
+                        operation.refuse()
+                    };
                 }
                 peer.asked += 1;
-                meter!(self, requests_sent);
-                let id = self.swarm.behaviour_mut().requests(purpose).send_request(&theirs, body.into());
-                self.requests.insert((purpose, id), Asked { peer: to, reply });
+                count!(self, requests_sent);
+                let id = self.swarm.behaviour_mut().requests(purpose).send_request(&libp2p_id, body.into());
+                self.requests.insert((purpose, id), SentRequest { peer: to, reply });
             }
-            Want::Link { reply } => {
-                let Some(connection) = best else { return Want::Link { reply }.unreachable(to) };
+            Operation::Link { reply } => {
+                let Some(connection) = best else { return Operation::Link { reply }.unreachable(to) };
                 let token = self.number();
                 self.opening.insert(token, Opening::Link(to, reply));
-                self.swarm.behaviour_mut().streams.open(theirs, connection, Kind::Link, token);
+                self.swarm.behaviour_mut().streams.open(libp2p_id, connection, Kind::Link, token);
             }
         }
     }
 
-    /// A peer has answered a request, or will not: the next one goes out.
+    /// Starts queued operations after a request has ended.
     pub(super) fn serve_next(&mut self, id: PeerId) {
         while let Some(peer) = self.peers.get_mut(&id)
             && peer.is_member()
             && peer.asked < REQUESTS_PER_PEER
-            && let Some(want) = peer.waiting.pop_front()
+            && let Some(operation) = peer.waiting.pop_front()
         {
-            self.serve(id, want);
+            self.serve(id, operation);
         }
     }
 
-    /// A peer of the realm is connected: what waited for it goes on.
+    /// Starts the work that was waiting for this member to connect.
     pub(super) fn now_connected(&mut self, peer: PeerId, now: Instant) {
         let waiting = self.peers.get_mut(&peer).map(|peer| std::mem::take(&mut peer.waiting)).unwrap_or_default();
-        for want in waiting {
-            self.serve(peer, want);
+        for operation in waiting {
+            self.serve(peer, operation);
         }
-        self.open_lane(peer, now);
+        self.open_message_stream(peer, now);
     }
 
-    /// A peer cannot be reached: what waited for it fails.
+    /// Fails all work that is queued for an unreachable peer.
     pub(super) fn give_up(&mut self, id: PeerId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.dialling = false;
-        for want in peer.waiting.drain(..) {
-            want.unreachable(id);
+        for operation in peer.waiting.drain(..) {
+            operation.unreachable(id);
         }
-        let dropped = peer.lane.mailbox.clear();
+        let dropped = peer.messages.mailbox.clear();
         if peer.connections.is_empty() {
             self.peers.remove(&id);
         }
-        meter!(self, dropped_unreachable, dropped);
+        count!(self, dropped_unreachable, dropped);
     }
 
     /// Opens the stream for messages to a peer, if there is something to send and none is open.
-    pub(super) fn open_lane(&mut self, id: PeerId, now: Instant) {
+    pub(super) fn open_message_stream(&mut self, id: PeerId, now: Instant) {
         let token = self.number();
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if !peer.is_member() || peer.lane.is_empty() || !matches!(peer.lane.state, State::Closed(from) if from <= now) {
+        if !peer.is_member()
+            || peer.messages.is_empty()
+            || !matches!(peer.messages.state, State::Closed(from) if from <= now)
+        {
             return;
         }
         let Some(connection) = peer.best(self.own).map(|connection| connection.id) else { return };
-        peer.lane.state = State::Opening(token);
-        let theirs = peer.theirs;
-        self.opening.insert(token, Opening::Lane(id));
-        self.swarm.behaviour_mut().streams.open(theirs, connection, Kind::Message, token);
+        peer.messages.state = State::Opening(token);
+        let libp2p_id = peer.libp2p_id;
+        self.opening.insert(token, Opening::MessageStream(id));
+        self.swarm.behaviour_mut().streams.open(libp2p_id, connection, Kind::Message, token);
     }
 
     /// A writer ended.
     pub(super) fn on_written(&mut self, written: Written, now: Instant) {
         let Written { peer, token, problem } = written;
         if let Some(problem) = &problem {
-            tracing::debug!(%peer, %problem, "the stream of messages broke");
+            tracing::debug!(%peer, %problem, "message stream failed");
         }
         let Some(entry) = self.peers.get_mut(&peer) else { return };
-        if matches!(entry.lane.state, State::Open { token: current, .. } if current == token) {
-            entry.lane.state = State::Closed(if problem.is_some() { now + REOPEN } else { now });
-            self.open_lane(peer, now);
+        if matches!(entry.messages.state, State::Open { token: current, .. } if current == token) {
+            entry.messages.state = State::Closed(if problem.is_some() { now + REOPEN } else { now });
+            self.open_message_stream(peer, now);
         }
     }
 
-    /// Ends all writers after the message that each is at.
-    pub(super) fn stop_lanes(&mut self) {
+    /// Stops each writer after its current message.
+    pub(super) fn stop_writers(&mut self) {
         for peer in self.peers.values() {
-            if let State::Open { stop, .. } = &peer.lane.state {
+            if let State::Open { stop, .. } = &peer.messages.state {
                 stop.cancel();
             }
         }
@@ -185,19 +192,19 @@ impl Task {
                 self.on_inbound_stream(peer, connection, kind, stream);
             }
             StreamEvent::Opened { token, connection, stream } => match self.opening.remove(&token) {
-                Some(Opening::Lane(peer)) => self.on_lane_open(peer, token, connection, stream),
+                Some(Opening::MessageStream(peer)) => self.on_message_stream_open(peer, token, connection, stream),
                 Some(Opening::Link(peer, reply)) => {
                     let link = self.link(peer, connection, stream);
                     let result = link.ok_or(OverlayError::Unreachable(peer));
                     if result.is_ok() {
-                        meter!(self, links_opened);
+                        count!(self, links_opened);
                     }
                     let _gone = reply.send(result);
                 }
                 None => {}
             },
             StreamEvent::Failed { token, problem } => match self.opening.remove(&token) {
-                Some(Opening::Lane(peer)) => self.on_lane_refused(peer, token, &problem, now),
+                Some(Opening::MessageStream(peer)) => self.on_message_stream_refused(peer, token, &problem, now),
                 Some(Opening::Link(peer, reply)) => {
                     let error = match problem {
                         Problem::Unsupported => OverlayError::Unsupported(peer),
@@ -211,73 +218,75 @@ impl Task {
         }
     }
 
-    fn on_lane_open(&mut self, id: PeerId, token: u64, connection: ConnectionId, stream: Stream) {
+    fn on_message_stream_open(&mut self, id: PeerId, token: u64, connection: ConnectionId, stream: Stream) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if !matches!(peer.lane.state, State::Opening(current) if current == token) {
+        if !matches!(peer.messages.state, State::Opening(current) if current == token) {
             return;
         }
         let stop = CancellationToken::new();
-        peer.lane.state = State::Open { token, connection, stop: stop.clone() };
-        let (mailbox, meters) = (Arc::clone(&peer.lane.mailbox), Arc::clone(&self.shared.meters));
-        self.tasks.spawn(async move { Note::Written(lane::write(id, token, stream, mailbox, stop, meters).await) });
+        peer.messages.state = State::Open { token, connection, stop: stop.clone() };
+        let (mailbox, counters) = (Arc::clone(&peer.messages.mailbox), Arc::clone(&self.shared.counters));
+        self.tasks.spawn(async move {
+            TaskResult::Written(messages::write(id, token, stream, mailbox, stop, counters).await)
+        });
     }
 
-    fn on_lane_refused(&mut self, id: PeerId, token: u64, problem: &Problem, now: Instant) {
-        tracing::debug!(peer = %id, ?problem, "no stream for messages");
+    fn on_message_stream_refused(&mut self, id: PeerId, token: u64, problem: &Problem, now: Instant) {
+        tracing::debug!(peer = %id, ?problem, "cannot open a message stream");
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if !matches!(peer.lane.state, State::Opening(current) if current == token) {
+        if !matches!(peer.messages.state, State::Opening(current) if current == token) {
             return;
         }
-        peer.lane.state = State::Closed(now + REFUSED);
+        peer.messages.state = State::Closed(now + REFUSED);
         if matches!(problem, Problem::Unsupported) {
-            let dropped = peer.lane.mailbox.clear();
-            meter!(self, dropped_unreachable, dropped);
+            let dropped = peer.messages.mailbox.clear();
+            count!(self, dropped_unreachable, dropped);
         }
     }
 
-    fn on_inbound_stream(&mut self, theirs: Theirs, connection: ConnectionId, kind: Kind, stream: Stream) {
-        let Some(id) = peer_id::ours(&theirs) else { return };
+    fn on_inbound_stream(&mut self, libp2p_id: Libp2pId, connection: ConnectionId, kind: Kind, stream: Stream) {
+        let Some(id) = peer_id::from_libp2p(&libp2p_id) else { return };
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if !peer.is_member() {
             if peer.early.len() < EARLY {
                 peer.early.push(Early::Stream { connection, kind, stream });
             } else {
-                meter!(self, refused_streams);
+                count!(self, refused_streams);
             }
             return;
         }
         match kind {
             Kind::Message => {
                 let readers = peer.connection(connection).map(|connection| Arc::clone(&connection.readers));
-                let Some(place) = readers.and_then(|readers| Counted::take(&readers, READERS_PER_CONNECTION)) else {
-                    meter!(self, refused_streams);
+                let Some(permit) = readers.and_then(|readers| Slot::take(&readers, READERS_PER_CONNECTION)) else {
+                    count!(self, refused_streams);
                     return;
                 };
-                let (inbox, meters) = (self.inbox.0.clone(), Arc::clone(&self.shared.meters));
+                let (inbox, counters) = (self.inbox.0.clone(), Arc::clone(&self.shared.counters));
                 self.tasks.spawn(async move {
-                    lane::read(id, stream, inbox, place, meters).await;
-                    Note::Read
+                    messages::read(id, stream, inbox, permit, counters).await;
+                    TaskResult::Read
                 });
             }
             Kind::Link => {
                 peer.used = Instant::now();
-                let link = if self.out.has_room() { self.link(id, connection, stream) } else { None };
+                let link = if self.event_queue.has_room() { self.link(id, connection, stream) } else { None };
                 match link {
                     Some(link) => {
-                        meter!(self, links_accepted);
-                        self.out.link(link);
+                        count!(self, links_accepted);
+                        self.event_queue.push(Event::Link(link));
                     }
-                    None => meter!(self, refused_links_busy),
+                    None => count!(self, refused_links_busy),
                 }
             }
         }
     }
 
-    /// A link over a stream. Nothing if the connection is gone, or has as many as may be.
+    /// Wraps a stream in a link. Returns `None` if the connection has closed or has too many links.
     fn link(&mut self, id: PeerId, connection: ConnectionId, stream: Stream) -> Option<Link> {
         let connection = self.peers.get_mut(&id)?.connection(connection)?;
-        let here = Counted::take(&connection.links, LINKS_PER_CONNECTION)?;
-        let all = Counted::take(&self.shared.links, usize::MAX)?;
+        let here = Slot::take(&connection.links, LINKS_PER_CONNECTION)?;
+        let all = Slot::take(&self.shared.links, usize::MAX)?;
         let remote = connection.remote.to_string();
         let stream = LinkStream { stream, _here: here, _all: all };
         let (read, write) = tokio::io::split(stream.compat());
@@ -288,32 +297,26 @@ impl Task {
     pub(super) fn on_message(&mut self, from: PeerId, body: Bytes) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.used = Instant::now();
-            peer.spoke = peer.used;
+            peer.last_received = peer.used;
         }
-        self.out.message(from, body);
+        self.event_queue.push(Event::Message { from, body });
     }
 
-    /// What a peer sent before it was identified.
+    /// Handles a stream or request that arrived before the peer was identified.
     pub(super) fn on_early(&mut self, peer: PeerId, early: Early, now: Instant) {
-        let Some(theirs) = self.peers.get(&peer).map(|peer| peer.theirs) else { return };
+        let Some(libp2p_id) = self.peers.get(&peer).map(|peer| peer.libp2p_id) else { return };
         match early {
-            Early::Stream { connection, kind, stream } => self.on_inbound_stream(theirs, connection, kind, stream),
-            Early::Request { purpose, body, channel } => self.on_request(theirs, purpose, body, channel, now),
+            Early::Stream { connection, kind, stream } => self.on_inbound_stream(libp2p_id, connection, kind, stream),
+            Early::Request { purpose, body, channel } => self.on_request(libp2p_id, purpose, body, channel, now),
         }
     }
 }
 
-impl Peer {
-    pub(super) fn is_writing(&self) -> bool {
-        matches!(self.lane.state, State::Open { .. })
-    }
-}
-
-/// A stream that counts as a link as long as it is there.
+/// A stream that is included in the link counts until it is dropped.
 struct LinkStream {
     stream: Stream,
-    _here: Counted,
-    _all: Counted,
+    _here: Slot,
+    _all: Slot,
 }
 
 impl AsyncRead for LinkStream {

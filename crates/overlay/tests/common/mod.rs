@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// Much longer than anything takes here, so that a slow machine does not fail a test.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Node {
     pub(crate) overlay: Overlay,
@@ -53,7 +53,7 @@ pub(crate) async fn pair() -> (Node, Node) {
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < PATIENCE, "{what}");
+        assert!(start.elapsed() < TIMEOUT, "{what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -77,7 +77,7 @@ impl Node {
         if let Some(event) = self.passed.pop_front() {
             return event;
         }
-        timeout(PATIENCE, self.events.recv()).await.expect("an event").expect("the overlay runs")
+        timeout(TIMEOUT, self.events.recv()).await.expect("an event").expect("the overlay runs")
     }
 
     /// The first event that fits. Others are kept for later.
@@ -88,7 +88,7 @@ impl Node {
             return found;
         }
         loop {
-            let event = timeout(PATIENCE, self.events.recv()).await.expect("the event").expect("the overlay runs");
+            let event = timeout(TIMEOUT, self.events.recv()).await.expect("the event").expect("the overlay runs");
             match fits(&event) {
                 Some(found) => return found,
                 None => self.passed.push_back(event),
@@ -120,7 +120,7 @@ impl Node {
     /// The next request of the membership.
     pub(crate) async fn ask(&mut self) -> Ask {
         loop {
-            let event = timeout(PATIENCE, self.events.recv()).await.expect("a request").expect("the overlay runs");
+            let event = timeout(TIMEOUT, self.events.recv()).await.expect("a request").expect("the overlay runs");
             match event {
                 Event::Request(ask) => return ask,
                 other => self.passed.push_back(other),
@@ -131,7 +131,7 @@ impl Node {
     /// The next link of somebody else.
     pub(crate) async fn link(&mut self) -> sinew_link::Link {
         loop {
-            let event = timeout(PATIENCE, self.events.recv()).await.expect("a link").expect("the overlay runs");
+            let event = timeout(TIMEOUT, self.events.recv()).await.expect("a link").expect("the overlay runs");
             match event {
                 Event::Link(link) => return link,
                 other => self.passed.push_back(other),
@@ -151,6 +151,6 @@ pub(crate) fn frame(body: &[u8]) -> Bytes {
 /// Sends a frame on one link and reads it from the other.
 pub(crate) async fn carries(writer: &mut LinkWriter, reader: &mut LinkReader, body: &[u8]) {
     writer.send(&mut vec![frame(body)]).await.unwrap();
-    assert_eq!(timeout(PATIENCE, reader.fill()).await.unwrap().unwrap(), Fill::Frames);
+    assert_eq!(timeout(TIMEOUT, reader.fill()).await.unwrap().unwrap(), Fill::Frames);
     assert_eq!(reader.next_frame().unwrap().unwrap().body, body);
 }

@@ -1,10 +1,11 @@
-//! The way of messages to one peer: a mailbox, and a stream that a task of its own empties it into.
+//! Message streams: each peer has a mailbox and a task that writes it to a stream.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::{AsyncReadExt, AsyncWriteExt};
 use libp2p::swarm::{ConnectionId, Stream};
 use sinew_wire::PeerId;
@@ -12,30 +13,32 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::Inbound;
 use crate::MAX_MESSAGE;
 use crate::mailbox::Mailbox;
-use crate::status::Meters;
+use crate::status::AtomicCounters;
 
-/// A peer that takes no bytes for so long gets a new stream. Meanwhile its oldest messages are dropped.
+/// A stream that accepts no bytes for this long is replaced. Meanwhile the mailbox drops its oldest messages.
 const STALLED: Duration = Duration::from_secs(10);
 
-/// See the module.
-pub(super) struct Lane {
+/// A message that was read, and its sender.
+pub(super) type Inbound = (PeerId, Bytes);
+
+/// The outgoing messages of one peer, and the state of their stream.
+pub(super) struct MessageStream {
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) state: State,
 }
 
 pub(super) enum State {
-    /// There is no stream. Not before this time.
+    /// There is no stream, and none may be opened before this time.
     Closed(Instant),
-    /// It is being opened, under this token.
+    /// The stream with this token is being opened.
     Opening(u64),
-    /// A task writes.
+    /// A writer task is running.
     Open { token: u64, connection: ConnectionId, stop: CancellationToken },
 }
 
-impl Lane {
+impl MessageStream {
     pub(super) fn new(now: Instant) -> Self {
         Self { mailbox: Arc::default(), state: State::Closed(now) }
     }
@@ -45,11 +48,11 @@ impl Lane {
     }
 }
 
-/// What a writer leaves behind.
+/// The result of a writer task.
 pub(super) struct Written {
     pub(super) peer: PeerId,
     pub(super) token: u64,
-    /// It broke, and with it a message that was under way.
+    /// The error that broke the stream. The message being written was lost.
     pub(super) problem: Option<io::Error>,
 }
 
@@ -60,9 +63,9 @@ pub(super) async fn write(
     mut stream: Stream,
     mailbox: Arc<Mailbox>,
     stop: CancellationToken,
-    meters: Arc<Meters>,
+    counters: Arc<AtomicCounters>,
 ) -> Written {
-    // What was written is only on its way when it was flushed.
+    // Unflushed messages count as lost if the stream breaks.
     let mut unflushed = 0;
     let problem = loop {
         let message = tokio::select! {
@@ -85,22 +88,22 @@ pub(super) async fn write(
         if let Err(error) = timeout(STALLED, writing).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             break Some(error);
         }
-        meters.messages_sent.fetch_add(1, Ordering::Relaxed);
-        meters.message_bytes_sent.fetch_add(u64::from(length), Ordering::Relaxed);
+        counters.messages_sent.fetch_add(1, Ordering::Relaxed);
+        counters.message_bytes_sent.fetch_add(u64::from(length), Ordering::Relaxed);
     };
     if problem.is_some() {
-        meters.dropped_connection_lost.fetch_add(unflushed, Ordering::Relaxed);
+        counters.dropped_connection_lost.fetch_add(unflushed, Ordering::Relaxed);
     } else {
         let _the_peer_need_not_wait = timeout(Duration::from_millis(500), stream.close()).await;
     }
     Written { peer, token, problem }
 }
 
-/// One of a bounded number. Given back when it is dropped.
-pub(super) struct Counted(Arc<AtomicUsize>);
+/// One slot of a bounded count. Dropping it frees the slot.
+pub(super) struct Slot(Arc<AtomicUsize>);
 
-impl Counted {
-    /// Takes a place, if fewer than `limit` are taken.
+impl Slot {
+    /// Takes a slot if fewer than `limit` are in use.
     pub(super) fn take(count: &Arc<AtomicUsize>, limit: usize) -> Option<Self> {
         let take = |taken: usize| (taken < limit).then_some(taken + 1);
         count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
@@ -108,20 +111,20 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Reads messages and passes them on, until the stream ends. While nobody takes them it does not read, and the sender drops
-/// its oldest.
+/// Forwards incoming messages until the stream ends. While `inbox` is full it stops reading, and the sender drops its
+/// oldest messages.
 pub(super) async fn read(
     from: PeerId,
     mut stream: Stream,
     inbox: mpsc::Sender<Inbound>,
-    _place: Counted,
-    meters: Arc<Meters>,
+    _slot: Slot,
+    counters: Arc<AtomicCounters>,
 ) {
     loop {
         let mut length = [0; 2];
@@ -130,8 +133,8 @@ pub(super) async fn read(
         }
         let length = usize::from(u16::from_be_bytes(length));
         if length > MAX_MESSAGE {
-            meters.refused_message_size.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(peer = %from, length, "a message too large");
+            counters.refused_message_size.fetch_add(1, Ordering::Relaxed);
+            tracing::debug!(peer = %from, length, "received an oversized message");
             return;
         }
         let mut body = vec![0; length];
