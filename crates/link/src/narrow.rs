@@ -1,4 +1,3 @@
-
 //! Tests [`Writability`] under quinn, with sockets whose send buffers really fill up.
 //!
 //! A loopback UDP socket never blocks, because a sent datagram counts against the receiver. A Unix datagram counts

@@ -6,7 +6,7 @@ use sinew_link::{Address, BindError, Dialer, Identity, LinkConfig, Listener};
 
 const SCHEMES: [&str; 2] = ["quic", "tls"];
 
-/// A port that nobody has, of either kind.
+/// A port that is free for both TCP and UDP.
 fn free_port() -> u16 {
     loop {
         let tcp = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).expect("a port");
@@ -27,7 +27,7 @@ async fn listen(addresses: &[Address]) -> Result<Vec<Listener>, BindError> {
 
 async fn is_reached(listener: &mut Listener, at: &Address) {
     let dialer = Dialer::new(Identity::generate(), LinkConfig::default());
-    // Over QUIC the listener sees the link with its first word.
+    // A QUIC listener sees the link only after the first write.
     let accepting = async { listener.accept().await.expect("somebody").remote().to_owned() };
     tokio::select! {
         _remote = accepting => {}
@@ -64,7 +64,7 @@ async fn a_lone_ipv6_wildcard_serves_both_and_does_not_give_way_to_strangers() {
         for at in ["[::1]", "127.0.0.1"] {
             is_reached(&mut listeners[0], &addresses(scheme, &[at], port)[0]).await;
         }
-        // Not the same port: a QUIC endpoint goes after its last connection.
+        // Use another port: a QUIC endpoint stays open until its last connection closes.
         let port = free_port();
         let stranger = listen(&addresses(scheme, &["0.0.0.0"], port)).await.expect("binds");
         let wildcard = addresses(scheme, &["[::]"], port);

@@ -18,7 +18,7 @@ use sinew_wire::FrameKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 
-/// A peer that accepts anybody and shows a certificate that says nothing about who it is.
+/// A peer that accepts any certificate and presents one without the libp2p extension.
 #[derive(Debug)]
 struct Careless;
 
@@ -148,7 +148,7 @@ async fn refused(listener: &mut Listener) -> LinkError {
     listener.accept().await.unwrap().establish().await.unwrap_err()
 }
 
-/// What our listener says of a client, and what the client hears.
+/// The errors of our listener and of the client.
 async fn careless_tls_client(alpn: &[u8]) -> (LinkError, std::io::Error) {
     let mut listener = tls_listener().await;
     let port = port(&listener.address());
@@ -499,7 +499,7 @@ async fn of_several_addresses_the_first_that_works_wins() {
     let accepting = async {
         tokio::join!(
             async { listener.accept().await.unwrap().establish().await.unwrap() },
-            // Somebody else lives there: refused by the dialer.
+            // The wrong peer listens there, so the dialer refuses it.
             async { other.accept().await.unwrap().establish().await }
         )
     };

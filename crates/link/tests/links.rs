@@ -1,4 +1,4 @@
-//! Real links over loopback: who is on the other end, what arrives, and how they end.
+//! Real links over loopback: authentication, data transfer and shutdown.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! What is special about links within a process: the name that stands for a port, and what nobody has to prove.
+//! In-process links: named listeners, without authentication.
 
 mod common;
 
@@ -18,7 +18,7 @@ async fn a_name_is_taken_once_and_free_again_when_its_listener_goes() {
     let again = Listener::bind(&address, &Identity::generate(), &config).await.unwrap_err();
     assert!(matches!(again, BindError::InUse(_)), "{again:?}");
     assert_eq!(again.to_string(), format!("{address} is in use by another listener of this process"));
-    // Whom it did not get does not have it taken away either.
+    // A failed bind must not unregister the name.
     let link = dialer().dial(&address).await.unwrap();
     listener.accept().await.unwrap().establish().await.unwrap();
     drop(listener);
@@ -59,7 +59,7 @@ async fn who_dialled_and_is_not_taken_sees_the_end() {
     }
     pending.refuse();
     assert_eq!(first.fill().await.unwrap(), Fill::End);
-    // And what waits in the line of a listener that goes.
+    // Dropping a listener also closes its backlog.
     let (mut third, mut writer) = dialer().dial(&listener.address()).await.unwrap().split();
     drop(listener);
     assert_eq!(third.fill().await.unwrap(), Fill::End);

@@ -1,4 +1,4 @@
-//! What shows that a peer runs before a whole frame of it has come.
+//! Signs of life that appear before a complete frame has arrived.
 
 mod common;
 
@@ -72,7 +72,7 @@ async fn who_reads_makes_room_and_who_does_not_makes_none() {
                 }
             }
         });
-        // What the kernels take in at first may come in several portions.
+        // The kernel buffers may fill in several steps.
         let mut before = signs.made_room();
         loop {
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -1,4 +1,4 @@
-//! What is special about Unix sockets: their file, and the challenge that stands for certificates.
+//! Unix sockets: the socket file, and the challenge that replaces certificates.
 
 #![cfg(unix)]
 

@@ -6,10 +6,10 @@ use bytes::{Bytes, BytesMut};
 use sinew_link::{Address, Dialer, Fill, Identity, Link, LinkConfig, LinkReader, LinkWriter, Listener, Transport};
 use sinew_wire::{FrameHeader, FrameKind};
 
-/// What is listened on and dialled.
+/// Transports that have an address.
 pub(crate) const TRANSPORTS: [&str; 3] = ["quic", "tls", "unix"];
 
-/// What frames run over.
+/// All transports, including a caller's stream.
 pub(crate) const STREAMS: [&str; 5] = ["quic", "tls", "unix", "memory", "overlay"];
 
 pub(crate) type Halves = (LinkReader, LinkWriter);
@@ -79,7 +79,7 @@ pub(crate) async fn read_frame(reader: &mut LinkReader) -> (FrameKind, Vec<u8>) 
     (frame.kind, frame.body.to_vec())
 }
 
-/// Both ends of a link over a stream that somebody else made.
+/// Both ends of a link over a caller's stream.
 fn pair_over_a_pipe(config: &LinkConfig) -> Pair {
     let (one, other) = tokio::io::duplex(64 << 10);
     let link = |stream| {
