@@ -5,8 +5,8 @@ import { bytes, count, duration, latency, processors, rate, wholePercent } from 
 import { badge, stateOf } from './panels.js';
 
 const ROWS = [
-  ['Name', (node) => node.name ?? '–'],
   ['Id', (node) => node.node],
+  ['Name', (node) => node.name ?? '–'],
   ['Region', (node) => node.region || '–'],
   ['Up for', (node) => duration(node.uptime_s)],
   ['Last report', (node) => `${count(node.heard_ms)} ms ago`],

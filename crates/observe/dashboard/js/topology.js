@@ -145,6 +145,7 @@ function makeNode(node, view, look) {
     svg('circle', { class: 'body' }),
     svg('text', { class: 'mark', 'text-anchor': 'middle', dy: '0.36em' }),
     svg('text', { class: 'region' }),
+    ' ', // Assistive technology would otherwise read region and name as one word.
     svg('text', { class: 'short' }),
   );
   const hover = (which) => {
@@ -171,14 +172,15 @@ function updateNode(group, node, view) {
   set(group, 'data-node', node.node);
   set(group, 'data-mark', state.mark);
   set(group, 'data-state', node.state);
-  set(group, 'aria-label', `${node.region || ''} ${nameOf(node.node)}: ${state.text}`.trim());
+  const label = abbreviate(nameOf(node.node), 12);
+  set(group, 'aria-label', `${node.region || ''} ${label}: ${state.text}`.trim());
   set(group, 'aria-pressed', view.chosen === node.node);
   set(group, 'tabindex', view.tab === node.node ? 0 : -1);
   group.classList.toggle('asked', node.node === view.frame.node);
   say(mark, size < 9 ? '' : MARKS[state.mark]);
   const named = view.order.length <= NAMED;
   say(region, named ? node.region || '' : '');
-  say(name, named ? abbreviate(nameOf(node.node), 12) : '');
+  say(name, named ? label : '');
   placeNames(place, size, region, name, node.region ? 0 : -7);
 }
 
