@@ -410,7 +410,7 @@ impl FrameHandler {
                 self.shared.on_service_changed(request, name, instances);
             }
             Control::WatchEnded { request, refusal } => self.shared.on_watch_ended(request, refusal),
-            Control::Limit { limit, allowed } => self.shared.on_limit(limit, allowed),
+            Control::Limit { limit, allowed } => self.shared.on_announced_limit(limit, allowed),
             _ => return Err(End::violation("it sent a frame that only clients may send")),
         }
         Ok(())

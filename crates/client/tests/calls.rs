@@ -410,3 +410,33 @@ async fn an_oversized_result_is_a_clear_error_and_counts_as_executed() {
     assert_eq!(error.executed(), Executed::Yes);
     assert!(error.to_string().contains("101 bytes long, and its provider allows 100 (max_call_bytes)"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn growing_windows_work_between_nodes_with_different_limits() {
+    let (mut nodes, mut bootstrap) = (Vec::new(), Vec::new());
+    for (name, window) in [("small", 64 << 10), ("large", 4 << 20)] {
+        let dir = tempfile::tempdir().expect("makes a directory");
+        let mut config = config(&dir);
+        config.limits.call_window = window;
+        config.mesh =
+            Mesh { listen: Some(vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned()]), bootstrap, ..Mesh::default() };
+        let node = Node::start(config).await.expect("starts");
+        bootstrap = node.mesh_addresses();
+        let client = connect(&node, 0).await;
+        let serving = client.serve(name).handler(echo).await.expect("is served");
+        nodes.push((client, serving, node, dir));
+    }
+    let body = Bytes::from(vec![7; 12 << 20]);
+    for (client, ..) in &nodes {
+        for name in ["small", "large"] {
+            soon("the provider", async {
+                while client.lookup(name).await.is_err() {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            })
+            .await;
+            let call = client.calling(name).deadline(Duration::from_secs(60)).send(body.clone());
+            assert!(call.await.expect("has a result").body == body, "{name}");
+        }
+    }
+}

@@ -199,13 +199,14 @@ impl CallBuilder {
         self
     }
 
-    /// How many bytes of answers may be in transit or unread. From 4 KiB to 1 MiB; default 256 KiB.
+    /// Fixes how many bytes of answers may be in transit or unread, from 4 KiB to 1 MiB. By default the window starts
+    /// at 256 KiB and grows while the application keeps up, as far as the node's `limits.call_window` allows.
     pub const fn window(mut self, bytes: u32) -> Self {
-        self.options.window = match bytes {
+        self.options.window = Some(match bytes {
             0..MIN_WINDOW => MIN_WINDOW,
             MIN_WINDOW..=MAX_WINDOW => bytes,
             _ => MAX_WINDOW,
-        };
+        });
         self
     }
 

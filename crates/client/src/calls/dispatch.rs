@@ -33,6 +33,15 @@ impl Shared {
         Ok(())
     }
 
+    /// Applies a limit that the connected node has announced.
+    pub(crate) fn on_announced_limit(&self, limit: Limit, allowed: u64) {
+        match limit {
+            // Never taken from a refusal, which may name the limit of another node.
+            Limit::CallCredit => self.state.lock().calls.windows.set_node_max(allowed),
+            _ => self.on_limit(limit, allowed),
+        }
+    }
+
     /// Applies a limit that the node has announced, or has named in a refusal.
     pub(crate) fn on_limit(&self, limit: Limit, allowed: u64) {
         if limit == Limit::CallsPerClient {

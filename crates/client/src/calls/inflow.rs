@@ -1,32 +1,31 @@
 use std::collections::VecDeque;
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use sinew_core::{Overrun, ReceiveWindow};
+use sinew_core::Overrun;
 
-/// Bytes that are given back at once, at the latest: half of it. A node may have cut the window that was asked for, so that
-/// waiting for half of that could be waiting for ever.
-const GRANT_WINDOW: u64 = 64 << 10;
+use crate::calls::window::CallWindow;
 
-/// Parts below it share memory.
+/// Smaller parts are packed into shared blocks.
 const SMALL: usize = 512;
 
-/// Memory that small parts share.
+/// The size of such a block.
 const BLOCK: usize = 4 << 10;
 
-/// What came of the stream or the body of a call and was not taken yet: within the window, whatever the peer does.
+/// The received but unread parts of a call's stream or body. The window bounds their size.
 #[derive(Debug)]
 pub(crate) struct Inflow {
     parts: VecDeque<Part>,
-    /// What is left of the block of small parts.
+    /// The free space of the current block.
     block: BytesMut,
-    window: ReceiveWindow,
+    window: CallWindow,
 }
 
 #[derive(Debug)]
 struct Part {
     bytes: Bytes,
     ends_item: bool,
-    /// Empty items cost no credit, so they must not cost memory.
+    /// Counts consecutive empty items. They cost no credit, so they must not cost memory.
     times: u64,
 }
 
@@ -34,23 +33,20 @@ struct Part {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Taken {
     pub(crate) bytes: Bytes,
-    /// The item ends with them.
+    /// Whether these bytes complete an item.
     pub(crate) ends_item: bool,
-    /// Credit to give back.
+    /// Credit to grant to the sender.
     pub(crate) credit: Option<u32>,
 }
 
 impl Inflow {
-    /// A peer may send so many bytes before credit is given back.
-    pub(crate) fn new(window: u32) -> Self {
-        let window = u64::from(window);
-        let first = window.min(GRANT_WINDOW);
-        Self { parts: VecDeque::new(), block: BytesMut::new(), window: ReceiveWindow::new(first, window - first) }
+    pub(crate) fn new(window: CallWindow) -> Self {
+        Self { parts: VecDeque::new(), block: BytesMut::new(), window }
     }
 
     /// Keeps a copy of a part. Fails, and keeps nothing, when the peer had no credit for it.
     pub(crate) fn receive(&mut self, bytes: &[u8], ends_item: bool) -> Result<(), Overrun> {
-        self.window.receive(bytes.len() as u64)?;
+        self.window.receive(bytes.len())?;
         if !bytes.is_empty() {
             let bytes = self.copy(bytes);
             self.parts.push_back(Part { bytes, ends_item, times: 1 });
@@ -66,7 +62,10 @@ impl Inflow {
 
     /// Takes the next part.
     pub(crate) fn take(&mut self) -> Option<Taken> {
-        let first = self.parts.front_mut()?;
+        let Some(first) = self.parts.front_mut() else {
+            self.window.reader_waits();
+            return None;
+        };
         if first.times > 1 {
             first.times -= 1;
             return Some(Taken { bytes: Bytes::new(), ends_item: true, credit: None });
@@ -75,8 +74,8 @@ impl Inflow {
         if self.parts.is_empty() {
             self.block = BytesMut::new();
         }
-        // A window is less than 4 GiB, and no more comes back than was sent.
-        let credit = self.window.consume(bytes.len() as u64).and_then(|credit| u32::try_from(credit).ok());
+        // The part fitted the window, so its length fits a `u32`.
+        let credit = self.window.consume(bytes.len() as u32, Instant::now);
         Some(Taken { bytes, ends_item, credit })
     }
 
@@ -100,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_window_holds() {
-        let mut inflow = Inflow::new(100_000);
+        let mut inflow = Inflow::new(CallWindow::fixed(100_000));
         assert_eq!(inflow.receive(&[0; 100_000], true), Ok(()));
         assert!(inflow.receive(&[0], true).is_err());
         assert_eq!(inflow.receive(&[], true), Ok(()));
@@ -110,7 +109,7 @@ mod tests {
 
     #[test]
     fn empty_items_cost_no_memory() {
-        let mut inflow = Inflow::new(10);
+        let mut inflow = Inflow::new(CallWindow::fixed(10));
         for _ in 0..1_000_000 {
             assert_eq!(inflow.receive(&[], true), Ok(()));
             assert_eq!(inflow.receive(&[], false), Ok(()));
@@ -128,7 +127,7 @@ mod tests {
             window in 1..200_000_u32,
             steps in prop::collection::vec((prop_oneof![0..4_usize, 0..1_000_usize, 0..70_000_usize], any::<bool>(), 0..4_usize), 1..60),
         ) {
-            let mut inflow = Inflow::new(window);
+            let mut inflow = Inflow::new(CallWindow::fixed(window));
             let mut waiting = VecDeque::new();
             let mut credit = u64::from(window);
             for (at, (len, ends_item, takes)) in steps.into_iter().enumerate() {

@@ -11,6 +11,7 @@ pub(crate) mod stream;
 pub(crate) mod table;
 pub(crate) mod transfer;
 pub(crate) mod upload;
+pub(crate) mod window;
 
 pub use builder::CallBuilder;
 pub use reply::Reply;

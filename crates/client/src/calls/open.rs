@@ -13,13 +13,14 @@ use crate::calls::reply::Reply;
 use crate::calls::slots::CallSlot;
 use crate::calls::table::{CallEnd, CallEntry, CallerPipe};
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
+use crate::calls::window::CallWindow;
 use crate::client::Client;
 use crate::clock::{deadline_in, millis, wait_for};
 use crate::error::calls::CallError;
 use crate::error::services::LookupError;
 use crate::state::{LinkPhase, Shared, State};
 
-/// The default limit on answer bytes that are in transit or unread.
+/// The initial limit on answer bytes that are in transit or unread.
 const WINDOW: u32 = 256 << 10;
 
 /// The delay before a patient call's first retry. It doubles up to [`MAX_RETRY_DELAY`].
@@ -34,7 +35,8 @@ pub(crate) struct CallOptions {
     pub(crate) priority: u8,
     pub(crate) answers: u16,
     pub(crate) patient: bool,
-    pub(crate) window: u32,
+    /// `None` for a window that grows.
+    pub(crate) window: Option<u32>,
     /// `None` for the client's default.
     pub(crate) deadline: Option<Duration>,
 }
@@ -47,7 +49,7 @@ impl Default for CallOptions {
             priority: 128,
             answers: 0,
             patient: false,
-            window: WINDOW,
+            window: None,
             deadline: None,
         }
     }
@@ -263,7 +265,7 @@ impl State {
             target: 0,
             caller: PeerId::from_public_key([0; 32]),
             deadline_ms: millis(spec.until.saturating_duration_since(now)),
-            window: options.window,
+            window: options.window.unwrap_or(WINDOW),
             answers: options.answers,
             name: spec.name,
             key: spec.key,
@@ -271,7 +273,9 @@ impl State {
             body: first,
         };
         self.batch.frames(|out: &mut BytesMut| request.encode(out));
-        let pipe = Arc::new(Pipe::new(call, self.link, true, options.window, INITIAL_WINDOW));
+        let window =
+            options.window.map_or_else(|| CallWindow::growing(WINDOW, 0, &self.calls.windows), CallWindow::fixed);
+        let pipe = Arc::new(Pipe::new(call, self.link, true, window, INITIAL_WINDOW));
         self.calls.open.insert(call, CallEntry { pipe: Arc::clone(&pipe), until: spec.until });
         Ok(Some(pipe))
     }

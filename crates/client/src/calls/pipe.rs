@@ -5,6 +5,7 @@ use sinew_core::Overrun;
 use tokio::sync::Notify;
 
 use crate::calls::inflow::{Inflow, Taken};
+use crate::calls::window::CallWindow;
 use crate::clock::wait_for;
 
 /// The state of an open call, shared by the session and the caller or handler. It ends once, with an `E`.
@@ -56,8 +57,8 @@ pub(crate) enum NextPart {
 }
 
 impl<E> Pipe<E> {
-    /// At first the peer may send `window` bytes, and this side may send `credit` bytes.
-    pub(crate) fn new(call: u64, link: u64, caller: bool, window: u32, credit: u32) -> Self {
+    /// `window` limits what the peer may send. This side may send `credit` bytes at first.
+    pub(crate) fn new(call: u64, link: u64, caller: bool, window: CallWindow, credit: u32) -> Self {
         let state = PipeState {
             inflow: Inflow::new(window),
             complete: false,

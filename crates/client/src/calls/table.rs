@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::calls::pipe::Pipe;
 use crate::calls::reply::RawReply;
+use crate::calls::window::WindowLimits;
 
 /// A call as its caller sees it.
 pub(crate) type CallerPipe = Pipe<CallEnd>;
@@ -34,6 +35,8 @@ pub(crate) struct CallTable {
     pub(crate) written: u64,
     /// Whether the session's deadline timer is running.
     pub(crate) ticking: bool,
+    /// Also applies to the calls that this client serves.
+    pub(crate) windows: Arc<WindowLimits>,
 }
 
 #[derive(Debug)]
@@ -46,6 +49,8 @@ impl CallTable {
     /// Ends all calls, because the link was lost.
     pub(crate) fn abandon(&mut self) {
         self.ticking = false;
+        // The next node may have a lower limit.
+        self.windows.set_node_max(0);
         for (number, call) in self.open.drain() {
             call.pipe.end(CallEnd::Lost { written: number <= self.written });
         }

@@ -12,12 +12,17 @@ use crate::calls::pipe::{NextPart, Pipe};
 use crate::error::calls::SendError;
 use crate::state::{Shared, State};
 
+/// The most memory reserved for an item before its length is known.
+const MAX_RESERVE: usize = 1 << 20;
+
 /// Reassembles items from received parts, and returns credit.
 pub(crate) struct ItemReader<E> {
     shared: Arc<Shared>,
     pub(crate) pipe: Arc<Pipe<E>>,
     /// The received part of the current item.
     partial: BytesMut,
+    /// The length of the last reassembled item. Reserving it for the next one avoids copies as `partial` grows.
+    last_len: usize,
     /// Credit to grant on the first read.
     extra: u32,
 }
@@ -36,7 +41,7 @@ pub(crate) enum NextItem {
 
 impl<E> ItemReader<E> {
     pub(crate) fn new(shared: Arc<Shared>, pipe: Arc<Pipe<E>>, extra: u32) -> Self {
-        Self { shared, pipe, partial: BytesMut::new(), extra }
+        Self { shared, pipe, partial: BytesMut::new(), last_len: 0, extra }
     }
 
     pub(crate) fn poll_item(&mut self, cx: &Context<'_>) -> Poll<NextItem> {
@@ -61,8 +66,12 @@ impl<E> ItemReader<E> {
             if ends_item && self.partial.is_empty() {
                 return Poll::Ready(NextItem::Whole(bytes));
             }
+            if self.partial.is_empty() {
+                self.partial.reserve(self.last_len.min(MAX_RESERVE));
+            }
             self.partial.extend_from_slice(&bytes);
             if ends_item {
+                self.last_len = self.partial.len();
                 return Poll::Ready(NextItem::Whole(std::mem::take(&mut self.partial).freeze()));
             }
         }

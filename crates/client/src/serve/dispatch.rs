@@ -9,6 +9,7 @@ use sinew_wire::{Headers, Refusal};
 use tokio::time::Instant;
 
 use crate::calls::pipe::Pipe;
+use crate::calls::window::CallWindow;
 use crate::clock::DEADLINE_GRACE;
 use crate::serve::procedure::{Admitted, IncomingCall, Procedure, ProviderPipe, ServeEnd, ServedEntry};
 use crate::serve::request::WINDOW;
@@ -93,7 +94,9 @@ impl State {
         let until = now + if time.is_zero() { MAX_DEADLINE } else { time };
         let more = request.flags.contains(Flags::MORE);
         let window = if more { request.window.clamp(INITIAL_WINDOW, WINDOW) } else { 0 };
-        let pipe = Arc::new(Pipe::new(request.call, link, false, window, request.window));
+        // The node has already reduced the caller's window to its limit, so it accepts that size.
+        let growing = CallWindow::growing(window, request.window, &self.calls.windows);
+        let pipe = Arc::new(Pipe::new(request.call, link, false, growing, request.window));
         let call = IncomingCall {
             pipe: Arc::clone(&pipe),
             flags: request.flags,

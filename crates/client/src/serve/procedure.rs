@@ -196,7 +196,7 @@ mod tests {
 
     fn call(number: u64) -> IncomingCall {
         IncomingCall {
-            pipe: Arc::new(Pipe::new(number, 1, false, 0, 0)),
+            pipe: Arc::new(Pipe::new(number, 1, false, Default::default(), 0)),
             flags: Flags::default(),
             until: Instant::now(),
             caller: PeerId::from_public_key([1; 32]),

@@ -17,8 +17,7 @@ use crate::error::calls::{AppError, CallError, SendError};
 use crate::serve::procedure::{IncomingCall, ProviderPipe, ServeEnd};
 use crate::state::Shared;
 
-/// The most bytes of a caller's stream that may be in transit or unread. The caller's own window, which nodes may have
-/// reduced, also limits it.
+/// The initial window for a caller's stream, unless the caller's own window is smaller.
 pub(crate) const WINDOW: u32 = 256 << 10;
 
 /// An incoming call, as passed to a handler.
@@ -136,7 +135,7 @@ impl Request {
             sender: ItemSender { writer: None, capture: None },
             headers: Bytes::new(),
             until: deadline_in(Duration::from_secs(10)),
-            pipe: Arc::new(ProviderPipe::new(0, 0, false, 0, 0)),
+            pipe: Arc::new(ProviderPipe::new(0, 0, false, Default::default(), 0)),
         }
     }
 

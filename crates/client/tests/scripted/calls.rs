@@ -586,3 +586,26 @@ async fn typed_calls_speak_json() {
     });
     assert!(matches!(wrong, Err(CallError::Decode(_))));
 }
+
+#[tokio::test]
+async fn the_window_grows_to_the_limit_that_the_node_announces() {
+    let mut node = Node::on_unix().await;
+    let (client, mut peer) = node.connected().await;
+    for (limit, expected) in [(None, WINDOW), (Some(400_000), 400_000)] {
+        let (answers, asked) = tokio::join!(client.calling("a").stream(""), peer.next_request());
+        let (mut answers, mut credit) = (answers.expect("is sent"), asked.window as usize);
+        if let Some(allowed) = limit {
+            peer.send(Control::Limit { limit: Limit::CallCredit, allowed }).await;
+        }
+        for _ in 0..40 {
+            assert!(futures::FutureExt::now_or_never(answers.next()).is_none());
+            peer.item(asked.call, &[1; MAX_CHUNK]).await;
+            assert!(matches!(answers.next().await, Some(Ok(_))));
+            let Frame::Credit(_, true, bytes) = peer.next_call().await else { panic!("expected credit") };
+            credit = credit - MAX_CHUNK + bytes as usize;
+        }
+        assert_eq!(credit, expected);
+        peer.answer(asked.call, b"").await;
+        assert_eq!(answers.next().await, None);
+    }
+}

@@ -100,6 +100,7 @@ impl Session {
         if features.contains(Features::LIMITS) {
             let allowed = context.calls.max_per_client() as u64;
             outgoing.control(&Control::Limit { limit: Limit::CallsPerClient, allowed });
+            outgoing.control(&Control::Limit { limit: Limit::CallCredit, allowed: context.calls.max_window().into() });
         }
         let origin = Arc::new(Origin { peer: client.peer, instance: client.instance });
         let owner = Owner { session: client.session, peer: client.peer, instance: client.instance };

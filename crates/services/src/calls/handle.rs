@@ -58,6 +58,11 @@ impl Calls {
         self.router().config.max_calls_per_client
     }
 
+    /// The most credit that a client may have outstanding on one call, in bytes.
+    pub fn max_window(&self) -> u32 {
+        self.router().config.max_window
+    }
+
     /// Registers a client's connection. Call frames for the client go to `queue`.
     pub fn client(&self, owner: Owner, queue: Arc<CallQueue>) -> CallEndpoint {
         let router = self.router();
