@@ -32,9 +32,10 @@ pub struct Access {
 pub enum NodeAdmission {
     /// The realm has no access control.
     Unrestricted,
-    /// By the line with this number, its own or its invite's. The node [proves](SignedList::prove) it to clients.
+    /// The line with this number admits the node: its own or its invite's. The node [proves](SignedList::prove) that
+    /// line to clients.
     Line(usize),
-    /// Only because the list is open.
+    /// The node is admitted only because the list is open.
     Tolerated(Refusal),
 }
 

@@ -171,7 +171,7 @@ fn parse_entry(key: &str, value: Value) -> Result<(String, Entry), Error> {
 
 fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error> {
     if section == "revoked" {
-        // The value is only for readers: a revocation counts whatever its fields are.
+        // The value is informational: a revocation applies whatever its fields are.
         return name.parse().map(Entry::Revoked);
     }
     let name: Name = name.parse()?;

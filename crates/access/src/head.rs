@@ -130,7 +130,7 @@ impl Head {
         self.root == other.root || self.ancestors.contains(&other.root)
     }
 
-    /// The higher rank wins. The hash leaves out the signature, so a second signature does not make a second list.
+    /// The higher rank wins. The hash excludes the signature, so two signatures of the same text have the same rank.
     pub(crate) fn rank(&self) -> (Version, Hash) {
         (self.version(), Hash::of(&[self.body.as_bytes()]))
     }

@@ -88,7 +88,7 @@ impl Access {
             based_on == current,
             "the list is based on version {based_on}, but the realm has {current}: merge them"
         );
-        // Before lines are removed, so that an error has the line number of the operator's file.
+        // Check before removing lines, so that an error has the line number of the operator's file.
         list.check_fields()?;
         key.sign(&self.keep_revocations(list)?, Some(head), note)
     }

@@ -67,7 +67,7 @@ pub struct Spread {
     generation: u64,
     /// The list before the current one. Members that still have it receive only the differences.
     previous: Option<Arc<SignedList>>,
-    /// To how many members the next poll announces.
+    /// The number of members that get an announcement at the next poll.
     announce_to: usize,
     /// The last member that announced something this node lacks, its state, and the remaining requests to it.
     ahead: Option<(PeerId, Summary, u8)>,
@@ -208,7 +208,7 @@ impl Spread {
         let mut parts = body.split('\0');
         let [base, head, lines] = exactly(parts.by_ref().take(3)).ok_or(DAMAGED)?;
         let mut list = None;
-        // Skips differences from a list that this node has replaced meanwhile. The next request catches up.
+        // Skip a delta whose base is no longer this node's list. The next request fetches the changes again.
         if !head.is_empty() && (base.is_empty() || Hash::parse(base) == Some(self.summary.rank.1)) {
             let head = Head::verify(&self.realm, head)?;
             let text = delta::decode(self.access.signed().map(SignedList::list), lines).ok_or(DAMAGED)?;

@@ -1,7 +1,7 @@
 //! Generates and checks certificates according to the libp2p TLS specification.
 //!
-//! The certificate is self-signed with a temporary key. An extension binds that key to a peer: it holds the peer's public
-//! key and the peer's signature of the temporary key. Names in the certificate are ignored.
+//! The certificate is self-signed with a temporary key. An extension binds that key to a peer: it holds the peer's
+//! public key and the peer's signature of the temporary key. Names in the certificate are ignored.
 //!
 //! The `libp2p-tls` crate does the same, but would add about 70 crates and a C library (aws-lc) to the SDK. The tests
 //! compare both implementations.
@@ -35,7 +35,7 @@ const EXTENSIONS_TAG: u8 = 0xa3;
 /// because a board without a clock battery boots in 1970.
 const EARLIEST_CLOCK: u64 = 157_766_400;
 
-/// The accepted signature algorithms. As the specification demands, they use named curves and hashes of 256 bits or more.
+/// The accepted signature algorithms. The specification requires named curves and hashes of 256 bits or more.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
 

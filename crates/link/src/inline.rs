@@ -273,7 +273,7 @@ mod tests {
 
         fn write(&self) {
             self.written.fetch_add(1, Ordering::SeqCst);
-            // Not while the lock is held.
+            // Release the lock before waking the driver.
             let driver = self.driver.lock().clone();
             driver.expect("has had a turn").wake();
         }
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_driver_is_run_in_place_and_another_one_is_woken() {
+    async fn the_first_driver_is_polled_inline_and_the_second_is_woken() {
         let (one, other) = (Connection::opened(0).await, Connection::opened(0).await);
         run(|| {
             one.write();
@@ -346,7 +346,7 @@ mod tests {
         InlineRuntime.spawn(Box::pin(poll_fn(move |cx| {
             sees.store(writes.load(Ordering::SeqCst), Ordering::SeqCst);
             if polled.send(cx.waker().clone()).is_ok() {
-                // As long as the last write is under way.
+                // Stay inside the poll until the last write has started.
                 is_let_go.recv().expect("is let go");
             }
             Poll::<()>::Pending
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_that_ends_takes_its_drivers_with_it() {
+    fn runtime_shutdown_drops_the_drivers() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         let connection = runtime.block_on(Connection::opened(0));
         let waker = connection.driver.lock().take().expect("had a turn");
@@ -407,7 +407,7 @@ mod tests {
         }));
         assert!(written.is_err());
         connection.until(|connection| connection.seen() == 1).await;
-        // And nothing is caught any more.
+        // Later wake-ups are no longer intercepted.
         connection.write();
         connection.until(|connection| connection.seen() == 2).await;
     }

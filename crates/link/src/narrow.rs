@@ -144,7 +144,7 @@ async fn take(client: Endpoint) -> Connection {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_that_find_no_room_take_turns_and_lose_nothing() {
+async fn connections_share_a_full_send_buffer_without_loss() {
     let [left, right] = SmallSocket::pair().expect("a pair");
     let (server, client) = (endpoint(&left, Some(server_config())), endpoint(&right, None));
     let taking: JoinSet<_> = (0..CONNECTIONS).map(|_| take(client.clone())).collect();

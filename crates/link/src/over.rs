@@ -61,7 +61,7 @@ impl OverReader {
 impl OverWriter {
     pub(crate) async fn send(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
         for chunk in chunks {
-            // Taken out, so that its memory is free as soon as it is written.
+            // Take the chunk, so that its memory is freed as soon as it is written.
             self.stream.write_all(&mem::take(chunk)).await.map_err(reset)?;
         }
         Ok(self.stream.flush().await.map_err(reset)?)

@@ -81,7 +81,7 @@ pub(crate) struct WindowBudget {
 }
 
 impl WindowBudget {
-    /// A share below this would stall links on a path of any length.
+    /// The smallest window per link. A smaller one would stall a link that has any network latency.
     const MIN_SHARE: u64 = 64 << 10;
 
     pub(crate) fn new(config: &LinkConfig) -> Arc<Self> {

@@ -6,7 +6,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
 use tracing::info;
 
-/// Connections the kernel completes before they are accepted.
+/// Maximum connections that the kernel queues until they are accepted.
 const BACKLOG: u32 = 1024;
 
 /// Maximum number of resolved addresses to try for one host name.

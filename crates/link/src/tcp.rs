@@ -20,10 +20,10 @@ use crate::error::HUNG_UP;
 use crate::tls::{Credentials, SERVER_NAME, error_of_io, peer_of_chain};
 use crate::verifier::PeerVerifier;
 
-/// Encrypted bytes that wait for the socket, per link. One batch of a writer becomes one system call.
+/// Maximum encrypted bytes that a link buffers for its socket, so that one batch takes one system call.
 const TLS_BUFFER: usize = 256 << 10;
 
-/// Slices per vectored write. Chunks are coalesced before, so this is a large batch.
+/// Maximum slices per vectored write. The writer has already merged small chunks, so this is a large batch.
 const SLICES: usize = 64;
 
 type Shared = Arc<Mutex<TlsStream<TcpStream>>>;

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_old_report_is_not_taken_for_a_new_one() {
+    async fn a_stale_writable_event_is_not_reused() {
         let (from, to) = narrow();
         let mut pollers = [Arc::clone(&from).poller(), Arc::clone(&from).poller()];
         from.fill();
@@ -255,7 +255,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_registration_is_retried() {
-        // Files cannot be watched.
+        // Registration fails for a file, because it cannot be polled for readiness.
         let from = Writability::new(Arc::new(tempfile::tempfile().expect("a file").into()));
         let mut poller = Arc::clone(&from).poller();
         from.try_send(|_| Err(io::ErrorKind::WouldBlock.into())).expect_err("so it is");

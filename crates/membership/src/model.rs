@@ -18,9 +18,9 @@ enum Step {
     /// Creates a record with this many bytes of inline changes, and delivers it now or later.
     Inline(usize, bool),
     Ask,
-    /// An answer under way arrives.
+    /// A response in flight arrives.
     Answer(usize),
-    /// A record under way arrives.
+    /// A record in flight arrives.
     Hear(usize),
 }
 
@@ -70,7 +70,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_replica_ends_as_the_origin(steps in steps(), max_tombstones in prop_oneof![Just(0_usize), Just(3), Just(1_000)]) {
+    fn a_replica_converges_to_its_origin(steps in steps(), max_tombstones in prop_oneof![Just(0_usize), Just(3), Just(1_000)]) {
         let config = MembershipConfig { max_tombstones, ..MembershipConfig::new("model") };
         let (mut origin, mut replica, mut model) = (Published::default(), Replica::default(), Model::default());
         model.at.insert(0, BTreeMap::new());
@@ -143,7 +143,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_charged_is_given_back(steps in proptest::collection::vec((0..24u8, proptest::option::of(0..4u8)), 1..100)) {
+    fn charged_memory_is_released(steps in proptest::collection::vec((0..24u8, proptest::option::of(0..4u8)), 1..100)) {
         let config = MembershipConfig::new("model");
         let (mut origin, mut replica, mut updates) = (Published::default(), Replica::default(), Vec::new());
         for (number, set) in steps {

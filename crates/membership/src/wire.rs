@@ -74,7 +74,7 @@ impl fmt::Debug for Blob {
 pub(crate) struct Message {
     /// Hash of the record versions of the sender's live members.
     pub(crate) summary: u64,
-    /// The sender's knowledge of the receiver.
+    /// The receiver's identity and state version, as the sender knows them.
     pub(crate) holds: Holds,
     /// For the failure detector; may be empty.
     pub(crate) swim: Blob,

@@ -120,7 +120,7 @@ impl NetworkBehaviour for Behaviour {
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
         let Some(libp2p_id) = peer else { return Ok(Vec::new()) };
         self.check(&libp2p_id)?;
-        // Protocols other than the DHT name the address that they dial.
+        // A dial without addresses that the task did not start comes from the DHT. Other protocols supply an address.
         if self.expected.take() != Some(dial) && addresses.is_empty() && !self.querying {
             return Err(ConnectionDenied::new(DenyReason::Needless));
         }

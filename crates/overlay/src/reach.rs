@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_behind_the_same_router_make_nobody_public() {
+    fn a_test_from_behind_the_same_nat_does_not_mean_public() {
         let by_neighbour = (INNER, INNER, true);
         assert_eq!(verdict(&[by_neighbour], &[INNER]), Nat::Public, "nobody is farther away");
         assert_eq!(verdict(&[by_neighbour], &[INNER, OUTER]), Nat::Unknown);

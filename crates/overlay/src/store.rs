@@ -230,7 +230,7 @@ mod tests {
     proptest! {
         /// Compares the store with a simple model, and checks that expiry leaves nothing behind.
         #[test]
-        fn like_a_flat_table(steps in steps()) {
+        fn the_store_matches_a_simple_model(steps in steps()) {
             let peers: Vec<PeerId> = (0..6).map(|_| PeerId::random()).collect();
             let mut store = Store::new(peers[0], QUOTAS);
             let mut model: BTreeMap<(u8, usize), Instant> = BTreeMap::new();

@@ -107,11 +107,11 @@ fn padded(name: &[u8], tail: &[u8]) -> u64 {
 }
 
 struct Scan {
-    /// Not zero once a byte was seen that needs a closer look.
+    /// Non-zero once the scan has seen a byte that needs the slow path.
     suspect: u64,
     /// Dots so far.
     dots: u32,
-    /// High bit of the lowest byte: the byte before this word was a dot, or there was none.
+    /// 0x80 if this word follows a dot or starts the name, otherwise 0.
     after_dot: u64,
 }
 

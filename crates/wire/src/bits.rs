@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_are_joined_and_parted() {
+    fn union_and_difference() {
         let both = Pair::LOW.with(Pair::HIGH);
         assert!(both.contains(Pair::LOW) && both.contains(Pair::HIGH) && both.contains(both));
         assert!(!Pair::LOW.contains(both) && Pair::LOW.contains(Pair::default()));

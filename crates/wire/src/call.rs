@@ -232,7 +232,7 @@ pub struct Reply<'a> {
     pub body: &'a [u8],
 }
 
-/// More of a body, or of a stream.
+/// The next part of a body or stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Data<'a> {
     /// Number of the call on this link.
@@ -250,7 +250,7 @@ pub enum CallFrame<'a> {
     Request(Request<'a>),
     /// Closes a call.
     Reply(Reply<'a>),
-    /// More of a body, or of a stream.
+    /// The next part of a body or stream.
     Data(Data<'a>),
     /// Allows the receiver of this frame to send more data.
     Credit {

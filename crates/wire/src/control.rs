@@ -346,7 +346,7 @@ pub struct Welcome {
     pub features: Features,
     /// Entry bytes that may be published before credit returns.
     pub publish_window: u64,
-    /// Publishes that may wait for their result at once; one more is refused.
+    /// Maximum publishes that await their result. Further ones are refused.
     pub max_open_acks: u64,
     /// Largest payload of one message, in bytes.
     pub max_message_bytes: u64,

@@ -8,7 +8,7 @@ use crate::{DecodeError, FrameLimits, Limit};
 /// Runs with fewer payload bytes are not worth packing.
 pub const MIN_BYTES: usize = 1 << 10;
 
-/// lz4 adds at most 255 bytes of a match per byte of input.
+/// One byte of lz4 data expands to at most 255 bytes.
 const MAX_EXPANSION: usize = 255;
 
 /// Packs a block of entries, or `None` when it is small or does not shrink by at least an eighth.

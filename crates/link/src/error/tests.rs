@@ -17,7 +17,7 @@ fn frame() -> DecodeError {
 
 /// An error report that prints all sources must show each cause once.
 #[test]
-fn the_words_of_a_cause_are_in_the_text_and_no_source() {
+fn a_cause_is_in_the_message_and_is_not_also_the_source() {
     let host = || "a".to_owned();
     let missing = std::path::Path::new("/nowhere/key");
     let errors: [Box<dyn Error>; 11] = [

@@ -252,7 +252,7 @@ fn identity(key: &Key25519) -> SwimId {
     SwimId { peer: key.peer(), epoch: 100, life: 0 }
 }
 
-/// A packet of the detector from one to another, with updates.
+/// A failure detector packet with updates, from one node to another.
 fn packet(src: SwimId, dst: SwimId, updates: Vec<foca::Member<SwimId>>) -> Bytes {
     let header = foca::Header { src, src_incarnation: 0, dst, message: foca::Message::Gossip };
     Packet { header, updates }.write().expect("few updates")
@@ -324,7 +324,7 @@ fn saying_that_a_node_is_down_does_not_keep_it_busy() {
     assert!(node.counters().signed < 5);
 }
 
-/// A member whose state is to be pulled, and the number of the request that does it.
+/// Adds a member whose state must be pulled, and returns the id of the pull request.
 fn pulling(node: &mut Membership, peer: &Key25519, version: usize, now: Instant) -> u64 {
     let info = info(peer.peer(), 100);
     let draft = Draft {
@@ -415,10 +415,10 @@ fn the_output_queue_is_bounded() {
 }
 
 #[test]
-fn a_newer_record_of_ourselves_is_outdone() {
+fn a_newer_record_of_this_node_raises_its_epoch() {
     let now = now();
     let (mut node, own, peer) = (node(1, now), Key25519::new(1), Key25519::new(2));
-    // From before the clock was set back.
+    // The node's own record from before its clock was set back.
     let former = Forged { epoch: 5_000, ..Forged::new(&own) }.blob();
     node.handle_message(peer.peer(), &with_record(Forged::new(&peer).blob()), now).expect("a member");
     node.handle_message(peer.peer(), &with_record(former.clone()), now).expect("it is genuine");

@@ -85,8 +85,8 @@ impl LocalNode {
     }
 
     /// Whether to accept an unsigned claim that this node once had a higher epoch. Nodes of the first release do not
-    /// send the signed record of a failed member. The limits on time and value keep a liar from occupying this node or
-    /// exhausting its epochs.
+    /// send the signed record of a failed member. The limits on uptime and epoch prevent false claims from keeping this
+    /// node busy or exhausting its epochs.
     pub(super) fn accepts_unsigned_epoch(&self, epoch: u64, now: Instant) -> bool {
         const NEW: Duration = Duration::from_secs(10);
         epoch > self.info.epoch && epoch < MAX_COUNT / 4 * 3 && now.saturating_duration_since(self.started) < NEW

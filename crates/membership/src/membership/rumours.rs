@@ -70,7 +70,7 @@ impl Membership {
         self.pulls.clear();
     }
 
-    /// How long records are batched. It grows with the realm, to limit the message rate per member.
+    /// How long records are batched. The delay grows with the realm, to limit the message rate per member.
     pub(super) fn window(&self) -> Duration {
         let members = u32::try_from(self.table.up_len()).unwrap_or(u32::MAX);
         self.config.coalesce + self.config.spread.saturating_mul(members)

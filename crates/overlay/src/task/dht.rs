@@ -26,7 +26,8 @@ const PUBLICATIONS: usize = 32;
 /// Rate of republishing all keys after nodes have joined.
 const PUBLICATIONS_PER_SECOND: f64 = 200.0;
 
-/// Replication factor. In a larger realm a joining node rarely has to store a given record, so nothing is republished.
+/// Replication factor. With more nodes than this, a joining node rarely has to store a given record, so a join does not
+/// trigger republishing.
 const REPLICATION: usize = 20;
 
 /// How long to wait for more nodes to join before republishing.

@@ -105,8 +105,8 @@ impl Task {
         }
     }
 
-    /// Handles a peer that does not answer the membership. A peer that sent something recently is only busy and is left
-    /// alone. Redials are rate-limited, in case this node is the overloaded one.
+    /// Handles a peer that does not answer the failure detector. A peer that sent something recently is only busy and
+    /// is left alone. Redials are rate-limited, in case this node is the overloaded one.
     pub(super) fn doubt(&mut self, peer: PeerId, gone: bool, now: Instant) {
         if let Some(entry) = self.peers.get_mut(&peer) {
             entry.suspected = Some(now);

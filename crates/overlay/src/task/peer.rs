@@ -135,7 +135,7 @@ pub(super) struct Peer {
     pub(super) since: Instant,
     /// When it last sent something or opened a connection.
     pub(super) last_received: Instant,
-    /// When it last failed to answer the membership. Cleared once any dead connection would have timed out.
+    /// When the failure detector last suspected it. Cleared once any dead connection would have timed out.
     pub(super) suspected: Option<Instant>,
     /// When a message, request or link last used it.
     pub(super) used: Instant,

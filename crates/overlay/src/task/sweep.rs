@@ -104,7 +104,7 @@ impl Task {
 
     fn close_duplicates(&mut self, now: Instant) {
         let own = self.own;
-        // We cannot tell which connection libp2p uses for a circuit or reservation, so relay partners keep all.
+        // Keep all connections to a relay or relay client: we cannot tell which one carries a circuit or reservation.
         let relay_partners: HashSet<PeerId> =
             self.peers.values().filter(|peer| self.is_relay_partner(peer)).map(|peer| peer.id).collect();
         let several =

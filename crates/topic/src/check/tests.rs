@@ -13,7 +13,7 @@ fn pattern_error(name: &str) -> NameError {
     Pattern::parse(name).expect_err("an invalid pattern")
 }
 
-/// Asserts an error and its words.
+/// Asserts an error and its message.
 #[track_caller]
 fn says(error: NameError, expected: NameError, words: &str) {
     assert_eq!(error, expected);
@@ -169,12 +169,12 @@ proptest! {
     }
 
     #[test]
-    fn the_quick_path_agrees_with_the_thorough_one(name in "[a-c.]{0,80}") {
+    fn the_fast_path_agrees_with_the_slow_path(name in "[a-c.]{0,80}") {
         prop_assert_eq!(is_plain_topic(name.as_bytes()), check(&name, Kind::Topic).is_ok());
     }
 
     #[test]
-    fn the_quick_path_vouches_for_nothing_wrong(name in text()) {
+    fn the_fast_path_accepts_no_invalid_topic(name in text()) {
         prop_assert!(!is_plain_topic(name.as_bytes()) || valid(&name, false));
     }
 }

@@ -49,7 +49,7 @@ fn empty_matches_nothing() {
 }
 
 #[test]
-fn a_pair_is_there_once() {
+fn a_duplicate_pair_is_stored_once() {
     let mut trie = PatternTrie::new();
     assert!(trie.insert(&parse("a.>"), 1));
     assert!(!trie.insert(&parse("a.>"), 1));
@@ -70,7 +70,7 @@ fn a_pair_is_there_once() {
 }
 
 #[test]
-fn a_pattern_holds_a_crowd_and_forgets_it() {
+fn many_values_of_one_pattern_are_added_and_removed() {
     let mut trie = PatternTrie::new();
     for value in 0..1000 {
         assert!(trie.insert(&parse("a.b"), value));
@@ -84,7 +84,7 @@ fn a_pattern_holds_a_crowd_and_forgets_it() {
 }
 
 #[test]
-fn siblings_survive_each_other() {
+fn removing_a_child_keeps_its_siblings() {
     // The first literal child lives in its parent, the others in the table.
     let tokens = ["x", "y", "z"];
     for removed in tokens {
@@ -141,7 +141,7 @@ fn a_match_enters_no_node_twice() {
     const DEPTH: usize = 12;
     let patterns = all_of_a_and_star(DEPTH, "b");
     let trie = trie_of(patterns.iter().map(String::as_str));
-    // All match: there is nothing to save.
+    // All patterns match, so no node can be skipped.
     let topic = topic_of(DEPTH, "b");
     assert_eq!(trie.matches(&topic).len(), 1 << DEPTH);
     assert_eq!(visits(&trie, &topic), trie.node_count());
@@ -171,7 +171,7 @@ fn one_pattern_of_the_right_length_does_not_open_the_others() {
     let mut trie = trie_of(patterns.iter().map(String::as_str));
     assert_eq!(trie.matches("a.a.a.a"), [1 << DEPTH]);
     assert_eq!(visits(&trie, "a.a.a.a"), 5, "the way to the pattern and nothing else");
-    // Taking it away closes the way again, though its nodes stay for the others.
+    // After its removal the match skips its nodes again, although other patterns still use them.
     assert!(trie.remove(&parse("*.a.*.a"), &(1 << DEPTH)));
     assert_eq!(visits(&trie, "a.a.a.a"), 0);
     assert_eq!(trie.matches(&topic_of(DEPTH, "b")).len(), 1 << DEPTH);

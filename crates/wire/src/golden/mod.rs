@@ -1,4 +1,4 @@
-//! The bytes of the protocol, held by constants.
+//! Golden tests, which compare encoded frames with fixed bytes.
 //!
 //! A moved variant, a moved field or a changed integer fails here, before it breaks a link between an old and a new
 //! program. Nothing in these files may be edited to make a test pass: what changes on the wire needs a new

@@ -24,7 +24,7 @@ fn flags() {
         publish::Flags::PACKED,
     ];
     assert_eq!(flags.map(bit), [1, 2, 4, 8, 16]);
-    // Those of deliver are in `deliver_frame`.
+    // `deliver_frame` tests the deliver flags.
     let bit = |flags: forward::Flags| {
         let mut frame = BytesMut::new();
         ForwardHeader { flags, ..plain_forward() }.encode(0, &mut frame);

@@ -10,7 +10,7 @@ use crate::{DecodeError, MAX_NAME, codec};
 pub struct Inventory {
     /// Clients, those furthest behind first.
     pub clients: Vec<Client>,
-    /// Topics, those with the most unheard messages first.
+    /// Topics without subscribers, those with the most messages first.
     pub unheard: Vec<Unheard>,
 }
 

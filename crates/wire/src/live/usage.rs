@@ -14,9 +14,9 @@ pub struct Usage {
     pub cpu_wait_millis: Option<u64>,
     /// Thousandths of a processor that its process may use.
     pub cpu_limit_millis: Option<u64>,
-    /// Thousandths of their time that the workers of its runtime were busy.
+    /// Utilisation of its runtime's workers, in thousandths.
     pub busy_permille: Option<u64>,
-    /// Microseconds that a ready task waited for a worker, at most.
+    /// The longest time that a ready task waited for a worker, in microseconds.
     pub wait_us: Option<u64>,
     /// Bytes of memory that its process may use.
     pub memory_limit: Option<u64>,
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_tells_comes_back_and_the_rest_is_unknown() {
+    fn reported_figures_round_trip_and_the_rest_are_none() {
         assert_eq!(read(&ALL.encode()), ALL);
         assert_eq!(read(&[]), Usage::default());
         let some = Usage { wait_us: None, memory_limit: None, ..ALL };
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_of_a_later_release_or_of_another_shape_is_passed_over() {
+    fn unknown_or_malformed_figures_are_ignored() {
         let mut headers = BytesMut::new();
         encode_header("gpu", b"many", &mut headers).expect("fits");
         encode_header("busy", b"very", &mut headers).expect("fits");
