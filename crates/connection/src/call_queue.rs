@@ -205,7 +205,7 @@ impl CallQueue {
         self.max / 4 + 1
     }
 
-    /// Drops the backlog of a call that has ended. Returns whether it held more than credit.
+    /// Drops the backlog of a call that has ended. Returns whether any frames were dropped, not counting credit.
     pub fn discard(&self, call: CallKey) -> bool {
         self.has_backlog.load(Ordering::Acquire) && self.state.lock().backlog.remove(call)
     }
@@ -217,9 +217,9 @@ impl CallQueue {
         backlog.first_heads().flat_map(|head| requests(std::iter::once(head))).collect()
     }
 
-    /// Queues a small frame that must get through, such as a cancel or a failure reply. These may exceed the limit by 1
-    /// MiB. Beyond that the frame is dropped and the queue is [stuck](CallQueue::stuck), so one peer must not be able
-    /// to cause unlimited such frames for another.
+    /// Queues a small frame that must get through, such as a cancel or a failure reply. Such frames may exceed the
+    /// limit by 1 MiB. Beyond that the frame is dropped and the queue is [stuck](CallQueue::stuck), which ends the
+    /// connection. Callers must therefore bound how many of these frames one peer can cause for another.
     pub fn push_always(&self, frame: impl FnOnce(&mut BytesMut)) {
         let mut state = self.state.lock();
         if state.closed || state.stuck {
@@ -290,7 +290,7 @@ impl CallQueue {
             if let Some(frame) = frame {
                 state.append(|out| out.extend_from_slice(&frame.head), Body::Shared(frame.body));
             }
-            // After the frame, which may be the request that the credit refers to.
+            // Credit goes after the frame, which may be the request that the credit refers to.
             if credit > 0 {
                 state.append(|out| encode_credit(call.0, call.1, credit, out), Body::Lent(&[]));
             }
@@ -417,7 +417,7 @@ mod tests {
         queue.push(|out| data.encode_head(len, out), body)
     }
 
-    /// Takes whole frames off what was collected, as (call, body length).
+    /// Parses collected bytes into frames, as (call, body length).
     fn frames(mut bytes: &[u8]) -> Vec<(u64, usize)> {
         let mut frames = Vec::new();
         while let Some((header, rest)) = bytes.split_first_chunk::<HEADER_LEN>() {

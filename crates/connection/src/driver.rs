@@ -10,7 +10,7 @@ use crate::end::End;
 /// How long the last frames and the goodbye may take.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The same for a peer that does not answer, or that waits on a new link for this one to end.
+/// Replaces [`CLOSE_TIMEOUT`] if the peer does not answer, or if its new link is waiting for this one to end.
 pub const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a connection's task works before it yields to other tasks.
@@ -51,7 +51,7 @@ impl Connection {
         Self { reader, writer: Some(AbortOnDropHandle::new(tokio::spawn(writer))), backlog: false }
     }
 
-    /// The reading half, for its signs of life and its buffer.
+    /// The reading half of the link, for access to its activity counters and its buffer.
     pub const fn reader(&mut self) -> &mut LinkReader {
         &mut self.reader
     }
@@ -59,7 +59,7 @@ impl Connection {
     /// Waits until a whole frame is buffered, or either direction has ended. Cancel safe.
     pub async fn readable(&mut self) -> Result<(), End> {
         let filled = match &mut self.writer {
-            // The writer first: a peer that never stops sending must not hide its end.
+            // Poll the writer first, so that its exit is noticed even if the peer never stops sending.
             Some(writer) => tokio::select! {
                 biased;
                 end = writer => {
@@ -73,7 +73,7 @@ impl Connection {
         if filled? == Fill::Frames { Ok(()) } else { Err(End::Eof) }
     }
 
-    /// Whether the end that [`Connection::readable`] returned was the writer's. Frames may then be left to read.
+    /// Whether the [`End`] from [`Connection::readable`] came from the writer. If so, frames may be left to read.
     pub const fn writer_ended(&self) -> bool {
         self.writer.is_none()
     }

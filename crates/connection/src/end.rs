@@ -6,7 +6,7 @@ use sinew_wire::{DecodeError, Refusal};
 /// Why a connection is over.
 #[derive(Debug, thiserror::Error)]
 pub enum End {
-    /// This side closed it in order, for this reason.
+    /// This side closed it gracefully, for this reason.
     #[error("closed: {0}")]
     Closed(Refusal),
     /// The peer broke the protocol or exceeded a limit. The refusal still has to be sent to it.

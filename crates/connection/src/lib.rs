@@ -1,8 +1,8 @@
-//! A link in use: greeting, frames in both directions, end.
+//! The life cycle of a connection: the greeting, frames in both directions, and the goodbye.
 //!
-//! Three roles hold a connection: a node towards a client, a node towards another node, and the SDK. Each exchanges
-//! its first frames through a [`Greeting`], reads the later ones through a [`Connection`] with a [`Handler`] of its own,
-//! tracks its peer with [`Liveness`], and gets an [`End`] that says why the connection is over.
+//! Three roles hold a connection: a node towards a client, a node towards another node, and the SDK. Each exchanges its
+//! first frames through a [`Greeting`], reads the later ones through a [`Connection`] with its own [`Handler`], tracks
+//! its peer with [`Liveness`], and gets an [`End`] that says why the connection is over.
 //!
 //! A node writes with [`write()`], which empties two queues: [`Outgoing`] for control frames and messages, and
 //! [`CallQueue`] for the frames of calls. They have a lock each, so that a call never waits for a publisher.

@@ -6,8 +6,8 @@ use sinew_link::{LinkReader, Probe};
 
 use crate::call_queue::CallQueue;
 
-/// Bounds of the silence after which calls wait for a ping's answer. Between them it is four round trips, so the
-/// ping adds little to the pause before it.
+/// After four round trips of silence, clamped to these bounds, calls are held until the peer answers a ping. The ping's
+/// round trip is then short compared with the silence before it.
 const MIN_GUARD: Duration = Duration::from_millis(3);
 const MAX_GUARD: Duration = Duration::from_secs(1);
 
@@ -24,7 +24,7 @@ pub struct Liveness {
 
 impl Liveness {
     /// Enables the port probe, once, and [guards](Self::guard) `calls` if there is a probe. Call it while the peer is
-    /// known to be alive: a NAT that reports its port as closed even then is not trusted later.
+    /// known to be alive: if a NAT reports the port as closed even then, later reports are ignored.
     pub fn enable_probe(&mut self, reader: &LinkReader, calls: Option<&Arc<CallQueue>>) {
         if let (None, Some(mut probe), Some(rtt)) = (&self.probe, reader.probe(), reader.rtt()) {
             probe.learn(rtt);

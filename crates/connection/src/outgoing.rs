@@ -60,7 +60,7 @@ pub enum Next {
     Finish(Refusal),
 }
 
-/// Frames gathered for one write: small ones side by side in one buffer, large payloads as they are.
+/// Frames gathered for one write. Small frames are copied into one buffer, and large payloads are shared.
 #[derive(Debug, Default)]
 pub struct WriteBatch {
     /// Handed to the link, in order.
@@ -91,8 +91,8 @@ impl WriteBatch {
         &mut self.scratch
     }
 
-    /// Writes the header of a run whose body has `len` bytes. A small run that continues the previous one joins its frame instead:
-    /// the further a subscriber of single messages is behind, the less each of them costs it.
+    /// Writes the header of a run whose body has `len` bytes. A small run that continues the previous one is appended
+    /// to that run's frame instead, which lowers the cost per message for a subscriber that has fallen behind.
     pub fn run_head(&mut self, header: &DeliverHeader<'_>, len: usize) {
         let fits = len <= Self::INLINE_BYTES && self.scratch.len() + len <= Self::SCRATCH_BYTES;
         if !self.last_run.is_some_and(|at| fits && header.extend(&mut self.scratch[at..])) {
@@ -192,8 +192,8 @@ impl Outgoing {
         self.wake.notify_one();
     }
 
-    /// Closes the connection with a reason. When `flush` is set, everything queued goes out first, for which the client has to
-    /// return credit. The first reason stays.
+    /// Closes the connection with a reason. With `flush`, everything queued is sent first, which needs credit from the
+    /// client. If it is called more than once, the first reason is kept.
     pub fn close(&self, reason: Refusal, flush: bool) {
         let mut state = self.state.lock();
         if state.closing.is_none() {
@@ -218,7 +218,7 @@ impl Outgoing {
         batch.clear();
         let mut state = self.state.lock();
         loop {
-            // Before each source, so that `Subscribed` is on the link before the first run it promises.
+            // Control frames go before each source, so that `Subscribed` precedes the subscription's first run.
             batch.append(&mut state.control);
             let serve = state.closing.as_ref().is_none_or(|closing| closing.flush);
             if !serve || batch.gathered() >= max_bytes {

@@ -117,12 +117,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_peer_whose_answer_was_noticed_late_is_asked_again() {
+    async fn a_peer_is_pinged_again_if_the_guard_expires_after_its_answer() {
         let (read, write) = tokio::io::split(tokio::io::duplex(1 << 10).0);
         let (peer, config) = (PeerId::from_public_key([1; 32]), LinkConfig::default());
         let (_reader, link) = Link::over(peer, Transport::Overlay, String::new(), read, write, &config).split();
         let calls = CallQueue::new(1 << 10);
-        // Whenever the writer looks, the peer was heard too long ago.
+        // With a guard of zero, the writer always finds that the peer has been silent for too long.
         calls.guard(Duration::ZERO);
         calls.push_always(|out| sinew_wire::call::encode_cancel(1, out));
         let (tell, mut told) = mpsc::channel(10);

@@ -7,7 +7,7 @@
 //! - [`Overflow`] is a FIFO queue with a priority-ordered overflow.
 //! - [`SendWindow`] and [`ReceiveWindow`] are the two ends of one credit window.
 //! - [`Budget`] bounds the memory of all queues together.
-//! - [`Unanswered`] says how long a peer has been silent though asked.
+//! - [`Unanswered`] measures how long a ping has gone unanswered.
 
 #![warn(missing_docs)]
 

@@ -23,7 +23,7 @@ struct Open {
 }
 
 impl Unanswered {
-    /// The most that the time between two calls of [`Unanswered::look`] counts for.
+    /// A longer gap between two calls of [`Unanswered::look`] counts as only this long.
     pub const STEP: Duration = Duration::from_millis(500);
 
     /// Records that a ping was sent. Does nothing while an earlier ping is unanswered.

@@ -55,8 +55,8 @@ impl ClientState {
         }
     }
 
-    /// Withdraws the last `left` messages of a token, so that another member can get them. The earlier ones count as
-    /// delivered. Returns `false` if the client has already confirmed the token.
+    /// Withdraws the last `left` messages of a token, so that another member of the queue group can get them. The
+    /// earlier ones count as delivered. Returns `false` if the client has already confirmed the token.
     pub(crate) fn recall(&self, token: u64, left: u64) -> bool {
         let open = self.pending_acks.lock().close(token);
         if let Some(PendingAck { ack, expected, .. }) = &open {

@@ -206,7 +206,7 @@ impl Ack {
     }
 }
 
-/// A smaller table is never pruned.
+/// [`PendingAcks`] is not pruned while it has fewer entries than this.
 const MIN_PRUNE_SIZE: usize = 1024;
 
 /// How long a share is kept after its deadline. This is long enough to detect that the node it was sent to is lost.

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_no_duplicate_of_itself() {
+    fn an_id_repeated_by_the_same_forwarding_node_is_not_a_duplicate() {
         let now = Instant::now();
         let mut dedup = Dedup::new(10, Duration::from_secs(120));
         assert!(dedup.is_new("a", b"1", 5, now));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_id_goes_when_it_is_full() {
+    fn a_full_table_evicts_the_oldest_id() {
         let now = Instant::now();
         let mut dedup = Dedup::new(2, Duration::from_secs(120));
         for id in [b"1", b"2", b"3"] {

@@ -38,7 +38,7 @@ impl PubSub {
             self.0.interest.set_silent(member, silent);
             member.set_silent(silent);
         }
-        // Only after all are marked: one client may have several members of the same group.
+        // Redistribute only after all are marked, because one client may have several members of the same group.
         members.iter().filter(|_| silent).for_each(|member| self.0.redistribute(member));
     }
 }

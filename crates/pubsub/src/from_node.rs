@@ -27,7 +27,7 @@ const ACK_DELAY: Duration = Duration::from_millis(20);
 /// Longest wait for confirmations on behalf of another node.
 const MAX_DEADLINE: Duration = Duration::from_secs(600);
 
-/// The blocked runs of one node may use the queue memory divided by this.
+/// The blocked runs of one node may use at most `1 / BLOCKED_SHARE` of the queue memory.
 const BLOCKED_SHARE: u64 = 4;
 
 /// How many publishers an eviction examines to find an idle one.
@@ -39,7 +39,8 @@ const IDLE_SEARCH: usize = 64;
 /// be advanced between links too.
 ///
 /// Each remote publisher has its own queue, so one that waits for a slow subscriber does not delay the others. When
-/// [`crate::ForwardConfig::hold_bytes`] of it are waiting, its node is asked to put it on hold.
+/// that queue reaches [`crate::ForwardConfig::hold_bytes`], the other node is asked to put the publisher *on hold*: to
+/// stop forwarding its runs until it is released.
 #[derive(Debug)]
 pub struct Inbound {
     hub: Arc<Hub>,

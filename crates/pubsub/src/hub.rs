@@ -171,7 +171,8 @@ impl Drop for Hub {
 }
 
 impl Hub {
-    /// A random start for a counter, so that other nodes can tell it from its predecessor. Leaves room to count up.
+    /// A random initial value for a counter, so that other nodes can tell a new counter from the one it replaces. It is
+    /// low enough that the counter does not overflow.
     pub(crate) fn random_start(&self) -> u64 {
         self.hasher.hash_one(self.next_key.fetch_add(1, Ordering::Relaxed)) >> 1
     }

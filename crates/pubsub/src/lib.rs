@@ -11,7 +11,8 @@
 //! ```
 //!
 //! A *direct* subscription is one outside of queue groups. A *share* is the part of a run that goes to one member of a
-//! queue group. A *delivery* is one message for one direct subscription or one group.
+//! queue group. A *delivery* is one message for one direct subscription or one group. An *entry* is one encoded
+//! message; queue limits and credit are measured in *entry bytes*.
 //!
 //! State is sharded by the first token of the topic. A shard is plain data behind locks that are never held across an
 //! await; `docs/decisions/0002-shards-are-locks.md` gives the reasons.

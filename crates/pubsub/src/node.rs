@@ -196,7 +196,8 @@ impl Remote {
         });
     }
 
-    /// Counts a drop in the metrics and the publisher's result, and for the node's subscribers unless it is removed.
+    /// Counts a drop in the metrics and the publisher's result. Unless the node was removed, also records it as missed
+    /// by that node's subscribers.
     fn drop_locked(&self, state: &mut State, item: &Forwarded, reason: DropReason) {
         state.dropped += item.messages() as u64;
         self.shared.drop_slice(&item.slice, item.to.expected(), reason);

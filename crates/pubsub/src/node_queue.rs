@@ -382,7 +382,7 @@ mod tests {
         ]
     }
 
-    /// Single messages: number, and whether it waits.
+    /// The reference model: a list of single messages, each with its number and whether it waits for room.
     #[derive(Default)]
     struct Model {
         queue: VecDeque<(u64, bool)>,
@@ -410,9 +410,9 @@ mod tests {
     }
 
     proptest! {
-        /// One order for both kinds; each kind keeps its own bound.
+        /// Droppable and waiting runs leave in order of arrival, and each kind stays within its own limit.
         #[test]
-        fn as_a_list_of_single_messages(steps in prop::collection::vec(step(), 0..60)) {
+        fn the_queue_behaves_like_a_list_of_single_messages(steps in prop::collection::vec(step(), 0..60)) {
             let mut queue = NodeQueue::new(Limits { messages: LIMIT, bytes: usize::MAX });
             let mut model = Model::default();
             let mut next = 1;

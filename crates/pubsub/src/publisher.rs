@@ -385,7 +385,8 @@ impl Publisher {
         required: bool,
         now: Instant,
     ) -> (Arc<Route>, Vec<Slice>, u32) {
-        // A passed-on share was checked earlier, and its ids may be known here from a copy for other subscribers.
+        // A share that a second node has passed on was already de-duplicated. Checking again could drop it, because a
+        // copy for other subscribers may have brought the same ids here.
         let any_id = run.any_id && !audience.is_passed_on();
         let (slice, via) = match &self.sender {
             Sender::Client(_) => (Slice::whole(Arc::new(run)), Dedup::HERE),

@@ -119,7 +119,7 @@ pub struct Slice {
     run: Arc<Run>,
     start: u32,
     end: u32,
-    /// Index of the first message in the run, with [`Slice::MARKS`].
+    /// Index of the first message in the run. The high bits hold the flags in [`Slice::MARKS`].
     first: u32,
     messages: u32,
 }

@@ -55,7 +55,7 @@ impl Shared {
     }
 }
 
-/// The state around a subscriber's queue. It does not depend on the queue's items or on how many patterns feed it.
+/// The bookkeeping that every subscriber's queue needs, whatever its items are and however many patterns feed it.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// The subscriber is scheduled in its connection's outgoing queue.

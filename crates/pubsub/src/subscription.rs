@@ -389,7 +389,7 @@ impl Source for Subscription {
             if let Some(untaken) = &mut state.untaken {
                 untaken.push(slice, token);
                 if self.shared.is_memory_short() {
-                    // Forget two for each one added, so that the list shrinks.
+                    // Free two shares for each one added, so that their memory use falls.
                     untaken.forget();
                     untaken.forget();
                 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Queued connections per handshake permit. A refused client would back off for longer than this queue takes.
+/// Queued connections per handshake permit. Waiting in this queue is faster than a refused client's backoff.
 const WAITING: usize = 32;
 
 /// The most connections that one listener holds in handshake or queued for one.
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_address_has_half_of_the_places_and_others_go_on() {
+    async fn one_address_gets_half_of_the_permits_and_does_not_block_others() {
         let limiter = HandshakeLimiter::new(4);
         let mut turns = Vec::new();
         for _ in 0..2 {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn places_to_wait_are_bounded_for_each_address_and_in_all() {
+    fn the_queue_is_bounded_per_address_and_in_total() {
         let limiter = HandshakeLimiter::new(2);
         let mut places: Vec<_> = std::iter::from_fn(|| limiter.enqueue(address(1))).collect();
         assert_eq!(places.len(), WAITING);

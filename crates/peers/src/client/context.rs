@@ -18,7 +18,7 @@ use crate::mesh::Mesh;
 pub struct Services {
     /// Messages.
     pub pubsub: PubSub,
-    /// Services of applications.
+    /// Service announcements and lookups.
     pub discovery: Discovery,
     /// Remote calls.
     pub calls: Calls,
@@ -83,7 +83,7 @@ pub(crate) mod testing {
 
     use super::*;
 
-    /// What sessions share on a node that is alone.
+    /// A context for a node without a mesh.
     pub(crate) fn context() -> Arc<Context> {
         let (node, budget) = (PeerId::from_public_key([1; 32]), Arc::new(Budget::new(64 << 20)));
         let metrics = Metrics::new(&mut Registry::default());

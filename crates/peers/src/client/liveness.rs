@@ -10,14 +10,14 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How often all clients are checked, idle ones included.
 pub(crate) const PASS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A client is silent when a ping is unanswered for this long. That is less than 3 s after the first unanswered write,
-/// and more than a pause of 2 s.
+/// A client is silent when a ping is unanswered for this long. The value tolerates a client that pauses for 2 s, and
+/// still detects silence within 3 s of the first unanswered write.
 const SILENT_AFTER: Duration = Duration::from_millis(2_200);
 
-/// A client is dead when a ping is unanswered for this long. Until then its process may only be stopped.
+/// A client is dead when a ping is unanswered for this long. Until then its process might just be paused.
 pub(crate) const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// QUIC clients send a keep-alive every 5 s.
+/// A QUIC client is pinged after this much silence, because it should send a keep-alive every 5 s.
 const OVERDUE: Duration = Duration::from_millis(5_500);
 
 /// The delay before pinging a client that is neither on QUIC nor in a queue group.
@@ -148,7 +148,7 @@ mod tests {
     const HEARD: Seen = Seen { heard: true, ..QUIET };
     const CLOSED: Seen = Seen { closed: true, ..QUIET };
 
-    /// What happened, and how many milliseconds after the start. `seen` says what was seen since the look before.
+    /// Returns the verdicts with their times in milliseconds. `seen` gives the input for the check at each time.
     fn run(kind: ClientKind, until: u64, seen: impl Fn(u64) -> Seen) -> Vec<(u64, Verdict)> {
         let start = Instant::now();
         let (mut liveness, mut verdicts) = (ClientLiveness::new(start), Vec::new());
@@ -171,9 +171,9 @@ mod tests {
     const MEMBERS: [ClientKind; 2] = [ClientKind { in_group: true, ..QUIC }, ClientKind { in_group: true, ..TLS }];
 
     #[test]
-    fn what_is_left_unanswered_makes_a_client_silent_within_3_s_and_gone_after_15() {
+    fn an_unanswered_write_makes_a_client_silent_within_3_s_and_dead_after_15_s() {
         for kind in [QUIC, MEMBERS[0], MEMBERS[1]] {
-            // Written up to 200 ms before it was seen.
+            // The write happened up to 200 ms before the check that notices it.
             let verdicts = run(kind, 30_000, at(1_000, WROTE));
             let dead = Verdict::Dead(DEAD_AFTER);
             assert_eq!(verdicts, [(1_200, Verdict::Ping), (3_400, Verdict::Silent), (16_200, dead)], "{kind:?}");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_port_ends_it_within_3_s_and_at_once_on_this_host() {
+    fn a_client_with_a_closed_port_is_dead_within_3_s_or_at_once_if_local() {
         let closed = |ms| if ms < 1_000 { QUIET } else { CLOSED };
         assert_eq!(run(QUIC, 30_000, closed), [(1_000, Verdict::Ping), (3_200, Verdict::Dead(SILENT_AFTER))]);
         let local = ClientKind { local: true, ..QUIC };
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_slow_for_2_s_is_never_silent() {
+    fn a_client_that_pauses_for_2_s_is_never_silent() {
         for kind in [QUIC, TLS, MEMBERS[0], MEMBERS[1]] {
             for from in (0..2_000).step_by(200) {
                 let verdicts =
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_silent_and_speaks_is_back() {
+    fn a_silent_client_that_answers_is_back() {
         let verdicts = run(MEMBERS[1], 12_000, |ms| match ms {
             1_000 => WROTE,
             10_000 => HEARD,
@@ -214,10 +214,10 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_client_costs_no_question_while_its_transport_speaks_and_is_found_out_within_10_s() {
+    fn an_idle_client_is_not_pinged_while_keep_alives_arrive_and_its_death_is_detected_within_10_s() {
         let speaks = |ms: u64| Seen { heard: ms.is_multiple_of(5_200), ..QUIET };
         assert_eq!(run(QUIC, 60_000, speaks), []);
-        // Its last datagram came up to a second before it was seen, and it is looked at a second after it was overdue at most.
+        // The monitor adds up to 1 s to notice the last datagram, and up to 1 s to notice the overdue keep-alive.
         let verdicts = run(QUIC, 30_000, |ms| match ms {
             1_000 => HEARD,
             ..=6_600 => QUIET,
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_may_not_have_got_before_it_died_is_asked_for_where_others_can_do_it() {
+    fn only_a_group_member_is_pinged_when_a_write_and_a_read_fall_into_one_check() {
         let both = Seen { heard: true, ..WROTE };
         assert_eq!(run(QUIC, 5_000, at(1_000, both)), []);
         for kind in MEMBERS {
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_that_says_so_of_the_living_is_not_believed() {
+    fn probes_are_ignored_after_one_reports_a_live_clients_port_as_closed() {
         let verdicts = run(QUIC, 30_000, |ms| match ms {
             1_000 => WROTE,
             ..2_000 => QUIET,

@@ -1,7 +1,7 @@
 //! One task checks the liveness of all clients. The message path only increments two counters for it.
 //!
-//! A client is checked every [`CHECK_INTERVAL`] while it is active, and otherwise every [`PASS_INTERVAL`]. Sessions need no timers of
-//! their own, and wake only when a check has a result for them.
+//! A client is checked every [`CHECK_INTERVAL`] while it is active, and otherwise every [`PASS_INTERVAL`]. Sessions
+//! need no timers of their own, and wake only when a check has a result for them.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
@@ -247,7 +247,8 @@ impl Monitored {
         self.changed.notify_one();
     }
 
-    /// Schedules a check. Callers update the counters first and a check clears the flag first, so no update is missed.
+    /// Schedules a check. Callers update the counters before this, and a check clears `is_active` before it reads them,
+    /// so no update is missed.
     fn schedule(self: &Arc<Self>) {
         if !self.is_active.load(SeqCst)
             && !self.is_active.swap(true, SeqCst)
@@ -311,7 +312,7 @@ impl Monitored {
 
     /// Returns whether the client's port is closed, which means that its process is dead.
     async fn probe_port(self: &Arc<Self>) -> bool {
-        // Also while another probe is under way: that may have been sent before the process died.
+        // Probe even if another probe is running, because that one may have been sent before the process died.
         let _was_open = self.port.compare_exchange(OPEN, PROBING, SeqCst, SeqCst);
         let closed = self.signs.is_port_closed().await;
         if closed {

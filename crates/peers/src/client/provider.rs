@@ -175,14 +175,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_client_is_asked_and_given_up() {
+    async fn a_silent_provider_is_pinged_and_then_disconnected() {
         let mut provider = ProviderCheck::new(Arc::default(), CallQueue::new(1), LIMIT);
         let start = Instant::now();
         let mut check = |open: usize, heard, now| provider.check(|| open, after(start, heard), after(start, now));
         assert_eq!(check(1, 0, 399), Verdict::Fine);
         assert_eq!(check(1, 0, 400), Verdict::Ping);
         assert!((450..2_000).step_by(50).all(|now| check(1, 0, now) == Verdict::Fine));
-        // Whatever it says is a sign of life.
+        // Any frame from the client shows that it is alive.
         assert_eq!(check(1, 1_999, 2_100), Verdict::Fine);
         assert_eq!(check(1, 1_999, 2_400), Verdict::Ping);
         assert_eq!(check(0, 1_999, 9_000), Verdict::Fine, "nobody waits for it");
@@ -197,12 +197,12 @@ mod tests {
         let start = Instant::now();
         let mut check = |now| provider.check(|| 1, start, after(start, now));
         assert_eq!(check(400), Verdict::Ping);
-        // 20 s later the answer may be there, and not read yet.
+        // The node resumes after 20 s. The pong may have arrived and still be unread.
         assert_eq!(check(20_400), Verdict::Fine);
     }
 
     #[tokio::test]
-    async fn a_client_without_calls_is_not_looked_after_until_one_goes_out() {
+    async fn a_provider_is_not_checked_until_a_call_is_sent_to_it() {
         let trigger = Arc::new(Trigger::default());
         let mut provider = ProviderCheck::new(Arc::clone(&trigger), CallQueue::new(1), LIMIT);
         let now = Instant::now();
@@ -211,7 +211,7 @@ mod tests {
         trigger.note(Wrote::Sent { bytes: 1, calls: 1 });
         assert!(!trigger.is_active.load(Ordering::Acquire), "it serves nothing: that was an answer");
 
-        // A call may have gone out before it was seen that it serves.
+        // A call may have been sent before the session noticed that the client is a provider.
         provider.begin();
         provider.due().await;
         assert_eq!(provider.check(|| 0, now, now), Verdict::Fine);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_to_a_client_that_serves_too_do_not_wake_who_looks_after_it() {
+    async fn replies_to_a_provider_do_not_each_trigger_a_check() {
         let trigger = Arc::new(Trigger::default());
         let mut provider = ProviderCheck::new(Arc::clone(&trigger), CallQueue::new(1), LIMIT);
         let now = Instant::now();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_waits_until_a_client_that_was_idle_has_shown_that_it_is_there() {
+    async fn a_call_to_an_idle_provider_waits_until_it_answers_a_ping() {
         let (trigger, calls) = (Arc::new(Trigger::default()), CallQueue::new(1 << 10));
         let mut provider = ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), LIMIT);
         provider.liveness.guard(&calls, Duration::ZERO);

@@ -36,7 +36,7 @@ const MAX_BACKLOG: usize = 65_536;
 /// Default deadline of an acknowledged publish.
 const ACK_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Default deadline of a delivery report. It is shorter than the realm needs to declare a node dead.
+/// Default deadline of a delivery report. It is shorter than the time the realm takes to declare a node dead.
 const REPORT_DEADLINE: Duration = Duration::from_secs(2);
 
 struct Session {

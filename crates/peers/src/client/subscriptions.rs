@@ -47,7 +47,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Suspends the subscription in the client's previous session, if the node has not noticed the end of that link yet.
+    /// Suspends the subscription in the client's previous session, if the node has not yet noticed that link's end.
     fn take_over(&self, number: u32) {
         for previous in self.context.clients.other_sessions(&self.client) {
             if previous.session < self.client.session

@@ -85,7 +85,7 @@ pub struct ClientInfo {
     pub busiest: Option<(Pattern, u64)>,
 }
 
-/// A subscription that does not keep up: its queue is half full or more, or it has missed something within the last 10 s.
+/// A subscription that does not keep up: its queue is at least half full, or it missed a message in the last 10 s.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlowSubscription {
     /// What it listens to.
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn half_full_is_slow_and_so_is_who_missed_something_lately() {
+    fn a_subscription_is_slow_if_half_full_or_it_recently_missed_a_message() {
         assert_eq!(slow((49, 100), (490, 10_000), 0, None), None);
         assert_eq!(slow((50, 100), (500, 10_000), 0, None), Some((50, 100, 0)));
         assert_eq!(slow((4, 100), (5_000, 10_000), 0, None), Some((4, 8, 0)), "large messages fill it by bytes");

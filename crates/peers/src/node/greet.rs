@@ -5,7 +5,7 @@ use sinew_wire::{Control, Features, Hello, MeshControl, PROTOCOL_VERSION, Role, 
 
 use crate::realm::context::Context;
 
-/// Where forwarding to one side resumes.
+/// How much a node has received, which tells the other node where to resume forwarding.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Position {
     /// Frames that it has received over all earlier links.

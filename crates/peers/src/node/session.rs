@@ -61,7 +61,7 @@ pub(crate) async fn run(context: &Context, opened: Opened) {
     let end = match resumed {
         Ok((inbound, position)) => serve(context, &member, inbound, greeting, position, features, &close).await,
         Err(end) => {
-            // A link that replaces this one waits for the guard, and must not wait for a goodbye as well.
+            // The replacing link is waiting for the inbound lock, so don't delay it by sending a goodbye.
             let is_awaited = guard.is_some() && matches!(end, End::Closed(Refusal::Replaced));
             if is_awaited || matches!(end, End::Broken(_) | End::Goodbye(_)) {
                 drop(greeting);
@@ -215,7 +215,8 @@ impl Session<'_> {
             tokio::select! {
                             biased;
                             reason = close.wanted() => {
-                                // A member announces over the overlay that it leaves, which may overtake its last replies here.
+                                // A member's leave announcement travels over the overlay, and may overtake its last
+                                // replies on this link.
                                 if self.member.left.load(Ordering::Acquire) {
                                     connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
                                 }

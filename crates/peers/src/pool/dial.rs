@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quic_goes_first_and_nonsense_is_left_out() {
+    fn quic_goes_first_and_unusable_addresses_are_skipped() {
         let texts = ["tls://10.0.0.1:1", "nonsense", "unix:///x", "quic://10.0.0.1:2", "quic://[::1]:3"];
         let dialled: Vec<String> = addresses(&texts.map(str::to_owned)).iter().map(Address::to_string).collect();
         assert_eq!(dialled, ["quic://10.0.0.1:2", "quic://[::1]:3", "tls://10.0.0.1:1"]);

@@ -44,10 +44,10 @@ mod tests {
     }
 
     #[test]
-    fn of_two_at_once_exactly_one_stays() {
+    fn exactly_one_of_two_simultaneous_dials_wins() {
         let (small, large) = (peer(1), peer(2));
         let young = Duration::from_millis(10);
-        // Whatever the two have done by the time the other's hello arrives.
+        // The result must not depend on how far each dial has got when the other's hello arrives.
         for at_small in [Present::SaidHello, Present::Up { dialled: true, age: young }] {
             for at_large in [Present::SaidHello, Present::Up { dialled: true, age: young }] {
                 assert!(!takes(&small, &large, at_small), "the one of the larger peer goes: {at_small:?}");
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn who_dials_again_has_lost_its_link() {
+    fn a_peer_that_dials_again_replaces_its_link() {
         let (small, large) = (peer(1), peer(2));
         for (ours, theirs) in [(&small, &large), (&large, &small)] {
             assert!(takes(ours, theirs, Present::Nothing));

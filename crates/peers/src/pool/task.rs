@@ -1,4 +1,5 @@
-//! The pool task. It makes every decision about links and never blocks, so competing links are judged on one state.
+//! The pool task. It makes all decisions about links, so competing links are compared against one consistent state. It
+//! never blocks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,7 +33,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// Most concurrent dials for a better path, so that they don't delay dials with waiting work.
 const MAX_UPGRADES: usize = 8;
 
-/// How often the upgrade interval of a TLS link doubles. A firewall that blocks UDP rarely changes.
+/// How many times the upgrade interval of a TLS link may double. A firewall that blocks UDP rarely changes.
 const MAX_DOUBLINGS: u32 = 4;
 
 /// What the pool knows of one node.

@@ -5,7 +5,7 @@ use sinew_wire::Features;
 
 use crate::pool::PoolConfig;
 
-/// How long a node that leaves gives the overlay to announce that, before it closes its links.
+/// How long a leaving node waits for the overlay to send its leave announcement, before it closes its links.
 pub(crate) const LEAVE_TIME: Duration = Duration::from_millis(200);
 
 /// Limits and timeouts of the mesh. The defaults suit up to several hundred nodes.
@@ -51,7 +51,7 @@ pub struct MeshConfig {
     /// How often a link over the overlay or TLS tries a better path. For TLS the interval doubles after each failure,
     /// up to 16 times this value. Default 30 s.
     pub upgrade_interval: Duration,
-    /// Seeds the jitter. Two nodes with the same seed only tend to dial at the same time.
+    /// Seeds the jitter. Equal seeds on two nodes are harmless, but make simultaneous dials more likely.
     pub seed: u64,
 }
 

@@ -263,7 +263,7 @@ impl Driver {
 
     /// Executes the membership's outputs, without blocking.
     fn perform(&mut self) {
-        // First, because members that get a record with a new epoch refuse hellos with the old one.
+        // Update the epoch first: members that get a record with a new epoch refuse hellos with the old one.
         self.context.set_epoch(self.membership.record().info.epoch);
         while let Some(output) = self.membership.poll_output() {
             match output {

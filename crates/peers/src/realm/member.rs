@@ -32,7 +32,7 @@ pub(crate) struct Member {
     pub(crate) suspect: AtomicBool,
     /// Cancelled when the membership reports it as down.
     pub(crate) gone: CancellationToken,
-    /// It has left in order, and not failed.
+    /// It left gracefully instead of failing.
     pub(crate) left: AtomicBool,
     pub(crate) activity: Activity,
     pub(crate) traffic: Traffic,
@@ -96,7 +96,7 @@ pub(crate) struct FailedDials {
     reason: String,
 }
 
-/// How long after a failed dial the member is reported as blocked. Longer than the longest backoff.
+/// For how long a failed dial keeps the member reported as blocked. Longer than the longest backoff.
 const WANTED: Duration = Duration::from_secs(35);
 
 /// How long to wait for a new record from a node whose hello has an earlier epoch than its current record.
@@ -171,7 +171,7 @@ impl Member {
         wanted.then_some(Blocked { peer: self.peer, since, reason })
     }
 
-    /// Calls wait for a link to it.
+    /// Records that calls are waiting for a link to this member.
     pub(crate) fn set_calls_waiting(&self) {
         self.calls_waiting.store(true, Ordering::Release);
         self.new_call.notify_one();

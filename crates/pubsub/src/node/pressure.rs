@@ -51,7 +51,7 @@ impl Remote {
     }
 
     /// Handles a run that has been blocked until its timeout. An acked run is dropped. Otherwise the queue starts
-    /// lagging, or only the publisher if it is on hold.
+    /// lagging: it drops instead of blocking. If the publisher is on hold, only that publisher starts lagging.
     pub(crate) fn give_up(self: &Arc<Self>, item: Forwarded) {
         let mut guard = self.state.lock();
         let state = &mut *guard;

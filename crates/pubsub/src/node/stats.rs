@@ -31,7 +31,7 @@ pub struct RemoteStats {
     pub dropped: u64,
     /// Publishers that it has put on hold.
     pub held: usize,
-    /// Messages for this node that it has dropped and reported without a topic.
+    /// Messages for our subscribers that the other node has dropped and reported without a topic.
     pub unattributed: u64,
 }
 

@@ -38,8 +38,8 @@ impl Subscription {
         }
     }
 
-    /// Handles a run that has been blocked until its timeout. An acked run is dropped; otherwise the queue starts
-    /// lagging.
+    /// Handles a run that has been blocked until its timeout. An acked run is dropped. Otherwise the queue starts
+    /// lagging: it drops its oldest messages instead of blocking.
     pub(crate) fn give_up(self: &Arc<Self>, slice: Slice) {
         let mut state = self.state.lock();
         if slice.is_acked() {

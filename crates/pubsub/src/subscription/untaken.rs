@@ -119,7 +119,7 @@ mod tests {
     const BYTES: u64 = 9;
 
     proptest! {
-        /// Whatever was sent is either credited, or left in order.
+        /// Every sent message is either covered by returned credit or still in the list, in order.
         #[test]
         fn credit_takes_from_the_front(
             runs in prop::collection::vec(1..20_u32, 1..20),
@@ -145,9 +145,9 @@ mod tests {
             prop_assert_eq!(left, (taken + forgotten..sent).collect::<Vec<_>>());
         }
 
-        /// Credit that does not end where a message does is kept for the next one.
+        /// Credit for part of a message is kept and added to the next credit.
         #[test]
-        fn odd_credit_adds_up(runs in prop::collection::vec(1..20_u32, 1..10), credits in prop::collection::vec(1..30_u64, 0..30)) {
+        fn credit_for_partial_messages_adds_up(runs in prop::collection::vec(1..20_u32, 1..10), credits in prop::collection::vec(1..30_u64, 0..30)) {
             let mut untaken = Untaken::default();
             let mut sent = 0;
             for messages in &runs {

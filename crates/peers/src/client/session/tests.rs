@@ -13,7 +13,7 @@ use super::*;
 use crate::accept::admission::{Admitted, admit};
 use crate::client::context::testing;
 
-/// A client whose data never runs dry.
+/// A client that never stops sending.
 struct Chatterbox {
     says: Bytes,
     then: Bytes,
@@ -30,7 +30,7 @@ impl AsyncRead for Chatterbox {
     }
 }
 
-/// Subscribes, and publishes to itself what it never confirms.
+/// The frames of a client that subscribes and then publishes to itself, without confirming the delivery.
 fn subscribe_and_publish(deadline_ms: u32) -> Bytes {
     let subscribe = Subscribe {
         subscription: 1,

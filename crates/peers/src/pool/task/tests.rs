@@ -1,4 +1,4 @@
-//! News of links, dials and calls in an order that is seldom seen. The node it is about can't be reached.
+//! Tests of rare orderings of link, dial and call events. The member in these tests is unreachable.
 
 use sinew_core::Budget;
 use sinew_link::{Dialer, Identity, LinkConfig};
@@ -43,7 +43,7 @@ impl Setup {
         };
         let (us, peer) = (ours.peer_id(), theirs.peer_id());
         let mut config = MeshConfig::new("test");
-        // However young it is, a link that the peer closes is no failure.
+        // A link that the peer closes never counts as a failed dial, however short its life.
         config.pool.stable = Duration::ZERO;
         let overlay = Overlay::start(&ours, OverlayConfig::default()).await.expect("it starts").overlay;
         let metrics = Metrics::new(&mut Registry::default());
@@ -65,19 +65,19 @@ impl Setup {
         Self { task, peer, _requests: requests }
     }
 
-    /// The node has dialled.
+    /// Admits a link that the member has dialled.
     fn link(&mut self) -> LinkId {
         let info = LinkInfo { path: Path::Overlay, remote: String::new(), dialled: false, since: Instant::now() };
         self.task.hello(self.peer, EPOCH, info).expect("it is taken").link
     }
 
-    /// Looks for a better path, and gives the number of the dial.
+    /// Starts a dial for a better path, and returns its number.
     fn search(&mut self) -> u64 {
         self.task.dial(self.peer, Goal::BetterThan(Path::Overlay));
         self.task.next
     }
 
-    /// There is something for the node to do.
+    /// Marks calls as waiting for the member, and lets the pool react.
     async fn work(&mut self) {
         self.task.slots[&self.peer].member.set_calls_waiting();
         let (peer, round) = self.task.work.next().await.expect("the pool waits for it");
