@@ -1,7 +1,8 @@
 //! A sensor gateway with many publishers, retained values, queue groups and a graceful stop on Ctrl-C.
 //!
 //! `cargo run -p sinew-examples --example gateway -- run [SENSORS] [MS]` publishes readings. `watch` receives all of
-//! them, and `work [GROUP]` shares them with other workers. Each waits for the node: `sinew up`, or `SINEW_SERVER`.
+//! them, and `work [GROUP]` shares them with other workers. Each command waits until a node is up. Start one with
+//! `sinew up`, or set `SINEW_SERVER` to the address of another.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -80,6 +81,7 @@ async fn watch(mut readings: Subscription) -> Result<()> {
                 Some(Event::Message(message)) => {
                     totals.add(&message).unwrap_or_else(|error| println!("! {}: {error}", message.topic()));
                 }
+                // `Lagged` counts dropped messages. `Resumed` marks a reconnect, during which some may be missed.
                 Some(Event::Lagged(missed)) => totals.missed += missed,
                 Some(Event::Resumed) => totals.gaps += 1,
                 Some(_) => {}

@@ -85,7 +85,7 @@ async fn call(client: &Client, count: u64, work_ms: u64) {
     let start = Instant::now();
     let jobs = stream::iter(0..count).map(async |n| {
         let job = Resize { name: format!("job-{n}"), width: if n == 3 { 20_000 } else { 200 }, work_ms };
-        // `patient` retries while there is no provider, or all are overloaded.
+        // `patient` retries while no process serves this name, or all that do are overloaded.
         let call = client.calling("images.resize").deadline(Duration::from_secs(20)).idempotent().patient();
         call.send_typed::<_, Resized>(&job).await.map_err(|error| match error.application::<ResizeError>() {
             Some(typed) => println!("job-{n} was rejected: {typed:?}"),
@@ -106,7 +106,7 @@ async fn file(client: &Client, mib: u64) -> Result<()> {
     Ok(())
 }
 
-/// Dropping a call's future, here by a timeout, cancels the job at its provider.
+/// Dropping a call's future, here by a timeout, cancels the job at its provider, the process that runs `serve`.
 async fn cancel(client: &Client) {
     let job = Resize { name: "unwanted".into(), width: 1, work_ms: 5_000 };
     let call = client.call_typed::<_, Resized>("images.resize", &job);

@@ -1,6 +1,7 @@
 //! A web server with an embedded node: `cargo run -p sinew-examples --example web [ADDRESS]`.
 //!
-//! Subscribe with `curl -N 'localhost:8080/events/news.*'`, publish with `curl -d rain localhost:8080/publish/news.local`.
+//! Subscribe with `curl -N 'localhost:8080/events/news.*'`.
+//! Publish with `curl -d rain localhost:8080/publish/news.local`.
 
 use std::convert::Infallible;
 
@@ -31,6 +32,7 @@ fn http_error(error: impl Into<Error>) -> (StatusCode, Json<Value>) {
 }
 
 async fn publish(State((client, _)): App, Path(topic): Path<String>, body: Bytes) -> Result<Json<Value>> {
+    // `report` publishes, and returns how many subscribers matched and for how many the message was queued.
     let report = client.message(&topic).payload(&body).report().await.map_err(http_error)?;
     info!(topic, bytes = body.len(), report.matched, report.dropped, "published");
     Ok(Json(json!({ "matched": report.matched, "delivered": report.delivered })))
@@ -71,6 +73,7 @@ async fn main() -> anyhow::Result<()> {
     axum::serve(listener, app).with_graceful_shutdown(interrupt).await?;
     client.close().await?;
     let drained = node.shutdown().await;
+    // `cut` counts the clients that were disconnected with messages still queued.
     info!(drained.cut, "stopped");
     Ok(())
 }

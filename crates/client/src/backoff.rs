@@ -9,7 +9,7 @@ use crate::error::messages::ConnectError;
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The growth factor of the delay. With it, the client finds a restarted node within about half the downtime.
+/// The growth factor of the delay. After a node restarts, the next attempt follows within about half its downtime.
 const GROWTH: f64 = 1.5;
 
 /// The range of delays before retrying a busy node. After a restart all its clients return together, and shorter delays
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_away_is_found_again_after_half_as_long() {
+    fn reconnects_within_about_half_the_downtime() {
         for _ in 0..100 {
             let mut backoff = backoff();
             let mut away = Duration::ZERO;
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_connection_does_not_begin_the_pauses_anew_and_a_good_one_does() {
+    fn only_a_lasting_connection_resets_the_backoff() {
         let mut backoff = backoff();
         for _ in 0..10 {
             backoff.after(None);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_attempts_as_may_be() {
+    fn gives_up_at_the_attempt_limit() {
         let mut backoff = Backoff::new(Reconnect { max_attempts: Some(2), ..Reconnect::default() });
         assert!(backoff.allow_any());
         assert_eq!(backoff.immediate(1), Some((1, Duration::ZERO)));

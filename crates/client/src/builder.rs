@@ -136,8 +136,8 @@ impl Builder {
         self
     }
 
-    /// Makes [`Builder::connect`] wait for a node that is not up yet. It retries with the delays and the attempt limit of
-    /// [`Builder::reconnect`], and logs each failure as a warning. A [permanent error](ConnectError::is_final) still
+    /// Makes [`Builder::connect`] wait for a node that is not up yet. It retries with the delays and the attempt limit
+    /// of [`Builder::reconnect`], and logs each failure as a warning. A [permanent error](ConnectError::is_final) still
     /// fails immediately.
     #[doc(alias = "retry_on_initial_connect")]
     pub const fn retry_first(mut self) -> Self {
@@ -145,15 +145,15 @@ impl Builder {
         self
     }
 
-    /// The most publishes that await their result at once. Further ones wait, and the node may set a lower limit. At
+    /// The maximum number of publishes that await a result. Further ones wait, and the node may set a lower limit. At
     /// least 1; default 4,096, which is half of a node's default.
     pub const fn max_in_flight(mut self, publishes: usize) -> Self {
         self.config.max_in_flight = if publishes == 0 { 1 } else { publishes };
         self
     }
 
-    /// The most calls that are open at once. Further ones wait within their deadlines, and the node may set a lower
-    /// limit. At least 1; default 256, which is also a node's default.
+    /// The maximum number of open calls. Further calls wait until their deadlines, and the node may set a lower limit.
+    /// At least 1; default 256, which is also a node's default.
     pub const fn max_calls(mut self, calls: usize) -> Self {
         self.config.max_calls = if calls == 0 { 1 } else { calls };
         self
@@ -171,8 +171,7 @@ impl Builder {
         self
     }
 
-    /// Largest payload to accept from a node and to publish, in bytes, for nodes that allow more than the default of 1
-    /// MiB.
+    /// The largest payload to receive or publish, in bytes. Default 1 MiB; raise it if the nodes allow more.
     pub const fn max_message_bytes(mut self, bytes: usize) -> Self {
         self.config.max_payload = bytes;
         self

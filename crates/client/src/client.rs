@@ -11,8 +11,8 @@ use crate::state::Shared;
 /// A connection to the mesh that reconnects automatically. Cheap to clone; all clones share the connection.
 ///
 /// It stays connected until [`Client::close`], or until its last clone, publisher and subscription are dropped. After a
-/// drop it still sends queued messages, for at most [`Builder::close_timeout`](crate::Builder::close_timeout). Only `close` reports whether they
-/// arrived.
+/// drop it still sends queued messages, for at most [`Builder::close_timeout`](crate::Builder::close_timeout). Only
+/// `close` reports whether they arrived.
 ///
 /// Call `close` before the process exits. When the runtime shuts down, unsent messages are lost and the node may get no
 /// goodbye.
@@ -54,7 +54,8 @@ impl Client {
         self.shared().state.lock().connection.clone()
     }
 
-    /// Returns a stream of future connection events. It buffers 64; a slower reader gets [`ConnectionEvent::Missed`](crate::ConnectionEvent::Missed).
+    /// Returns a stream of future connection events. It buffers 64; a slower reader gets
+    /// [`ConnectionEvent::Missed`](crate::ConnectionEvent::Missed).
     pub fn events(&self) -> Events {
         Events::new(self.shared().state.lock().events.as_ref().map(broadcast::Sender::subscribe))
     }

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packs_what_gains_and_leaves_the_rest() {
+    fn compresses_only_frames_that_shrink() {
         let mut frames = BytesMut::new();
         let mut expected = Vec::new();
         for payload in [vec![b'x'; 5_000], b"short".to_vec(), vec![b'y'; 3_000]] {

@@ -178,9 +178,9 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
     ///
     /// Delivery is at least once. A subscriber confirms a message when its application reads it. Each message travels
     /// in its own run and gets its own report. The message first waits for publish credit and a free slot
-    /// ([`Builder::max_in_flight`](crate::Builder::max_in_flight)). The deadline applies to that wait, and again to the wait for confirmations. The
-    /// node caps it at `limits.max_ack_deadline`, 5 min by default. Deliveries that are unconfirmed by then count as
-    /// [`Report::unknown`].
+    /// ([`Builder::max_in_flight`](crate::Builder::max_in_flight)). The deadline applies to that wait, and again to the
+    /// wait for confirmations. The node caps it at `limits.max_ack_deadline`, 5 min by default. Deliveries that are
+    /// unconfirmed by then count as [`Report::unknown`].
     ///
     /// Dropping the future does not recall a message that is already queued.
     ///

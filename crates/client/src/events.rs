@@ -32,7 +32,7 @@ pub struct Connection {
     pub max_message_bytes: usize,
     /// Largest encoded headers of one message, in bytes.
     pub max_header_bytes: usize,
-    /// The most publishes that await their result at once: the lower of the node's limit and
+    /// The maximum number of publishes that await a result: the lower of the node's limit and
     /// [`Builder::max_in_flight`](crate::Builder::max_in_flight).
     pub max_in_flight: usize,
     /// The listen address of the node's admin server, if any. It is often reachable only from the node's host.

@@ -28,9 +28,10 @@ impl Client {
         self.shared().wait_for_pong(ping).await
     }
 
-    /// Flushes, sends a goodbye and closes the connection for all clones, within [`Builder::close_timeout`](crate::Builder::close_timeout). Later
-    /// operations fail, and streams end once their buffered items are read. Open calls end, including those being
-    /// served: call [`Serving::stop`](crate::Serving::stop) first to let them finish.
+    /// Flushes, sends a goodbye and closes the connection for all clones, within
+    /// [`Builder::close_timeout`](crate::Builder::close_timeout). Later operations fail, and streams end once their
+    /// buffered items are read. Open calls end, including those being served: call
+    /// [`Serving::stop`](crate::Serving::stop) first to let them finish.
     ///
     /// Not cancel safe: the client refuses new work, but the connection may stay open.
     ///
@@ -63,7 +64,8 @@ impl Shared {
         }
     }
 
-    /// Waits until the node has processed all earlier frames, or the link has ended. Unlike a flush, it reports no losses.
+    /// Waits until the node has processed all earlier frames, or the link has ended. Unlike a flush, it reports no
+    /// losses.
     pub(crate) async fn round_trip(&self) {
         if let Some(ping) = self.with(|state| (state.phase == LinkPhase::Up).then(|| state.ping())) {
             wait_for(&self.pong, || (self.state.lock().last_pong >= ping.nonce).then_some(())).await;

@@ -31,7 +31,7 @@ pub(crate) enum InboxItem {
     Resumed,
 }
 
-/// A link, as a subscription sees it.
+/// The properties of a link that a subscription needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LinkWindow {
     /// Its number.
@@ -133,7 +133,7 @@ impl Inbox {
         state.link = window.link;
         state.resumes = window.resumes;
         if state.known_at != window.resumes {
-            // A position is valid only at the node that counted it.
+            // The count of received messages is meaningful only to the node that sent them.
             (state.known_at, state.position) = (None, 0);
         }
         state.window = ReceiveWindow::new(self.options.window, window.max_overdraw);
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_told_how_much_came_from_it_and_no_other() {
+    fn the_resume_position_is_sent_only_to_the_same_node() {
         let (inbox, _answered) = inbox(1_000);
         let mut link = 1;
         let mut ask = |node: Option<u8>| {
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_many_links_is_one_window() {
+    fn runs_from_earlier_links_are_limited_to_one_window() {
         let (inbox, _answered) = inbox(200);
         inbox.confirm();
         for link in 1..=3 {

@@ -24,7 +24,7 @@ impl Shared {
             state.window = SendWindow::new(welcome.publish_window);
             // The application may have closed the client while this link was made.
             state.finish = state.phase == LinkPhase::Closed;
-            // The new writer starts by collecting, so it needs no wake-up.
+            // The new writer checks for frames as soon as it starts, so it needs no wake-up.
             state.writer_waits = false;
             state.max_frame = self.config.frame_limits.run;
             state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);

@@ -43,7 +43,7 @@ pub(crate) struct ResponseTimer {
     timer: Pin<Box<Sleep>>,
     /// The counters at the time the timer was started.
     before: Option<Counters>,
-    /// There was another write since.
+    /// Whether another write happened after the timer was started.
     more: bool,
 }
 

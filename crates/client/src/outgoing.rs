@@ -14,7 +14,8 @@ use tokio::sync::futures::Notified;
 use crate::compress::compress_frames;
 use crate::liveness::ResponseTimer;
 
-/// Entry bytes at which a run is closed. Larger runs save little more, and delay the frames behind them.
+/// The size at which a run is closed, in *entry bytes*: its encoded messages, without the frame's header. Larger runs
+/// save little more, and delay the frames behind them.
 const RUN_BYTES: usize = 64 << 10;
 
 /// The options that all messages of a run share.
@@ -129,7 +130,7 @@ impl Batch {
         encode_control(control, &mut self.bytes);
     }
 
-    /// Appends frames of another kind behind everything published so far.
+    /// Appends other frames, such as those of calls, behind everything published so far.
     pub(crate) fn frames(&mut self, encode: impl FnOnce(&mut BytesMut)) {
         self.close_run();
         encode(&mut self.bytes);
@@ -156,7 +157,7 @@ impl Batch {
     }
 }
 
-/// The minimum distance between marks, in entry bytes. It bounds the number of marks per window.
+/// The minimum distance between [`Confirmations::marks`], in entry bytes. It bounds their number per window.
 const MARK_BYTES: u64 = 16 << 10;
 
 /// Tracks which messages the node has processed, so that a disconnect can report how many may be lost.
@@ -268,7 +269,7 @@ pub(crate) async fn write_loop(
                 tokio::task::consume_budget().await;
                 yielded = false;
             }
-            // A fast publisher has more a moment later. Yielding once is cheaper than sleeping and being woken.
+            // A fast publisher will soon append more. Yielding once is cheaper than sleeping and being woken.
             WriterStep::Wait if !yielded => {
                 yielded = true;
                 tokio::task::yield_now().await;

@@ -21,8 +21,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// enough to justify a system call.
 const YIELD_BYTES: usize = 64 << 10;
 
-/// Entry bytes that may overtake a waiting publisher while it wakes up. Without this, two publishers that had waited
-/// together once would queue behind each other for every later message.
+/// Entry bytes that other publishers may append ahead of a blocked one while it wakes up. Without this allowance, two
+/// publishers that were once blocked together would wait for each other on every later message.
 const OVERTAKE_BYTES: usize = 64 << 10;
 
 impl Client {

@@ -21,7 +21,7 @@ pub(crate) struct RunData {
     pub(crate) first_seq: u64,
     pub(crate) retained: bool,
     pub(crate) messages: u32,
-    /// Validated.
+    /// The encoded messages, already validated.
     pub(crate) entries: Bytes,
     /// The token for acknowledging the run, or 0.
     pub(crate) ack: u64,

@@ -24,9 +24,10 @@ const GRACE: Duration = Duration::from_secs(5);
 pub struct Report {
     /// Number of the message, or of the first of the batch: [`Message::seq`](crate::Message::seq).
     pub seq: u64,
-    /// Deliveries that were due: one per message and matching subscriber.
+    /// Expected deliveries: one per message and matching subscriber.
     pub matched: u64,
-    /// Deliveries that the subscriber confirmed. For [`Draft::report`](crate::Draft::report), deliveries that were queued.
+    /// Deliveries that the subscriber confirmed. For [`Draft::report`](crate::Draft::report), deliveries that were
+    /// queued.
     pub delivered: u64,
     /// Deliveries that failed.
     pub dropped: u64,
@@ -38,7 +39,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether every delivery that was due has happened. True too when none was due.
+    /// Whether all expected deliveries succeeded. Also `true` if no subscriber matched.
     pub const fn is_complete(&self) -> bool {
         self.delivered == self.matched
     }
@@ -92,7 +93,8 @@ fn outcome(result: Option<PublishResult>) -> Result<Report, PublishError> {
 }
 
 impl Publisher {
-    /// Publishes a message at level acked and waits until every subscriber has confirmed it. See [`Draft::acked`](crate::Draft::acked).
+    /// Publishes a message at level acked and waits until every subscriber has confirmed it. See
+    /// [`Draft::acked`](crate::Draft::acked).
     ///
     /// Concurrent calls may publish in any order. If the order matters, await them one by one or use
     /// [`Publisher::publish_batch_acked`].

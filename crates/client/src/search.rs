@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_was_lost_comes_last() {
+    fn the_lost_server_is_tried_last() {
         let list = ["unix:///a", "unix:///b", "unix:///c"].map(|server| server.parse::<Address>().expect("is one"));
         let mut servers = Servers::new(list.to_vec()).expect("some");
         servers.connected(&list[1]);

@@ -31,11 +31,11 @@ const MIN_KEEP_ALIVE: Duration = Duration::from_millis(50);
 /// node within 10 s.
 const MAX_KEEP_ALIVE: Duration = Duration::from_secs(7);
 
-/// How often a client sends a heartbeat while it receives a lot. On a slow link the node's probe may be stuck behind
-/// that data.
+/// How often a client sends a heartbeat under heavy incoming traffic. On a slow link the node's probe may be stuck
+/// behind that data.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The bytes per interval that count as a lot. Less than this cannot delay a probe for long.
+/// The bytes per interval that count as heavy traffic. Less than this cannot delay a probe for long.
 const HEARTBEAT_BYTES: u64 = 16 << 10;
 
 /// How often the deadlines of open calls are checked. One coarse timer is cheaper than one per call, and the node
@@ -140,7 +140,7 @@ impl Session {
                     shared.leave();
                     closing = true;
                 }
-                // Ahead of the reader, which may always be ready.
+                // This branch comes first because the reader may always be ready, and would starve it.
                 _ = deadlines.tick(), if calls => calls = shared.tick(tokio::time::Instant::now()),
                 readable = self.connection.readable() => {
                     if !self.connection.writer_ended() {

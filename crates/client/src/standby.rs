@@ -13,8 +13,8 @@ pub(crate) const SEARCH_AFTER: Duration = Duration::from_secs(1);
 /// After this much silence the client switches to another link as soon as it has one.
 const FAILOVER_AFTER: Duration = Duration::from_millis(2250);
 
-/// Extra time before switching to a new link to the same node. A node that resumes after a stop may answer there first,
-/// and keeping the old link loses no messages.
+/// Extra time before switching to a new link to the same node. A node that was suspended may answer on the new link
+/// just before the old one, and keeping the old link loses no messages.
 const SAME_NODE_GRACE: Duration = Duration::from_secs(1);
 
 /// The delay between searches. Jitter adds up to as much again, because the node's other clients are searching too.
@@ -30,7 +30,7 @@ pub(crate) struct Standby<'a> {
     /// When the next search may begin.
     next: Option<Instant>,
     found: Option<Established>,
-    /// The length of the silence when the replacement turned out to lead to the same node.
+    /// How long the node had been silent when a new link to that same node was found.
     same_since: Option<Duration>,
 }
 

@@ -14,8 +14,8 @@ use crate::standing::{Phase, next_number, reason_for_end};
 use crate::state::{Shared, State};
 use crate::subscription::Subscription;
 
-/// Credit returns after half a window, so 1 GB/s needs 2,000 credit frames per second. A hundred stalled subscriptions
-/// hold at most 100 MiB.
+/// The default delivery window. Credit returns after half a window, so 1 GB/s needs 2,000 credit frames per second. A
+/// hundred stalled subscriptions hold at most 100 MiB.
 const DEFAULT_WINDOW: u64 = 1 << 20;
 
 /// The largest window that a node grants by default.

@@ -22,7 +22,7 @@ use crate::state::{LinkPhase, Shared};
 /// The most bytes that `stop` fetches from the node: twice a subscription's default queue limit.
 const MAX_STOP_BYTES: u64 = 8 << 20;
 
-/// If a round of `stop` brings less than this, and does not fill the window, the node has no backlog.
+/// `stop` assumes that the node's queue is empty once a fetch returns less than this and less than half a window.
 const BACKLOG_BYTES: u64 = 16 << 10;
 
 /// An item of a [`Subscription`].
@@ -113,9 +113,9 @@ impl Subscription {
     /// # }
     /// ```
     ///
-    /// It first fetches the messages still queued at the node, up to about 8 MiB and within [`Builder::close_timeout`](crate::Builder::close_timeout).
-    /// The node drops and counts any rest. A queue group member fetches nothing: the node hands its queue to the
-    /// other members, or drops it if there are none.
+    /// It first fetches the messages still queued at the node, up to about 8 MiB and within
+    /// [`Builder::close_timeout`](crate::Builder::close_timeout). The node drops and counts any rest. A queue group
+    /// member fetches nothing: the node hands its queue to the other members, or drops it if there are none.
     ///
     /// All received messages count as delivered from now on, so read the stream to its end. Cancel safe: no message is
     /// lost, but the subscription may still be active.
@@ -139,7 +139,7 @@ impl Subscription {
     async fn fetch_backlog(&mut self) {
         let mut fetched = 0;
         while fetched < MAX_STOP_BYTES {
-            // A pong can overtake the runs of the same write, but the next pong cannot.
+            // Two round trips, because the node may write the first pong ahead of runs that are ready to send.
             self.shared().round_trip().await;
             self.shared().round_trip().await;
             if self.inbox.is_member() {
@@ -298,8 +298,8 @@ impl Shared {
         }
     }
 
-    /// Schedules a queue group member's small credit for the next tick, so that the node soon knows which messages were
-    /// read.
+    /// Makes the next tick return the credit of queue group members, however little, so that the node soon knows which
+    /// messages were read.
     fn return_credit_soon(&self) {
         if self.credit_due.load(Ordering::Relaxed) || self.credit_due.swap(true, Ordering::Relaxed) {
             return;

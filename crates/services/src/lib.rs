@@ -10,7 +10,8 @@
 //! | [`choice`] | picks the provider for a call, by latency, load and failures | [`choice::Balancer`] |
 //! | [`calls`] | forwards calls and streams, and queues, retries and times them out | [`calls::Calls`] |
 //!
-//! `find` builds on `leases`, and `calls` on `find` and `choice`. `leases` and `choice` use no runtime, socket or clock.
+//! `find` builds on `leases`, and `calls` on `find` and `choice`. `leases` and `choice` use no runtime, socket or
+//! clock.
 //!
 //! This crate reads from no connection. `sinew-peers` passes it the frames it receives, and this crate puts the frames
 //! to send into each connection's [`CallQueue`](sinew_connection::CallQueue). `docs/paths/announce.md` and

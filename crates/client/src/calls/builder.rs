@@ -84,7 +84,8 @@ impl Client {
         }
     }
 
-    /// Calls a procedure with a JSON argument and result, such as one served by [`ServeBuilder::typed_handler`](crate::ServeBuilder::typed_handler).
+    /// Calls a procedure with a JSON argument and result, such as one served by
+    /// [`ServeBuilder::typed_handler`](crate::ServeBuilder::typed_handler).
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::CallError> {
@@ -112,7 +113,8 @@ impl Client {
 
 impl CallBuilder {
     /// The time limit of the whole call, streams included: from 1 ms to the node's maximum (5 min by default). It
-    /// starts when the call is sent, and the provider sees it. Default: [`Builder::call_deadline`](crate::Builder::call_deadline).
+    /// starts when the call is sent, and the provider sees it. Default:
+    /// [`Builder::call_deadline`](crate::Builder::call_deadline).
     ///
     /// The node enforces the deadline. If the node does not answer, the client gives up half a second later.
     #[doc(alias = "timeout")]
@@ -130,8 +132,8 @@ impl CallBuilder {
         self
     }
 
-    /// Adds a W3C trace context. Nodes log it, and the provider reads it with [`Request::traceparent`](crate::Request::traceparent). The SDK never
-    /// adds one automatically.
+    /// Adds a W3C trace context. Nodes log it, and the provider reads it with
+    /// [`Request::traceparent`](crate::Request::traceparent). The SDK never adds one automatically.
     pub fn traceparent(self, context: impl AsRef<str>) -> Self {
         self.header(TRACEPARENT, context.as_ref())
     }
@@ -170,8 +172,8 @@ impl CallBuilder {
     /// Waits for a provider within the deadline, instead of failing immediately.
     ///
     /// The call is retried with backoff after [`CallError::NoProvider`], [`CallError::NoPeers`],
-    /// [`CallError::Overloaded`] and [`CallError::NotSent`]. The procedure did not run in those cases, so it need not be
-    /// idempotent. If the next retry would come after the deadline, the last error is returned.
+    /// [`CallError::Overloaded`] and [`CallError::NotSent`]. The procedure did not run in those cases, so it need not
+    /// be idempotent. If the next retry would come after the deadline, the last error is returned.
     ///
     /// A streaming call cannot be resent. It waits until a provider exists, and is then sent once.
     #[doc(alias = "retry", alias = "wait_for_ready")]
@@ -212,9 +214,10 @@ impl CallBuilder {
 
     /// Sends the call and waits for the result.
     ///
-    /// Within the deadline, it waits for a connection and for a free slot ([`Builder::max_calls`](crate::Builder::max_calls)). After a lost
-    /// connection it retries a call that was not yet sent or is [idempotent](CallBuilder::idempotent). A call that a
-    /// draining node refused is retried on the next connection.
+    /// Within the deadline, it waits for a connection and for a free slot
+    /// ([`Builder::max_calls`](crate::Builder::max_calls)). After a lost connection it retries a call that was not yet
+    /// sent or is [idempotent](CallBuilder::idempotent). A call that a draining node refused is retried on the next
+    /// connection.
     ///
     /// Dropping the future cancels the call and drops the provider's handler. The call may already have been executed.
     ///

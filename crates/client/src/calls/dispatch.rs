@@ -36,7 +36,7 @@ impl Shared {
     /// Applies a limit that the connected node has announced.
     pub(crate) fn on_announced_limit(&self, limit: Limit, allowed: u64) {
         match limit {
-            // Never taken from a refusal, which may name the limit of another node.
+            // Only an announcement sets this limit, because a refusal may name the limit of another node.
             Limit::CallCredit => self.state.lock().calls.windows.set_node_max(allowed),
             _ => self.on_limit(limit, allowed),
         }

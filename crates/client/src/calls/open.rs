@@ -217,7 +217,7 @@ impl OpenCall {
             match poll_fn(|cx| reader.poll_item(cx)).await {
                 NextItem::Ended(front) => return self.end_of_stream(front),
                 NextItem::TooLarge => return Err(CallError::ResultTooLarge { limit: self.limit() }),
-                // A result has no items, and the provider's side ends with its reply.
+                // A single result has no item boundaries, and a provider ends it with a reply, not an end flag.
                 NextItem::Whole(_) | NextItem::Complete(_) => {}
             }
         }

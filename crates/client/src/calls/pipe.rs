@@ -35,7 +35,7 @@ struct PipeState<E> {
     wakers: Wakers,
 }
 
-/// One task at most waits in each role.
+/// The wakers of the tasks that wait on a pipe. At most one task waits in each role.
 #[derive(Default)]
 struct Wakers {
     /// Waits for parts, or the end.

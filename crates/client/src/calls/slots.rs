@@ -87,7 +87,7 @@ mod tests {
     proptest! {
         /// After any sequence of operations, the number of slots equals the last limit.
         #[test]
-        fn there_are_as_many_as_allowed_last(steps in prop::collection::vec((0..3_u8, 0..20_usize), 0..200)) {
+        fn the_slot_count_equals_the_latest_limit(steps in prop::collection::vec((0..3_u8, 0..20_usize), 0..200)) {
             let slots = CallSlots::new(12);
             let mut taken = Vec::new();
             let mut allowed = 12;

@@ -82,7 +82,7 @@ impl<E> ItemReader<E> {
         self.partial.extend_from_slice(first);
         loop {
             match poll_fn(|cx| self.poll_item(cx)).await {
-                // Item boundaries mean nothing in a body.
+                // A body is a single value, so item boundaries are ignored.
                 NextItem::Whole(bytes) => self.partial = bytes.into(),
                 other => return other,
             }

@@ -39,8 +39,8 @@ impl CallBuilder {
     /// Like [`CallBuilder::upload`], for a stream that can fail, such as `tokio_util::io::ReaderStream::new(file)`.
     ///
     /// # Errors
-    /// Those of [`CallBuilder::send`], and [`CallError::Input`] if the stream yields an error. That cancels the call, so
-    /// the provider never mistakes a truncated upload for a complete one.
+    /// Those of [`CallBuilder::send`], and [`CallError::Input`] if the stream yields an error. That cancels the call,
+    /// so the provider never mistakes a truncated upload for a complete one.
     pub async fn try_upload<T: Into<Bytes>, E: Display>(
         self,
         items: impl Stream<Item = Result<T, E>> + Send,
@@ -73,7 +73,8 @@ impl CallBuilder {
         self.exchange_with(items, |item| Ok(item.into())).await
     }
 
-    /// Like [`CallBuilder::exchange`], for a stream that can fail. Its first error ends the call with [`CallError::Input`].
+    /// Like [`CallBuilder::exchange`], for a stream that can fail. Its first error ends the call with
+    /// [`CallError::Input`].
     ///
     /// # Errors
     /// As [`CallBuilder::exchange`].

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use sinew_core::{Budget, Overrun, Reservation};
 
-/// Credit is returned once this much was read, or half of a smaller window. A node may have cut the window to 64 KiB,
-/// so waiting for more could take forever.
+/// Credit is returned once the application has read this many bytes, or half the window if that is less. A node may
+/// have reduced the window to 64 KiB, so a higher threshold might never be reached.
 const GRANT_BYTES: u32 = 32 << 10;
 
 /// A longer round points to a slow sender or a congested path, where a larger window would only fill the nodes' queues.

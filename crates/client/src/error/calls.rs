@@ -118,8 +118,8 @@ pub enum CallError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
-    /// The stream passed to [`CallBuilder::try_upload`](crate::CallBuilder::try_upload) or [`CallBuilder::try_exchange`](crate::CallBuilder::try_exchange)
-    /// yielded this error. The call was cancelled.
+    /// The stream passed to [`CallBuilder::try_upload`](crate::CallBuilder::try_upload) or
+    /// [`CallBuilder::try_exchange`](crate::CallBuilder::try_exchange) yielded this error. The call was cancelled.
     #[error("cannot read the next item to send: {0}")]
     Input(String),
 }

@@ -135,7 +135,8 @@ pub enum PublishError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
-    /// [`Draft::try_publish`](crate::Draft::try_publish) was combined with [`Draft::require_subscribers`](crate::Draft::require_subscribers).
+    /// [`Draft::try_publish`](crate::Draft::try_publish) was combined with
+    /// [`Draft::require_subscribers`](crate::Draft::require_subscribers).
     #[error("require_subscribers needs the node's answer: use publish instead of try_publish")]
     NeedsAnswer,
 }

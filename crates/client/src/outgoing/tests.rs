@@ -199,7 +199,7 @@ fn marks_are_bounded_by_the_window_and_not_by_the_batches() {
 }
 
 #[test]
-fn a_buffer_comes_back_when_nobody_reads_it() {
+fn a_buffer_is_reused_once_released() {
     let mut spares = SpareBuffers::default();
     let mut spare = BytesMut::new();
     let batch = Bytes::from(vec![1; 10_000]);

@@ -121,7 +121,7 @@ impl Procedure {
             return Admitted::Spawn(call);
         }
         if calls.waiting.len() >= self.concurrency {
-            // The node has already reused the slots of ended calls, which no worker may have removed yet.
+            // Ended calls may still be queued here, although the node has already reused their slots.
             calls.waiting.retain(|waiting| !waiting.pipe.has_ended());
         }
         if calls.waiting.len() < self.concurrency {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cancelled_while_it_waited_takes_no_place() {
+    fn cancelled_calls_do_not_fill_the_queue() {
         let procedure = Procedure::new(2, false, Box::new(|_, _| {}));
         assert!(matches!(procedure.admit(call(0)), Admitted::Spawn(_)));
         assert!(matches!(procedure.admit(call(1)), Admitted::Spawn(_)));

@@ -170,7 +170,7 @@ impl Request {
     }
 }
 
-/// The stream of a caller, as its provider sees it.
+/// The stream of items that a handler receives from its caller.
 ///
 /// The stream ends only if it is complete. If the caller is lost, the handler's future is dropped instead. A separate
 /// task that reads the stream would then wait forever, so it must also await [`Request::cancelled`].
@@ -198,7 +198,7 @@ impl Stream for Items {
             NextItem::Whole(item) => Poll::Ready(Some(item)),
             NextItem::Complete(rest) => {
                 self.reader = None;
-                // The last item may end with the stream.
+                // The end of the stream also completes an unfinished item.
                 Poll::Ready(if rest.is_empty() { None } else { Some(rest) })
             }
             NextItem::TooLarge => {

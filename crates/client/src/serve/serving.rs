@@ -51,7 +51,8 @@ impl Serving {
         }
     }
 
-    /// Waits until the lease has ended permanently. See [`Announcement::ended`](crate::Announcement::ended). Cancel safe.
+    /// Waits until the lease has ended permanently. See [`Announcement::ended`](crate::Announcement::ended). Cancel
+    /// safe.
     pub async fn ended(&self) -> AnnounceError {
         self.lease.wait_ended().await
     }

@@ -16,7 +16,7 @@ const TTL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_se
 /// The shortest delay before retrying a temporarily refused lease.
 const MIN_RETRY: Duration = Duration::from_secs(1);
 
-/// The subject of a lease.
+/// The service or procedure that a lease announces.
 #[derive(Debug, Clone)]
 pub(crate) enum Offer {
     Service(Announce),

@@ -30,8 +30,8 @@ impl Settled {
 }
 
 impl Client {
-    /// Waits until all live nodes of the realm know the subscriptions made so far. From then on they receive messages
-    /// published at any node.
+    /// Waits until all live nodes of the realm know the subscriptions made so far. From then on, those subscriptions
+    /// receive messages published at any node.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,4 +1,4 @@
-//! Collects the answers to a call to all providers.
+//! Collects the answers of a call that goes to all providers.
 
 use std::collections::VecDeque;
 
@@ -44,7 +44,7 @@ impl Gather {
         self.items.is_empty() && (self.unanswered == 0 || (self.enough > 0 && self.results >= self.enough))
     }
 
-    /// Queues an answer for the caller. Without memory for its body, it is queued as `Unknown`.
+    /// Queues an answer for the caller. If there is no memory for its body, the status `Unknown` is queued instead.
     pub(crate) fn add(&mut self, index: usize, reply: &Reply<'_>) {
         let Some(children) = self.children.get_mut(index) else { return };
         children.call = None;

@@ -12,7 +12,7 @@ use crate::calls::procedure::Properties;
 use crate::calls::router::Router;
 
 impl Router {
-    /// Answers a call from the cache, makes it wait for an identical call, or routes it as the first of its kind.
+    /// Answers a call from the cache, or makes it wait for an identical call. If neither is possible, routes it.
     pub(crate) fn answer_from_cache(self: &Arc<Self>, attempt: Attempt, properties: &Properties, now: Instant) {
         let Some(policy) = &properties.cache else { return };
         let call = self.table.with(attempt, |entry| {

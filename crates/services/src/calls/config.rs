@@ -26,8 +26,8 @@ pub struct CallsConfig {
     pub max_window: u32,
     /// Maximum calls that wait for a link to one other node.
     pub waiting_per_node: usize,
-    /// How long a call waits before the first check on it. If it waits for a link, it then moves to a reachable
-    /// provider. If it waits in a provider's queue, it is rejected if it cannot meet its deadline.
+    /// The delay before the node first re-examines a waiting call. A call that waits for a link then moves to a
+    /// reachable provider. A call in a provider's queue is rejected if it cannot meet its deadline.
     pub first_check: Duration,
     /// How many providers one call may try.
     pub attempts: AttemptsConfig,

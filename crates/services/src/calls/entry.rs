@@ -68,7 +68,7 @@ pub(crate) struct CallEntry {
 pub(crate) enum ReplyTo {
     /// To a peer, under that peer's number for the call.
     Peer { link: Arc<CallLink>, number: u64 },
-    /// To a call to all providers, as its answer number `index`.
+    /// To the parent call that gathers the answers of all providers, as its answer number `index`.
     Gather { parent: CallId, index: usize },
     /// To the slow call that this one hedges.
     Hedge { parent: CallId },

@@ -48,7 +48,7 @@ impl Cause {
             Self::Gone | Self::Unreachable | Self::Lost => Outcome::NetworkFailure,
             Self::TimedOut => Outcome::Timeout,
             Self::Cancelled | Self::TimedOutWaiting => Outcome::NotCounted,
-            // The provider takes at least this long.
+            // The slow provider has not answered, so the time so far is a lower bound on its latency.
             Self::HedgeWon => Outcome::Success { latency: took, load: 1, health: ProviderHealth::Good },
             Self::Replied => match reply.status {
                 Status::Ok | Status::Application => {

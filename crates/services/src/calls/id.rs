@@ -55,7 +55,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_say_which_call_and_which_attempt(
+        fn a_call_number_encodes_the_call_and_the_attempt(
             generation in 0..1_u32 << GENERATION_BITS, slot in 0..1_u32 << SLOT_BITS, stripe in 0..MAX_STRIPES,
             attempt: u8,
         ) {

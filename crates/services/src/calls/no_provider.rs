@@ -86,8 +86,8 @@ impl Router {
         }
     }
 
-    /// Ends waiting calls because the node drains. Those safe to repeat are refused, so that the SDK tries another
-    /// node.
+    /// Ends waiting calls because the node drains. Calls that are safe to repeat get [`Refusal::Draining`], so that the
+    /// SDK tries another node.
     fn refuse_waiting(self: &Arc<Self>, calls: BTreeMap<u64, Attempt>, now: Instant) {
         let body = refused_body(&Refusal::Draining);
         let refused = refused(&body);

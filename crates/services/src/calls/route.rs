@@ -129,7 +129,7 @@ impl Router {
             Stage::Routing => {
                 entry.stage = Stage::Queued { instance: Arc::clone(instance), ticket };
                 entry.was_queued = true;
-                // A hedged call needs its timer for the hedge.
+                // A call has only one timer, and a hedged call uses it to start the hedge.
                 if !entry.wants_hedge() {
                     entry.schedule_check(self.config.first_check, now);
                 }

@@ -28,7 +28,7 @@ pub(crate) enum Stepped<R> {
     Taken(Box<CallEntry>),
 }
 
-/// Split into stripes with a lock each. A task holds at most one stripe's lock.
+/// The open calls, split into stripes with a lock each. A task holds at most one stripe's lock.
 #[derive(Debug)]
 pub(crate) struct Table {
     stripes: Box<[Mutex<Stripe>]>,
@@ -53,7 +53,7 @@ struct Slot {
 }
 
 impl Table {
-    /// For at most `max` calls.
+    /// Creates a table for at most `max` calls.
     pub(crate) fn new(stripes: usize, max: usize, now: Instant) -> Self {
         let stripes = stripes.clamp(1, MAX_STRIPES);
         Self {

@@ -17,7 +17,7 @@ pub struct BalanceConfig {
     pub rise: f64,
     /// Weight of a faster answer.
     pub fall: f64,
-    /// An answer's weight is at most the time since the previous answer divided by this. A burst of late answers then
+    /// Caps an answer's weight at (time since the previous answer) / (this duration), so that a burst of late answers
     /// counts as one event.
     pub smoothing: Duration,
     /// After this long without an answer, a slow instance's estimate has moved two thirds of the way back to the

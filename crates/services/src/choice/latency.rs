@@ -98,7 +98,7 @@ impl ProcedureLatency {
         }
     }
 
-    /// On the logarithmic scale.
+    /// The mean latency, on the logarithmic scale.
     pub(crate) fn mean(&self) -> f32 {
         self.mean.unwrap_or_else(|| UNKNOWN_MICROS.ln())
     }

@@ -67,9 +67,9 @@ pub(crate) struct InstanceStats {
 /// The cost of calling an instance. It is not a single number, because similar latencies count as equal.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cost {
-    /// On the logarithmic scale.
+    /// The estimated latency, on the logarithmic scale.
     pub(crate) latency: f32,
-    /// The factor for its current calls, on the same scale.
+    /// The cost factor for the instance's current load, on the same scale.
     load: f32,
     /// Whether a call would start without queueing.
     pub(crate) room: bool,

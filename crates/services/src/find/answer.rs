@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn askers_are_bounded() {
+    fn the_rate_limiter_tracks_a_bounded_number_of_nodes() {
         let mut rates = RateLimiter::new(100.0);
         let now = Instant::now();
         let allowed = (0..10_000).filter(|n| rates.allow(node(*n), now)).count();

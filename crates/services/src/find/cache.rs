@@ -14,7 +14,7 @@ pub(crate) struct RemoteInstances {
     instances: Vec<RemoteInstance>,
     /// The instances' `ttl_ms` count from this time.
     fetched: Instant,
-    /// Whether the DHT was skipped because this node has an instance. Such an entry is valid only while it has one.
+    /// Whether the DHT was skipped because a local instance exists. If so, the entry is valid only while one exists.
     pub(crate) local_only: bool,
     pub(crate) until: Instant,
 }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_are_provided_and_the_others_wait_for_a_place() {
+    fn names_beyond_the_limit_wait_to_be_published() {
         let mut names = DhtNames::new(2);
         let [a, b, c]: [Arc<str>; 3] = ["a".into(), "b".into(), "c".into()];
         [&a, &b, &c].into_iter().for_each(|name| names.set(name, true));

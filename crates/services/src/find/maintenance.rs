@@ -34,7 +34,7 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             }
         }
         tokio::select! {
-            // The only change is to `true`.
+            // `stop` only ever changes to `true`, so its value needs no check.
             _ = stop.changed() => return,
             () = shared.maintenance_due.notified() => {}
             () = sleep_until(deadline) => {}

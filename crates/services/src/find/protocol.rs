@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_of_the_node_that_gave_it() {
+    fn instances_are_attributed_to_the_answering_node() {
         let page = read(&answer("a.b", vec![detail(1), detail(2)]), 2).expect("is good");
         assert!(page.more);
         assert_eq!(

@@ -142,7 +142,7 @@ impl DiscoveryState {
         }
     }
 
-    /// A rotating start index, for picking a few of many.
+    /// A rotating start index, so that successive lookups select different nodes and instances.
     pub(crate) fn turn(&self) -> usize {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }
