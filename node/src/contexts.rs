@@ -41,8 +41,8 @@ pub(crate) struct SavedContext {
 }
 
 impl Contexts {
-    /// Reads the user's contexts. There are none if the file is missing or its directory is inaccessible, as it is for a
-    /// service that inherited another user's `HOME`.
+    /// Reads the user's contexts. There are none if the file is missing or its directory is inaccessible, as it is for
+    /// a service that inherited another user's `HOME`.
     pub(crate) fn load() -> anyhow::Result<Self> {
         let Some(path) = path().filter(|path| path.exists()) else { return Ok(Self::default()) };
         Self::read(&path).map_err(|error| {

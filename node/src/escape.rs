@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn of_bytes_that_are_no_text_there_is_what_can_be_shown() {
+    fn a_binary_payload_is_shown_escaped() {
         let note = "not all of them text: --raw prints them as they are)";
         assert_eq!(payload(b"Gr\xfc\xdfe\x1b"), format!("Gr\\xfc\\xdfe\\u001b (6 bytes, {note}"));
         assert_eq!(payload(&[b'a', 0].repeat(100)), format!("{}... (200 bytes, {note}", "a\\u0000".repeat(64)));

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn every_outcome_has_the_exit_sdk_code_the_contract() {
+    fn every_outcome_has_its_documented_exit_code() {
         let refused = |refusal| ConnectError::Refused { server: "quic://h:1".parse().expect("is an address"), refusal };
         let code = |error: &(dyn std::error::Error + 'static)| sdk_code(error).expect("is of the SDK");
         assert_eq!(code(&ConnectError::NoServer), Code::CannotConnect);

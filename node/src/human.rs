@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_success_is_not_rounded_up_to_all() {
+    fn a_percentage_is_not_rounded_up_to_100() {
         assert_eq!([None, Some(1.0), Some(0.99999), Some(0.0)].map(percent), ["-", "100 %", "99.99 %", "0.00 %"]);
     }
 

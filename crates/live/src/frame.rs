@@ -285,7 +285,7 @@ pub struct Slow {
     pub pattern: String,
     /// Messages queued for it.
     pub queued: u64,
-    /// Messages its queue holds.
+    /// Capacity of its queue, in messages.
     pub capacity: u64,
     /// Messages it has missed.
     pub missed: u64,

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_young_node_adds_to_the_end_of_fifteen_minutes() {
+    fn a_short_history_is_aligned_at_the_newest_step() {
         let mut realm = RealmHistory::default();
         realm.add(&run_for(3_600).history());
         realm.add(&run_for(12).history());

@@ -176,7 +176,7 @@ mod tests {
         check::<1>();
     }
 
-    /// How far the share of the values up to `value` is from the one asked for.
+    /// The distance between the rank of `value` and the requested quantile.
     fn rank_error(sorted: &[u32], value: u32, share: f64) -> f64 {
         let n = sorted.len() as f64;
         let below = sorted.partition_point(|v| *v < value) as f64 / n;
@@ -213,14 +213,14 @@ mod tests {
         }
     }
 
-    /// Latencies as they come, in microseconds.
+    /// Realistic latency distributions, in microseconds.
     #[derive(Debug, Clone)]
     enum Latencies {
         /// Mean and deviation of the logarithm.
         Lognormal(f64, f64),
         /// Two centres, and the share of the first.
         Bimodal(f64, f64, f64),
-        /// From here on, so wide.
+        /// Lower bound and width.
         Narrow(f64, f64),
     }
 
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_of_the_scale_and_nothing_at_all() {
+    fn extreme_values_and_an_empty_sketch() {
         let mut sketch = Sketch::<11>::default();
         assert_eq!(sketch.quantiles([0.5], 0, u32::MAX), None);
         [0, u32::MAX].into_iter().for_each(|value| sketch.record(value));

@@ -27,7 +27,7 @@ pub(crate) struct Source {
     heard: Instant,
 }
 
-/// Event counts of one run of a node's process.
+/// Event counts of one incarnation of a node.
 #[derive(Debug)]
 struct Incarnation {
     epoch: u64,

@@ -69,19 +69,19 @@ mod tests {
     }
 
     #[test]
-    fn any_address_becomes_those_of_the_interfaces() {
+    fn wildcard_addresses_expand_to_the_interface_addresses() {
         let listeners = ["quic://0.0.0.0:4400", "tls://[::]:4400", "unix:///run/s.sock", "quic://127.0.0.1:4401"];
         let expected = ["quic://10.0.0.5:4400", "tls://10.0.0.5:4400", "tls://[fd00::5]:4400"];
         assert_eq!(told(&[], &listeners), expected);
     }
 
     #[test]
-    fn a_node_of_one_host_tells_its_loopback_addresses() {
+    fn loopback_is_advertised_if_there_is_nothing_else() {
         assert_eq!(told(&[], &["quic://127.0.0.1:4400", "unix:///run/s.sock"]), ["quic://127.0.0.1:4400"]);
     }
 
     #[test]
-    fn what_is_configured_is_told_and_nothing_else() {
+    fn configured_addresses_replace_the_listeners() {
         assert_eq!(told(&["quic://mesh.example:4400"], &["quic://0.0.0.0:4400"]), ["quic://mesh.example:4400"]);
     }
 }

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_found_on_a_system_that_does_not_tell() {
+    fn no_limit_files_without_cgroup_information() {
         assert_eq!(found("", ""), [""; 0]);
         assert_eq!(found("x - \n - cgroup2\n", "0"), [""; 0]);
     }

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_nodes_are_told_of_as_much_as_there_may_be() {
+    fn the_record_has_room_for_all_subscriptions_and_services() {
         let mut config = Config::default();
         config.limits.max_subscriptions = 300_000;
         config.limits.max_services = 200_000;

@@ -11,8 +11,8 @@
 //! # }
 //! ```
 //!
-//! The node runs in the caller's tokio runtime, which has to have its time and I/O drivers on. Any number of nodes may live in
-//! one process.
+//! The node runs in the caller's tokio runtime, which has to have its time and I/O drivers on. Any number of nodes may
+//! live in one process.
 //!
 //! The embedding program is an ordinary client. With a listener such as `memory://my-app` it connects without a socket,
 //! file or port: `sinew_client::connect("memory://my-app")`. The name must be unique within the process.

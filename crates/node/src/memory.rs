@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_comes_of_a_system_that_does_not_tell() {
+    fn missing_information_gives_no_limit() {
         assert_eq!(machine(""), None);
         assert_eq!(machine("MemTotal:         498004 kB\nMemFree:          120 kB\n"), Some(498_004 << 10));
         for (text, bytes) in
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_in_proportion_and_whole() {
+    fn scaled_sizes_are_proportional_and_rounded() {
         let share = |size: u64, available: u64| share(size << 20, Some(available << 20), 2 << 20) >> 20;
         assert_eq!([4_096, 1_024, 512, 256, 64, 16, 1].map(|memory| share(256, memory)), [256, 256, 124, 59, 10, 2, 2]);
         assert_eq!(share(32, 100), 2);

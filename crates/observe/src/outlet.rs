@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn while_nobody_wants_any_nothing_is_made() {
+    fn a_disabled_outlet_records_nothing() {
         let outlet = Outlet::<Number>::default();
         outlet.emit(|| -> Number { panic!("nobody wants it") });
         assert!(outlet.take().items.is_empty());

@@ -145,7 +145,7 @@ mod tests {
     const SILENCE: Duration = Duration::from_millis(50);
 
     #[tokio::test]
-    async fn a_task_that_is_held_up_falls_silent_and_goes_on_when_it_is_let_go() {
+    async fn a_jammed_task_sends_no_heartbeat_until_released() {
         let pulse = Pulse::new();
         let beats = pulse.beats();
         let task = tokio::spawn(async move {

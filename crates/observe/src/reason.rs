@@ -34,8 +34,8 @@ macro_rules! reasons {
 reasons! {
     /// Why a delivery did not happen: the `reason` of `sinew_dropped_total`.
     ///
-    /// A drop is one message that one matching subscription did not get. Duplicates and refused runs are not drops and have
-    /// their own counters.
+    /// A drop is one message that one matching subscription did not get. Duplicates and refused runs are not drops and
+    /// have their own counters.
     pub enum DropReason {
         /// The subscription's queue was full, and its policy dropped the oldest or newest message.
         QueueFull = "queue_full",
@@ -51,8 +51,8 @@ reasons! {
         SubscriberGone = "subscriber_gone",
         /// The node shut down before the message was written.
         Draining = "draining",
-        /// The queue to another node was full, or that node blocked the publisher for too long. The sending node counts one
-        /// drop per known subscription.
+        /// The queue to another node was full, or that node blocked the publisher for too long. The sending node counts
+        /// one drop per known subscription.
         ForwardQueueFull = "forward_queue_full",
         /// The other node died or restarted while the message was queued or in flight.
         NodeGone = "node_gone",

@@ -86,7 +86,7 @@ mod tests {
     const PARENT: TraceContext = TraceContext { trace: [1; 16], span: [2; 8], flags: 1 };
 
     #[test]
-    fn everybody_finds_the_same_id_for_a_message_and_another_one_for_the_next() {
+    fn publish_span_ids_are_deterministic_and_differ_per_message() {
         let peer = PeerId::from_public_key([7; 32]);
         let id = publish_span_id(&PARENT, &peer, 3, 4);
         assert_eq!(id, publish_span_id(&PARENT, &peer, 3, 4));

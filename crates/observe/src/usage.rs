@@ -35,7 +35,8 @@ static RUN_QUEUE: LazyLock<Mutex<RunQueue>> = LazyLock::new(Mutex::default);
 /// A process has one log, however many nodes it runs.
 static LOST_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
-/// Counts a log line that this process could not write. Its nodes report the count as `sinew_log_lost_total` and in the live view.
+/// Counts a log line that this process could not write. Its nodes report the count as `sinew_log_lost_total` and in the
+/// live view.
 pub fn count_lost_log_line() {
     LOST_LOG_LINES.fetch_add(1, Ordering::Relaxed);
 }
@@ -252,7 +253,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// A history whose probe comes when it is to, but for `late`: (after so many tries, so late).
+    /// A history of `tries` probes, all on time except for `late`: pairs of probe index and delay.
     fn history(start: Instant, tries: u32, late: &[(u32, Duration)]) -> (History, Instant) {
         let (mut now, mut history) = (start, History::new(start, used(Duration::ZERO)));
         for n in 0..tries {
@@ -265,13 +266,13 @@ mod tests {
         (history, now)
     }
 
-    /// One processor and a half, and two workers for three quarters of the time.
+    /// The totals of a process that uses 1.5 processors and keeps two workers 75 % busy.
     fn used(elapsed: Duration) -> Totals {
         Totals { cpu: Some(elapsed * 3 / 2), cpu_wait: Some(elapsed / 4), busy: elapsed * 2 * 3 / 4 }
     }
 
     #[test]
-    fn shares_are_those_of_the_span_and_the_longest_wait_leaves_it() {
+    fn usage_and_the_longest_wait_cover_only_the_window() {
         let start = Instant::now();
         let (history, now) = history(start, 400, &[(50, 300 * MS), (390, 40 * MS), (395, MS)]);
         let totals = used(now - start);
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_task_that_does_not_give_way_shows_as_a_wait_and_as_busy() {
+    async fn a_task_that_does_not_yield_shows_as_a_wait_and_as_busy() {
         let meter = UsageMeter::start(Allowance { processors: 0.5, memory: Some(7) });
         while !tokio::spawn(hog(meter.clone())).await.expect("it ends") {}
         let usage = meter.now();
@@ -314,7 +315,7 @@ mod tests {
         }
     }
 
-    /// Keeps the only worker for a while. Whether others have been seen to wait for it.
+    /// Blocks the only worker for a while. Returns whether the meter recorded the wait.
     async fn hog(meter: UsageMeter) -> bool {
         // The probe starts first.
         tokio::task::yield_now().await;

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_room_for_so_many_and_it_comes_back() {
+    fn viewers_are_limited_and_free_their_slots() {
         let viewers = Viewers::new(2);
         let (first, second) = (viewers.join(), viewers.join());
         assert!(first.is_some() && second.is_some() && viewers.join().is_none());

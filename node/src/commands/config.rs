@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn to_export_the_default_of_a_variable_changes_nothing() {
+    fn setting_xdg_state_home_to_its_default_finds_the_same_data() {
         let choose = |state: Option<&str>, existing: &[&str]| {
             let exists = |dir: &Path| existing.iter().any(|known| Path::new(known) == dir);
             let dir = data_dir(Some("/h".into()), state.map(PathBuf::from), exists);
@@ -147,7 +147,7 @@ mod tests {
             assert_eq!(choose(Some("/h/.local/state"), &[existing]), existing);
             assert_eq!(choose(Some("/h/.local/state/"), &[existing]), existing);
         }
-        // As in earlier versions, where there is none yet, or both.
+        // If neither directory exists, or both do, the variable decides.
         for existing in [&[][..], &[share, default]] {
             assert_eq!(choose(None, existing), share);
             assert_eq!(choose(Some("/h/.local/state"), existing), default);

@@ -156,8 +156,8 @@ pub(super) async fn report_events(mut events: Events, output: Output) {
     }
 }
 
-/// Waits until all nodes know the clients' subscriptions and services, then prints `ready`. Scripts wait for that line, so it
-/// is printed even when quiet.
+/// Waits until all nodes know the clients' subscriptions and services, then prints `ready`. Scripts wait for that line,
+/// so it is printed even when quiet.
 pub(super) async fn settle(clients: &[Client], common: &Common, output: Output) -> anyhow::Result<()> {
     // With one server, one request covers all connections. With several, each connection asks its own node.
     let asked = clients.iter().take(if common.servers().len() == 1 { 1 } else { clients.len() });

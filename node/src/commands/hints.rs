@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_that_serves_it_is_named() {
+    fn a_hint_names_the_right_port() {
         let words = |port: Port, tried| port.instead_of(tried).unwrap_or_default();
         let clients = "port 4501 is for other nodes unless configured otherwise, and port 4401 is for clients";
         assert_eq!(words(Port::Clients, 4501), clients);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_hardly_a_topic() {
+    fn a_numeric_topic_gets_a_hint() {
         assert_eq!(of_unheard("21.5"), "nobody listens to 21.5: the topic comes first, then the payload");
         assert_eq!(of_unheard("a.b"), "nobody listens to a.b");
     }

@@ -29,7 +29,8 @@ const IN_FLIGHT: usize = 256;
 /// Fewest messages for which a progress bar is shown.
 const LONG: u64 = 10_000;
 
-/// How far `--lines --rate` may catch up after its input paused. It covers the timer's resolution without allowing a burst.
+/// How far `--lines --rate` may catch up after its input paused. It covers the timer's resolution without allowing a
+/// burst.
 const CATCH_UP: Duration = Duration::from_millis(10);
 
 type Payloads = BoxStream<'static, io::Result<Bytes>>;

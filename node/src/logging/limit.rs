@@ -211,7 +211,7 @@ mod tests {
         }
     }
 
-    /// Runs this with a log, and gives what it has written.
+    /// Runs the closure and returns what it logged.
     fn log(json: bool, work: impl FnOnce(&Suppressed)) -> Vec<String> {
         let (kept, suppressed) = (Kept::default(), Suppressed::new());
         let given = suppressed.clone();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_never_said_again_is_reported() {
+    fn suppressed_lines_are_reported_even_if_none_follows() {
         let lines = log(false, |suppressed| {
             (0..BURST + 5).for_each(|_| warn!("again"));
             suppressed.report();
@@ -276,12 +276,12 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_details_gets_all_of_them() {
+    fn debug_lines_are_never_suppressed() {
         assert_eq!(log(false, |_| (0..1_000).for_each(|n| debug!(n, "detail"))).len(), 1_000);
     }
 
     proptest! {
-        /// Each line is either said or counted, and no window has more than the burst.
+        /// Each line is either logged or counted, and no window has more than the burst.
         #[test]
         fn nothing_is_lost(steps in prop::collection::vec((0_u8..3, 0_u64..4_000, any::<bool>()), 1..400)) {
             let mut limiter = Limiter::new();

@@ -1,4 +1,5 @@
-//! Log lines are written by a thread of their own, so that a full disk or a stalled reader holds up no task of the node.
+//! Log lines are written by a thread of their own, so that a full disk or a stalled reader holds up no task of the
+//! node.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -58,7 +59,7 @@ impl LogQueue {
 }
 
 impl Write for &LogQueue {
-    /// The subscriber hands over each line in one write.
+    /// The `tracing` subscriber hands over each line in one write.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut state = self.state.lock();
         if state.bytes + line.len() > CAPACITY {

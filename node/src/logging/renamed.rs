@@ -10,7 +10,8 @@ const RENAMED: [(&str, &[&str]); 4] = [
     ("sinew_discovery", &["sinew_services::find"]),
 ];
 
-/// Adds directives for the current targets of each former crate in `filter`. A module of a former crate stands for the whole crate.
+/// Adds directives for the current targets of each former crate in `filter`. A module of a former crate stands for the
+/// whole crate.
 pub(super) fn translate(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',').map(str::trim) {
@@ -19,7 +20,8 @@ pub(super) fn translate(filter: &str) -> String {
             directives.extend(targets.iter().map(|target| format!("{target}{rest}")));
         }
     }
-    // The last directive for a target wins: the most verbose of the translated ones, unless the user names the target itself.
+    // The last directive for a target wins: the most verbose of the translated ones, unless the user names the target
+    // itself.
     directives.sort_by_key(|directive| {
         directive.rsplit_once('=').and_then(|(_, level)| level.parse().ok()).unwrap_or(LevelFilter::TRACE)
     });

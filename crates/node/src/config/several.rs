@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn any_port_stays_any_port_and_what_can_not_be_shared_is_refused() {
+    fn port_zero_stays_zero_and_unshareable_settings_are_refused() {
         let mut config =
             Config { listen: Some(vec!["quic://127.0.0.1:0".parse().expect("an address")]), ..Config::default() };
         config.mesh.listen = Some(vec!["/ip4/127.0.0.1/tcp/0".to_owned()]);

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn all_ways_of_saving_a_text_give_the_same() {
+    fn all_encodings_give_the_same_text() {
         let text = "realm = \"a\" # Nië 👍\n";
         let marked = [b"\xef\xbb\xbf", text.as_bytes()].concat();
         for saved in [
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named_with_its_line() {
+    fn undecodable_input_is_reported_with_its_line() {
         let (line, problem) = decode(b"a = 1\n# Ni\xeb\n").expect_err("is a code page of Windows");
         assert_eq!((line, problem.as_str()), (2, "has a byte that is not UTF-8 (0xeb): save the file as UTF-8"));
         assert!(decode(&[0xff, 0xfe, b'a', 0, b'b']).is_err(), "half a letter");

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_one_for_all_or_one_for_each_module() {
+    fn a_log_level_is_global_or_per_module() {
         for (text, levels) in [
             ("info", "info"),
             ("warning", "warn"),

@@ -46,7 +46,7 @@ impl PeerCheck {
         if alone == self.alone.load(Ordering::Relaxed) {
             return;
         }
-        // Set the fact first, so that a passing report never lacks it.
+        // Set the report's `alone` field first, so that a passing report never lacks it.
         self.health.state_fact("alone", alone);
         self.alone.store(alone, Ordering::Relaxed);
         match why {
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_serves_alone_after_a_while_and_each_loss_begins_anew() {
+    fn the_grace_period_restarts_whenever_the_last_peer_is_lost() {
         let (mut isolation, begin) = (Isolation::default(), Instant::now());
         let mut lasts = |alone, seconds| isolation.lasts(alone, begin + Duration::from_secs(seconds));
         assert!(!lasts(true, 0) && !lasts(true, 9) && lasts(true, 10) && lasts(true, 1_000));

@@ -62,7 +62,7 @@ mod tests {
         Duration::from_secs(secs)
     }
 
-    /// A clock that has looked once, and both times of that.
+    /// A clock check after its first reading, and the two times of that reading.
     fn begun() -> (Clock, Instant, SystemTime) {
         let (mut clock, now) = (Clock::default(), Instant::now());
         let wall = SystemTime::UNIX_EPOCH + secs(NEVER_SET);
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_go_together_are_sane_however_long_nobody_looked() {
+    fn clocks_that_agree_pass_after_any_interval() {
         let (mut clock, now, wall) = begun();
         assert_eq!(clock.evaluate(now + secs(3_600), wall + secs(3_600)), Ok(()));
         // Slewed by less than would matter.

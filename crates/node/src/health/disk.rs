@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_takes_a_file_is_as_it_was_afterwards() {
+    fn a_write_probe_leaves_no_file_behind() {
         let dir = tempfile::tempdir().expect("a directory");
         write(dir.path()).expect("it takes a file");
         assert_eq!(fs::read_dir(dir.path()).expect("is read").count(), 0);

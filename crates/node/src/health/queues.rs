@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_has_to_stay_full_and_one_look_below_makes_it_well() {
+    fn a_queue_fails_only_while_it_stays_full() {
         let (mut level, begin) = (Level::default(), Instant::now());
         let mut evaluate = |depth, millis| level.evaluate(depth, 1_000, begin + Duration::from_millis(millis));
         assert_eq!(evaluate(1_000, 0), Ok(()));
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_without_room_is_well_while_nothing_is_in_it() {
+    fn an_empty_queue_of_capacity_zero_passes() {
         let (mut level, begin) = (Level::default(), Instant::now());
         assert_eq!(level.evaluate(0, 0, begin), Ok(()));
         assert_eq!(level.evaluate(0, 0, begin + LASTING), Ok(()));

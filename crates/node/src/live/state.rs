@@ -37,7 +37,8 @@ impl Handles {
         }
     }
 
-    /// The node's clients and unheard topics. Visits every subscription, so call it on a blocking thread.
+    /// The node's clients, and its topics without subscribers. Visits every subscription, so call it on a blocking
+    /// thread.
     pub(super) fn inventory(&self) -> Inventory {
         let mut clients = self.gateway.clients();
         clients.sort_unstable_by_key(|client| (Reverse((client.missed, client.queued)), client.session));

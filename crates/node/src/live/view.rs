@@ -138,7 +138,7 @@ impl ActiveView {
     fn read_reports(&mut self) {
         let now = Instant::now();
         let Self { tap, inventories, aggregate, malformed, .. } = self;
-        // The tap's drop count is not needed: the aggregate detects losses from sequence numbers.
+        // The queue's drop count is not needed: the aggregate detects losses from sequence numbers.
         for tap in [tap, inventories] {
             tap.take(now, |heard| *malformed += u64::from(take(aggregate, &heard, now).is_none()));
         }

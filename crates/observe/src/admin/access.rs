@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn from_this_host_it_takes_a_name_of_this_host() {
+    fn a_local_request_must_name_this_host() {
         let rule = rule(Some(TOKEN));
         for own in ["localhost:4600", "LOCALHOST", "127.0.0.1:4600", "127.9.9.9", "[::1]:4600", "[::1]", "10.0.0.5:1"] {
             let verdict = evaluate(&rule, "127.0.0.1", "/api/v1/node", &[(header::HOST, own)]);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn from_elsewhere_it_takes_the_token() {
+    fn a_remote_request_needs_the_token() {
         let with = rule(Some(TOKEN));
         let bearer = format!("Bearer {TOKEN}");
         let cookie = format!("theme=dark; {COOKIE}={TOKEN}");
@@ -221,13 +221,13 @@ mod tests {
             let empty = evaluate(&none, "192.0.2.7", path, &[(header::AUTHORIZATION, "Bearer ")]);
             assert_ne!(empty, Verdict::Allowed, "{path}");
         }
-        // With the token even a page that came through a proxy of another name.
+        // The token also admits a request through a proxy with another host name.
         let through = [(header::HOST, "mesh.example"), (header::AUTHORIZATION, &*bearer)];
         assert_eq!(evaluate(&with, "127.0.0.1", "/api/v1/node", &through), Verdict::Allowed);
     }
 
     #[test]
-    fn the_token_in_an_address_is_taken_for_the_page_only() {
+    fn a_token_in_the_url_is_accepted_only_for_the_page() {
         let rule = rule(Some(TOKEN));
         let ask = |path: &str| evaluate(&rule, "192.0.2.7", path, &[]);
         assert_eq!(ask(&format!("/?token={TOKEN}")), Verdict::TokenInUrl);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn who_would_end_the_node_brings_the_token_if_there_is_one() {
+    fn a_drain_needs_the_token_if_there_is_one() {
         let own = (header::HOST, "localhost");
         let bearer = format!("Bearer {TOKEN}");
         assert_eq!(evaluate(&rule(None), "127.0.0.1", DRAIN, std::slice::from_ref(&own)), Verdict::Allowed);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn whether_the_node_is_well_is_told_to_anybody() {
+    fn health_endpoints_need_no_token() {
         for path in OPEN {
             assert_eq!(evaluate(&rule(None), "192.0.2.7", path, &[]), Verdict::Allowed);
             assert_eq!(evaluate(&rule(None), "127.0.0.1", path, &[(header::HOST, "evil.example")]), Verdict::Allowed);

@@ -186,7 +186,7 @@ async fn ended(caller: &Caller, config: &AdminConfig) {
         if left.is_zero() {
             return;
         }
-        // Wake early: becoming a viewer may move the deadline forward.
+        // Wake early: becoming a viewer may make the deadline earlier.
         sleep(left.min(config.viewer_silence)).await;
     }
 }

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_comes_once_and_then_only_when_it_changed() {
+    fn a_cached_file_is_sent_again_only_if_it_changed() {
         let first = asked("index.html", None);
         assert_eq!(first.status(), StatusCode::OK);
         assert_eq!(first.headers()[header::CONTENT_TYPE], HTML);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_token_page_stands_alone_and_its_style_is_the_one_of_its_policy() {
+    fn the_token_page_is_self_contained_and_its_policy_allows_its_style() {
         let style = TOKEN_PAGE.split("<style>").nth(1).and_then(|rest| rest.split("</style>").next());
         let hash = ring::digest::digest(&ring::digest::SHA256, style.expect("it has a style").as_bytes());
         let source = format!("'sha256-{}'", BASE64_STANDARD.encode(hash));

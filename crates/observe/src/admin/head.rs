@@ -85,7 +85,7 @@ pub(crate) async fn refuse(mut stream: TcpStream, Refusal { status, problem }: &
         while stream.read(&mut rest).await? > 0 {}
         io::Result::Ok(())
     };
-    // Whoever hangs up or goes on sending has had his chance to read it.
+    // Errors and the timeout are ignored: the client has had time to read the response.
     let _gone_or_late = timeout(LINGER, respond).await;
 }
 
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_is_named() {
+    fn the_error_names_the_oversized_part() {
         let line = format!("GET /{}", "a".repeat(MAX_BYTES));
         assert_eq!(refused(line.as_bytes()), (431, "the request line is longer than 16384 bytes".to_owned()));
         let field = format!("GET / HTTP/1.1\r\nx: {}", "a".repeat(MAX_BYTES));

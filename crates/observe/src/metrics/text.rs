@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_gets_what_it_likes_best_and_open_metrics_if_it_does_not_mind() {
+    fn the_accept_header_selects_the_format_and_the_default_is_open_metrics() {
         let prometheus = "application/openmetrics-text;version=1.0.0;q=0.6,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
         for (accept, wanted) in [
             (prometheus, true),

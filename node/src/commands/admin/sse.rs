@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_does_no_harm() {
+    fn invalid_utf8_is_tolerated() {
         let mut parser = Parser::default();
         parser.push(b"data: \xff\x00\n\n").expect("is small");
         assert_eq!(events(&mut parser), [("message".to_owned(), "\u{fffd}\0".to_owned())]);

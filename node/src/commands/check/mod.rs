@@ -77,8 +77,8 @@ fn name_members(finding: &mut Finding, members: &Value) {
     }
 }
 
-/// Drops for the subscribers of lost nodes. They continue while such a node may return, even if its clients have moved to other
-/// nodes, so they are never critical.
+/// Drops for the subscribers of lost nodes. They continue while such a node may return, even if its clients have moved
+/// to other nodes, so they are never critical.
 fn away(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Option<Finding> {
     let count =
         |samples: &Samples<'_>| Some(samples.rows("sinew_dropped_total", "reason").find(|row| row.0 == "node_away")?.1);
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_are_those_of_the_window_that_nobody_asked_for() {
+    fn only_unintended_drops_within_the_window_count() {
         let page = |full: u32, conflated: u32| {
             format!(
                 "sinew_dropped_total{{reason=\"queue_full\"}} {full}\n\

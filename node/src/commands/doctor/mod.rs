@@ -190,8 +190,8 @@ async fn peer(row: &Value, limit: Duration) -> Line {
         return Line::passed("peer", format!("{name} answers on {address}"));
     }
     let path = row["path"].as_str().unwrap_or("none");
-    // A member behind NAT, which has a relay address, is expected to have no reachable client port. For any other member, falling
-    // back to the mesh port points to a firewall or a wrong advertised address.
+    // A member behind NAT, which has a relay address, is expected to have no reachable client port. For any other
+    // member, falling back to the mesh port points to a firewall or a wrong advertised address.
     let behind_nat = texts(&row["mesh"]).any(|address| address.contains("/p2p-circuit"));
     let route = match path {
         "relayed" | "none, overlay relayed" => Some("a relay"),

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_answer_to_our_question_is_one() {
+    fn only_a_response_to_our_probe_is_accepted() {
         let mut answer = vec![0x80, 0, 0, 0, 0, 8];
         answer.extend_from_slice(&FROM);
         answer.push(8);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_listens_without_speaking_quic_is_no_quic_listener() {
+    async fn a_listener_that_does_not_speak_quic_fails_the_probe() {
         let silent = UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
         let port = silent.local_addr().expect("it is bound").port();
         let quic = Address::Quic { host: "127.0.0.1".to_owned(), port };

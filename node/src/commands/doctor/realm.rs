@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_told_of_others_and_meets_none_fails() {
+    fn a_node_with_bootstrap_addresses_and_no_peers_fails() {
         let loopback = ["/ip4/127.0.0.1/tcp/4500"];
         let found = |config: &Config, mesh: &Value| discovery(config, Some(mesh)).remove(0);
         let alone = json!({ "peers": 0 });

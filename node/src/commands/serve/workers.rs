@@ -38,8 +38,8 @@ impl Workers {
         Ok(Self { command: command.to_owned(), name: name.to_owned(), count: count as usize, idle: Mutex::new(idle) })
     }
 
-    /// Answers one call. After an error or a cancellation the worker is not used again: its next line might be the answer to this
-    /// call, and would go to another caller.
+    /// Answers one call. After an error or a cancellation the worker is not used again: its next line might be the
+    /// answer to this call, and would go to another caller.
     pub(super) async fn call(&self, argument: &[u8]) -> Result<Bytes, AppError> {
         let line = without_line_end(argument);
         if line.contains(&b'\n') {

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_of_how_a_lost_node_is_now() {
+    fn a_lost_node_shows_no_current_values() {
         for (view, wanted) in [("2", ["-"; 9].as_slice()), ("5", ["-"; 4].as_slice())] {
             let shown = text(&buffer(&mut model(view), COLOR, (160, 24)));
             let row = shown.lines().find(|line| line.starts_with("e-three!")).expect("is listed");

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_end_it_unless_they_are_typed_into_the_filter() {
+    fn quit_keys_work_unless_typed_into_the_filter() {
         let control = |c| KeyEvent::new(KeyCode::Char(c), KeyModifiers::CONTROL);
         assert_eq!(model().key(KeyCode::Char('q').into()), Go::Quit);
         assert_eq!(model().key(control('c')), Go::Quit);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_gone_through_and_turned_around() {
+    fn sorting_cycles_through_columns_and_reverses() {
         let mut model = model();
         press(&mut model, "2");
         assert_eq!(names(&model), ["node-one", "node-two", "e-three!"], "as the frame has them");

@@ -17,7 +17,7 @@ use crate::output::Output;
 /// Prints the first frame that has rates, as tables or JSON.
 pub(super) async fn run(admin: &Admin, limit: Duration, output: Output) -> anyhow::Result<Code> {
     let mut live = Live::connect(admin, limit).await?;
-    // A node computes rates only while it has viewers, so the first ones take a second longer than its response.
+    // A node computes rates only while it has viewers, so the first rates arrive a second after its response.
     let wait = limit + Duration::from_secs(2);
     let (json, frame) = match timeout(wait, with_rates(&mut live)).await {
         Ok(found) => found.with_context(|| admin.address.clone())?,
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_look_has_every_table_with_rows() {
+    fn a_snapshot_has_every_non_empty_table() {
         let text = lines(&fixtures::frame()).join("\n");
         for part in [
             "realm default, seen by node-one",

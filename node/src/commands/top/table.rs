@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_go_by_rank_and_then_text_is_cut() {
+    fn columns_are_hidden_by_rank_before_text_is_truncated() {
         let one = table(&[("a-long-name", 1.0, "europe")]);
         let shown = |width| one.fit(width).iter().map(|(at, _)| *at).collect::<Vec<_>>();
         assert_eq!(shown(80), [0, 1, 2, 3]);
