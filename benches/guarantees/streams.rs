@@ -20,7 +20,7 @@ async fn connect(words: &Words) -> Result<Client> {
 pub(crate) async fn stream(name: String, words: &Words) -> Result<()> {
     let client = connect(words).await?;
     let items = words.number::<usize>("mib")?.ok_or("--mib is missing")? * (1 << 20) / ITEM;
-    let (mut sender, mut answers) = client.calling(name).deadline(DEADLINE).window(1 << 20).open().await?;
+    let (mut sender, mut answers) = client.calling(name).deadline(DEADLINE).open().await?;
     let begun = now_ns();
     println!("ready {begun}");
     let sending = tokio::spawn(async move {
@@ -36,7 +36,10 @@ pub(crate) async fn stream(name: String, words: &Words) -> Result<()> {
     while let Some(item) = answers.next().await {
         let item = item?;
         let rest = item.strip_prefix(&(got as u64).to_le_bytes());
-        if item.len() != ITEM || rest.is_none_or(|rest| rest.iter().any(|byte| *byte != got as u8)) {
+        // No early exit, so that the check is vectorised and does not dominate the measurement.
+        if item.len() != ITEM
+            || rest.is_none_or(|rest| rest.iter().fold(0, |diff, byte| diff | (byte ^ got as u8)) != 0)
+        {
             return Err(format!("item {got} is another one").into());
         }
         got += 1;
