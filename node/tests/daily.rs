@@ -141,7 +141,8 @@ async fn clients_are_listed_with_process_and_backlog() -> Result<()> {
     let table = user.ok("clients --slow").await?;
     ensure!(table.contains(&format!("pid {}", slow.pid())) && table.contains("% full)"), "{table}");
     let rows = user.run("clients --slow --json").await?.ok()?;
-    ensure!(rows.len() == 1 && rows[0]["name"] == "sinew sub" && rows[0]["missed"].as_u64() > Some(0), "{rows:?}");
+    let is_named = rows[0]["name"].as_str().is_some_and(|name| name.starts_with("sinew sub["));
+    ensure!(rows.len() == 1 && is_named && rows[0]["missed"].as_u64() > Some(0), "{rows:?}");
     Ok(())
 }
 

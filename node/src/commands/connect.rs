@@ -44,7 +44,7 @@ pub(crate) async fn connect_beside(common: &Common, name: &str, first: &Client) 
 fn builder(common: &Common, name: &str) -> Builder {
     let builder = Client::builder()
         .servers(common.servers().iter().map(ToString::to_string))
-        .name(name)
+        .name(format!("{name}[{}]", std::process::id()))
         .connect_timeout(common.timeout())
         .close_timeout(common.timeout() + MAX_BLOCKED);
     common.realm.iter().fold(builder, Builder::realm)
