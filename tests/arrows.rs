@@ -1,7 +1,7 @@
 //! The dependency arrows of `docs/architecture.md`, asserted from the manifests.
 //!
-//! Imports go down only: a crate uses the floors below its own, never a
-//! neighbour on the same floor. Some outside
+//! Imports go down only: a crate uses the layers below its own, never a
+//! neighbour on the same layer. Some outside
 //! crates have one home, so that their types cannot leak through the house.
 //!
 //! Normal and build dependencies count. Development dependencies are exempt: a
@@ -9,8 +9,8 @@
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
-/// The crates of each floor, from the lowest.
-const FLOORS: &[&[&str]] = &[
+/// The crates of each layer, from the lowest.
+const LAYERS: &[&[&str]] = &[
     &["sinew-topic", "sinew-wire"],
     &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access"],
     &["sinew-connection", "sinew-overlay", "sinew-observe"],
@@ -21,7 +21,7 @@ const FLOORS: &[&[&str]] = &[
     &["sinew-system-tests"],
 ];
 
-/// Crates of lower floors that only a node needs, and that would make the SDK heavy.
+/// Crates of lower layers that only a node needs, and that would make the SDK heavy.
 const NOT_IN_THE_SDK: &[&str] = &["sinew-overlay", "sinew-observe", "sinew-membership", "sinew-live"];
 
 /// Outside crates that only the named workspace crates may use.
@@ -83,14 +83,14 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
-fn floor(name: &str) -> Option<usize> {
-    FLOORS.iter().position(|crates| crates.contains(&name)).map(|index| index + 1)
+fn layer(name: &str) -> Option<usize> {
+    LAYERS.iter().position(|crates| crates.contains(&name)).map(|index| index + 1)
 }
 
-/// Says what is wrong with the arrow from the crate `name`, on floor `own`, to the crate `used`, if anything.
+/// Says what is wrong with the arrow from the crate `name`, on layer `own`, to the crate `used`, if anything.
 fn broken_arrow(name: &str, own: usize, used: &str) -> Option<String> {
-    if let Some(other) = floor(used).filter(|other| *other >= own) {
-        return Some(format!("{name} (floor {own}) must not use {used} (floor {other}): imports go down only"));
+    if let Some(other) = layer(used).filter(|other| *other >= own) {
+        return Some(format!("{name} (layer {own}) must not use {used} (layer {other}): imports go down only"));
     }
     if name == "sinew-client" && NOT_IN_THE_SDK.contains(&used) {
         return Some(format!("{name} must not use {used}, which is for nodes only"));
@@ -107,9 +107,9 @@ fn broken_arrow(name: &str, own: usize, used: &str) -> Option<String> {
 fn broken_arrows(crates: &[Crate]) -> Vec<String> {
     let mut wrong = Vec::new();
     for package in crates {
-        let Some(own) = floor(&package.name) else {
+        let Some(own) = layer(&package.name) else {
             wrong.push(format!(
-                "{} has no floor: give it one in FLOORS of tests/arrows.rs and in docs/architecture.md",
+                "{} has no layer: give it one in LAYERS of tests/arrows.rs and in docs/architecture.md",
                 package.name
             ));
             continue;
@@ -153,8 +153,8 @@ fn arrows_point_down() {
 fn every_listed_crate_exists() {
     let crates = workspace();
     let empty: Vec<_> =
-        FLOORS.concat().into_iter().filter(|name| crates.iter().all(|package| package.name != *name)).collect();
-    assert!(empty.is_empty(), "names in FLOORS without a crate: {empty:?}");
+        LAYERS.concat().into_iter().filter(|name| crates.iter().all(|package| package.name != *name)).collect();
+    assert!(empty.is_empty(), "names in LAYERS without a crate: {empty:?}");
 }
 
 #[test]
