@@ -169,7 +169,8 @@ impl Access {
     /// Admits a node by its line or certificate, whichever side dialled. The node must have proven possession of `key`.
     ///
     /// `known` says that this node accepted the same certificate earlier and stored it. Such a certificate stays valid
-    /// after its invite expires, but not after the invite is revoked or removed.
+    /// after its invite expires, but not after the invite is revoked or removed. Admit the node again at
+    /// [`Self::node_expires`].
     pub fn admit_node(
         &self,
         key: PeerId,
@@ -198,6 +199,14 @@ impl Access {
             Err(refusal) if refusal != Refusal::Revoked && self.is_open(clock) => Ok(NodeAdmission::Tolerated(refusal)),
             result => result.map(NodeAdmission::Line),
         }
+    }
+
+    /// When a node that is admitted now has to be admitted again, because its certificate or the open period ends.
+    pub fn node_expires(&self, certificate: Option<&Certificate>, clock: Timestamp) -> Option<Timestamp> {
+        let signed = self.signed()?;
+        let now = signed.head().time(clock);
+        let until = certificate.and_then(|certificate| certificate.until).filter(|until| now < *until);
+        earlier(until, open_period(signed.list(), now).flatten())
     }
 
     /// Whether there is a list and it is open.

@@ -8,7 +8,7 @@
 //! | caller | task | API |
 //! |---|---|---|
 //! | operator | create or recover a realm | [`RecoveryCode`], [`RealmKey`] |
-//! | | change the list | [`Access::draft`], the edits of [`List`], [`Access::sign_next`] |
+//! | | change the list | [`Access::draft`], the edits of [`List`], [`Access::enrol`], [`Access::sign_next`] |
 //! | | add machines without a line each | [`Invite`], [`Certificate`] |
 //! | node | hold and exchange the newest [`SignedList`] | [`Spread`] |
 //! | | accept a connection | [`Access::admit`], [`Access::admit_node`] |

@@ -2,7 +2,7 @@
 
 use crate::admit::{Access, NodeAdmission};
 use crate::certificate::Certificate;
-use crate::entry::Entry;
+use crate::entry::{Entry, Revoked};
 use crate::error::{Error, ensure, invalid};
 use crate::head::{Head, Note};
 use crate::list::List;
@@ -42,17 +42,21 @@ impl RealmKey {
 }
 
 impl Access {
-    /// The list that an edit starts from: the current one, with the carried revocations added, a line for each node
-    /// that joined by an expiring invite, and the expired invites removed.
+    /// The list that an edit starts from: the current one, with the carried revocations added.
+    pub fn draft(&self) -> Result<List, Error> {
+        self.keep_revocations(self.current()?.list())
+    }
+
+    /// Adds a line for each node that joined by an expiring invite, and removes the expired invites. Call it after
+    /// all other edits, so that revoking an invite also shuts out the nodes that have no line yet.
     ///
     /// `members` are the certificates that the realm's nodes have stored. A node that is missing there loses access
     /// when its invite is removed. A certificate with its own expiry date gets no line, since lines do not expire.
-    pub fn draft(&self, members: &[Certificate], clock: Timestamp) -> Result<List, Error> {
-        let signed = self.current()?;
-        let mut list = self.keep_revocations(signed.list())?;
+    pub fn enrol(&self, mut list: List, members: &[Certificate], clock: Timestamp) -> Result<List, Error> {
         for member in members.iter().filter(|member| member.until.is_none()) {
             if let Ok(NodeAdmission::Line(_)) = self.admit_node(member.key, Some(member), true, clock)
                 && let Some((_, Entry::Invite(.., Some(_)))) = list.by_key(member.issuer)
+                && [member.issuer, member.key].iter().all(|key| !list.revoked.contains(&Revoked::Key(*key)))
                 && list.by_key(member.key).is_none()
             {
                 // Nodes choose their own names, so two may have the same.
@@ -64,8 +68,8 @@ impl Access {
                 list = list.add_node(&name, member.key)?;
             }
         }
-        let now = signed.head().time(clock);
-        list.without(|line| matches!(line.entry, Entry::Invite(.., Some(until)) if until <= now))
+        // By the clock alone: a list that was signed with a clock far ahead must not delete valid invites.
+        list.without(|line| matches!(line.entry, Entry::Invite(.., Some(until)) if until <= clock))
     }
 
     /// A draft with the content of an earlier list. Revocations are not undone.

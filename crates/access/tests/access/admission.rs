@@ -183,7 +183,10 @@ fn members_outlive_their_invite_and_expired_invites_do_not_accumulate() {
     fails(join(false, 100), "sinew invite");
     let mut forged = member.clone();
     forged.key = key(8);
-    let draft = node.access().draft(&[forged, member.clone()], at(100)).unwrap();
+    let (members, draft) = ([forged, member.clone()], node.access().draft().unwrap());
+    let revoked = node.access().enrol(draft.revoke("day", at(50)).unwrap(), &members, at(50)).unwrap();
+    assert!(revoked.by_key(key(9)).is_none(), "a revoked invite gives nobody a line");
+    let draft = node.access().enrol(draft, &members, at(100)).unwrap();
     assert!(draft.get("invites.day").is_none() && draft.by_key(key(8)).is_none());
     assert_eq!(draft.get("nodes.host1-2").unwrap().1.key(), Some(key(9)));
     change(&mut node, |_| Ok(draft));
@@ -213,6 +216,7 @@ fn an_open_list_refuses_only_the_revoked_and_reports_the_rest() {
     fails(admit(&node, 5, Encrypted), "revoked");
     fails(node.access().admit_node(key(5), None, false, at(0)), "revoked");
     assert_eq!([59, 60].map(|s| node.access().admit_node(key(9), None, false, at(s)).is_ok()), [true, false]);
+    assert_eq!([59, 60].map(|s| node.access().node_expires(None, at(s))), [Some(at(60)), None]);
     change(&mut node, |list| list.close());
     assert!(admit(&node, 9, Encrypted).is_err());
 }

@@ -65,7 +65,7 @@ pub(crate) fn signed(node: &Spread) -> &SignedList {
 
 /// Runs an operator's command against `node`.
 pub(crate) fn change(node: &mut Spread, edit: impl FnOnce(List) -> Result<List, Error>) {
-    let list = edit(node.access().draft(&[], at(0)).unwrap()).unwrap();
+    let list = edit(node.access().draft().unwrap()).unwrap();
     let signed = node.access().sign_next(&realm_key(1), &list, &note()).unwrap();
     assert!(offer(node, &signed));
 }
