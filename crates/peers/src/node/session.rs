@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use sinew_connection::{
     CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, Handler, Liveness, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote,
     not_sent, overflow, sleep_until, write,
@@ -213,43 +214,40 @@ impl Session<'_> {
         loop {
             let deadline = self.inbound.deadline();
             tokio::select! {
-                            biased;
-                            reason = close.wanted() => {
-                                // A member's leave announcement travels over the overlay, and may overtake its last
-                                // replies on this link.
-                                if self.member.left.load(Ordering::Acquire) {
-                                    connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
-                                }
-                                return Err(closed(self.context, reason));
+                        biased;
+                        reason = close.wanted() => {
+                            // A member's leave announcement travels over the overlay, and may overtake its last
+                            // replies on this link.
+                            if self.member.left.load(Ordering::Acquire) {
+                                connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
                             }
-                            () = unblocked.notified(), if self.inbound.is_blocked() => {
-            self.inbound.advance(Instant::now());
-            if self.inbound.is_blocked() { connection.end_slice(); }
-            }
-                            readable = connection.readable() => match readable {
-                                Ok(()) => self.read(connection, deadline)?,
-                                // Only an overflow closes the outgoing queue while this loop runs.
-                                Err(End::Closed(reason)) => return Err(End::Refused(reason)),
-                                // A write failed. The peer's goodbye, if there is one, has the better reason.
-                                Err(end) if connection.writer_ended() => {
-                                    return Err(connection.read_to_end(self, SHORT_CLOSE_TIMEOUT).await.unwrap_or(end));
-                                }
-                                Err(end) => return Err(end),
-                            },
-                            () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
-                            () = calls_held.notified() => if self.calls.is_held() {
-                                self.send_ping(Instant::now());
-                            },
-                            () = self.liveness.port_closed() => match self.ping {
-                                Some(sent) if self.heard <= sent => return Err(End::Silent(self.heard.elapsed())),
-                                _ => self.liveness.set_probing(false),
-                            },
-                            _ = checks.tick() => {
-                                self.check(Instant::now())?;
-                                connection.reader().shrink();
-                                self.calls.shrink();
-                            }
+                            return Err(closed(self.context, reason));
                         }
+                        () = unblocked.notified(), if self.inbound.is_blocked() => {
+                self.inbound.advance(Instant::now());
+                // This branch may be ready after every yield, and must not keep frames from being read.
+                if let Some(readable) = connection.readable().now_or_never() {
+                    self.read(readable, connection, deadline).await?;
+                }
+                if self.inbound.is_blocked() {
+                    connection.end_slice();
+                }
+            }
+            readable = connection.readable() => self.read(readable, connection, deadline).await?,
+            () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
+                        () = calls_held.notified() => if self.calls.is_held() {
+                            self.send_ping(Instant::now());
+                        },
+                        () = self.liveness.port_closed() => match self.ping {
+                            Some(sent) if self.heard <= sent => return Err(End::Silent(self.heard.elapsed())),
+                            _ => self.liveness.set_probing(false),
+                        },
+                        _ = checks.tick() => {
+                            self.check(Instant::now())?;
+                            connection.reader().shrink();
+                            self.calls.shrink();
+                        }
+                    }
             if let Some(reason) = overflow(self.outgoing, self.calls) {
                 return Err(reason.into());
             }
@@ -257,7 +255,21 @@ impl Session<'_> {
         }
     }
 
-    fn read(&mut self, connection: &mut Connection, deadline: Option<Instant>) -> Result<(), End> {
+    async fn read(
+        &mut self,
+        readable: Result<(), End>,
+        connection: &mut Connection,
+        deadline: Option<Instant>,
+    ) -> Result<(), End> {
+        match readable {
+            // Only an overflow closes the outgoing queue while the session runs.
+            Err(End::Closed(reason)) => return Err(End::Refused(reason)),
+            // A write failed. The peer's goodbye, if there is one, has the better reason.
+            Err(end) if connection.writer_ended() => {
+                return Err(connection.read_to_end(self, SHORT_CLOSE_TIMEOUT).await.unwrap_or(end));
+            }
+            readable => readable?,
+        }
         let now = Instant::now();
         self.heard = now;
         self.liveness.received(now);
