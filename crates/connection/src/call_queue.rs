@@ -283,7 +283,9 @@ impl CallQueue {
             chunks.push(block);
         }
         state.bytes -= taken;
-        while state.bytes < self.data_limit()
+        // At least a quarter of the freed room, or a steady flow of new calls would keep the backlog waiting.
+        let refill_to = self.data_limit().max(state.bytes + taken / 4).min(self.max.max(1));
+        while state.bytes < refill_to
             && !state.closed
             && let Some((call, frame, credit)) = state.backlog.pop()
         {
@@ -415,6 +417,21 @@ mod tests {
         let data = Data { call, flags: DataFlags::default(), body: &[] };
         let body = if shared { Body::Shared(content.clone().into()) } else { Body::Lent(&content) };
         queue.push(|out| data.encode_head(len, out), body)
+    }
+
+    #[test]
+    fn the_backlog_moves_while_new_frames_keep_the_queue_full() {
+        let queue = CallQueue::new(64 << 10);
+        queue.allow_backlog(Arc::new(Budget::new(1 << 20)), 1 << 20);
+        while push(&queue, 1, 4_000, true).is_ok() {}
+        let data = Data { call: 2, flags: DataFlags::default(), body: &[] };
+        queue.send_data(&data, Body::Lent(&[2; 10]), true).expect("the backlog has room");
+        let mut chunks = Vec::new();
+        for _ in 0..20 {
+            queue.collect(&mut chunks, 8 << 10);
+            while push(&queue, 1, 4_000, true).is_ok() {}
+        }
+        assert!(frames(&chunks.concat()).contains(&(2, 10)));
     }
 
     /// Parses collected bytes into frames, as (call, body length).

@@ -40,6 +40,8 @@ struct State {
     /// Served round-robin.
     ready: VecDeque<Arc<dyn Source>>,
     closing: Option<Closing>,
+    /// The connection has ended. A source refers back to this queue, so one that is scheduled now would leak.
+    ended: bool,
 }
 
 #[derive(Debug)]
@@ -170,7 +172,11 @@ impl Outgoing {
 
     /// Schedules a source that has something to send. The caller makes sure that it is not scheduled twice.
     pub fn schedule(&self, source: Arc<dyn Source>) {
-        self.state.lock().ready.push_back(source);
+        let mut state = self.state.lock();
+        if !state.ended {
+            state.ready.push_back(source);
+        }
+        drop(state);
         self.wake.notify_one();
     }
 
@@ -251,6 +257,7 @@ impl Outgoing {
     /// Frees what is queued, after the connection has ended.
     pub fn clear(&self) {
         let mut state = self.state.lock();
+        state.ended = true;
         state.ready.clear();
         state.control = BytesMut::new();
     }

@@ -58,7 +58,8 @@ pub async fn write(
         let next = outgoing.collect(now, &mut batch, WRITE_BYTES);
         if let Next::Finish(reason) = next {
             // The goodbye must be the last frame, so queued calls go first.
-            let call_bytes = calls.collect(&mut call_chunks, usize::MAX);
+            let collected = std::iter::repeat_with(|| calls.collect(&mut call_chunks, usize::MAX));
+            let call_bytes: usize = collected.take_while(|bytes| *bytes > 0).sum();
             let bytes = batch.bytes() + call_bytes;
             call_chunks.append(&mut batch.chunks);
             // Reported first: if the peer hangs up on the goodbye, `finish` fails although everything arrived.
