@@ -129,7 +129,13 @@ impl Subscription {
             let until = deadline_in(shared.config.close_timeout);
             let _timed_out = shared.clock.timeout_at(until, self.fetch_backlog()).await;
             self.confirm_received();
-            shared.unsubscribe(&self.inbox, SubscribeError::Stopped);
+            shared.unsubscribe(&self.inbox);
+            // Runs in transit are still accepted until this is dropped, except for a member of a queue group: the node
+            // gives those to the other members.
+            let _stopping = Stopping(self);
+            if self.inbox.is_member() {
+                shared.count_if_resuming(self.inbox.abandon(SubscribeError::Stopped));
+            }
             let _timed_out = shared.clock.timeout_at(until, shared.round_trip()).await;
         }
         self.end_reason().filter(|reason| *reason != SubscribeError::Stopped).map_or(Ok(()), Err)
@@ -262,7 +268,17 @@ impl Drop for Subscription {
         {
             self.shared().urgent(run.data.link, &credit);
         }
-        self.shared().unsubscribe(&self.inbox, SubscribeError::Closed);
+        self.shared().unsubscribe(&self.inbox);
+        self.shared().count_if_resuming(self.inbox.abandon(SubscribeError::Closed));
+    }
+}
+
+/// Ends a subscription's stream on drop, so that it ends even if `stop` is cancelled.
+struct Stopping<'a>(&'a Subscription);
+
+impl Drop for Stopping<'_> {
+    fn drop(&mut self) {
+        self.0.shared().count_if_resuming(self.0.inbox.end(SubscribeError::Stopped));
     }
 }
 
@@ -281,7 +297,7 @@ impl fmt::Debug for Subscription {
 }
 
 impl Shared {
-    fn unsubscribe(&self, inbox: &Inbox, reason: SubscribeError) {
+    fn unsubscribe(&self, inbox: &Inbox) {
         self.with(|state| {
             if state.inboxes.remove(&inbox.number).is_some() && state.phase == LinkPhase::Up {
                 // The node gives all uncredited messages to the other members of the queue group.
@@ -293,7 +309,10 @@ impl Shared {
                 state.batch.control(&Control::Unsubscribe { subscription: inbox.number });
             }
         });
-        if inbox.abandon(reason) == Phase::Resuming {
+    }
+
+    fn count_if_resuming(&self, was: Phase) {
+        if was == Phase::Resuming {
             self.count_resubscription();
         }
     }

@@ -16,7 +16,7 @@ use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
 use crate::calls::window::CallWindow;
 use crate::client::Client;
 use crate::clock::{deadline_in, millis, wait_for};
-use crate::error::calls::CallError;
+use crate::error::calls::{CallError, Executed};
 use crate::error::services::LookupError;
 use crate::state::{LinkPhase, Shared, State};
 
@@ -71,9 +71,19 @@ impl CallSpec<'_> {
     /// Makes the call and waits for its result. Resends it after a lost link if that is safe.
     pub(crate) async fn unary(&self, client: &Client) -> Result<Reply, CallError> {
         let mut maybe_executed = false;
+        let result = self.attempts(client, &mut maybe_executed).await;
+        // The last attempt's error must not deny what an earlier one may have done.
+        result.map_err(|error| match error {
+            error if !maybe_executed || error.executed() != Executed::No => error,
+            CallError::TimedOut { .. } => CallError::TimedOut { maybe_executed },
+            _ => CallError::Disconnected { maybe_executed },
+        })
+    }
+
+    async fn attempts(&self, client: &Client, maybe_executed: &mut bool) -> Result<Reply, CallError> {
         let mut delay = FIRST_RETRY_DELAY;
         loop {
-            let open = self.open(client, maybe_executed).await?;
+            let open = self.open(client).await?;
             open.send_rest(&self.body).await;
             match open.result().await {
                 Err(CallError::Refused(Refusal::Draining)) => {
@@ -90,7 +100,7 @@ impl CallSpec<'_> {
                     if allowed < client.shared().call_slots.max as u64 => {}
                 Err(CallError::Disconnected { maybe_executed: false }) => {}
                 Err(CallError::Disconnected { .. }) if self.options.flags.contains(Flags::IDEMPOTENT) => {
-                    maybe_executed = true;
+                    *maybe_executed = true;
                 }
                 Err(error) if self.options.patient => {
                     // Frees the slot for other calls during the delay.
@@ -132,11 +142,11 @@ impl CallSpec<'_> {
                 self.wait_to_retry(client, error, &mut delay).await?;
             }
         }
-        self.open(client, false).await
+        self.open(client).await
     }
 
     /// Sends the request as soon as there is room for it, within the deadline.
-    async fn open(&self, client: &Client, maybe_executed: bool) -> Result<Arc<OpenCall>, CallError> {
+    async fn open(&self, client: &Client) -> Result<Arc<OpenCall>, CallError> {
         let shared = client.shared();
         let limit = shared.config.max_call_bytes;
         if self.body.len() > limit {
@@ -153,7 +163,7 @@ impl CallSpec<'_> {
             let pipe = wait_for(&shared.call_room, || self.try_send(shared).transpose()).await?;
             Ok(self.opened(client, pipe, slot))
         };
-        let timed_out = |_| Err(CallError::TimedOut { maybe_executed });
+        let timed_out = |_| Err(CallError::TimedOut { maybe_executed: false });
         shared.clock.timeout_at(self.until, opening).await.unwrap_or_else(timed_out)
     }
 

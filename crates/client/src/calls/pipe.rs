@@ -130,6 +130,8 @@ impl<E> Pipe<E> {
             return Poll::Ready(NextPart::Part(taken));
         }
         if state.ended {
+            // Returns the window's growth to the client's budget, even if the application keeps the call.
+            state.inflow = Inflow::new(CallWindow::default());
             return Poll::Ready(NextPart::Ended);
         }
         if state.complete {

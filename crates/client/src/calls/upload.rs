@@ -159,7 +159,12 @@ impl Stream for Exchange<'_> {
             self.answers.open = None;
             return Poll::Ready(Some(Err(error)));
         }
-        self.answers.poll_next_unpin(cx)
+        let answer = self.answers.poll_next_unpin(cx);
+        if self.answers.open.is_none() {
+            // Drops the input stream, so that its producer does not wait forever.
+            self.sending = Box::pin(std::future::pending());
+        }
+        answer
     }
 }
 

@@ -364,6 +364,22 @@ async fn calls_wait_for_the_connection_and_idempotent_ones_are_sent_again() {
 }
 
 #[tokio::test]
+async fn a_failed_resend_does_not_deny_the_first_attempt() {
+    let mut node = Node::on_unix().await;
+    let (client, mut peer) = node.connected().await;
+    let refusing = async {
+        peer.next_request().await;
+        drop(peer);
+        let mut peer = node.accept().await;
+        let call = peer.next_request().await.call;
+        peer.fail(call, Status::NoProvider, 0, b"").await;
+        peer
+    };
+    let (result, _peer) = tokio::join!(client.calling("twice").idempotent().send(""), refusing);
+    assert_eq!(result.expect_err("has no provider").executed(), Executed::Maybe);
+}
+
+#[tokio::test]
 async fn what_a_node_refuses_because_it_ends_goes_to_the_next_one() {
     let mut node = Node::on_unix().await;
     let (client, mut peer) = node.connected().await;
