@@ -151,7 +151,7 @@ async fn nodes_are_shown_by_name() -> Result<()> {
     let cluster = Cluster::joined(2, &["--name", "boiler"]).await?;
     assert_eq!(cluster.nodes[0].ready()["name"], "boiler");
     let user = User::of(&cluster.nodes[0]).await?;
-    for line in ["top --once", "check --window 10ms", "doctor --context here", "peers"] {
+    for line in ["top --once", "check --window 10ms --context here", "doctor --context here", "peers"] {
         let run = user.run(line).await?;
         ensure!(run.stdout.contains("boiler"), "{line}: {run:?}");
     }
@@ -190,6 +190,8 @@ async fn flags_and_variables_override_a_context() -> Result<()> {
     user.fails(&format!("context add plant --server {server}"), 2, "--replace").await?;
     user.ok(&format!("context add gone --server {server} --realm plant --replace")).await?;
     user.ok("pub t x").await?;
+    user.ok(&format!("context add gone --server {server},unix:///nowhere --realm plant --replace")).await?;
+    user.fails("drain --context gone", 2, "several servers").await?;
     user.ok("context rm gone").await?;
     user.fails("context show", 2, "no context is in use").await?;
     let adds: Vec<_> = (0..8).map(|n| format!("context add c{n} --server {server}")).collect();

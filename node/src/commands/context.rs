@@ -18,7 +18,10 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
     if named == Some(NONE) {
         return Ok(());
     }
+    let stops_node = matches!(command, Command::Drain(_));
     let admin = match command {
+        // Supervisors and scripts mean the local node by these, whatever the default context is.
+        Command::Drain(_) | Command::Healthcheck(_) | Command::Check(_) if named.is_none() => return Ok(()),
         Command::Pub(_)
         | Command::Sub(_)
         | Command::Call(_)
@@ -67,6 +70,9 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
     if common.server.is_empty() || common.server == servers {
         common.server = servers;
         fill(&mut admin.admin, &saved.admin);
+        if stops_node && admin.admin.is_none() && common.server.len() > 1 {
+            return Err(failure(Code::Usage, format!("context {name} has several servers: choose one with --server")));
+        }
     }
     // The token goes only to the address that it was saved with.
     if saved.admin.is_some() && admin.admin == saved.admin {

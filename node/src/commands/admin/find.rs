@@ -30,7 +30,7 @@ impl Admin {
         // Another host's loopback address would lead to a node on this host, and `drain` would stop that one.
         if admin.ip().is_loopback() && !connection.server.is_loopback() {
             let local = view(&Self { address: admin.to_string(), token: None }, "/api/v1/node", common.timeout()).await;
-            if local.is_ok_and(|local| local["node"] != connection.node.to_string().as_str()) {
+            if !local.is_ok_and(|local| local["node"] == connection.node.to_string().as_str()) {
                 let text = format!("{}: its admin server listens only on {admin} of its own host", connection.server);
                 return Err(failure(Code::CannotConnect, text));
             }
