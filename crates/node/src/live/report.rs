@@ -105,7 +105,9 @@ impl ReportTask {
         let (handles, now) = (&self.handles, Instant::now());
         self.recorder.advance(now - handles.started, || (handles.totals(), handles.metrics.call_seconds.buckets()));
         if let Some(topic) = self.history.due(handles, now) {
-            self.send(&topic, b"", &self.recorder.history().encode());
+            let mut history = self.recorder.history();
+            while history.encode().len() > self.announcer.max_payload() && history.steps.pop().is_some() {}
+            self.send(&topic, b"", &history.encode());
         }
         let events = &self.handles.metrics.events;
         let (wanted, before) = (self.handles.pubsub.is_wanted(&self.events), events.wanted());
@@ -122,8 +124,12 @@ impl ReportTask {
             self.send_state().await;
         }
         if let Some(topic) = self.inventory.due(&self.handles, now)
-            && let Some(inventory) = snapshot(&self.handles, Handles::inventory).await
+            && let Some(mut inventory) = snapshot(&self.handles, Handles::inventory).await
         {
+            // Both lists have their least important entries last.
+            while inventory.clone().encode().len() > self.announcer.max_payload()
+                && (inventory.clients.pop().is_some() | inventory.unheard.pop().is_some())
+            {}
             self.send(&topic, b"", &inventory.encode());
         }
         self.ticks = (self.ticks + 1) % TICKS_PER_STATE;
