@@ -69,7 +69,7 @@ fn check(welcome: &Welcome, peer: PeerId, hello: &Hello) -> Result<(), &'static 
         return Err("it lets nothing be published");
     }
     if welcome.keep_alive_ms == 0 || welcome.idle_timeout_ms == 0 {
-        return Err("it gives no time between signs of life");
+        return Err("its keep-alive or idle timeout is zero");
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ pub(crate) struct BenchPublish {
     /// Publishers, each with a connection of its own
     #[arg(long, value_name = "P", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) publishers: u32,
-    /// What success means
+    /// Delivery guarantee
     #[arg(long, default_value = "fire")]
     pub(crate) level: Level,
     /// Run a node with this configuration file inside the process, and use it in place of --server

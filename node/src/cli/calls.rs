@@ -90,7 +90,7 @@ pub(crate) enum Strategy {
     Balanced,
     /// The one that answers soonest
     Fastest,
-    /// One after the other
+    /// Round-robin
     RoundRobin,
     /// All of them: each answer is printed as it comes
     All,

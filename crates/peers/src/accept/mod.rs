@@ -85,7 +85,7 @@ async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>) {
             None => Refusal::Limit { limit: Limit::Clients, allowed: context.config.max_clients as u64 },
         },
         (Ok(Admitted::Node), Some(mesh)) => return drop(mesh.accept(*greeting, hello)),
-        (Ok(Admitted::Node), None) => Refusal::Denied("this node stays alone".to_owned()),
+        (Ok(Admitted::Node), None) => Refusal::Denied("this node has no mesh".to_owned()),
         (Err(refusal), _) => refusal,
     };
     Box::pin(refuse(*greeting, refusal, &context)).await;

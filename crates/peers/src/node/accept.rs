@@ -69,7 +69,7 @@ async fn admit(
         None => {
             let Ok(_waiting) = context.strangers.try_acquire() else {
                 context.counters.strangers_turned_away.inc();
-                return Err(Refusal::Denied("too many wait to become known".to_owned()));
+                return Err(Refusal::Denied("too many links await a membership record".to_owned()));
             };
             let limit = context.config.stranger_timeout;
             let known = tokio::select! {

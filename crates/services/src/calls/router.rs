@@ -143,6 +143,6 @@ impl Router {
 
 impl std::fmt::Debug for Router {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Service").field("node", &self.node).field("open", &self.table.open()).finish_non_exhaustive()
+        f.debug_struct("Router").field("node", &self.node).field("open", &self.table.open()).finish_non_exhaustive()
     }
 }
