@@ -273,3 +273,17 @@ async fn a_contexts_file_of_format_1_is_read_and_updated() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_group_member_with_a_count_leaves_the_rest_to_the_others() -> Result<()> {
+    let node = Node::start(&[]).await?;
+    let (user, _brief) = (User::of(&node).await?, subscriber(&node, &["jobs", "--queue", "g", "--count", "3"]).await?);
+    let client = sinew_client::connect(node.url("unix")).await?;
+    let mut rest = client.subscription("jobs").queue_group("g").subscribe().await?;
+    user.ok("pub jobs x --count 300").await?;
+    for taken in 3..300 {
+        let next = tokio::time::timeout(std::time::Duration::from_secs(20), rest.next()).await;
+        ensure!(matches!(next, Ok(Some(sinew_client::Event::Message(_)))), "only {taken} of 300 jobs were taken");
+    }
+    Ok(())
+}

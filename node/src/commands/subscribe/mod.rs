@@ -6,10 +6,10 @@ use std::pin::pin;
 
 use futures::future::{OptionFuture, join};
 use futures::{Stream, stream};
-use sinew_client::{Client, Reconnect, RunEvent, SubscribeError, Subscription};
+use sinew_client::{Client, Reconnect, SubscribeError, Subscription};
 use tokio::time::{sleep, timeout};
 
-use self::print::Printer;
+use self::print::{Item, Printer};
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, ensure_responsive, report_events, settle, within};
 use super::hints;
 use super::signals::Signals;
@@ -56,7 +56,8 @@ async fn listen(
         begun = begin_all(client, subscribe, common, output) => begun?,
         () = signals.next() => return leave(client, End::Interrupted, printer).await,
     };
-    let mut events = stream::select_all(subscriptions.into_iter().map(|one| Box::pin(runs(one))));
+    let mut events =
+        stream::select_all(subscriptions.into_iter().map(|one| Box::pin(items(one, subscribe.queue.is_some()))));
     // --timeout limits the wait for messages only together with --count.
     let explicit_timeout = common.explicit_timeout().filter(|_| subscribe.count.is_some());
     let mut stopped = pin!(async {
@@ -74,6 +75,10 @@ async fn listen(
         }
         end = &mut stopped => Some(end),
     };
+    if subscribe.queue.is_some() {
+        // Unsubscribing, unlike closing, hands the unread messages to the other group members.
+        drop(events);
+    }
     if let Some(end) = end {
         return leave(client, end, printer).await;
     }
@@ -151,11 +156,17 @@ async fn begin(client: &Client, pattern: &str, subscribe: &Subscribe) -> Result<
     builder.subscribe().await
 }
 
-/// Yields a subscription's runs, then the reason it ended.
-fn runs(subscription: Subscription) -> impl Stream<Item = Result<RunEvent, SubscribeError>> {
-    stream::unfold(Some(subscription), |subscription| async {
+/// Yields a subscription's messages, then the reason it ended. A group member takes them one by one, so that it takes
+/// none beyond `--count`.
+fn items(subscription: Subscription, in_group: bool) -> impl Stream<Item = Result<Item, SubscribeError>> {
+    stream::unfold(Some(subscription), move |subscription| async move {
         let mut subscription = subscription?;
-        match subscription.next_run().await {
+        let item = if in_group {
+            subscription.next().await.map(Item::Single)
+        } else {
+            subscription.next_run().await.map(Item::Run)
+        };
+        match item {
             Some(event) => Some((Ok(event), Some(subscription))),
             None => Some((Err(subscription.end_reason().unwrap_or(SubscribeError::Closed)), None)),
         }

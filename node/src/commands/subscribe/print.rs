@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use futures::{FutureExt, Stream, StreamExt};
 use serde::Serialize;
 use serde_json::json;
-use sinew_client::{MessageRef, Run, RunEvent, SubscribeError};
+use sinew_client::{Event, Headers, Message, PeerId, Run, RunEvent, SubscribeError};
 
 use crate::cli::{Field, Format, Subscribe};
 use crate::commands::payload::{Payload, Values, headers};
@@ -33,6 +33,23 @@ impl Style {
             None => Self::Line(Format::plain(io::stdout().is_terminal())),
         }
     }
+}
+
+/// What a subscription yields: whole runs, or single messages.
+pub(super) enum Item {
+    Run(RunEvent),
+    Single(Event),
+}
+
+/// The fields of a message, from either kind of [`Item`].
+struct Fields<'a> {
+    topic: &'a str,
+    payload: &'a [u8],
+    headers: Headers<'a>,
+    publisher: PeerId,
+    seq: u64,
+    id: Option<&'a [u8]>,
+    retained: bool,
 }
 
 pub(super) struct Printer {
@@ -64,7 +81,7 @@ impl Printer {
     /// Prints messages until `--count` is reached. Cancel safe: [`Printer::finish`] writes any buffered output.
     pub(super) async fn print(
         &mut self,
-        mut events: impl Stream<Item = Result<RunEvent, SubscribeError>> + Unpin,
+        mut events: impl Stream<Item = Result<Item, SubscribeError>> + Unpin,
     ) -> anyhow::Result<()> {
         while !self.is_done() {
             let event = match events.next().now_or_never() {
@@ -95,18 +112,23 @@ impl Printer {
         self.out.write().await
     }
 
-    fn event(&mut self, event: &RunEvent) -> io::Result<()> {
+    fn event(&mut self, event: &Item) -> io::Result<()> {
         match event {
-            RunEvent::Run(run) => self.run(run),
-            RunEvent::Lagged(missed) if matches!(self.style, Style::Json) => {
+            Item::Run(RunEvent::Run(run)) => self.run(run),
+            Item::Single(Event::Message(message)) => self.single(message),
+            Item::Run(RunEvent::Lagged(missed)) | Item::Single(Event::Lagged(missed))
+                if matches!(self.style, Style::Json) =>
+            {
                 self.out.json(&json!({ "event": "lagged", "missed": missed }))
             }
-            RunEvent::Lagged(missed) => {
+            Item::Run(RunEvent::Lagged(missed)) | Item::Single(Event::Lagged(missed)) => {
                 self.output.say_always(format_args!("lagged: missed {missed} messages"));
                 Ok(())
             }
-            RunEvent::Resumed if matches!(self.style, Style::Json) => self.out.json(&json!({ "event": "resumed" })),
-            RunEvent::Resumed => {
+            Item::Run(RunEvent::Resumed) | Item::Single(Event::Resumed) if matches!(self.style, Style::Json) => {
+                self.out.json(&json!({ "event": "resumed" }))
+            }
+            Item::Run(RunEvent::Resumed) | Item::Single(Event::Resumed) => {
                 self.output.say("resumed: messages published while disconnected are missing");
                 Ok(())
             }
@@ -115,33 +137,51 @@ impl Printer {
     }
 
     fn run(&mut self, run: &Run) -> io::Result<()> {
+        let (topic, publisher, retained) = (run.topic(), run.publisher(), run.is_retained());
         for message in run {
-            if let Some(left) = &mut self.left {
-                if *left == 0 {
-                    break;
-                }
-                *left -= 1;
-            }
-            match &self.style {
-                Style::Json => self.out.json(&Line::of(run, &message))?,
-                Style::Raw => self.out.put(message.payload()),
-                Style::Line(format) => print_line(&mut self.out, format, run, &message),
-            }
+            let (payload, headers, seq, id) = (message.payload(), message.headers(), message.seq(), message.id());
+            self.message(&Fields { topic, payload, headers, publisher, seq, id, retained })?;
+        }
+        Ok(())
+    }
+
+    fn single(&mut self, message: &Message) -> io::Result<()> {
+        self.message(&Fields {
+            topic: message.topic(),
+            payload: message.payload(),
+            headers: message.headers(),
+            publisher: message.publisher(),
+            seq: message.seq(),
+            id: message.id(),
+            retained: message.is_retained(),
+        })
+    }
+
+    fn message(&mut self, message: &Fields<'_>) -> io::Result<()> {
+        match &mut self.left {
+            Some(0) => return Ok(()),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        match &self.style {
+            Style::Json => self.out.json(&Line::of(message))?,
+            Style::Raw => self.out.put(message.payload),
+            Style::Line(format) => print_line(&mut self.out, format, message),
         }
         Ok(())
     }
 }
 
-fn print_line(out: &mut Stdout, Format(parts): &Format, run: &Run, message: &MessageRef<'_>) {
+fn print_line(out: &mut Stdout, Format(parts): &Format, message: &Fields<'_>) {
     for part in parts {
         match part {
             Part::Text(text) => out.put(text.as_bytes()),
-            Part::Field(Field::Topic) => out.put_untrusted(run.topic().as_bytes()),
-            Part::Field(Field::Payload) => out.put_untrusted(message.payload()),
-            Part::Field(Field::Header(key)) => out.put_untrusted(message.headers().get(key).unwrap_or_default()),
-            Part::Field(Field::Size) => out.put(message.payload().len().to_string().as_bytes()),
-            Part::Field(Field::Seq) => out.put(message.seq().to_string().as_bytes()),
-            Part::Field(Field::Publisher) => out.put(run.publisher().to_string().as_bytes()),
+            Part::Field(Field::Topic) => out.put_untrusted(message.topic.as_bytes()),
+            Part::Field(Field::Payload) => out.put_untrusted(message.payload),
+            Part::Field(Field::Header(key)) => out.put_untrusted(message.headers.get(key).unwrap_or_default()),
+            Part::Field(Field::Size) => out.put(message.payload.len().to_string().as_bytes()),
+            Part::Field(Field::Seq) => out.put(message.seq.to_string().as_bytes()),
+            Part::Field(Field::Publisher) => out.put(message.publisher.to_string().as_bytes()),
             Part::Field(Field::Time) => out.put(timestamp().as_bytes()),
         }
     }
@@ -164,15 +204,15 @@ struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    fn of(run: &'a Run, message: &MessageRef<'a>) -> Self {
+    fn of(message: &Fields<'a>) -> Self {
         Self {
-            topic: run.topic(),
-            payload: Payload::of(message.payload()),
-            headers: headers(message.headers()),
-            publisher: run.publisher().to_string(),
-            seq: message.seq(),
-            id: message.id().map(|id| String::from_utf8_lossy(id).into_owned()),
-            retained: run.is_retained(),
+            topic: message.topic,
+            payload: Payload::of(message.payload),
+            headers: headers(message.headers),
+            publisher: message.publisher.to_string(),
+            seq: message.seq,
+            id: message.id.map(|id| String::from_utf8_lossy(id).into_owned()),
+            retained: message.retained,
         }
     }
 }
