@@ -43,14 +43,25 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     }
     let topic = publish.template.then(|| Template::new(publish.topic.clone(), true)).transpose()?;
     let headers = Template::headers(&publish.header, publish.template)?;
+    let id = publish.id.clone().filter(|id| publish.template && id.contains("{{"));
+    let id = id.map(|id| Template::new(id, true)).transpose()?;
     let payloads = payloads(&publish, output).await?;
     // A pipe such as `tail -f` has to outlast a restart of the node.
-    let reconnect = if publish.lines && publish.file.is_none() { Reconnect::default() } else { few_retries() };
+    let is_pipe = publish.file.as_ref().is_none_or(|path| !path.is_file());
+    let reconnect = if publish.lines && is_pipe { Reconnect::default() } else { few_retries() };
     let client = connect(&common, "sinew pub", reconnect).await?;
     tokio::spawn(report_events(client.events(), output));
     let progress = (publish.count >= LONG && output.shows_progress()).then(|| ProgressBar::new(publish.count));
-    let job =
-        Job { topic, headers, publish, timeout: common.timeout(), progress, done: Cell::new(0), begun: Cell::new(0) };
+    let job = Job {
+        topic,
+        id,
+        headers,
+        publish,
+        timeout: common.timeout(),
+        progress,
+        done: Cell::new(0),
+        begun: Cell::new(0),
+    };
     let wants_report = output.is_json() || job.publish.level == Level::Acked || job.publish.require_subscribers;
     let work = async {
         let code = if wants_report {
@@ -152,6 +163,8 @@ struct Job {
     publish: Publish,
     /// Set with `--template`.
     topic: Option<Template>,
+    /// Set if the id has placeholders.
+    id: Option<Template>,
     headers: Vec<(String, Template)>,
     timeout: Duration,
     progress: Option<ProgressBar>,
@@ -264,7 +277,9 @@ impl Job {
         for (key, value) in &self.headers {
             draft = draft.header(key, value.render(index));
         }
-        if let Some(id) = &publish.id {
+        if let Some(id) = &self.id {
+            draft = draft.id(id.render(index));
+        } else if let Some(id) = &publish.id {
             draft = if publish.count == 1 && !publish.lines {
                 draft.id(id)
             } else {
