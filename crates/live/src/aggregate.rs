@@ -124,6 +124,11 @@ impl Aggregate {
         self.nodes.set_name(node, name);
     }
 
+    /// Lists a node that failed before it sent any state, as happens when the view opens after the failure.
+    pub fn add_lost(&mut self, peer: PeerId, since: Instant) {
+        self.nodes.add_lost(peer, since);
+    }
+
     /// Marks a node that the membership declared dead as lost, until it sends another state.
     pub fn gone(&mut self, peer: PeerId, now: Instant) {
         self.nodes.gone(peer, now);

@@ -112,6 +112,13 @@ impl Nodes {
         rows.into_iter().take(max).map(|(_, node, row)| OnNode { node: node.clone(), row: row.clone() }).collect()
     }
 
+    pub(crate) fn add_lost(&mut self, peer: PeerId, since: Instant) {
+        if self.nodes.len() < MAX_NODES {
+            let lost = || TrackedNode { gone: Some(since), ..TrackedNode::new(peer, State::default(), since) };
+            self.nodes.entry(peer).or_insert_with(lost);
+        }
+    }
+
     pub(crate) fn gone(&mut self, peer: PeerId, now: Instant) {
         if let Some(known) = self.nodes.get_mut(&peer) {
             known.gone.get_or_insert(now);

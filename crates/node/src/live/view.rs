@@ -164,6 +164,10 @@ impl ActiveView {
         for dead in self.peers.difference(&peers) {
             self.aggregate.gone(*dead, now);
         }
+        for lost in others.mesh.lost_peers() {
+            self.aggregate.add_lost(lost.info.peer, lost.since);
+            self.aggregate.set_name(lost.info.peer, lost.name.as_deref());
+        }
         self.peers = peers;
     }
 

@@ -359,7 +359,7 @@ impl Driver {
     /// `reason` is `None` when this node itself stops.
     fn down(&mut self, peer: PeerId, reason: Option<DownReason>) {
         let Some(member) = self.context.members.get(&peer) else { return };
-        info!(peer = %peer.short(), name = name::of(&member.record.load().info), ?reason, "a node is gone");
+        info!(peer = %peer.short(), name = name::of(&member.record.load().info), reason = reason.map(tracing::field::debug), "a node is gone");
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);
         self.context.members.remove(&peer);
