@@ -61,7 +61,8 @@ impl List {
         Self::from_lines(lines)?.set("version", &newest.version().to_string())
     }
 
-    /// Removes the comment lines that `newest` removed, and inserts those it added above the entry they precede there.
+    /// Applies the comment changes between `base` and `newest` to `lines`. A new comment goes above the entry that
+    /// follows it in `newest`, or at the end if `lines` has no such entry.
     fn merge_comments(&self, base: &Self, newest: &Self, lines: &mut Vec<Arc<Line>>) {
         let [ours, old, theirs] = [self, base, newest]
             .map(|list| list.texts().filter(|text| text.trim_start().starts_with('#')).collect::<BTreeSet<_>>());

@@ -6,8 +6,8 @@ use sinew_link::{LinkReader, Probe};
 
 use crate::call_queue::CallQueue;
 
-/// After four round trips of silence, clamped to these bounds, calls are held until the peer answers a ping. The ping's
-/// round trip is then short compared with the silence before it.
+/// Bounds on how long a peer may be silent before calls to it are held until it answers a ping. Within them the limit
+/// is four round trips, so that the wait for the answer (one round trip) is short compared with the silence.
 const MIN_GUARD: Duration = Duration::from_millis(3);
 const MAX_GUARD: Duration = Duration::from_secs(1);
 
@@ -23,8 +23,11 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// Enables the port probe, once, and [guards](Self::guard) `calls` if there is a probe. Call it while the peer is
-    /// known to be alive: if a NAT reports the port as closed even then, later reports are ignored.
+    /// Enables the port probe and [guards](Self::guard) `calls`. Does nothing if the link is not QUIC or already has a
+    /// probe.
+    ///
+    /// Call it while the peer is known to be alive, because it sends a test probe. If that reports the port as closed,
+    /// as a NAT may, no further probes are sent.
     pub fn enable_probe(&mut self, reader: &LinkReader, calls: Option<&Arc<CallQueue>>) {
         if let (None, Some(mut probe), Some(rtt)) = (&self.probe, reader.probe(), reader.rtt()) {
             probe.learn(rtt);

@@ -4,7 +4,7 @@
 //! result, and the caller decides whether to wait or to report a drop.
 //!
 //! - [`Queue`] holds [`Batch`]es within [`Limits`]; its [`Policy`] says what happens beyond them.
-//! - [`Overflow`] is a FIFO queue with a priority-ordered overflow.
+//! - [`Overflow`] is a FIFO queue plus a second queue, ordered by priority, for the items that do not fit.
 //! - [`SendWindow`] and [`ReceiveWindow`] are the two ends of one credit window.
 //! - [`Budget`] bounds the memory of all queues together.
 //! - [`Unanswered`] measures how long a ping has gone unanswered.

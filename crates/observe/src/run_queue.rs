@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use std::fs;
 use std::time::Duration;
 
-/// The kernel counts per thread, and forgets a thread that has ended. This sum never falls.
+/// The total time that this process's threads have waited for a processor. The kernel drops a thread's counter when the
+/// thread ends, so this adds up the increases between readings, and the total never falls.
 #[derive(Debug, Default)]
 pub(crate) struct RunQueue {
     /// Nanoseconds at the last reading, by thread id.

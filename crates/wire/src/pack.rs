@@ -1,7 +1,7 @@
 //! Optional lz4 compression of the entries of a run.
 //!
-//! The publisher's SDK packs once. A node unpacks to validate and keeps the packed form beside it for the subscribers
-//! that can read it, so that it never packs anything itself.
+//! Only the publisher's SDK packs. A node unpacks the entries to validate them and keeps both forms. Subscribers that
+//! support compression get the packed form.
 
 use crate::{DecodeError, FrameLimits, Limit};
 

@@ -62,7 +62,8 @@ impl Membership {
         }
     }
 
-    /// Sends an awaited confirmation once the member's replica is complete. An empty message carries the version.
+    /// Sends the confirmation that `peer` asked for, once our replica of its state has caught up. The message needs no
+    /// payload, because every message says which version of the receiver's state we hold.
     pub(super) fn confirm_if_complete(&mut self, peer: PeerId) {
         let Some(member) = self.table.get_up(&peer) else { return };
         if member.asked && member.replica.version() >= member.record.version {

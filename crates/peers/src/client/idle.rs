@@ -51,8 +51,8 @@ impl Idle {
         if self.unread >= limits.timeout {
             return Some(Due::Close);
         }
-        // The ping is itself a write, which restarts the count. A client that only receives is pinged at half the
-        // timeout.
+        // Ping after `keep_alive` passes without a write; the ping itself resets `unwritten`. Also ping after half the
+        // timeout without a read, so that a client that only receives answers before it would be closed.
         (self.unwritten == limits.keep_alive || self.unread == limits.timeout / 2).then_some(Due::Ping)
     }
 }

@@ -40,7 +40,9 @@ impl MissedCounters {
 
     /// The messages missed since the last call.
     pub(crate) fn take(&mut self) -> u64 {
-        // A read-modify-write, so that a publisher that counts afterwards also sees that its route is stale.
+        // `fetch_add(0)` instead of a load, to synchronise with `Route::count_absent`. When a client resumes, its
+        // routes become stale. A publisher that counts after this read sees the stale route, and reports the miss
+        // itself.
         let read = |passed: &Arc<RouteCounter>| passed.messages.fetch_add(0, Ordering::AcqRel);
         let all = self.before + self.counts.iter().map(read).sum::<u64>();
         all - std::mem::replace(&mut self.taken, all)
