@@ -119,8 +119,8 @@ impl Connection {
         }
     }
 
-    /// Handles frames until the peer ends its stream or `limit` has passed. Returns the end that a frame caused, such
-    /// as a goodbye.
+    /// Handles frames until the peer ends its stream or `limit` has passed. If a frame ends the connection first, as a
+    /// goodbye does, returns that [`End`].
     pub async fn read_to_end(&mut self, handler: &mut impl Handler, limit: Duration) -> Option<End> {
         let reading = async {
             while let Ok(Fill::Frames) = self.reader.fill().await {

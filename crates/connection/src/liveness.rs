@@ -6,8 +6,8 @@ use sinew_link::{LinkReader, Probe};
 
 use crate::call_queue::CallQueue;
 
-/// Bounds on how long a peer may be silent before calls to it are held until it answers a ping. Within them the limit
-/// is four round trips, so that the wait for the answer (one round trip) is short compared with the silence.
+/// Once a peer has been silent for four round trips, calls to it are held until it answers a ping. The ping takes one
+/// round trip, which is short compared with that silence. The time of four round trips is clamped to these bounds.
 const MIN_GUARD: Duration = Duration::from_millis(3);
 const MAX_GUARD: Duration = Duration::from_secs(1);
 

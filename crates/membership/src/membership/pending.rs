@@ -43,7 +43,7 @@ pub(super) enum Purpose {
 /// Records that wait to be gossiped.
 #[derive(Debug, Default)]
 pub(super) struct Rumours {
-    /// Maps the node that a record describes to the peer that sent it to us.
+    /// Key: the node that a record describes. Value: the peer that sent us the record, if any.
     pub(super) news: BTreeMap<PeerId, Option<PeerId>>,
     pub(super) flush_at: Option<Instant>,
     pub(super) flushed_at: Option<Instant>,

@@ -51,8 +51,8 @@ impl Idle {
         if self.unread >= limits.timeout {
             return Some(Due::Close);
         }
-        // Ping after `keep_alive` passes without a write; the ping itself resets `unwritten`. Also ping after half the
-        // timeout without a read, so that a client that only receives answers before it would be closed.
+        // Ping when nothing was written for `keep_alive` passes; the ping itself resets `unwritten`. Also ping when
+        // nothing was read for half the timeout: a receive-only client then replies, which keeps its connection open.
         (self.unwritten == limits.keep_alive || self.unread == limits.timeout / 2).then_some(Due::Ping)
     }
 }

@@ -1,5 +1,5 @@
-//! Counts the messages that a suspended subscription misses. Each route has one counter for all suspended subscriptions
-//! that it matches, so a publisher pays for one addition however many there are.
+//! Counts the messages that a suspended subscription misses. All suspended subscriptions on a route share one counter,
+//! so a publisher does a single atomic add for all of them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
