@@ -310,9 +310,7 @@ async fn bombs_are_refused_before_they_go_off() -> Result<()> {
     scene.refuses(&over(Limit::FrameBytes, run), packed(1 << 30)).await?;
     scene.calls_a_violation("packed entries", packed(100_000)).await?;
     // A count that is not true.
-    scene
-        .calls_a_violation("as many messages", || publish("a", &block(&[], b"1"), |header| header.messages = 7))
-        .await?;
+    scene.calls_a_violation("message count", || publish("a", &block(&[], b"1"), |header| header.messages = 7)).await?;
     scene.calls_a_violation("sequence number", || publish("a", &block(&[], b"1"), |h| h.first_seq = u64::MAX)).await?;
     // A payload over the limit in a frame within its own.
     let big = vec![0; (1 << 20) + 1];
