@@ -26,9 +26,11 @@ use crate::store::{Quotas, Store};
 use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, streams};
 
 /// Ping interval of each connection. Pings measure the round trip and are only a fallback for detecting dead peers,
-/// which the membership finds sooner. The long interval makes idle connections cheap enough to keep one per pair of
-/// nodes.
-pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// which the membership finds sooner.
+///
+/// It must stay well below 8 s, after which a node of the first release closes a connection whose ping is unanswered.
+/// On an idle connection libp2p-ping may answer only when its own timer wakes it.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Concurrent requests per connection and purpose, in both directions together. libp2p silently drops any excess, so
 /// this must cover [`REQUESTS_PER_PEER`] plus the peer's own requests.
