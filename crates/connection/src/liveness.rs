@@ -6,8 +6,8 @@ use sinew_link::{LinkReader, Probe};
 
 use crate::call_queue::CallQueue;
 
-/// Once a peer has been silent for four round trips, calls to it are held until it answers a ping. The ping takes one
-/// round trip, which is short compared with that silence. The time of four round trips is clamped to these bounds.
+/// The least and the most silence that [`Liveness::guard`] allows. In between it allows four round trips, so that the
+/// ping adds little to the wait.
 const MIN_GUARD: Duration = Duration::from_millis(3);
 const MAX_GUARD: Duration = Duration::from_secs(1);
 

@@ -42,7 +42,8 @@ impl Budget {
     }
 
     fn take(&self, bytes: usize) -> bool {
-        // Compare and exchange never overshoots the limit, so one failed reservation can't make another fail.
+        // Check and add in one atomic step. Adding first and undoing it on failure would briefly exceed the limit,
+        // which could make another thread's reservation fail.
         let within = |used: usize| used.checked_add(bytes).filter(|after| *after <= self.limit);
         let taken = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_ok();
         if !taken {

@@ -1,6 +1,6 @@
 //! A node's metrics and health checks, and the admin HTTP server that serves them.
 //!
-//! Other crates report to this one; it depends on none of them. Hot paths hold [`Counter`]s from [`Metrics`],
+//! This crate does not depend on the crates that report to it. Hot paths hold [`Counter`]s from [`Metrics`],
 //! long-running tasks hold [`Health`] checks, and [`Admin`] only reads snapshots, so monitoring does not block traffic.
 
 #![warn(missing_docs)]

@@ -5,7 +5,7 @@
 
 use crate::{DecodeError, FrameLimits, Limit};
 
-/// Runs with fewer payload bytes are not worth packing.
+/// Runs with fewer entry bytes are not worth packing.
 pub const MIN_BYTES: usize = 1 << 10;
 
 /// One byte of lz4 data expands to at most 255 bytes.
@@ -22,8 +22,8 @@ pub fn pack(entries: &[u8]) -> Option<Vec<u8>> {
 
 /// Unpacks entries that must come out at exactly `entries_len` bytes.
 ///
-/// The announced size is checked against `limits` and against what lz4 can expand to before anything is allocated, and
-/// is a hard bound while unpacking.
+/// Before allocating, checks that `entries_len` is within `limits` and that `packed` is long enough to produce that
+/// many bytes. Unpacking never writes more than `entries_len` bytes.
 pub fn unpack(packed: &[u8], entries_len: u32, limits: &FrameLimits) -> Result<Vec<u8>, DecodeError> {
     let len = entries_len as usize;
     if len > limits.run {

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settled {
-    /// Live nodes that have confirmed them.
+    /// Other nodes that are up, including the `missing` ones.
     pub nodes: u32,
     /// Live nodes that have not.
     pub missing: u32,

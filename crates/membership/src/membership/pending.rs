@@ -9,7 +9,7 @@ use crate::MembershipConfig;
 use crate::packet::SwimId;
 use crate::replica::PageCursor;
 
-/// How long after a change this node keeps advertising its hash.
+/// For this long after the member table changes, this node sends extra messages to spread the table's hash.
 const RECENT: Duration = Duration::from_secs(10);
 
 /// A request in flight.

@@ -103,7 +103,7 @@ impl Requests {
         if !self.has_room() {
             // Nothing was confirmed, so every node counts as missing.
             let missing = u32::try_from(mesh.peers().len()).unwrap_or(u32::MAX);
-            return self.outgoing.control(&Control::Settled { nonce, nodes: 0, missing });
+            return self.outgoing.control(&Control::Settled { nonce, nodes: missing, missing });
         }
         let outgoing = Arc::clone(&self.outgoing);
         self.open.spawn(async move {

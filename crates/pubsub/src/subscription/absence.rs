@@ -41,8 +41,8 @@ impl MissedCounters {
     /// The messages missed since the last call.
     pub(crate) fn take(&mut self) -> u64 {
         // `fetch_add(0)` instead of a load, to synchronise with `Route::count_absent`. When a client resumes, its
-        // routes become stale. A publisher that counts after this read sees the stale route, and reports the miss
-        // itself.
+        // routes become stale. If a publisher adds to a counter after we have read it, that publisher is sure to see
+        // that the route is stale, and reports the miss itself.
         let read = |passed: &Arc<RouteCounter>| passed.messages.fetch_add(0, Ordering::AcqRel);
         let all = self.before + self.counts.iter().map(read).sum::<u64>();
         all - std::mem::replace(&mut self.taken, all)
