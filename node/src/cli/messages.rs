@@ -54,7 +54,7 @@ pub(crate) struct Publish {
     /// Expand placeholders in the topic, payload and header values: see below
     #[arg(long)]
     pub(crate) template: bool,
-    /// What success means: fire = the node has it, acked = every subscriber confirmed
+    /// Delivery guarantee: fire = the node has it, acked = every subscriber confirmed
     #[arg(long, default_value = "fire")]
     pub(crate) level: Level,
     /// Drop a message that is not delivered within this time
