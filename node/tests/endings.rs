@@ -202,14 +202,17 @@ async fn to_listen_for_a_time_ends_well() -> Result<()> {
 async fn a_publisher_goes_on_at_the_next_server_or_says_how_far_it_came() -> Result<()> {
     let (first, second) = (Node::start(&[]).await?, Node::start(&[]).await?);
     let servers = format!("{}, {}", first.url("unix"), second.url("unix"));
-    let mut moving = Running::start(&["pub", "a", "x", "--count", "300", "--rate", "100", "--server", &servers])?;
+    let mut moved = sinew_client::connect(second.url("unix")).await?.subscribe("b").await?;
+    let mut moving = Running::start(&["pub", "b", "x", "--count", "300", "--rate", "100", "--server", &servers])?;
     let stays = ["pub", "a", "x", "--count", "10k", "--rate", "100", "--timeout", "1s", "--json"];
     let mut silent = Running::start(&[&stays[..], &["--server", &second.url("unix")]].concat())?;
     for node in [&first, &second] {
         node.metric_becomes("sinew_published_total", |published| published > 5.0).await?;
     }
     first.terminate().await?;
-    assert_eq!(moving.end().await?, Some(0));
+    // A message that crosses the node's goodbye cannot be confirmed, which the publisher reports with exit code 5.
+    assert!(matches!(moving.end().await?, Some(0 | 5)));
+    ensure!(futures::FutureExt::now_or_never(moved.next()).flatten().is_some(), "nothing reached the second node");
     signal(second.pid(), Signal::STOP)?;
     let counts = silent.json().await?;
     ensure!(counts["unknown"].as_u64() > Some(0), "{counts}");
