@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | operator | create or recover a realm | [`RecoveryCode`], [`RealmKey`] |
 //! | | change the list | [`Access::draft`], the edits of [`List`], [`Access::enrol`], [`Access::sign_next`] |
-//! | | add machines without a line each | [`Invite`], [`Certificate`] |
+//! | | admit machines without adding each one to the list | [`Invite`], [`Certificate`] |
 //! | node | hold and exchange the newest [`SignedList`] | [`Spread`] |
 //! | | accept a connection | [`Access::admit`], [`Access::admit_node`] |
 //! | | check a publish, subscription or call | [`Permissions`] |

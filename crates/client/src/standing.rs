@@ -14,7 +14,7 @@ pub(crate) enum Phase {
     Ended,
 }
 
-/// Tracks a request that the node confirms, and that ends with an `E`.
+/// The state of one standing request. `E` is the error that says why it was refused or ended.
 #[derive(Debug)]
 pub(crate) struct Standing<E> {
     pub(crate) phase: Phase,

@@ -6,8 +6,8 @@ use sinew_link::{LinkReader, Probe};
 
 use crate::call_queue::CallQueue;
 
-/// The least and the most silence that [`Liveness::guard`] allows. In between it allows four round trips, so that the
-/// ping adds little to the wait.
+/// Calls to a silent peer are held back until it answers a ping. "Silent" means four round trips without a frame, but
+/// at least `MIN_GUARD` and at most `MAX_GUARD`. The ping takes one round trip, so it adds little delay.
 const MIN_GUARD: Duration = Duration::from_millis(3);
 const MAX_GUARD: Duration = Duration::from_secs(1);
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Idle limits, counted in passes over all clients instead of in time. A node that was stopped has made no passes, so
-/// it does not close connections that it had no chance to read.
+/// Idle limits, counted in passes. In one pass the client monitor checks every client. A paused node makes no passes,
+/// so when it resumes it does not close connections that it had no chance to read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct IdleLimits {
     /// The time between two passes.

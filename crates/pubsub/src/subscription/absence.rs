@@ -17,7 +17,7 @@ pub(crate) struct RouteCounter {
 pub(crate) struct MissedCounters {
     /// The counters of the routes that match it.
     counts: Vec<Arc<RouteCounter>>,
-    /// The sum of the final counters removed from `counts`.
+    /// Messages counted by dropped routes whose counters have been removed from `counts`.
     before: u64,
     /// The total that [`Self::take`] has returned so far.
     taken: u64,
