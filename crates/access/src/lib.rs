@@ -94,8 +94,8 @@ pub const MAX_NODES: usize = 2048;
 pub const MAX_HEAD_BYTES: usize = 2 << 10;
 /// Maximum size of a [`LineProof`] in bytes.
 pub const MAX_PROOF_BYTES: usize = 8 << 10;
-/// Maximum number of revocations that a node carries besides those in its list. An update that would exceed it is
-/// refused, so that no revocation is forgotten.
+/// Maximum number of *carried* revocations: those that a node knows from other versions of the list, but that its
+/// current list lacks. An update that would exceed this limit is refused, so that no revocation is forgotten.
 pub const MAX_CARRIED: usize = 4096;
 /// Maximum size of a [`Spread`] message in bytes.
 pub const MAX_MESSAGE_BYTES: usize = 2 * MAX_LIST_BYTES + MAX_CARRIED * MAX_PROOF_BYTES;

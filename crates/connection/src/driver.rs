@@ -10,7 +10,8 @@ use crate::end::End;
 /// How long the last frames and the goodbye may take.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Replaces [`CLOSE_TIMEOUT`] if the peer does not answer, or if its new link is waiting for this one to end.
+/// Used instead of [`CLOSE_TIMEOUT`] when the peer is silent, or when a link between nodes is broken or is being
+/// replaced by a new one.
 pub const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a connection's task works before it yields to other tasks.

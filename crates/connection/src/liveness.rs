@@ -6,8 +6,8 @@ use sinew_link::{LinkReader, Probe};
 
 use crate::call_queue::CallQueue;
 
-/// Calls to a silent peer are held back until it answers a ping. "Silent" means four round trips without a frame, but
-/// at least `MIN_GUARD` and at most `MAX_GUARD`. The ping takes one round trip, so it adds little delay.
+/// Bounds on the guard time, which is four times the round-trip time. Once a peer has sent no frame for that long,
+/// calls to it are held back until it answers a ping or sends another frame. This delays them by about one round trip.
 const MIN_GUARD: Duration = Duration::from_millis(3);
 const MAX_GUARD: Duration = Duration::from_secs(1);
 

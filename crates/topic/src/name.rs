@@ -4,7 +4,7 @@ use crate::{NameError, validate_topic};
 
 /// A validated topic name.
 ///
-/// Cloning shares the text. Ordered and hashed as its text is, and looked up by `&str` in maps.
+/// Cloning shares the text. A `Topic` compares and hashes like a `str`, so you can look it up in a map with a `&str`.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Topic(Arc<str>);
 

@@ -17,7 +17,7 @@ pub(crate) struct RouteCounter {
 pub(crate) struct MissedCounters {
     /// The counters of the routes that match it.
     counts: Vec<Arc<RouteCounter>>,
-    /// Messages counted by dropped routes whose counters have been removed from `counts`.
+    /// The sum of the counters removed from `counts`. A counter is removed only after its route has been dropped.
     before: u64,
     /// The total that [`Self::take`] has returned so far.
     taken: u64,
