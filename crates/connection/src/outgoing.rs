@@ -85,6 +85,7 @@ impl WriteBatch {
     }
 
     /// Buffer to append a frame's header to.
+    #[inline]
     pub fn head(&mut self) -> &mut BytesMut {
         if self.scratch.capacity() - self.scratch.len() < 1024 {
             self.seal();
@@ -95,6 +96,7 @@ impl WriteBatch {
 
     /// Writes the header of a run whose body has `len` bytes. A small run that continues the previous one is appended
     /// to that run's frame instead, which lowers the cost per message for a subscriber that has fallen behind.
+    #[inline]
     pub fn run_head(&mut self, header: &DeliverHeader<'_>, len: usize) {
         let fits = len <= Self::INLINE_BYTES && self.scratch.len() + len <= Self::SCRATCH_BYTES;
         if !self.last_run.is_some_and(|at| fits && header.extend(&mut self.scratch[at..])) {
@@ -122,6 +124,7 @@ impl WriteBatch {
         }
     }
 
+    #[inline]
     fn seal(&mut self) {
         self.last_run = None;
         if !self.scratch.is_empty() {
@@ -142,6 +145,7 @@ impl WriteBatch {
     }
 
     /// Bytes in the batch, including those that are not in a chunk yet.
+    #[inline]
     pub fn gathered(&self) -> usize {
         self.bytes + self.scratch.len()
     }
@@ -171,6 +175,7 @@ impl Outgoing {
     }
 
     /// Schedules a source that has something to send. The caller makes sure that it is not scheduled twice.
+    #[inline]
     pub fn schedule(&self, source: Arc<dyn Source>) {
         let mut state = self.state.lock();
         if !state.ended {
@@ -186,6 +191,7 @@ impl Outgoing {
     }
 
     /// Records that a source's queue became non-empty (`on`) or empty. A flush waits until all are empty.
+    #[inline]
     pub fn count_unsent(&self, on: bool) {
         match on {
             true => self.unsent.fetch_add(1, Ordering::Relaxed),
