@@ -12,10 +12,12 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 /// The crates of each layer, from the lowest.
 const LAYERS: &[&[&str]] = &[
     &["sinew-topic", "sinew-wire"],
-    &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access"],
-    &["sinew-connection", "sinew-overlay", "sinew-observe"],
+    &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
+    &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store"],
     &["sinew-pubsub", "sinew-services", "sinew-client"],
+    &["sinew-replica"],
     &["sinew-peers"],
+    &["sinew-protocols"],
     &["sinew-node"],
     &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],
     &["sinew-system-tests"],
@@ -37,7 +39,9 @@ const HOMES: &[(&str, &[&str])] = &[
     ("foca", &["sinew-membership"]),
     ("bincode", &["sinew-wire"]),
     ("prometheus-client", &["sinew-observe"]),
-    ("axum", &["sinew-observe"]),
+    ("axum", &["sinew-observe", "sinew-protocols"]),
+    ("raft", &["sinew-replica"]),
+    ("mqtt-protocol-core", &["sinew-mqtt"]),
     ("clap", &["sinew"]),
     ("anyhow", &["sinew"]),
 ];
@@ -46,7 +50,18 @@ const HOMES: &[(&str, &[&str])] = &[
 const UNSHIPPED: &[&str] = &["sinew-examples", "sinew-tests", "sinew-system-tests", "sinew-benches"];
 
 /// Crates without a runtime, sockets or a source of randomness.
-const PURE: &[&str] = &["sinew-topic", "sinew-wire", "sinew-core", "sinew-membership", "sinew-live", "sinew-access"];
+const PURE: &[&str] = &[
+    "sinew-topic",
+    "sinew-wire",
+    "sinew-core",
+    "sinew-membership",
+    "sinew-live",
+    "sinew-access",
+    "sinew-search",
+    "sinew-stream",
+    "sinew-nats",
+    "sinew-mqtt",
+];
 
 /// What a pure crate must not use. A name ending in `*` stands for all that
 /// begin like it.

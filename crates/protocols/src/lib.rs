@@ -1,0 +1,1 @@
+//! Serves NATS, MQTT, WebSocket and HTTP clients.

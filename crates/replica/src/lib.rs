@@ -1,0 +1,1 @@
+//! A replica of the log that holds the durable streams of a realm.

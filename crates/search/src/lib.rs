@@ -1,0 +1,1 @@
+//! Ranks services by the words they share with a question.

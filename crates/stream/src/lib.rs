@@ -1,0 +1,1 @@
+//! The state of durable streams, consumers and buckets.
