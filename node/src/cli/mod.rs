@@ -27,21 +27,21 @@ const OVERVIEW: &str = "\
 Peer-to-peer mesh messaging. Usage: sinew COMMAND [OPTIONS]
 
 Commands:
-  up       run a node                    top          watch the realm live
-  pub      publish messages              peers        list the other nodes
-  sub      print messages                clients      list connected clients
-  call     call a procedure (or: req)    topics       list recent topics
-  serve    serve a procedure             healthcheck  is the node ready?
-  svc      find and announce services    check        Nagios plugin
-  bench    measure a node                doctor       diagnose a node
-  context  save connection settings      drain        stop a node gracefully
-  key      create and show identities    completions  shell completion script
-  config   check a node's settings       man          manual pages
-  help     flags of a command            version      print the version
+  up       run a node                    top      watch the realm live
+  pub      publish messages              peers    list the other nodes
+  sub      print messages                clients  list connected clients
+  call     call a procedure (or: req)    topics   list recent topics
+  serve    serve a procedure             doctor   diagnose a node
+  svc      find and announce services    store    inspect and repair storage
+  find     search by description         realm    set up access control
+  stream   store and replay messages     grant    admit a client
+  kv       read and write keys           revoke   shut out a client or node
+  queue    share jobs among workers      acl      check and edit permissions
+  also:    invite  role  key  context  config  healthcheck  check  drain
+           bench  completions  man  version  help COMMAND
 
-Options: --server URL  --context NAME  --realm REALM  --identity FILE
-         --timeout TIME  --json  --quiet  --verbose
-Flags are also read from variables: --server is SINEW_SERVER.
+Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
+         --timeout TIME  --quiet  --verbose  (as variables: SINEW_SERVER, ...)
 Exit codes: 0 ok, 1 failure, 2 usage, 3 timed out, 4 nobody there,
             5 cannot connect, 6 denied
 
@@ -263,7 +263,7 @@ mod tests {
         let help = definition().render_long_help().to_string();
         assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() < 80), "{help}");
         for command in definition().get_subcommands() {
-            assert!(help.contains(&format!("  {}  ", command.get_name())), "{command}");
+            assert!(help.lines().flat_map(|line| line.split("  ")).any(|cell| cell == command.get_name()), "{command}");
         }
         for flag in definition().get_arguments().filter_map(Arg::get_long) {
             assert!(help.contains(&format!("--{flag}")), "{flag}");
