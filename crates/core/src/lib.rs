@@ -8,6 +8,7 @@
 //! - [`SendWindow`] and [`ReceiveWindow`] are the two ends of one credit window.
 //! - [`Budget`] bounds the memory of all queues together.
 //! - [`Unanswered`] measures how long a ping has gone unanswered.
+//! - [`session`] is the interface to the codecs of other protocols.
 
 #![warn(missing_docs)]
 
@@ -18,6 +19,7 @@ mod liveness;
 mod overflow;
 mod policy;
 mod queue;
+pub mod session;
 mod window;
 
 pub use batch::Batch;

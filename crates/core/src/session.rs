@@ -1,0 +1,170 @@
+//! The interface between a node and the codecs of other protocols, such as NATS and MQTT.
+//!
+//! ```text
+//! socket ─► Codec::read ─► Session ─► route ─► the client's queue ─► Item ─► Codec::write ─► socket
+//! ```
+//!
+//! A [`Codec`] knows the bytes of one protocol and does no I/O. A [`Session`] applies the node's limits and the client's
+//! permissions, and is the same for every protocol. All names here are in Sinew's form.
+
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use sinew_wire::{PublishResult, Refusal};
+
+/// The header that holds the reply address of a request.
+pub const REPLY_TO: &str = "reply-to";
+/// The header that matches a reply to its request. Its value may be any bytes.
+pub const CORRELATION_ID: &str = "Correlation-Id";
+/// The header that holds the media type of the payload.
+pub const CONTENT_TYPE: &str = "Content-Type";
+/// The header that tells a subscriber how many messages were dropped before this one.
+pub const MISSED: &str = "Sinew-Missed";
+/// The header that holds the status line of a NATS message, such as `503`.
+pub const STATUS: &str = ":status";
+/// The headers that hold fields of an MQTT packet. NATS and HTTP clients do not see them.
+pub const MQTT_FIELDS: [&str; 3] = ["mqtt-qos", "mqtt-format", "mqtt-retain"];
+
+/// One message from a client.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Publish<'a> {
+    /// The topic, not yet validated.
+    pub topic: &'a [u8],
+    /// The reply address, which makes the message a request. The session stores it as [`REPLY_TO`].
+    pub reply: Option<&'a str>,
+    /// The other headers, from [`sinew_wire::encode_header`].
+    pub headers: &'a [u8],
+    /// The payload.
+    pub payload: &'a [u8],
+    /// How to publish it.
+    pub options: PublishOptions,
+}
+
+/// Consecutive messages with the same topic and options form one run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PublishOptions {
+    /// Send an [`Item::Published`] once all matching queues of the realm have the message.
+    pub report: bool,
+    /// Keep the message as the topic's retained value.
+    pub retain: bool,
+    /// Time to live in milliseconds; 0 for none.
+    pub ttl_ms: u32,
+}
+
+/// A client's request to subscribe.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Subscribe<'a> {
+    /// The codec's number for the subscription. Never reuse one: queued items may still refer to it.
+    pub number: u32,
+    /// The pattern, not yet validated.
+    pub pattern: &'a str,
+    /// The queue group.
+    pub group: Option<&'a str>,
+    /// Begin with the retained values.
+    pub last: bool,
+    /// Leave out the messages that this session publishes.
+    pub no_local: bool,
+    /// Deliver at most one message per topic in this interval; zero for all messages.
+    pub every: Duration,
+}
+
+/// What a codec can do on behalf of its client. The operations take effect in the order of the calls.
+///
+/// A refusal is already counted and logged, and the session remains usable.
+pub trait Session {
+    /// Publishes a message. Returns its sequence number, which grows by one with each accepted message.
+    fn publish(&mut self, message: Publish<'_>, now: Instant) -> Result<u64, Refusal>;
+
+    /// Starts a subscription.
+    fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal>;
+
+    /// Ends a subscription. Its queued messages are still delivered. An unknown number is ignored.
+    fn unsubscribe(&mut self, number: u32, now: Instant);
+
+    /// Queues an [`Item::Barrier`] behind all that is queued, once the earlier publishes are routed.
+    fn barrier(&mut self, token: u64, now: Instant);
+
+    /// Confirms the messages that came with this [`Messages::confirm`] token.
+    fn confirm(&mut self, token: u64);
+
+    /// Counts messages that the codec could not pass on to its client.
+    fn count_dropped(&mut self, messages: u64);
+}
+
+/// Consecutive messages on one topic, for a client.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Messages<'a> {
+    /// A valid topic.
+    pub topic: &'a str,
+    /// The numbers of the subscriptions that match.
+    pub subscriptions: &'a [u32],
+    /// Validated entries, for [`sinew_wire::entry::Entries`].
+    pub entries: &'a [u8],
+    /// The number of entries.
+    pub count: usize,
+    /// They are retained values, sent because the subscription is new.
+    pub retained: bool,
+    /// When their time to live ends.
+    pub expires: Option<Instant>,
+    /// The token for [`Session::confirm`], if their publisher waits for a confirmation.
+    pub confirm: Option<u64>,
+}
+
+/// Something to send to a client.
+#[derive(Debug, Clone, Copy)]
+pub enum Item<'a> {
+    /// Messages.
+    Messages(Messages<'a>),
+    /// Messages of a subscription were dropped at this point.
+    Gap {
+        /// The subscription's number.
+        subscription: u32,
+        /// How many.
+        missed: u64,
+    },
+    /// The token of a [`Session::barrier`].
+    Barrier(u64),
+    /// The result of messages with [`PublishOptions::report`]. Results overtake messages, and may overtake each other.
+    Published(&'a PublishResult),
+    /// The node has ended a subscription, because the client's permissions changed.
+    Ended {
+        /// The subscription's number.
+        subscription: u32,
+        /// Why.
+        reason: &'a Refusal,
+    },
+}
+
+/// Translates between the bytes of one connection and its [`Session`].
+///
+/// Every method appends to `output`, which is written before anything that is still queued. An error closes the
+/// connection after `output` is written. [`Refusal::Closed`] stands for a client's orderly goodbye.
+pub trait Codec {
+    /// Handles the complete operations at the start of `input`, and returns their length. The rest is passed again
+    /// with more input, so the codec must refuse an oversized operation as soon as its size is known.
+    fn read(
+        &mut self,
+        input: &[u8],
+        session: &mut impl Session,
+        output: &mut BytesMut,
+        now: Instant,
+    ) -> Result<usize, Refusal>;
+
+    /// Encodes an item.
+    fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant);
+
+    /// The most messages that the next item may hold. At 0, messages stay in the queue.
+    fn room(&self) -> usize {
+        usize::MAX
+    }
+
+    /// When to call [`Codec::tick`].
+    fn deadline(&self) -> Option<Instant>;
+
+    /// Sends keep-alives and applies timeouts. May be called early.
+    fn tick(&mut self, output: &mut BytesMut, now: Instant) -> Result<(), Refusal>;
+
+    /// Encodes the last words when the node closes the connection, for example to drain. Not called after an error of
+    /// the codec itself.
+    fn close(&mut self, reason: &Refusal, output: &mut BytesMut);
+}
