@@ -1,0 +1,44 @@
+"""Fixtures for all client tests."""
+
+import subprocess
+import uuid
+
+import pytest
+
+from nodes import Nodes
+
+
+def pytest_configure():
+    with open("/proc/net/route") as routes:
+        if len(routes.readlines()) > 1:
+            raise pytest.UsageError("these tests need an isolated network: start them with tests/clients/run")
+
+
+@pytest.fixture(scope="module")
+def mesh(tmp_path_factory):
+    """Three nodes with NATS, MQTT and HTTP listeners, shared by the tests of a file."""
+    with Nodes(tmp_path_factory.mktemp("mesh")) as nodes:
+        yield nodes.mesh(3)
+
+
+@pytest.fixture
+def nodes(tmp_path_factory):
+    """Starts nodes that belong to one test: `nodes.node(...)`, `nodes.mesh(3, ...)`."""
+    with Nodes(tmp_path_factory.mktemp("own")) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def name():
+    """A topic token that no other test uses."""
+    return "t" + uuid.uuid4().hex[:8]
+
+
+@pytest.fixture(scope="session")
+def certificate(tmp_path_factory):
+    """The paths of a self-signed certificate for this host, and of its key."""
+    directory = tmp_path_factory.mktemp("tls")
+    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost -out cert.pem -keyout key.pem"
+    names = "subjectAltName=DNS:localhost,IP:127.0.0.1"
+    subprocess.run(["openssl", *request.split(), "-addext", names], cwd=directory, check=True, capture_output=True)
+    return directory / "cert.pem", directory / "key.pem"

@@ -1,0 +1,126 @@
+"""Starts nodes and runs the `sinew` command."""
+
+import json
+import os
+import subprocess
+import time
+import urllib.parse
+import urllib.request
+from pathlib import Path
+
+HERE = Path(__file__).parent
+SINEW = os.environ["SINEW_BINARY"]
+# Seconds to wait for something that must happen.
+PATIENCE = 30
+
+
+def wait_until(condition, what):
+    """Polls until `condition()` is true, and returns its value."""
+    deadline = time.monotonic() + PATIENCE
+    while not (value := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.02)
+    return value
+
+
+def environment(home):
+    """An environment without the user's own settings and proxies."""
+    return {"PATH": os.environ["PATH"], "HOME": str(home)}
+
+
+def sinew(home, *arguments, check=True, **options):
+    """Runs the command to its end. The output is in bytes."""
+    done = subprocess.run([SINEW, *map(str, arguments)], env=environment(home), capture_output=True, timeout=PATIENCE, **options)
+    assert not check or done.returncode == 0, done.stderr.decode()
+    return done
+
+
+class Node:
+    """A `sinew up` process. `listen` holds URLs, or bare schemes for a port that the system chooses."""
+
+    def __init__(self, directory, listen, arguments):
+        self.directory = directory
+        self.home = directory.parent
+        self.log = directory.with_suffix(".log")
+        self.command = [SINEW, "up", "--json", "--data-dir", directory, "--admin", "127.0.0.1:0", "--mesh", "/ip4/127.0.0.1/tcp/0"]
+        for url in ("tls", *listen):
+            self.command += ["--listen", url if "://" in url else f"{url}://127.0.0.1:0"]
+        self.command += arguments
+        self.start()
+
+    def start(self, *arguments):
+        """Starts the node. After `stop` it has the same data directory and new ports."""
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen([*self.command, *arguments], env=environment(self.home), stdout=subprocess.PIPE, stderr=log)
+        line = self.process.stdout.readline()
+        assert line, self.log.read_text()
+        self.ready = json.loads(line)
+
+    def stop(self):
+        """Drains the node and waits for it to exit."""
+        self.process.terminate()
+        self.process.communicate(timeout=PATIENCE)
+        assert self.process.returncode == 0, self.log.read_text()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+        self.process.stdout.close()
+
+    def url(self, scheme):
+        """The URL of the first listener with this scheme."""
+        lists = (value for value in self.ready.values() if isinstance(value, list))
+        return next(url for urls in lists for url in urls if url.startswith(f"{scheme}://"))
+
+    def port(self, scheme):
+        return urllib.parse.urlsplit(self.url(scheme)).port
+
+    def admin(self, path):
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(self.ready["admin"] + path, timeout=PATIENCE) as response:
+            return response.read().decode()
+
+    def api(self, name):
+        return json.loads(self.admin(f"/api/v1/{name}"))
+
+    def metric(self, name):
+        """The sum of all series of a metric, or one series if `name` has labels."""
+        lines = self.admin("/metrics").splitlines()
+        return sum(float(line.split()[-1]) for line in lines if line.startswith((f"{name} ", f"{name}{{")))
+
+    def sinew(self, *arguments, **options):
+        """Runs a client command against this node."""
+        return sinew(self.home, *arguments, "--server", self.url("tls"), **options)
+
+    def spawn(self, *arguments):
+        """Starts a client command against this node. The caller must end it."""
+        command = [SINEW, *map(str, arguments), "--server", self.url("tls")]
+        return subprocess.Popen(command, env=environment(self.home), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+
+class Nodes:
+    """Starts nodes in one directory, and kills them when the `with` block ends."""
+
+    def __init__(self, home):
+        self.home = home
+        self.started = []
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for node in self.started:
+            node.kill()
+        for node in self.started:
+            assert "panicked" not in node.log.read_text(), node.log.read_text()
+
+    def node(self, *arguments, listen=("nats", "mqtt", "http")):
+        self.started.append(Node(self.home / f"node{len(self.started)}", listen, arguments))
+        return self.started[-1]
+
+    def mesh(self, size, *arguments, **options):
+        """Starts `size` nodes and waits until each knows the others."""
+        first = self.node(*arguments, **options)
+        mesh = [first] + [self.node(*arguments, "--bootstrap", first.ready["mesh"][0], **options) for _ in range(size - 1)]
+        wait_until(lambda: all(node.metric("sinew_peers") == size - 1 for node in mesh), "the mesh is complete")
+        return mesh
