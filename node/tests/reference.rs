@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use sinew_node::{Config, KEYS, Key};
+use sinew_node::{Config, Key};
 use sinew_tests::{Place, binary, soon};
 
 /// What stands between these lines of a page is made here, the rest is written by hand.
@@ -70,7 +70,7 @@ fn section<'a>(help: &'a str, heading: &str) -> &'a str {
 fn the_configuration_reference_is_the_table_of_keys() -> Result<()> {
     let mut made = String::new();
     let mut section = None;
-    for key in KEYS {
+    for key in Key::by_section() {
         let within = key.name.split_once('.').map(|(section, _)| section);
         if section != Some(within) {
             section = Some(within);

@@ -14,7 +14,7 @@ use sinew_services::find::{DiscoveryConfig, Limits};
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::{FrameLimits, PeerId};
 
-use crate::{Config, Mesh, UseRelays};
+use crate::{Mesh, Settings, UseRelays};
 
 /// Extra connections a listener accepts beyond the gateway's limit on pending ones.
 const BEYOND_PENDING: usize = 64;
@@ -22,7 +22,7 @@ const BEYOND_PENDING: usize = 64;
 /// Minimum total flow-control window of a listener's QUIC links, per direction. With less they slow each other down.
 const LEAST_WINDOWS: u64 = 2 << 20;
 
-pub(crate) fn link(config: &Config) -> LinkConfig {
+pub(crate) fn link(config: &Settings) -> LinkConfig {
     let defaults = LinkConfig::default();
     LinkConfig {
         frame_limits: FrameLimits::for_payload(bytes(config.limits.max_message_bytes)),
@@ -38,7 +38,7 @@ pub(crate) fn link(config: &Config) -> LinkConfig {
     }
 }
 
-pub(crate) fn pubsub(config: &Config) -> PubSubConfig {
+pub(crate) fn pubsub(config: &Settings) -> PubSubConfig {
     let cores = available_parallelism().map_or(1, usize::from);
     let or_cores = |n: usize| if n == 0 { cores } else { n };
     let limits = &config.limits;
@@ -60,7 +60,7 @@ pub(crate) fn pubsub(config: &Config) -> PubSubConfig {
 }
 
 /// A node forwards whatever it accepts from its clients, so all nodes of a realm need the same message limits.
-pub(crate) fn forward(config: &Config) -> ForwardConfig {
+pub(crate) fn forward(config: &Settings) -> ForwardConfig {
     let defaults = ForwardConfig::default();
     ForwardConfig {
         limits: RunLimits::for_message(message(config)),
@@ -69,11 +69,11 @@ pub(crate) fn forward(config: &Config) -> ForwardConfig {
     }
 }
 
-fn message(config: &Config) -> EntryLimits {
+fn message(config: &Settings) -> EntryLimits {
     EntryLimits { payload: bytes(config.limits.max_message_bytes), headers: bytes(config.limits.max_header_bytes) }
 }
 
-pub(crate) fn gateway(config: &Config, node: PeerId, admin: Option<SocketAddr>) -> GatewayConfig {
+pub(crate) fn gateway(config: &Settings, node: PeerId, admin: Option<SocketAddr>) -> GatewayConfig {
     let limits = &config.limits;
     GatewayConfig {
         node,
@@ -94,7 +94,7 @@ pub(crate) fn gateway(config: &Config, node: PeerId, admin: Option<SocketAddr>) 
     }
 }
 
-pub(crate) fn calls(config: &Config) -> CallsConfig {
+pub(crate) fn calls(config: &Settings) -> CallsConfig {
     let limits = &config.limits;
     let defaults = CallsConfig::default();
     let or_most = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -112,7 +112,7 @@ pub(crate) fn calls(config: &Config) -> CallsConfig {
     }
 }
 
-pub(crate) fn overlay(config: &Config) -> OverlayConfig {
+pub(crate) fn overlay(config: &Settings) -> OverlayConfig {
     let mesh = &config.mesh;
     let listen = config.mesh_listeners();
     OverlayConfig {
@@ -132,7 +132,7 @@ pub(crate) fn overlay(config: &Config) -> OverlayConfig {
     }
 }
 
-pub(crate) fn discovery(config: &Config) -> DiscoveryConfig {
+pub(crate) fn discovery(config: &Settings) -> DiscoveryConfig {
     let overlay = overlay(config);
     DiscoveryConfig {
         realm: config.realm.clone(),
@@ -151,11 +151,11 @@ pub(crate) fn discovery(config: &Config) -> DiscoveryConfig {
     }
 }
 
-pub(crate) fn mesh(config: &Config) -> MeshConfig {
+pub(crate) fn mesh(config: &Settings) -> MeshConfig {
     let mesh = &config.mesh;
     let pool = PoolConfig {
         max: mesh.pool_max,
-        min: mesh.pool_min,
+        min: config.pool_min,
         idle: mesh.pool_idle,
         sweep: mesh.pool_sweep,
         ..PoolConfig::default()
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn the_record_has_room_for_all_subscriptions_and_services() {
-        let mut config = Config::default();
+        let mut config = Settings::default();
         config.limits.max_subscriptions = 300_000;
         config.limits.max_services = 200_000;
         assert_eq!((mesh(&config).membership.max_keys, forward(&config).max_patterns), (300_000, 300_000));

@@ -50,8 +50,8 @@ mod views;
 
 pub use config::{
     ADMIN_PORT, ADMIN_TOKEN_NAME, Config, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader,
-    Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Trace, UseRelays, format_duration, format_size,
-    parse_duration, parse_size,
+    Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Settings, Trace, UseRelays, format_duration,
+    format_size, parse_duration, parse_size,
 };
 pub use error::StartError;
 #[doc(hidden)]

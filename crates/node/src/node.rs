@@ -26,7 +26,7 @@ use crate::live::{Live, LiveProbe};
 use crate::otlp::Otlp;
 use crate::realm::Realm;
 use crate::storage::{Storage, StorageError};
-use crate::{Config, StartError, compose, format_size, memory, processors, views};
+use crate::{Config, Settings, StartError, compose, format_size, memory, processors, views};
 
 /// Time reserved at the end of a drain for goodbyes to other nodes.
 const GOODBYES: Duration = Duration::from_secs(1);
@@ -66,15 +66,20 @@ impl Node {
     ///
     /// Cancelling the future stops everything it has started.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::starting(config).await
+        Self::starting(config.into()).await
+    }
+
+    /// Like [`Node::start`], with the keys that [`Config`] has no field for.
+    pub async fn start_with(settings: Settings) -> Result<Self, StartError> {
+        Self::starting(settings).await
     }
 
     /// Boxed so that this very large future is compiled here, and not again in every crate that awaits it.
-    fn starting(config: Config) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send>> {
+    fn starting(config: Settings) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send>> {
         Box::pin(Self::assemble(config))
     }
 
-    async fn assemble(config: Config) -> Result<Self, StartError> {
+    async fn assemble(config: Settings) -> Result<Self, StartError> {
         config.validate()?;
         log_memory(&config);
         let storage = open_storage(config.clone()).await?;
@@ -138,8 +143,9 @@ impl Node {
         crate::metrics::register(&handles, &readings, config.mesh.pool_max as u64);
         let live = Live::start(&handles, &readings, &mut tasks);
         #[cfg(feature = "otlp")]
-        let traces = config.trace.otlp.map(|url| Otlp::start(&url, &handles, &readings, &mut tasks)).transpose()?;
-        let monitor = HealthMonitor::start(&handles, &readings, tasks.ending(), config.data_dir).await;
+        let traces =
+            config.trace.otlp.as_ref().map(|url| Otlp::start(url, &handles, &readings, &mut tasks)).transpose()?;
+        let monitor = HealthMonitor::start(&handles, &readings, tasks.ending(), config.data_dir.clone()).await;
         let admin = match admin_listener {
             Some((address, listener)) => {
                 let admin = AdminConfig { token: storage.admin_token.clone(), ..AdminConfig::default() };
@@ -170,7 +176,7 @@ impl Node {
         self.peer
     }
 
-    /// The node's name: [`Config::name`], or else the host name.
+    /// The node's name: [`Settings::name`], or else the host name.
     pub fn name(&self) -> &str {
         &self.handles.name
     }
@@ -298,7 +304,7 @@ fn log_memory(config: &Config) {
     }
 }
 
-async fn open_storage(config: Config) -> Result<Storage, StorageError> {
+async fn open_storage(config: Settings) -> Result<Storage, StorageError> {
     match tokio::task::spawn_blocking(move || Storage::open(&config)).await {
         Ok(opened) => opened,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),

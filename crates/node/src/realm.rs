@@ -14,7 +14,7 @@ use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::Features;
 
-use crate::{Config, MESH_PORT, advertise, compose};
+use crate::{MESH_PORT, Settings, advertise, compose};
 
 /// How often a drain checks for open calls.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -38,7 +38,7 @@ pub(crate) struct Others {
 impl Realm {
     /// Starts the overlay on its listeners, then discovery, then calls, then the mesh on top of them.
     pub(crate) async fn start(
-        config: &Config,
+        config: &Settings,
         identity: &Identity,
         clients: &[Address],
         pubsub: &PubSub,
@@ -108,7 +108,7 @@ impl Realm {
 }
 
 /// An embedded node without a configured mesh port falls back to a free port if the default is taken.
-async fn start_overlay(config: &Config, identity: &Identity) -> Result<Started, OverlayError> {
+async fn start_overlay(config: &Settings, identity: &Identity) -> Result<Started, OverlayError> {
     let mut overlay = compose::overlay(config);
     let usual = (Ipv4Addr::LOCALHOST, MESH_PORT);
     let is_free = || UdpSocket::bind(usual).is_ok() && TcpListener::bind(usual).is_ok();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
-use sinew_node::{Config, ConfigError, KEYS, Key, Loader, LogFormat, Mesh, Origin};
+use sinew_node::{Config, ConfigError, KEYS, Key, Loader, LogFormat, Mesh, Origin, Settings};
 
 fn read(text: &str) -> Result<sinew_node::Loaded, ConfigError> {
     Loader::new(Config::default()).toml(Path::new("sinew.toml"), text)?.finish()
@@ -309,10 +309,10 @@ fn the_admin_token_is_checked_and_never_shown() {
 
 #[test]
 fn names_are_validated_and_numbered() {
-    let config = read("name = \" küche_2.eu \"").expect("is valid").config;
+    let config = read("name = \" küche_2.eu \"").expect("is valid").settings();
     assert_eq!(config.node_name(), "küche_2.eu");
     assert_eq!(config.nth(0).expect("is valid").node_name(), "küche_2.eu-1");
-    let unnamed = Config::default();
+    let unnamed = Settings::default();
     assert!(unnamed.nth(4).expect("is valid").node_name().ends_with("-5"));
     for (name, problem) in [("", "0 bytes long"), (&*"x".repeat(65), "not 1 to 64"), ("a b", "contains ' '")] {
         let error = complaint(&format!("name = \"{name}\""));

@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::ArgMatches;
 use futures::future::join_all;
 use serde::Serialize;
-use sinew_node::{Config, Node};
+use sinew_node::{Node, Settings};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -33,7 +33,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(up: &Up, common: &Common, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
-    let config = config::load(&up.node, matches)?.config;
+    let config = config::load(&up.node, matches)?.settings();
     let log = logging::node(common, &config.log)?;
     raise_file_limit();
     let runtime = Builder::new_multi_thread().enable_all().thread_name("sinew").build();
@@ -49,7 +49,7 @@ pub(crate) fn run(up: &Up, common: &Common, matches: &ArgMatches, output: Output
 }
 
 /// Runs the nodes until a signal arrives or all are drained.
-async fn run_all(config: &Config, count: u16, signals: &mut Signals, output: Output) -> anyhow::Result<Code> {
+async fn run_all(config: &Settings, count: u16, signals: &mut Signals, output: Output) -> anyhow::Result<Code> {
     let mut nodes = Vec::new();
     let started = tokio::select! {
         started = start(config, count, &mut nodes, output) => {
@@ -101,15 +101,15 @@ async fn run_until(node: Node, mut leave: watch::Receiver<bool>, is_only: bool) 
 }
 
 /// Starts the nodes, waits until they know each other, and prints a ready line for each.
-async fn start(config: &Config, count: u16, nodes: &mut Vec<Node>, output: Output) -> anyhow::Result<()> {
+async fn start(config: &Settings, count: u16, nodes: &mut Vec<Node>, output: Output) -> anyhow::Result<()> {
     // Validate every configuration before starting any node.
-    let configs: Vec<Config> =
+    let configs: Vec<Settings> =
         if count == 1 { vec![config.clone()] } else { (0..count).map(|n| config.nth(n)).collect::<Result<_, _>>()? };
     for mut config in configs {
         if let Some(first) = nodes.first() {
             config.mesh.bootstrap.extend(first.mesh_addresses());
         }
-        nodes.push(Node::start(config).await?);
+        nodes.push(Node::start_with(config).await?);
     }
     if timeout(JOIN_TIMEOUT, met(nodes)).await.is_err() {
         warn!("not all nodes have found each other yet");

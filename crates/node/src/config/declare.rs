@@ -1,22 +1,24 @@
 //! The macro behind the table in `table.rs`.
 
-/// Generates the configuration structs, their defaults and `KEYS`. The first struct is the root. Each further struct is
-/// a section, and becomes a field of the root. `table.rs` describes the rows.
+/// Generates the configuration structs, their defaults and `KEYS`. The first struct is `Settings` and the second
+/// `Config`. Each further struct is a section, and becomes a field of `Config`. `table.rs` describes the rows.
 macro_rules! declare {
     (
+        $(#[$all_meta:meta])* pub struct $All:ident $all_rows:tt
         $(#[$root_meta:meta])* pub struct $Root:ident $root_rows:tt
         $($(#[doc = $doc:literal])+ $(#[derive($derive:ident)])? $section:ident: pub struct $Section:ident $rows:tt)*
     ) => {
         declare!(@structs
             { [$(#[$root_meta])*] $Root [] $root_rows $($(#[doc = $doc])+ $section: $Section)* }
             $({ [$(#[doc = $doc])+ $(#[derive($derive)])?] $Section [$section] $rows })*
+            { [$(#[$all_meta])*] $All [] $all_rows #[doc = "The basic keys."] config: $Root }
         );
     };
     (@structs $({
         [$(#[$meta:meta])*] $Struct:ident $path:tt
         {$(
             $(#[doc = $help:literal])+
-            $field:ident: $Type:ty = $default:expr, $kind:ident $(in $bounds:expr)?
+            $field:ident $(as $name:literal)?: $Type:ty = $default:expr, $kind:ident $(in $bounds:expr)?
             $(, alias $alias:literal)? $(, effective $effective:expr)?;
         )*}
         $($(#[doc = $doc:literal])+ $section:ident: $Section:ident)*
@@ -36,9 +38,9 @@ macro_rules! declare {
             }
         )*
 
-        /// Every key, in display order.
+        /// Every key. [`Key::by_section`] has them in display order.
         pub const KEYS: &[Key] = &[$($(Key {
-            name: declare!(@name $path $field),
+            name: declare!(@first $($name,)? declare!(@name $path $field)),
             help: concat!($($help),+).trim_ascii(),
             alias: declare!(@first $(Some($alias),)? None),
             is_list: kinds::$kind.is_list(),

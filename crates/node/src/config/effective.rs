@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use sinew_link::{Address, DEFAULT_PORT};
 
-use super::{Config, IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME, name};
+use super::{Config, IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME};
 
 impl Mesh {
     /// The configured mesh listeners, or else the default ones. A node uses [`Config::mesh_listeners`].
@@ -39,11 +39,6 @@ impl Config {
     /// ```
     pub fn embedded(name: &str) -> Self {
         Self { listen: Some(vec![Address::Memory(name.to_owned())]), admin: None, ..Self::default() }
-    }
-
-    /// The configured name, or else the host name.
-    pub fn node_name(&self) -> String {
-        self.name.clone().unwrap_or_else(name::of_host)
     }
 
     /// Where clients connect, with the defaults filled in.

@@ -14,6 +14,14 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
+    /// All keys, with those of one section together, and those without a section first.
+    pub fn by_section() -> Vec<&'static Self> {
+        let section = |key: &Self| key.name.split_once('.').map(|(section, _)| section);
+        let mut keys: Vec<_> = KEYS.iter().collect();
+        keys.sort_by_key(|key| KEYS.iter().position(|first| section(first) == section(key)));
+        keys
+    }
+
     /// Finds a key by name or alias. `-` and `_` are interchangeable.
     pub fn find(name: &str) -> Option<&'static Self> {
         let name = name.replace('-', "_");
@@ -50,8 +58,8 @@ impl Key {
         (self.accepts)()
     }
 
-    /// The effective value in its text form; `null` if unset.
+    /// The effective value in its text form; `null` if unset. A key that only [`Settings`](super::Settings) has shows its default.
     pub fn value(&self, config: &Config) -> Value {
-        (self.get)(config)
+        (self.get)(&config.clone().into())
     }
 }

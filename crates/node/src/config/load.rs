@@ -4,17 +4,23 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use super::values::quoted;
-use super::{Config, ConfigError, KEYS, Key, Origin, text};
+use super::{Config, ConfigError, KEYS, Key, Origin, Settings, text};
 
 /// A valid configuration, with the origin of every value.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The effective values.
+    /// The values of the basic keys. [`Loaded::settings`] has all keys.
     pub config: Config,
+    settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
 }
 
 impl Loaded {
+    /// The values of all keys, for [`Node::start_with`](crate::Node::start_with). Includes changes to `config`.
+    pub fn settings(&self) -> Settings {
+        Settings { config: self.config.clone(), ..self.settings.clone() }
+    }
+
     /// Where the value of a key came from.
     pub fn origin(&self, key: &Key) -> &Origin {
         self.origins.get(key.name).unwrap_or(&Origin::Default)
@@ -38,14 +44,19 @@ impl Loaded {
 /// ```
 #[derive(Debug)]
 pub struct Loader {
-    config: Config,
+    settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
 }
 
 impl Loader {
     /// Starts with the defaults.
     pub fn new(defaults: Config) -> Self {
-        Self { config: defaults, origins: BTreeMap::new() }
+        Self::with_settings(defaults.into())
+    }
+
+    /// Starts with defaults for all keys.
+    pub fn with_settings(defaults: Settings) -> Self {
+        Self { settings: defaults, origins: BTreeMap::new() }
     }
 
     /// Reads a TOML file of at most 1 MiB, in UTF-8 or UTF-16. Every key in it has to be known.
@@ -108,9 +119,9 @@ impl Loader {
 
     /// Validates the merged configuration.
     pub fn finish(self) -> Result<Loaded, ConfigError> {
-        let Self { config, origins } = self;
-        match config.validate() {
-            Ok(()) => Ok(Loaded { config, origins }),
+        let Self { settings, origins } = self;
+        match settings.validate() {
+            Ok(()) => Ok(Loaded { config: settings.config.clone(), settings, origins }),
             Err(invalid) => {
                 let origin = origins.get(invalid.key).cloned().unwrap_or(Origin::Default);
                 Err(ConfigError::Invalid { origin, invalid })
@@ -119,7 +130,7 @@ impl Loader {
     }
 
     fn set(&mut self, key: &'static Key, values: &[String], origin: Origin) -> Result<(), ConfigError> {
-        match (key.set)(&mut self.config, values) {
+        match (key.set)(&mut self.settings, values) {
             Ok(()) => {
                 self.origins.insert(key.name, origin);
                 Ok(())

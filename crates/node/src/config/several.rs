@@ -2,12 +2,19 @@ use std::net::SocketAddr;
 
 use sinew_link::Address;
 
-use super::{Config, Invalid};
+use super::{Config, Invalid, Settings, name};
+
+impl Settings {
+    /// Like [`Config::nth`]. The node also gets a numbered name: `host-1`, `host-2`.
+    pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
+        let name = name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1));
+        Ok(Self { config: self.config.nth(index)?, name: Some(name), ..self.clone() })
+    }
+}
 
 impl Config {
     /// The configuration of node `index` among several on this host. Every port except 0 is increased by `index`. The
-    /// node gets its own subdirectory of the data directory (`node-0`, `node-1`) and a numbered name (`host-1`,
-    /// `host-2`).
+    /// node gets its own subdirectory of the data directory (`node-0`, `node-1`).
     ///
     /// Fails if a port would exceed 65535, or if a Unix socket or identity file is configured: nodes can't share those.
     pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
@@ -15,7 +22,6 @@ impl Config {
         if self.identity.is_some() {
             return Err(Invalid { key: "identity", problem: "can't be shared by several nodes".to_owned() });
         }
-        config.name = Some(super::name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1)));
         config.data_dir = self.data_dir.as_ref().map(|dir| dir.join(format!("node-{index}")));
         config.admin = match self.admin {
             Some(admin) => Some(SocketAddr::new(admin.ip(), shift("admin", admin.port(), index)?)),

@@ -10,13 +10,14 @@ impl Loaded {
     pub fn to_toml(&self) -> String {
         let mut out = String::new();
         let mut section = "";
-        for key in KEYS {
+        let settings = self.settings();
+        for key in Key::by_section() {
             let (within, name) = key.name.split_once('.').unwrap_or(("", key.name));
             if within != section {
                 section = within;
                 out.push_str(&format!("\n[{section}]\n"));
             }
-            let line = match key.value(&self.config) {
+            let line = match (key.get)(&settings) {
                 Value::Null => format!("# {name} is not set"),
                 Value::String(mask) if mask == super::Secret::MASK => format!("# {name} = \"{mask}\""),
                 value => format!("{name} = {}", toml_text(&value)),
@@ -28,7 +29,8 @@ impl Loaded {
 
     /// The effective values with their origins: `{"realm":{"value":"default","origin":"default"},...}`, by dotted name.
     pub fn to_json(&self) -> Value {
-        let row = |key| json!({ "value": Key::value(key, &self.config), "origin": self.origin(key).to_string() });
+        let settings = self.settings();
+        let row = |key: &Key| json!({ "value": (key.get)(&settings), "origin": self.origin(key).to_string() });
         Value::Object(KEYS.iter().map(|key| (key.name.to_owned(), row(key))).collect::<Map<_, _>>())
     }
 }

@@ -1,13 +1,15 @@
-//! The table of configuration keys. To add a key, add a row:
+//! The table of configuration keys. To add a key, add a row to `Settings`:
 //!
 //! ```text
 //! /// Description, for the field's documentation and the reference page.
-//! field: Type = default, KIND in BOUNDS, alias "flag", effective FUNCTION;
+//! field as "section.key": Type = default, KIND in BOUNDS, alias "flag", effective FUNCTION;
 //! ```
 //!
 //! `KIND`, from `kinds.rs`, parses, checks and formats the value. The parts after it are optional. `alias` is a short
 //! name for the flag and the environment variable. `effective` computes the value to show, if that depends on other
 //! keys. Rules that involve several keys are in `validate.rs`.
+//!
+//! `Config` and its sections get no new rows: a program may name all their fields in a struct literal.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -58,16 +60,36 @@ pub struct Key {
     pub(super) alias: Option<&'static str>,
     pub(super) is_list: bool,
     pub(super) scales_with_memory: bool,
-    pub(super) set: fn(&mut Config, &[String]) -> Result<(), String>,
-    pub(super) get: fn(&Config) -> Value,
-    pub(super) check: fn(&Config) -> Result<(), String>,
+    pub(super) set: fn(&mut Settings, &[String]) -> Result<(), String>,
+    pub(super) get: fn(&Settings) -> Value,
+    pub(super) check: fn(&Settings) -> Result<(), String>,
     pub(super) accepts: fn() -> String,
 }
 
 declare! {
-    /// A node's configuration. [`KEYS`] lists each field's name in files, flags and the environment.
+    /// All keys of a node: a [`Config`], whose fields are reachable directly, and the keys that it has no field for.
+    /// [`KEYS`] lists each field's name in files, flags and the environment.
     ///
-    /// New releases add fields to this struct and its sections, so end every literal with `..Default::default()`.
+    /// ```
+    /// use sinew_node::{Config, Node, Settings};
+    ///
+    /// # async fn run() -> Result<(), sinew_node::StartError> {
+    /// let mut settings = Settings::from(Config::embedded("my-app"));
+    /// settings.name = Some("kitchen".to_owned());
+    /// settings.limits.max_clients = 500;
+    /// let node = Node::start_with(settings).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[non_exhaustive]
+    pub struct Settings {
+        /// Name of the node in the dashboard, command output, logs and metrics. If unset, the host name.
+        name: Option<String> = None, NAME;
+        /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
+        pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
+    }
+
+    /// The basic keys of a node. Its fields are the same in every release; [`Settings`] has the other keys.
     ///
     /// ```
     /// use sinew_node::Config;
@@ -78,11 +100,9 @@ declare! {
     /// # Ok::<(), sinew_node::Invalid>(())
     /// ```
     pub struct Config {
-        /// Name of the node in the dashboard, command output, logs and metrics. If unset, the host name.
-        name: Option<String> = None, NAME;
         /// Where clients connect: `quic://HOST:PORT`, `tls://HOST:PORT`, `unix:///PATH`. If unset, QUIC and TLS on
         /// loopback, and a Unix socket in the data directory.
-        listen: Option<Vec<Address>> = None, LISTENERS, effective |c: &Config| Some(c.listeners());
+        listen: Option<Vec<Address>> = None, LISTENERS, effective |c: &Settings| Some(c.listeners());
         /// Directory for the identity and the client socket, created with mode 0700. An embedded node without one
         /// stores nothing and gets a new identity at every start.
         data_dir: Option<PathBuf> = None, PATH;
@@ -110,7 +130,7 @@ declare! {
         /// Where other nodes find this one. If unset, QUIC and TCP on loopback. `off`, or an empty list, makes a
         /// standalone node.
         listen: Option<Vec<String>> = None, MESH_LISTENERS, alias "mesh",
-            effective |c: &Config| Some(c.mesh.listeners());
+            effective |c: &Settings| Some(c.mesh.listeners());
         /// Nodes to contact first, retried indefinitely. A `/dns4/NAME/...` is resolved at each attempt.
         bootstrap: Vec<String> = Vec::new(), MULTIADDRESSES, alias "bootstrap";
         /// Find nodes on the local network by multicast DNS. No effect if all mesh listeners are on loopback.
@@ -129,8 +149,6 @@ declare! {
         region: String = String::new(), LABEL;
         /// Maximum open links to other nodes. At the limit the least recently used one is closed.
         pool_max: usize = 1_000, COUNT in 1..=MAX_LINKS;
-        /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
-        pool_min: usize = 5, COUNT in ..=MAX_LINKS;
         /// A link that has carried no message for this long is closed.
         pool_idle: Duration = secs(300), TIME in millis(10)..=DAY;
         /// Interval between checks for idle links.

@@ -3,7 +3,7 @@
 use sinew_link::Address;
 
 use super::values::quoted;
-use super::{Config, Invalid, KEYS, Mesh, format_duration, format_size};
+use super::{Config, Invalid, KEYS, Mesh, Settings, format_duration, format_size};
 
 /// Maximum bytes in a Unix socket path: the size of `sun_path` without its terminating zero.
 const MAX_SOCKET_PATH: usize = 107;
@@ -14,6 +14,13 @@ fn ensure(ok: bool, key: &'static str, problem: impl FnOnce() -> String) -> Resu
 
 impl Config {
     /// Checks every value, alone and against the others. [`Node::start`](crate::Node::start) does it too.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        Settings::from(self.clone()).validate()
+    }
+}
+
+impl Settings {
+    /// Like [`Config::validate`], for all keys.
     pub fn validate(&self) -> Result<(), Invalid> {
         for key in KEYS {
             (key.check)(self).map_err(|problem| Invalid { key: key.name, problem })?;

@@ -149,23 +149,23 @@ impl Session {
         loop {
             let deadline = self.publisher.deadline();
             tokio::select! {
-                        biased;
-                        // These two come first, because the connection of a busy client is always readable.
-                        () = self.monitor.changed() => self.check_monitor()?,
-                        () = unblocked.notified(), if self.publisher.is_blocked() => {
-                self.publisher.advance(Instant::now());
-                // This branch may be ready after every yield, and must not keep frames from being read.
-                if let Some(readable) = connection.readable().now_or_never() {
-                    self.read(readable, connection, deadline)?;
-                }
-                if self.publisher.is_blocked() {
-                    connection.end_slice();
-                }
-            }
-            readable = connection.readable() => self.read(readable, connection, deadline)?,
-                        () = self.provider.due() => self.check_provider()?,
-                        () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
+                biased;
+                // These two come first, because the connection of a busy client is always readable.
+                () = self.monitor.changed() => self.check_monitor()?,
+                () = unblocked.notified(), if self.publisher.is_blocked() => {
+                    self.publisher.advance(Instant::now());
+                    // This branch may be ready after every yield, and must not keep frames from being read.
+                    if let Some(readable) = connection.readable().now_or_never() {
+                        self.read(readable, connection, deadline)?;
                     }
+                    if self.publisher.is_blocked() {
+                        connection.end_slice();
+                    }
+                }
+                readable = connection.readable() => self.read(readable, connection, deadline)?,
+                () = self.provider.due() => self.check_provider()?,
+                () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
+            }
             self.return_credit();
             if !self.draining
                 && let Some(reason) = overflow(&self.outgoing, &self.calls)

@@ -19,9 +19,9 @@ pub(crate) async fn with_node(
     bench: impl AsyncFnOnce(&Common) -> anyhow::Result<Code>,
 ) -> anyhow::Result<Code> {
     let Some(file) = file else { return bench(&common).await };
-    let config = Loader::new(Config::embedded("bench")).file(file)?.finish()?.config;
+    let config = Loader::new(Config::embedded("bench")).file(file)?.finish()?.settings();
     common.realm = Some(config.realm.clone());
-    let node = Node::start(config).await?;
+    let node = Node::start_with(config).await?;
     common.server = node.client_addresses().iter().take(1).cloned().collect();
     let result = bench(&common).await;
     node.shutdown().await;
