@@ -35,6 +35,7 @@ pub(crate) fn views(handles: &Arc<Handles>) -> Views {
         pool: view(pool),
         history: view(|handles| Handle::current().block_on(collect_history(handles))),
         live: handles.viewers.clone(),
+        routes: vec![],
     }
 }
 

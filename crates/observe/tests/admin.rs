@@ -23,6 +23,7 @@ fn views() -> Views {
         history: Arc::new(|| json!({ "points": [] })),
         topics: Arc::new(|| panic!("this view is broken")),
         live: Viewers::new(2),
+        routes: Vec::new(),
     }
 }
 

@@ -29,6 +29,7 @@ async fn health_is_told_when_the_process_has_used_up_its_open_files() {
         history: view(),
         pool: view(),
         live: Viewers::default(),
+        routes: Vec::new(),
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let admin = Admin::serve(listener, Registry::default(), Health::new(), views, AdminConfig::default());

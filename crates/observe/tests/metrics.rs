@@ -155,3 +155,16 @@ fn resident_memory_is_measured() {
     let bytes: u64 = row.rsplit(' ').next().and_then(|n| n.parse().ok()).expect("the value is a number");
     assert!(bytes > 1 << 20, "{bytes}");
 }
+
+#[test]
+fn components_add_labelled_series_and_histograms() {
+    let mut registry = Registry::default();
+    let readings = Readings::new(&mut registry);
+    readings.gauges_by("lag", "Lag", ["stream", "consumer"], || vec![(["a\"\\\n".into(), "b".into()], 7)]);
+    let histogram = sinew_observe::Histogram::default();
+    histogram.observe(Duration::from_millis(1), 3);
+    readings.histogram("sync", "Time", histogram);
+    let text = encode(&registry);
+    assert!(text.contains(r#"sinew_lag{stream="a\"\\\n",consumer="b"} 7"#), "{text}");
+    assert!(text.contains("sinew_sync_seconds_count 3"), "{text}");
+}

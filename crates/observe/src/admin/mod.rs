@@ -7,6 +7,7 @@ mod connection;
 mod dashboard;
 mod error;
 mod head;
+mod route;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Json, Response};
@@ -31,11 +32,12 @@ use self::access::Access;
 pub use self::config::AdminConfig;
 use self::connection::{Caller, Slots, limit_concurrency};
 use self::error::error;
+pub use self::route::{Query, Route, RouteError};
 use crate::gzip::Encoding;
 use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
 
-/// The known paths, listed in the 404 response.
+/// The built-in paths, listed in the 404 response.
 const PATHS: [&str; 14] = [
     "/",
     "/livez",
@@ -77,6 +79,8 @@ pub struct Views {
     pub history: View,
     /// The viewers of the live view.
     pub live: Viewers,
+    /// Further routes.
+    pub routes: Vec<Route>,
 }
 
 impl fmt::Debug for Views {
@@ -160,7 +164,15 @@ fn routes(sources: Arc<Sources>) -> Router {
         let view = Arc::clone(view);
         get(move |State(sources)| respond_blocking(sources, move |_| Json(view()).into_response()))
     };
-    dashboard::routes()
+    let mut paths = PATHS.to_vec();
+    let mut router = dashboard::routes();
+    for route in sources.views.routes.iter().cloned() {
+        let path = route.path;
+        let respond = move |State(sources), RawQuery(query)| respond_blocking(sources, move |_| route.respond(query));
+        router = router.route(path, get(respond));
+        paths.push(path);
+    }
+    router
         .route("/livez", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Live) }))
         .route("/readyz", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Ready) }))
         .route("/metrics", get(metrics))
@@ -174,7 +186,7 @@ fn routes(sources: Arc<Sources>) -> Router {
         .route("/api/v1/live", get(live))
         .route("/api/v1/drain", post(drain))
         .route("/api/v1/topics", view(&sources.views.topics))
-        .fallback(|| async { error(StatusCode::NOT_FOUND, "no such path", json!(PATHS)) })
+        .fallback(|| async move { error(StatusCode::NOT_FOUND, "no such path", json!(paths)) })
         .with_state(sources)
 }
 

@@ -1,0 +1,69 @@
+//! Routes that a node's components add to the admin API.
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Json, Response};
+use serde_json::Value;
+
+use super::error::error;
+
+type Handler = dyn Fn(&Query) -> Result<Value, RouteError> + Send + Sync;
+
+/// A `GET` route that returns JSON. The admin token protects it, and its handler runs on a blocking thread.
+#[derive(Clone)]
+pub struct Route {
+    pub(super) path: &'static str,
+    handler: Arc<Handler>,
+}
+
+/// The query string of a request.
+#[derive(Debug)]
+pub struct Query(String);
+
+/// Why a [`Route`] has no result. The text is sent as the field `error`.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum RouteError {
+    /// Status 400.
+    BadRequest(String),
+    /// Status 503.
+    Unavailable(String),
+}
+
+impl Route {
+    /// A route without parameters. `path` starts with `/api/v1/`.
+    pub fn new(path: &'static str, view: Arc<dyn Fn() -> Value + Send + Sync>) -> Self {
+        Self::with_query(path, move |_| Ok(view()))
+    }
+
+    /// A route that reads parameters and may fail.
+    pub fn with_query(
+        path: &'static str,
+        handler: impl Fn(&Query) -> Result<Value, RouteError> + Send + Sync + 'static,
+    ) -> Self {
+        Self { path, handler: Arc::new(handler) }
+    }
+
+    pub(super) fn respond(&self, query: Option<String>) -> Response {
+        match (self.handler)(&Query(query.unwrap_or_default())) {
+            Ok(value) => Json(value).into_response(),
+            Err(RouteError::BadRequest(text)) => error(StatusCode::BAD_REQUEST, &text, Value::Null),
+            Err(RouteError::Unavailable(text)) => error(StatusCode::SERVICE_UNAVAILABLE, &text, Value::Null),
+        }
+    }
+}
+
+impl Query {
+    /// The decoded value of the first parameter with this name.
+    pub fn get(&self, name: &str) -> Option<String> {
+        form_urlencoded::parse(self.0.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
+    }
+}
+
+impl fmt::Debug for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Route").field("path", &self.path).finish_non_exhaustive()
+    }
+}
