@@ -6,6 +6,7 @@
 //! - [`Queue`] holds [`Batch`]es within [`Limits`]; its [`Policy`] says what happens beyond them.
 //! - [`Overflow`] is a FIFO queue plus a second queue, ordered by priority, for the items that do not fit.
 //! - [`SendWindow`] and [`ReceiveWindow`] are the two ends of one credit window.
+//! - [`Pacer`] thins messages to one per key and [`Interval`].
 //! - [`Budget`] bounds the memory of all queues together.
 //! - [`Unanswered`] measures how long a ping has gone unanswered.
 //! - [`session`] is the interface to the codecs of other protocols.
@@ -15,8 +16,10 @@
 mod batch;
 mod budget;
 mod index;
+mod interval;
 mod liveness;
 mod overflow;
+mod pacer;
 mod policy;
 mod queue;
 pub mod session;
@@ -24,8 +27,10 @@ mod window;
 
 pub use batch::Batch;
 pub use budget::{Budget, Reservation};
+pub use interval::{Interval, InvalidInterval};
 pub use liveness::Unanswered;
 pub use overflow::Overflow;
+pub use pacer::{Paced, Pacer};
 pub use policy::{DropReason, Policy};
 pub use queue::{Limits, Queue};
 pub use window::{Overgranted, Overrun, ReceiveWindow, SendWindow};

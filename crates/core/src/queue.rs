@@ -152,6 +152,11 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.limits.bytes = bytes;
     }
 
+    /// Changes both limits, as [`Queue::set_byte_limit`] does.
+    pub const fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
     /// Messages queued.
     pub const fn messages(&self) -> usize {
         self.messages

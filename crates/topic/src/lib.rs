@@ -14,7 +14,8 @@
 //! # Reserved names
 //!
 //! Names that start with `$` belong to the system. As in MQTT, a leading wildcard never matches them: `>` matches all
-//! application topics and no system topics. Name those explicitly, as in `$node.>`.
+//! application topics and no system topics. Name those explicitly, as in `$node.>`. Clients may use a few of them: see
+//! [`is_internal`].
 //!
 //! # Parts
 //!
@@ -44,6 +45,7 @@ mod check;
 mod error;
 mod name;
 mod pattern;
+mod special;
 #[cfg(test)]
 mod testing;
 mod trie;
@@ -52,6 +54,7 @@ pub use check::validate_topic;
 pub use error::NameError;
 pub use name::{Topic, is_reserved};
 pub use pattern::Pattern;
+pub use special::{DEMAND_PREFIX, inbox, is_inbox, is_internal, is_read_only};
 pub use trie::PatternTrie;
 
 /// Longest topic or pattern, in bytes.

@@ -23,6 +23,12 @@ impl Topic {
         &self.0
     }
 
+    /// Like `==`, but faster when `other` is usually a clone of this topic.
+    #[inline]
+    pub fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self == other
+    }
+
     /// Its tokens, from the first to the last.
     pub fn tokens(&self) -> impl DoubleEndedIterator<Item = &str> + Clone {
         self.0.split('.')
@@ -35,6 +41,7 @@ impl Topic {
 }
 
 /// Whether a name or pattern belongs to the system, that is, starts with `$`. Does not validate it.
+#[inline]
 pub fn is_reserved(name: &str) -> bool {
     name.starts_with('$')
 }

@@ -1,0 +1,67 @@
+//! Names with a special meaning: the reserved names that clients may use, and inboxes. Nothing here validates a name.
+
+use crate::name::is_reserved;
+
+/// `$demand.TOPIC` carries the rate at which the subscribers of `TOPIC` want its messages.
+pub const DEMAND_PREFIX: &str = "$demand.";
+
+/// NATS clients receive their replies on names with this prefix.
+const INBOX_PREFIX: &str = "_INBOX.";
+
+/// The reserved prefixes that are open to clients: NATS service discovery, demand, buckets, work queues, dead letters.
+const OPEN: [&str; 5] = ["$SRV.", DEMAND_PREFIX, "$kv.", "$queue.", "$dead."];
+
+/// Whether only nodes may use a name or pattern.
+#[inline]
+pub fn is_internal(name: &str) -> bool {
+    is_reserved(name) && !is_open(name)
+}
+
+#[cold]
+fn is_open(name: &str) -> bool {
+    OPEN.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether only nodes may publish on a name.
+#[inline]
+pub fn is_read_only(name: &str) -> bool {
+    is_reserved(name) && (!is_open(name) || name.starts_with(DEMAND_PREFIX))
+}
+
+/// The literal token after `_INBOX.`, which identifies the inbox that a name or pattern belongs to.
+#[inline]
+pub fn inbox(name: &str) -> Option<&str> {
+    name.strip_prefix(INBOX_PREFIX)?.split('.').next().filter(|token| !matches!(*token, "" | "*" | ">"))
+}
+
+/// Whether a name or pattern belongs to one [`inbox`].
+#[inline]
+pub fn is_inbox(name: &str) -> bool {
+    inbox(name).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_reserved_prefixes_are_open() {
+        for (name, internal, read_only) in [
+            ("a.$b", false, false),
+            ("$SRV.PING", false, false),
+            ("$kv.config.>", false, false),
+            ("$demand.a", false, true),
+            ("$kv", true, true),
+            ("$kvx.a", true, true),
+            ("$live.>", true, true),
+        ] {
+            assert_eq!((is_internal(name), is_read_only(name)), (internal, read_only), "{name}");
+        }
+    }
+
+    #[test]
+    fn an_inbox_needs_a_literal_token() {
+        assert_eq!(inbox("_INBOX.abc.*"), Some("abc"));
+        assert!(!["_INBOX", "_INBOX.>", "_INBOX.*.1", "a._INBOX.b"].into_iter().any(is_inbox));
+    }
+}
