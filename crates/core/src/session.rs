@@ -164,7 +164,10 @@ pub trait Codec {
     /// Sends keep-alives and applies timeouts. May be called early.
     fn tick(&mut self, output: &mut BytesMut, now: Instant) -> Result<(), Refusal>;
 
-    /// Encodes the last words when the node closes the connection, for example to drain. Not called after an error of
+    /// Tells the client that the node has begun to drain, if the protocol can.
+    fn announce_drain(&mut self, _output: &mut BytesMut) {}
+
+    /// Encodes the goodbye when the node closes the connection, for example to drain. Not called after an error of
     /// the codec itself.
     fn close(&mut self, reason: &Refusal, output: &mut BytesMut);
 }
