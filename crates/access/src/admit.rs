@@ -7,7 +7,8 @@ use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 
 use crate::certificate::Certificate;
-use crate::entry::{Entry, InviteScope, Revoked};
+use crate::claim::Claim;
+use crate::entry::{ANONYMOUS_ROLE, Entry, InviteScope, Revoked};
 use crate::list::{LOCAL_ROLE, List};
 use crate::login::{Credential, Login, Origin};
 use crate::permissions::{Grant, Permissions, Reason};
@@ -22,6 +23,7 @@ use crate::text::{Name, Timestamp};
 #[derive(Debug, Clone)]
 pub struct Access {
     unrestricted: bool,
+    expelled: bool,
     pub(crate) signed: Option<Arc<SignedList>>,
     /// Revocations that `signed` lacks.
     pub(crate) carried: Arc<BTreeMap<Revoked, LineProof>>,
@@ -47,7 +49,41 @@ impl Access {
 
     /// Admits nobody.
     pub fn closed() -> Self {
-        Self { unrestricted: false, signed: None, carried: Arc::default() }
+        Self { unrestricted: false, expelled: false, signed: None, carried: Arc::default() }
+    }
+
+    /// The same state for a node that is itself revoked. It admits no client, so that they move to other nodes.
+    #[must_use]
+    pub fn expelled(self) -> Self {
+        Self { expelled: true, ..self }
+    }
+
+    /// Whether there is no access control.
+    pub fn is_unrestricted(&self) -> bool {
+        self.unrestricted
+    }
+
+    /// Whether a retained value may stay: its publisher is not revoked, and has no line that forbids the topic. A
+    /// publisher without a line may have a certificate, which only its own node has seen.
+    pub fn may_retain(&self, publisher: PeerId, topic: &str) -> bool {
+        let list = self.signed().filter(|signed| !self.is_open(signed.head().note().at)).map(SignedList::list);
+        match list.and_then(|list| Some((list, list.by_key(publisher)?.1))) {
+            _ if self.is_revoked(publisher) => false,
+            Some((list, Entry::Client(name, _))) => {
+                list.grant_of(name).is_ok_and(|grant| permissions(grant, None).may(Verb::Publish, topic))
+            }
+            _ => true,
+        }
+    }
+
+    /// The proof that `key` is revoked, if it is.
+    pub fn prove_revoked(&self, key: PeerId) -> Option<LineProof> {
+        let listed = self.signed().and_then(|signed| signed.prove(signed.list().get(&format!("revoked.{key}"))?.0));
+        listed.or_else(|| self.carried.get(&Revoked::Key(key)).cloned())
+    }
+
+    pub(crate) fn has_revocations(&self) -> bool {
+        !self.carried.is_empty() || self.signed().is_some_and(|signed| !signed.list().revoked.is_empty())
     }
 
     /// The current list.
@@ -76,38 +112,53 @@ impl Access {
     /// 2. The current realm key may do everything.
     /// 3. A client with a line gets the permissions of that line.
     /// 4. A valid certificate gets the role of its invite.
-    /// 5. Any other certificate, secret or nkey is refused.
+    /// 5. Any other certificate, secret, password or nkey is refused.
     /// 6. [`Origin::Owner`] may do everything.
     /// 7. [`Origin::Loopback`] gets the role `local`, if there is one.
-    /// 8. Everybody else is refused.
+    /// 8. [`Login::Anonymous`] gets the role `anonymous`, if there is one.
+    /// 9. Everybody else is refused.
     ///
     /// While the list is open, the only refusal is [`Refusal::Revoked`].
     pub fn admit(&self, login: &Login<'_>, origin: Origin, clock: Timestamp) -> Result<Arc<Permissions>, Refusal> {
-        let key = if let Login::Key(key, _) = login { Some(*key) } else { None };
-        if self.unrestricted {
-            return Ok(Arc::new(permissions(Grant::Everything, key)));
-        }
-        let signed = self.signed().ok_or(Refusal::NoList)?;
-        let now = signed.head().time(clock);
-        let result = self.check_client(signed, login, origin, now);
-        let Some(until) = open_period(signed.list(), now) else { return result.map(Arc::new) };
-        let strict = match result {
-            Ok(strict) => strict,
-            Err(Refusal::Revoked) => return Err(Refusal::Revoked),
-            Err(refusal) => permissions(Grant::Nothing(refusal), key),
+        let permissions = self.judge(Claim::new(login), origin, clock);
+        permissions.refusal().map_or_else(|| Ok(Arc::new(permissions)), Err)
+    }
+
+    /// Admits a connected client again, under another list of the same realm or at a later time. If it is no longer
+    /// admitted, the result allows nothing and has a [`refusal`](Permissions::refusal).
+    pub fn readmit(&self, client: &Permissions, clock: Timestamp) -> Arc<Permissions> {
+        Arc::new(self.judge(client.claim.clone(), client.origin, clock))
+    }
+
+    fn judge(&self, mut claim: Claim, origin: Origin, clock: Timestamp) -> Permissions {
+        let key = claim.key();
+        let refused = |refusal| permissions(Grant::Nothing(refusal), key);
+        let result = match self.signed() {
+            _ if self.unrestricted => permissions(Grant::Everything, key),
+            _ if self.expelled => refused(Refusal::NodeExpelled),
+            None => refused(Refusal::NoList),
+            Some(signed) => {
+                let now = signed.head().time(clock);
+                let strict = self.check_client(signed, &mut claim, origin, now).unwrap_or_else(refused);
+                match open_period(signed.list(), now).filter(|_| strict.refusal() != Some(Refusal::Revoked)) {
+                    Some(until) => Permissions { open: true, expires: earlier(strict.expires, until), ..strict },
+                    None => strict,
+                }
+            }
         };
-        Ok(Arc::new(Permissions { open: true, expires: earlier(strict.expires, until), ..strict }))
+        Permissions { claim, origin, ..result }
     }
 
     fn check_client(
         &self,
         signed: &SignedList,
-        login: &Login<'_>,
+        claim: &mut Claim,
         origin: Origin,
         now: Timestamp,
     ) -> Result<Permissions, Refusal> {
         let list = signed.list();
-        if let Some((id, credential)) = login.authenticate() {
+        claim.resolve(list);
+        if let Some((id, credential)) = claim.credential() {
             if self.is_revoked(id) {
                 return Err(Refusal::Revoked);
             }
@@ -126,18 +177,12 @@ impl Access {
                 _ => {}
             }
         }
-        let key = match *login {
-            Login::Key(key, Some(certificate)) => return self.check_certified(signed, key, certificate, now),
-            Login::Secret { .. } | Login::Nkey { .. } => return Err(Refusal::WrongLogin),
-            Login::Key(key, None) => Some(key),
-            Login::Anonymous => None,
-        };
-        match (origin, list.get(&format!("roles.{LOCAL_ROLE}"))) {
-            (Origin::Owner, _) => Ok(permissions(Grant::Everything, key)),
-            (Origin::Loopback, Some((line, Entry::Role(name, rules)))) => {
-                Ok(permissions(grant(list, name, line, None, rules)?, key))
+        match claim {
+            Claim::Certified { key, certificate, verified } => {
+                self.check_certified(signed, *key, certificate, verified, now)
             }
-            _ => Err(key.map_or(Refusal::WrongLogin, Refusal::UnknownKey)),
+            Claim::Key(_) | Claim::Anonymous => check_unlisted(list, claim.key(), origin),
+            _ => Err(Refusal::WrongLogin),
         }
     }
 
@@ -146,6 +191,7 @@ impl Access {
         signed: &SignedList,
         key: PeerId,
         certificate: &Certificate,
+        verified: &mut bool,
         now: Timestamp,
     ) -> Result<Permissions, Refusal> {
         let (list, name) = (signed.list(), &certificate.name);
@@ -155,7 +201,12 @@ impl Access {
         let (line, Entry::Invite(invite, _, InviteScope::Role(role), until)) = self.issuer(list, certificate)? else {
             return Err(Refusal::Certificate("is not for a client"));
         };
-        certificate.check(&signed.head().signer.realm, key, *until, now)?;
+        if *verified {
+            certificate.check_dates(*until, now)?;
+        } else {
+            certificate.check(&signed.head().signer.realm, key, *until, now)?;
+            *verified = true;
+        }
         if list.invite_for(name) != Some(invite) {
             return Err(Refusal::Certificate("has a name that does not start with its invite's name and '-'"));
         }
@@ -255,12 +306,23 @@ impl List {
     }
 }
 
+/// Admits a client that has neither a line nor a certificate. `key` is `None` for a client of another protocol.
+fn check_unlisted(list: &List, key: Option<PeerId>, origin: Origin) -> Result<Permissions, Refusal> {
+    let role = |name: &str, applies: bool| list.get(&format!("roles.{name}")).filter(|_| applies);
+    match role(LOCAL_ROLE, origin == Origin::Loopback).or_else(|| role(ANONYMOUS_ROLE, key.is_none())) {
+        _ if origin == Origin::Owner => Ok(permissions(Grant::Everything, key)),
+        Some((line, Entry::Role(_, _, false))) if origin == Origin::Plaintext => Err(Refusal::Plaintext(line)),
+        Some((line, Entry::Role(name, rules, _))) => Ok(permissions(grant(list, name, line, None, rules)?, key)),
+        _ => Err(key.map_or(Refusal::WrongLogin, Refusal::UnknownKey)),
+    }
+}
+
 /// Combines the rules of a line with those of its role.
 fn grant(list: &List, name: &Name, line: usize, role: Option<&Name>, own: &Rules) -> Result<Grant, Refusal> {
     let mut rules: Vec<_> = own.0.iter().map(|rule| (line, rule.for_client(name))).collect();
     if let Some(role) = role {
         match list.get(&format!("roles.{role}")).ok_or(Refusal::NoPermissions(line))? {
-            (line, Entry::Role(_, role)) => rules.extend(role.0.iter().map(|rule| (line, rule.for_client(name)))),
+            (line, Entry::Role(_, role, _)) => rules.extend(role.0.iter().map(|rule| (line, rule.for_client(name)))),
             // The unknown field may be a restriction, so the client's own rules do not count either.
             (line, _) => return Err(Refusal::UnknownField(line)),
         }
@@ -272,7 +334,7 @@ fn grant(list: &List, name: &Name, line: usize, role: Option<&Name>, own: &Rules
 }
 
 fn permissions(grant: Grant, id: Option<PeerId>) -> Permissions {
-    Permissions { grant, id, open: false, expires: None }
+    Permissions { grant, id, open: false, expires: None, claim: Claim::Invalid, origin: Origin::Plaintext }
 }
 
 /// `Some` while the list is open, with the end of that period if it has one.

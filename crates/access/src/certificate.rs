@@ -59,6 +59,10 @@ impl Certificate {
         if !self.signature.is_valid(self.issuer, signed_text(realm, &claim(&self.name, self.key, self.until))) {
             return Err(Refusal::Certificate("was changed, or belongs to another realm"));
         }
+        self.check_dates(invite_until, now)
+    }
+
+    pub(crate) fn check_dates(&self, invite_until: Option<Timestamp>, now: Timestamp) -> Result<(), Refusal> {
         match (self.until, invite_until) {
             (Some(until), _) if until <= now => Err(Refusal::CertificateExpired(until)),
             (_, Some(until)) if until <= now => Err(Refusal::InviteExpired(until)),

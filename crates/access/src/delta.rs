@@ -28,7 +28,7 @@ pub(crate) fn encode(base: Option<&List>, new: &List) -> String {
 /// The text of the new list. `None` if `delta` is malformed or expands beyond the size limit.
 pub(crate) fn decode(base: Option<&List>, delta: &str) -> Option<String> {
     let (base, mut text) = (texts(base), String::new());
-    let mut push = |line: &str| (text.len() + line.len() < MAX_LIST_BYTES).then(|| text.extend([line, "\n"]));
+    let mut push = |line: &str| (text.len() + line.len() < 2 * MAX_LIST_BYTES).then(|| text.extend([line, "\n"]));
     for step in delta.lines() {
         if let Some(line) = step.strip_prefix('+') {
             push(line)?;

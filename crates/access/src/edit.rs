@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sinew_wire::PeerId;
 
-use crate::entry::{Client, Entry, InviteScope, Line, Revoked};
+use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked};
 use crate::error::{Error, ensure, invalid};
 use crate::list::List;
 use crate::rules::Rules;
@@ -14,6 +14,7 @@ impl List {
     /// Adds a client or replaces its permissions. Fails if the credential is revoked, or the name has another one.
     pub fn grant(&self, name: &Name, client: &Client) -> Result<Self, Error> {
         let mut fields = vec![client.credential.to_string()];
+        fields.extend(client.user.as_deref().map(|user| format!("user = {}", toml::Value::from(user))));
         fields.extend(client.role.iter().map(|role| format!("role = \"{role}\"")));
         fields.extend(client.rules.fields());
         fields.extend(client.plain.then(|| "plain = true".to_owned()));
@@ -46,6 +47,13 @@ impl List {
         self.set(&format!("roles.{name}"), &format!("{{ {} }}", rules.fields().join(", ")))
     }
 
+    /// Adds or replaces the role for NATS, MQTT and HTTP clients without a login. `plain` admits them without TLS.
+    pub fn anonymous_role(&self, rules: &Rules, plain: bool) -> Result<Self, Error> {
+        let mut fields = rules.fields();
+        fields.extend(plain.then(|| "plain = true".to_owned()));
+        self.set(&format!("roles.{ANONYMOUS_ROLE}"), &format!("{{ {} }}", fields.join(", ")))
+    }
+
     /// Opens the realm to every key that is not revoked, until the date or [`close`](Self::close).
     pub fn open(&self, until: Option<Timestamp>) -> Result<Self, Error> {
         self.set("open", &until.map_or_else(|| "true".to_owned(), |until| until.to_string()))
@@ -59,7 +67,8 @@ impl List {
     /// Revokes `target` permanently and removes its line. `target` is a key, the name of a line (`hall` or
     /// `clients.hall`) or the name of a client certificate. Fails if a name is unknown or ambiguous.
     ///
-    /// A node with a line is [expelled](Self::expel). For a node with a certificate, call `expel` directly.
+    /// A node with a line is [expelled](Self::expel). [`Access::revoke`](crate::Access::revoke) also finds nodes that
+    /// have only a certificate.
     pub fn revoke(&self, target: &str, at: Timestamp) -> Result<Self, Error> {
         let subject = self.resolve(target)?;
         let Revoked::Key(key) = subject else { return self.add_revocations([subject], at) };
@@ -81,7 +90,7 @@ impl List {
         self.add_revocations(invites.filter_map(|(_, entry)| entry.key()).chain([node]).map(Revoked::Key), at)
     }
 
-    fn resolve(&self, target: &str) -> Result<Revoked, Error> {
+    pub(crate) fn resolve(&self, target: &str) -> Result<Revoked, Error> {
         let ids = ["", "clients.", "nodes.", "invites."].map(|section| format!("{section}{target}"));
         let found: Vec<_> = ids.iter().filter_map(|id| Some((id, self.get(id)?.1.key()?))).collect();
         match (found.as_slice(), target.parse()) {

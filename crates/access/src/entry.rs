@@ -14,6 +14,9 @@ use crate::login::Credential;
 use crate::rules::{Effect, Rules, Verb};
 use crate::text::{Name, Timestamp, is_hidden};
 
+/// The role of NATS, MQTT and HTTP clients that send no login.
+pub(crate) const ANONYMOUS_ROLE: &str = "anonymous";
+
 const ONE_PER_LINE: &str = "write each entry on one line, like clients.hall = { key = \"...\", role = \"sensor\" }";
 
 /// The fields of a `clients` line.
@@ -25,8 +28,10 @@ pub struct Client {
     pub role: Option<Name>,
     /// The client's own rules.
     pub rules: Rules,
-    /// Whether its secret or nkey is accepted without TLS beyond loopback.
+    /// Whether its secret, password or nkey is accepted without TLS beyond loopback.
     pub plain: bool,
+    /// The user name for a secret or password, if it differs from the name of the line.
+    pub user: Option<String>,
 }
 
 /// What an invite certifies. Never both kinds, because a device could then join as a node.
@@ -77,8 +82,8 @@ pub enum Entry {
     Realm(String),
     /// `open`, and when it ends.
     Open(Option<Timestamp>),
-    /// `roles.NAME`.
-    Role(Name, Rules),
+    /// `roles.NAME`, and `plain`, which only the role `anonymous` can have.
+    Role(Name, Rules, bool),
     /// `nodes.NAME`.
     Node(Name, PeerId),
     /// `clients.NAME`.
@@ -178,7 +183,10 @@ fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error>
     let mut fields = Fields(value.as_table().cloned().ok_or_else(|| invalid!("{ONE_PER_LINE}"))?);
     // A missing field is an error only if all other fields are known: a later version may have an alternative to it.
     let (key, entry) = match section {
-        "roles" => (None, Ok(Entry::Role(name, fields.rules()?))),
+        "roles" => {
+            let plain = name.as_str() == ANONYMOUS_ROLE && fields.flag("plain")?;
+            (None, Ok(Entry::Role(name, fields.rules()?, plain)))
+        }
         "nodes" => {
             let key = fields.string("key", parse_key)?;
             (key, key.map(|key| Entry::Node(name, key)).ok_or("a node needs a key"))
@@ -188,11 +196,17 @@ fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error>
             let (role, plain) = (fields.string("role", str::parse)?, fields.flag("plain")?);
             ensure!(
                 !(plain && matches!(credential, Some(Credential::Key(_)))),
-                "plain applies only to a secret or nkey"
+                "plain applies only to a secret, password or nkey"
+            );
+            let user = fields.take("user", "a string in quotes", owned_string)?;
+            ensure!(
+                user.is_none() || !matches!(credential, Some(Credential::Key(_) | Credential::Nkey(_))),
+                "user applies only to a secret or password"
             );
             let key = credential.map(|credential| credential.id(&name));
-            let entry = credential.map(|credential| Entry::Client(name, Client { credential, role, rules, plain }));
-            (key, entry.ok_or("a client needs a key, secret or nkey"))
+            let entry =
+                credential.map(|credential| Entry::Client(name, Client { credential, role, rules, plain, user }));
+            (key, entry.ok_or("a client needs a key, secret, password or nkey"))
         }
         _ => {
             let (key, until) = (fields.string("key", parse_key)?, fields.date("until")?);
@@ -241,8 +255,9 @@ impl Fields {
             self.string("key", parse_key)?.map(Credential::Key),
             self.string("secret", Credential::parse_secret)?,
             self.string("nkey", Credential::parse_nkey)?,
+            self.string("password", Credential::parse_password)?,
         ];
-        ensure!(given.iter().flatten().count() <= 1, "a client has only one of key, secret and nkey");
+        ensure!(given.iter().flatten().count() <= 1, "a client has only one of key, secret, password and nkey");
         Ok(given.into_iter().flatten().next())
     }
 

@@ -2,13 +2,15 @@
 
 use std::fmt;
 
+use sinew_wire::PeerId;
+
 use crate::MAX_HEAD_BYTES;
 use crate::crypto::{Hash, Signature};
 use crate::error::{Error, within};
 use crate::realm::{Realm, RealmKey, Signer};
 use crate::text::{Timestamp, exactly, lines, printable};
 
-const FORMAT: &str = "sinew access list 1";
+pub(crate) const FORMAT: &str = "sinew access list 1";
 const MAX_ANCESTORS: usize = 16;
 
 /// Orders lists. Any list of a newer realm key is greater than all lists of an older one.
@@ -117,6 +119,16 @@ impl Head {
     /// The version of the list.
     pub fn version(&self) -> Version {
         Version { signer: self.signer.number, list: self.version }
+    }
+
+    /// The public realm key that signed the list.
+    pub fn signer(&self) -> PeerId {
+        self.signer.key
+    }
+
+    /// The realm that the list is for.
+    pub fn realm(&self) -> &Realm {
+        &self.signer.realm
     }
 
     /// Who signed the list, when and why.

@@ -45,6 +45,11 @@ impl Invite {
         Ok(invite)
     }
 
+    /// The public key, which the invite's line holds.
+    pub fn key(&self) -> PeerId {
+        self.secret.public()
+    }
+
     /// The realm to trust.
     pub fn realm(&self) -> &Realm {
         &self.realm

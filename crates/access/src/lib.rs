@@ -1,7 +1,5 @@
 //! Access control for a realm: one signed text file, the access list, says who may do what.
 //!
-//! **Nodes, the SDK and the command line do not use this crate yet, so nothing here is enforced.**
-//!
 //! The crate is pure. The caller supplies the time and the seeds of secrets, and does all I/O. A seed is 32 bytes from
 //! the operating system's random generator, used once. Each format is documented on its type.
 //!
@@ -12,7 +10,7 @@
 //! | | admit machines without adding each one to the list | [`Invite`], [`Certificate`] |
 //! | node | hold and exchange the newest [`SignedList`] | [`Spread`] |
 //! | | accept a connection | [`Access::admit`], [`Access::admit_node`] |
-//! | | check a publish, subscription or call | [`Permissions`] |
+//! | | check a publish, subscription or call | [`Permit`] |
 //! | client | check that a node belongs to the realm | [`NodeVerifier`] |
 //!
 //! ```
@@ -23,7 +21,7 @@
 //! // The operator creates a realm with one client.
 //! let key = RecoveryCode::from_seed(seed1).realm_key("plant", 1, seed2)?;
 //! let rules = Rules::default().allow(Verb::Publish, "sensors.{name}.>")?;
-//! let client = Client { credential: Credential::Key(device), role: None, rules, plain: false };
+//! let client = Client { credential: Credential::Key(device), role: None, rules, plain: false, user: None };
 //! let list = List::new(key.realm()).grant(&"hall".parse()?, &client)?;
 //! let signed = key.sign_first(&list, &Note::new("anna@laptop", now, "realm new"))?;
 //!
@@ -40,6 +38,7 @@
 
 mod admit;
 mod certificate;
+mod claim;
 mod crypto;
 mod delta;
 mod edit;
@@ -47,14 +46,18 @@ mod entry;
 mod error;
 mod head;
 mod invite;
+mod join_file;
 mod list;
 mod login;
 mod merge;
 mod operator;
+mod password;
 mod pattern;
 mod permissions;
+mod permit;
 mod realm;
 mod refusal;
+pub mod report;
 mod rules;
 mod signed;
 mod spread;
@@ -69,11 +72,15 @@ pub use entry::{Client, Entry, InviteScope, Revoked};
 pub use error::Error;
 pub use head::{Head, Note, Version};
 pub use invite::Invite;
+pub use join_file::{JoinFile, split_signed};
 pub use list::List;
 pub use login::{Credential, Login, Origin};
 pub use merge::Change;
+pub use operator::Preview;
+pub use password::PasswordHash;
 pub use pattern::{covers, overlaps};
 pub use permissions::{Decision, Permissions, Reason};
+pub use permit::{DenialSink, Denied, Permit, SharedAccess};
 pub use realm::{Realm, RealmKey, RecoveryCode};
 pub use refusal::Refusal;
 pub use rules::{Rules, Verb};
@@ -82,9 +89,28 @@ pub use spread::Spread;
 pub use text::{Name, Timestamp};
 pub use verifier::NodeVerifier;
 
-/// Maximum size of a list in bytes, with LF line endings.
+/// The fields of a line that this version knows.
+pub const FIELDS: &[&str] = &[
+    "key",
+    "secret",
+    "password",
+    "nkey",
+    "user",
+    "plain",
+    "role",
+    "nodes",
+    "until",
+    "deny",
+    "publish",
+    "subscribe",
+    "call",
+    "serve",
+    "manage",
+];
+
+/// Maximum size of a list in bytes, with LF line endings. Revocations have a separate allowance of the same size.
 pub const MAX_LIST_BYTES: usize = 4 << 20;
-/// Maximum number of lines in a list, comments included.
+/// Maximum number of lines in a list, comments included. Revocations have a separate allowance of as many.
 pub const MAX_LINES: usize = 30_000;
 /// Maximum size of a line in bytes.
 pub const MAX_LINE_BYTES: usize = 4 << 10;
@@ -98,4 +124,4 @@ pub const MAX_PROOF_BYTES: usize = 8 << 10;
 /// current list lacks. An update that would exceed this limit is refused, so that no revocation is forgotten.
 pub const MAX_CARRIED: usize = 4096;
 /// Maximum size of a [`Spread`] message in bytes.
-pub const MAX_MESSAGE_BYTES: usize = 2 * MAX_LIST_BYTES + MAX_CARRIED * MAX_PROOF_BYTES;
+pub const MAX_MESSAGE_BYTES: usize = 3 * MAX_LIST_BYTES + MAX_CARRIED * MAX_PROOF_BYTES;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sinew_wire::PeerId;
 
-use crate::entry::{Client, Entry, InviteScope, Line, Revoked};
+use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked};
 use crate::error::{Error, ensure, invalid, within};
 use crate::realm::Realm;
 use crate::text::{Name, lines};
@@ -43,9 +43,10 @@ pub(crate) const LOCAL_ROLE: &str = "local";
 pub struct List {
     pub(crate) lines: Vec<Arc<Line>>,
     pub(crate) revoked: BTreeSet<Revoked>,
-    /// Line numbers by id and by key.
+    /// Line numbers by id, by key and by the field `user`.
     ids: BTreeMap<String, usize>,
     keys: BTreeMap<PeerId, usize>,
+    users: BTreeMap<String, usize>,
     version: u64,
     realm: String,
 }
@@ -60,7 +61,7 @@ impl List {
         check_size(lines.iter().map(|line| line.text.as_str()))?;
         within("nodes", lines.iter().filter(|line| line.section() == Some("nodes")).count(), MAX_NODES)?;
         let (mut ids, mut keys, mut revoked) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        let (mut version, mut realm) = (None, None);
+        let (mut version, mut realm, mut users) = (None, None, BTreeMap::new());
         for (number, line) in (1..).zip(&lines).filter(|(_, line)| !line.id.is_empty()) {
             if let Some(first) = ids.insert(line.id.clone(), number) {
                 return Err(invalid!("{} is already defined on line {first}", line.id).at(number));
@@ -72,12 +73,17 @@ impl List {
                 Entry::Version(value) => version = Some(*value),
                 Entry::Realm(name) => realm = Some(name.clone()),
                 Entry::Revoked(subject) => _ = revoked.insert(subject.clone()),
+                Entry::Client(_, Client { user: Some(user), .. }) => {
+                    if let Some(first) = users.insert(user.clone(), number) {
+                        return Err(invalid!("line {first} has the same user; each client needs its own").at(number));
+                    }
+                }
                 _ => {}
             }
         }
         let version = version.ok_or_else(|| invalid!("the list needs a line version = NUMBER"))?;
         let realm = realm.ok_or_else(|| invalid!("the list needs a line realm = \"NAME\""))?;
-        let list = Self { lines, revoked, ids, keys, version, realm };
+        let list = Self { lines, revoked, ids, keys, users, version, realm };
         list.entries().try_for_each(|(number, entry)| list.check_names(entry).map_err(|error| error.at(number)))?;
         Ok(list)
     }
@@ -93,10 +99,17 @@ impl List {
         {
             return Err(invalid!("invites {other} and {name} could certify the same names: rename one"));
         }
-        if let Entry::Role(name, rules) = entry
-            && name.as_str() == LOCAL_ROLE
+        if let Entry::Client(name, Client { user: Some(user), .. }) = entry {
+            let is_free = user == name.as_str() || self.get(&format!("clients.{user}")).is_none();
+            ensure!(is_free, "user {user:?} is the name of another client");
+        }
+        if let Entry::Role(name, rules, _) = entry
+            && matches!(name.as_str(), LOCAL_ROLE | ANONYMOUS_ROLE)
         {
-            ensure!(rules.0.iter().all(|rule| !rule.personal), "role local cannot use {{name}}: its clients have none");
+            ensure!(
+                rules.0.iter().all(|rule| !rule.personal),
+                "role {name} cannot use {{name}}: its clients have none"
+            );
         }
         Ok(())
     }
@@ -138,6 +151,12 @@ impl List {
         Some((number, &self.line(number)?.entry))
     }
 
+    /// The client that logs in with this user name.
+    pub(crate) fn by_user(&self, user: &str) -> Option<&Entry> {
+        let number = self.users.get(user).or_else(|| self.ids.get(&format!("clients.{user}")))?;
+        Some(&self.line(*number)?.entry)
+    }
+
     pub(crate) fn line(&self, number: usize) -> Option<&Arc<Line>> {
         self.lines.get(number.checked_sub(1)?)
     }
@@ -160,8 +179,16 @@ impl List {
     }
 }
 
+/// Revocations are counted separately, so that a full list can still revoke a key.
 pub(crate) fn check_size<'a>(lines: impl Iterator<Item = &'a str>) -> Result<(), Error> {
-    let (count, bytes) = lines.fold((0, 0), |(count, bytes), line| (count + 1, bytes + line.len() + 1));
+    let mut sizes = [(0, 0); 2];
+    for line in lines {
+        let (count, bytes) = &mut sizes[usize::from(line.starts_with("revoked."))];
+        (*count, *bytes) = (*count + 1, *bytes + line.len() + 1);
+    }
+    let [(count, bytes), (revocations, revocation_bytes)] = sizes;
+    within("revocations in the access list", revocations, MAX_LINES)?;
+    within("bytes of revocations in the access list", revocation_bytes, MAX_LIST_BYTES)?;
     within("lines in the access list", count, MAX_LINES)?;
     within("bytes in the access list", bytes, MAX_LIST_BYTES)
 }

@@ -8,6 +8,7 @@ use sinew_wire::PeerId;
 use crate::certificate::Certificate;
 use crate::crypto::{Hash, Signature};
 use crate::error::{Error, invalid};
+use crate::password::{MAX_ITERATIONS, PasswordHash};
 use crate::text::Name;
 
 /// The first byte of a NATS user key; `U` in base32.
@@ -34,9 +35,9 @@ pub enum Login<'a> {
     Key(PeerId, Option<&'a Certificate>),
     /// A user name and password.
     Secret {
-        /// The name of the client's line.
+        /// The `user` of the client's line, or the line's name.
         name: &'a str,
-        /// From [`Credential::generate_secret`].
+        /// A password, or a secret from [`Credential::generate_secret`].
         secret: &'a str,
     },
     /// A NATS user key.
@@ -58,26 +59,14 @@ impl<'a> Login<'a> {
         let (name, secret) = token.split_once('.').unwrap_or(("", token));
         Self::Secret { name, secret }
     }
+}
 
-    /// The id and the credential that the client has proven to hold, if any.
-    pub(crate) fn authenticate(&self) -> Option<(PeerId, Credential)> {
-        match *self {
-            Self::Key(key, _) => Some((key, Credential::Key(key))),
-            Self::Secret { name, secret } => {
-                // Only hashes are compared, and the list is not secret, so the comparison need not take constant time.
-                let credential = Credential::of_secret(secret);
-                Some((credential.id(&name.parse().ok()?), credential)).filter(|_| !secret.is_empty())
-            }
-            Self::Nkey { nkey, nonce, signature } => {
-                let key = decode_nkey(nkey)?;
-                let signature = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
-                let signature = Signature(BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?.try_into().ok()?);
-                let valid = nonce.len() >= MIN_NONCE_BYTES && signature.is_valid(key, nonce);
-                valid.then_some((key, Credential::Nkey(key)))
-            }
-            Self::Anonymous => None,
-        }
-    }
+/// The key of a NATS client that has signed the nonce.
+pub(crate) fn verify_nkey(nkey: &str, nonce: &[u8], signature: &str) -> Option<PeerId> {
+    let key = decode_nkey(nkey)?;
+    let signature = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
+    let signature = Signature(BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?.try_into().ok()?);
+    (nonce.len() >= MIN_NONCE_BYTES && signature.is_valid(key, nonce)).then_some(key)
 }
 
 impl fmt::Debug for Login<'_> {
@@ -100,6 +89,8 @@ pub enum Credential {
     Secret([u8; 32]),
     /// `nkey = "U..."`. Never valid as a `key`: a NATS client signs any nonce, so any server could impersonate it.
     Nkey(PeerId),
+    /// `password = "$7$..."`, imported from Mosquitto.
+    Password(PasswordHash),
 }
 
 impl Credential {
@@ -110,7 +101,24 @@ impl Credential {
         (secret, credential)
     }
 
-    fn of_secret(secret: &str) -> Self {
+    /// Parses a hash from Mosquitto's password file.
+    pub fn parse_password(text: &str) -> Result<Self, Error> {
+        PasswordHash::parse(text).map(Self::Password).ok_or_else(|| {
+            invalid!(
+                "password must be a hash from mosquitto_passwd: $6$, or $7$ with up to {MAX_ITERATIONS} iterations"
+            )
+        })
+    }
+
+    pub(crate) fn matches(&self, secret: &str) -> bool {
+        match self {
+            Self::Password(hash) => hash.matches(secret),
+            // Only hashes are compared, so the comparison need not take constant time.
+            _ => *self == Self::of_secret(secret),
+        }
+    }
+
+    pub(crate) fn of_secret(secret: &str) -> Self {
         Self::Secret(Hash::of(&[secret.as_bytes()]).0)
     }
 
@@ -127,12 +135,12 @@ impl Credential {
 
     /// The id under which the client publishes and is revoked: its key, or a hash of its name and its secret's hash.
     pub fn id(&self, name: &Name) -> PeerId {
-        match self {
-            Self::Key(key) | Self::Nkey(key) => *key,
-            Self::Secret(hash) => {
-                PeerId::from_public_key(Hash::of(&[b"sinew login 1\n", hash, name.as_str().as_bytes()]).0)
-            }
-        }
+        let hash: &[u8] = match self {
+            Self::Key(key) | Self::Nkey(key) => return *key,
+            Self::Secret(hash) => hash,
+            Self::Password(password) => &password.hash,
+        };
+        PeerId::from_public_key(Hash::of(&[b"sinew login 1\n", hash, name.as_str().as_bytes()]).0)
     }
 }
 
@@ -141,6 +149,7 @@ impl fmt::Display for Credential {
         match *self {
             Self::Key(key) => write!(f, "key = \"{key}\""),
             Self::Secret(hash) => write!(f, "secret = \"sha256:{}\"", Hash(hash)),
+            Self::Password(hash) => write!(f, "password = \"{hash}\""),
             Self::Nkey(key) => write!(f, "nkey = \"{}\"", encode_nkey(key)),
         }
     }

@@ -1,12 +1,16 @@
 //! Preparing and signing a new version of the list.
 
+use sinew_wire::PeerId;
+
 use crate::admit::{Access, NodeAdmission};
 use crate::certificate::Certificate;
 use crate::entry::{Entry, Revoked};
 use crate::error::{Error, ensure, invalid};
 use crate::head::{Head, Note};
 use crate::list::List;
+use crate::permissions::Permissions;
 use crate::realm::RealmKey;
+use crate::refusal::Refusal;
 use crate::signed::SignedList;
 use crate::text::Timestamp;
 use crate::tree::Tree;
@@ -41,7 +45,47 @@ impl RealmKey {
     }
 }
 
+/// Tells whom an unsigned list would refuse. It cannot admit anybody.
+#[derive(Debug)]
+pub struct Preview(Access);
+
+impl Preview {
+    /// The refusal for a connected client, if any.
+    pub fn refuses_client(&self, client: &Permissions, clock: Timestamp) -> Option<Refusal> {
+        self.0.readmit(client, clock).refusal()
+    }
+
+    /// The refusal for a member, if any.
+    pub fn refuses_node(&self, key: PeerId, certificate: Option<&Certificate>, clock: Timestamp) -> Option<Refusal> {
+        self.0.admit_node(key, certificate, true, clock).err()
+    }
+}
+
 impl Access {
+    /// Prepares a dry run of `list` as the next version.
+    pub fn preview(&self, list: &List) -> Result<Preview, Error> {
+        let mut access = Self::closed();
+        access.signed = Some(self.current()?.with_unsigned(self.keep_revocations(list)?).into());
+        Ok(Preview(access))
+    }
+
+    /// Like [`List::revoke`], but `target` may also be the key or name of a node that has only a certificate among
+    /// `members`. That node is [expelled](List::expel).
+    pub fn revoke(&self, list: &List, target: &str, members: &[Certificate], at: Timestamp) -> Result<List, Error> {
+        let (resolved, name) = (list.resolve(target).ok(), target.strip_prefix("nodes.").unwrap_or(target));
+        let mut nodes = members.iter().filter(|member| {
+            (resolved == Some(Revoked::Key(member.key)) || member.name.as_str() == name)
+                && list.by_key(member.key).is_none()
+                && matches!(self.admit_node(member.key, Some(member), true, at), Ok(NodeAdmission::Line(_)))
+        });
+        let Some(key) = nodes.next().map(|member| member.key) else { return list.revoke(target, at) };
+        ensure!(
+            nodes.all(|other| other.key == key) && resolved.as_ref().is_none_or(|other| *other == Revoked::Key(key)),
+            "{target} is ambiguous: give the key instead (the node {key} has this name)"
+        );
+        list.expel(key, at)
+    }
+
     /// The list that an edit starts from: the current one, with the carried revocations added.
     pub fn draft(&self) -> Result<List, Error> {
         self.keep_revocations(self.current()?.list())

@@ -5,6 +5,8 @@ use std::fmt;
 use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::PeerId;
 
+use crate::claim::Claim;
+use crate::login::Origin;
 use crate::pattern::{covers, overlaps};
 use crate::refusal::Refusal;
 use crate::rules::{Effect, Rule, Verb};
@@ -13,16 +15,18 @@ use crate::text::{Name, Timestamp};
 /// What one client may do under one version of the list. Only [`Access::admit`](crate::Access::admit) creates it, so a
 /// function that takes it cannot be reached without admission.
 ///
-/// Admit the client again when the list changes and when the permissions [expire](Self::expires).
+/// [Readmit](crate::Access::readmit) the client when the list changes and when the permissions [expire](Self::expires).
 #[derive(Debug)]
 pub struct Permissions {
     pub(crate) grant: Grant,
     pub(crate) id: Option<PeerId>,
     pub(crate) open: bool,
     pub(crate) expires: Option<Timestamp>,
+    pub(crate) claim: Claim,
+    pub(crate) origin: Origin,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) enum Grant {
     Everything,
     /// `line` admitted the client. Each rule comes with the number of its own line, and has `{name}` filled in.
@@ -31,7 +35,7 @@ pub(crate) enum Grant {
         line: usize,
         rules: Vec<(usize, Rule)>,
     },
-    /// The client is admitted only because the list is open.
+    /// The client is refused, or admitted only because the list is open.
     Nothing(Refusal),
 }
 
@@ -135,6 +139,21 @@ impl Permissions {
     /// The refusal that the client would get if the list were not open.
     pub fn tolerated(&self) -> Option<Refusal> {
         if let Grant::Nothing(refusal) = self.grant { Some(refusal) } else { None }
+    }
+
+    /// Why the client must be disconnected. Only [`Access::readmit`](crate::Access::readmit) returns such permissions.
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.tolerated().filter(|_| !self.open)
+    }
+
+    /// Whether no rules apply to the client.
+    pub fn is_unrestricted(&self) -> bool {
+        self.grant == Grant::Everything
+    }
+
+    /// Whether both give the same decisions, with the same reasons, for the same time.
+    pub fn is_equivalent(&self, other: &Self) -> bool {
+        (&self.grant, self.id, self.open, self.expires) == (&other.grant, other.id, other.open, other.expires)
     }
 
     fn rules(&self, effect: Effect, verb: Verb) -> impl Iterator<Item = &(usize, Rule)> {

@@ -110,6 +110,11 @@ impl RecoveryCode {
         Ok(RealmKey { signer: Signer { realm, number, key, signature }, secret })
     }
 
+    /// The key to connect with, to read the list when the realm key is lost.
+    pub fn secret(&self) -> &SecretKey {
+        &self.0
+    }
+
     /// The secret text. There is no `Display`, so that it cannot be logged by accident.
     pub fn reveal(&self) -> String {
         encode_code(Self::PREFIX, self.0.seed())

@@ -13,6 +13,12 @@ pub enum Refusal {
     /// The node's list is missing or damaged.
     #[error("this node has no valid access list and admits nobody until it receives one")]
     NoList,
+    /// The node that was asked is itself revoked.
+    #[error("this node was expelled from the realm; connect to another one")]
+    NodeExpelled,
+    /// The node's record does not say that it enforces the realm's list.
+    #[error("this node does not enforce the access list; upgrade it, and run on its host: sinew realm join INVITE")]
+    NotEnforcing,
     /// The key, the secret, the certificate's name or its invite is revoked.
     #[error("this identity is revoked permanently; the operator can create a new one: sinew grant NAME")]
     Revoked,
@@ -46,4 +52,14 @@ pub enum Refusal {
     /// The certificate's invite has expired.
     #[error("the invite was valid until {0}; check the clock, or create a new one: sinew invite")]
     InviteExpired(Timestamp),
+}
+
+/// The SDK gives up at `Denied` and retries after `Unavailable`.
+impl From<Refusal> for sinew_wire::Refusal {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Revoked => Self::Denied(refusal.to_string()),
+            _ => Self::Unavailable(format!("{}{refusal}", sinew_wire::ACCESS_PREFIX)),
+        }
+    }
 }

@@ -21,11 +21,13 @@ pub enum Verb {
     Call,
     /// Serve or announce a service.
     Serve,
+    /// Create, change or delete a stream, or administer the store.
+    Manage,
 }
 
 impl Verb {
     /// Every verb.
-    pub const ALL: [Self; 4] = [Self::Publish, Self::Subscribe, Self::Call, Self::Serve];
+    pub const ALL: [Self; 5] = [Self::Publish, Self::Subscribe, Self::Call, Self::Serve, Self::Manage];
 
     /// The verb's field name in the list.
     pub fn as_str(self) -> &'static str {
@@ -34,6 +36,7 @@ impl Verb {
             Self::Subscribe => "subscribe",
             Self::Call => "call",
             Self::Serve => "serve",
+            Self::Manage => "manage",
         }
     }
 }
@@ -43,7 +46,7 @@ impl FromStr for Verb {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let verb = Self::ALL.into_iter().find(|verb| verb.as_str() == text);
-        verb.ok_or_else(|| invalid!("{text:?} is not one of publish, subscribe, call and serve"))
+        verb.ok_or_else(|| invalid!("{text:?} is not one of publish, subscribe, call, serve and manage"))
     }
 }
 

@@ -38,6 +38,11 @@ impl SignedList {
         Ok(Self { head: Arc::new(head), list, tree })
     }
 
+    /// Pairs an unsigned list with this head. The result must stay inside a `Preview`.
+    pub(crate) fn with_unsigned(&self, list: List) -> Self {
+        Self { head: self.head.clone(), tree: Tree::new(list.texts()), list }
+    }
+
     /// The content of `access.sig`.
     pub fn head(&self) -> &Head {
         &self.head

@@ -39,7 +39,8 @@ impl NodeVerifier {
     /// Checks the key that the link has proven. `proof` is the [`LineProof`] of the node's line or, with a
     /// certificate, of its invite's line.
     ///
-    /// An expired invite is refused, because a client cannot tell when a certificate was issued.
+    /// An invite counts if it was valid when the list was signed. A node that joined in time gets its own line only
+    /// with the next version of the list, and must not lose its clients meanwhile.
     pub fn verify(
         &mut self,
         node: PeerId,
@@ -55,7 +56,8 @@ impl NodeVerifier {
         let result = match (proof.entry(), certificate) {
             (Entry::Node(_, key), _) if *key == node => Ok(()),
             (Entry::Invite(_, key, InviteScope::Nodes, until), Some(certificate)) if *key == certificate.issuer => {
-                certificate.check(&self.realm, node, *until, proof.head().time(clock))
+                let expired = until.filter(|until| *until <= proof.head().note().at);
+                certificate.check(&self.realm, node, expired, proof.head().time(clock))
             }
             _ => Err(Refusal::UnknownNode),
         };

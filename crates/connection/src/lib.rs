@@ -10,6 +10,7 @@
 #![warn(missing_docs)]
 
 mod call_queue;
+mod channel;
 mod driver;
 mod end;
 mod greet;
@@ -18,6 +19,7 @@ mod outgoing;
 mod writer;
 
 pub use call_queue::{Body, CallQueue, CallQueueError};
+pub use channel::{Channel, ChannelReceiver, ChannelSender};
 pub use driver::{CLOSE_TIMEOUT, Connection, Handler, SHORT_CLOSE_TIMEOUT, TIME_SLICE, sleep_until};
 pub use end::End;
 pub use greet::Greeting;

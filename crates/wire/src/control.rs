@@ -204,6 +204,22 @@ pub enum Control {
         /// The messages received or reported as missed from this node for the subscription, over all connections.
         position: u64,
     },
+    /// Node to a client with [`Features::CERTIFICATE`], before the welcome: proves that the node belongs to the realm.
+    NodeProof {
+        /// The node's line in the access list, or that of its invite, with the list's signature.
+        proof: String,
+        /// The node's certificate, if it has no line.
+        certificate: Option<String>,
+    },
+    /// Answer to [`Control::NodeProof`]: the client's certificate, if it has one.
+    Certificate(Option<String>),
+    /// Node to a client with [`Features::ACCESS`]: its messages on this topic are being dropped.
+    PublishDenied {
+        /// The topic.
+        topic: String,
+        /// Names the line of the access list.
+        reason: Refusal,
+    },
 }
 
 impl Control {
@@ -242,6 +258,7 @@ impl Control {
             Self::ListServices { after, .. } => after.as_deref().map_or(Ok(()), check_service),
             Self::ServicePage { services, .. } => services.iter().try_for_each(|row| check_service(&row.name)),
             Self::WatchServices { prefix, .. } => check_prefix(prefix),
+            Self::PublishDenied { topic, .. } => crate::label::check_topic(topic),
             _ => Ok(()),
         }
     }
@@ -254,6 +271,8 @@ pub enum Role {
     Client,
     /// Another node of the realm.
     Node,
+    /// A node or an operator that requests the channel [`Hello::name`] from a node with [`Features::CHANNELS`].
+    Channel,
 }
 
 /// Optional protocol features. Unknown bits are ignored, so that old and new versions interoperate.
@@ -275,15 +294,52 @@ impl Features {
     /// Supports [`Control::Resume`].
     pub const RESUMES: Self = Self(8);
 
+    /// A client that knows [`RefusedRun::Denied`] and [`Control::PublishDenied`], or a node that can enforce an access
+    /// list.
+    pub const ACCESS: Self = Self(1 << 4);
+
+    /// The client asks for [`Control::NodeProof`]. It is not among [`Features::OURS`], because only a client that knows
+    /// the realm's key can check the proof.
+    pub const CERTIFICATE: Self = Self(1 << 5);
+
+    /// Supports subscriptions with a minimum interval between messages.
+    pub const EVERY: Self = Self(1 << 6);
+
+    /// Supports the search for services.
+    pub const FIND: Self = Self(1 << 7);
+
+    /// Supports durable streams.
+    pub const STREAMS: Self = Self(1 << 8);
+
+    /// Accepts messages with more than 4 KiB of headers.
+    pub const LARGE_HEADERS: Self = Self(1 << 9);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
     /// A node that knows [`crate::MeshControl::MissedBy`].
     pub const MISSED_BY: Self = Self(1 << 17);
 
+    /// A node that accepts [`Role::Channel`].
+    pub const CHANNELS: Self = Self(1 << 18);
+
+    /// A node that replicates retained values.
+    pub const RETAINED: Self = Self(1 << 19);
+
     /// All features of this version.
-    pub const OURS: Self =
-        Self(Self::LZ4.0 | Self::LIMITS.0 | Self::TAKEN.0 | Self::RESUMES.0 | Self::PASSED_ON.0 | Self::MISSED_BY.0);
+    pub const OURS: Self = Self::LZ4
+        .with(Self::LIMITS)
+        .with(Self::TAKEN)
+        .with(Self::RESUMES)
+        .with(Self::ACCESS)
+        .with(Self::EVERY)
+        .with(Self::FIND)
+        .with(Self::STREAMS)
+        .with(Self::LARGE_HEADERS)
+        .with(Self::PASSED_ON)
+        .with(Self::MISSED_BY)
+        .with(Self::CHANNELS)
+        .with(Self::RETAINED);
 
     /// The features that both sides support.
     pub const fn common(self, other: Self) -> Self {
@@ -441,4 +497,6 @@ pub enum RefusedRun {
     OpenAcks,
     /// The node is draining.
     Draining,
+    /// The access list does not allow the client to publish on this topic.
+    Denied,
 }

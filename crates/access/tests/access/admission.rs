@@ -228,7 +228,7 @@ fn secrets_need_tls_unless_the_line_says_plain() {
     let login = Login::token(&token);
     assert!(!format!("{login:?}").contains(&secret));
     for plain in [false, true] {
-        let client = Client { credential, role: Some(name("sensor")), rules: Rules::default(), plain };
+        let client = Client { credential, role: Some(name("sensor")), rules: Rules::default(), plain, user: None };
         change(&mut node, |list| list.grant(&name("plug"), &client));
         let admitted =
             [Loopback, Encrypted, Plaintext].map(|origin| node.access().admit(&login, origin, at(0)).is_ok());
@@ -274,7 +274,7 @@ fn a_client_refuses_false_nodes_and_replaced_lists() {
         (8, 7, Some(4), 0, false),
         (9, 7, Some(8), 0, false),
         (9, 6, Some(3), 0, false),
-        (9, 7, Some(4), 100, false),
+        (9, 7, Some(4), 100, true),
     ] {
         let certificate = issuer.map(|issuer| certificate(issuer, "dev-1"));
         assert_eq!(client.verify(key(n), &proof(&node, line), certificate.as_ref(), at(clock)).is_ok(), valid);

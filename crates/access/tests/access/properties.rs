@@ -51,6 +51,6 @@ proptest! {
     fn a_pattern_cannot_inject_toml(pattern in r#"[a"'\\#,=\[\]é]{1,12}"#) {
         let rules = Rules::default().allow(Verb::Call, &pattern)?;
         let list: List = List::new(&realm()).role(&name("r"), &rules)?.to_string().parse()?;
-        prop_assert_eq!(list.get("roles.r").unwrap().1, &Entry::Role(name("r"), rules));
+        prop_assert_eq!(list.get("roles.r").unwrap().1, &Entry::Role(name("r"), rules, false));
     }
 }

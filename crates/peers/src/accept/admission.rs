@@ -15,7 +15,7 @@ pub(crate) enum Admitted {
 /// `node/accept.rs`.
 pub(crate) fn admit(hello: &Hello, session: u64, config: &GatewayConfig) -> Result<Admitted, Refusal> {
     hello.admitted_to(&config.realm)?;
-    if hello.role == Role::Node {
+    if hello.role != Role::Client {
         return Ok(Admitted::Node);
     }
     Ok(Admitted::Client(Welcome {

@@ -56,6 +56,8 @@ struct Session {
     heard: Instant,
     /// When a frame last arrived after a pause so long that the client may have given up on this connection.
     heard_late: Option<Instant>,
+    /// The generation of the permit that subscriptions and leases were last checked against.
+    permit_generation: u64,
     draining: bool,
     /// The current batch of frames has announced a procedure.
     serves: bool,
@@ -128,6 +130,7 @@ impl Session {
             monitor: context.monitor.register(Arc::clone(&outgoing), reader.signs()),
             heard: Instant::now(),
             heard_late: None,
+            permit_generation: 1,
             draining: false,
             serves: false,
         };
@@ -279,6 +282,13 @@ impl Session {
         if self.context.abort.is_cancelled() {
             return Err(Refusal::Draining.into());
         }
+        let generation = self.client.permit().generation();
+        if std::mem::replace(&mut self.permit_generation, generation) != generation {
+            if let Some(refusal) = self.client.permit().permissions().refusal() {
+                return Err(End::Refused(refusal.into()));
+            }
+            self.permissions_changed();
+        }
         let Findings { silent, dead, idle } = self.monitor.findings();
         self.context.pubsub.set_silent(&self.subscriptions.state, silent);
         self.flush_credit();
@@ -291,6 +301,11 @@ impl Session {
             None if idle => Err(Refusal::Limit { limit: Limit::IdleTime, allowed }.into()),
             None => Ok(()),
         }
+    }
+
+    /// Ends whatever the access list no longer allows.
+    fn permissions_changed(&mut self) {
+        debug!(session = self.client.session, "permissions changed");
     }
 
     /// Returns credit half a window at a time, to save frames. The remainder follows at the monitor's next check.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use sinew_access::Permit;
 use sinew_connection::Greeting;
 use sinew_link::Transport;
 use sinew_pubsub::{Lagging, Subscription};
@@ -47,6 +48,7 @@ pub(crate) struct Client {
     pub(crate) since: Instant,
     /// By the client's subscription number. The session that removes one from this map ends it, while holding the lock.
     pub(crate) subscriptions: Mutex<HashMap<u32, Arc<Subscription>>>,
+    permit: Permit,
 }
 
 impl Client {
@@ -54,7 +56,21 @@ impl Client {
         let (peer, transport, remote) = (greeting.peer, greeting.transport, greeting.remote.clone());
         let Hello { instance, name, .. } = hello;
         let (since, subscriptions) = (Instant::now(), Mutex::default());
-        Arc::new(Self { session, peer, instance, name, transport, remote, since, subscriptions })
+        Arc::new(Self {
+            session,
+            peer,
+            instance,
+            name,
+            transport,
+            remote,
+            since,
+            subscriptions,
+            permit: Permit::unrestricted(),
+        })
+    }
+
+    pub(crate) const fn permit(&self) -> &Permit {
+        &self.permit
     }
 }
 

@@ -59,9 +59,12 @@ const fn place(control: &Control) -> usize {
         Control::ServeHealth { .. } => 30,
         Control::Limit { .. } => 31,
         Control::Resume { .. } => 32,
+        Control::NodeProof { .. } => 33,
+        Control::Certificate(_) => 34,
+        Control::PublishDenied { .. } => 35,
     }
 }
-const CONTROLS: usize = 33;
+const CONTROLS: usize = 36;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -259,6 +262,12 @@ fn controls() -> Vec<(Control, &'static str)> {
             Control::Resume { subscribe, position: 12 },
             "36000000 01 20000000 09000000 0300000000000000 612e3e 01 0100000000000000 67 02000000 0a000000 01 \
                 0b00000000000000 0c00000000000000",
+        ),
+        (Control::NodeProof { proof: "p".into(), certificate: None }, "0e000000 01 21000000 0100000000000000 70 00"),
+        (Control::Certificate(Some("c".into())), "0e000000 01 22000000 01 0100000000000000 63"),
+        (
+            Control::PublishDenied { topic: "t".into(), reason: Refusal::Reserved },
+            "11000000 01 23000000 0100000000000000 74 05000000",
         ),
     ]
 }

@@ -42,9 +42,15 @@ where
 
 #[test]
 fn enums_without_fields() {
-    assert_plain_enum(&[Role::Client, Role::Node]);
+    assert_plain_enum(&[Role::Client, Role::Node, Role::Channel]);
     assert_plain_enum(&[Policy::DropOldest, Policy::DropNewest, Policy::Latest, Policy::Block]);
-    let refused = [RefusedRun::NoSubscribers, RefusedRun::QueueMemory, RefusedRun::OpenAcks, RefusedRun::Draining];
+    let refused = [
+        RefusedRun::NoSubscribers,
+        RefusedRun::QueueMemory,
+        RefusedRun::OpenAcks,
+        RefusedRun::Draining,
+        RefusedRun::Denied,
+    ];
     assert_plain_enum(&refused);
 }
 

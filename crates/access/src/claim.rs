@@ -1,0 +1,78 @@
+//! A login in the form that a node keeps, to admit the client again when the list changes.
+
+use std::fmt;
+
+use sinew_wire::PeerId;
+
+use crate::certificate::Certificate;
+use crate::entry::Entry;
+use crate::list::List;
+use crate::login::{Credential, Login, verify_nkey};
+
+/// What a client has presented. Signatures and password hashes are computed once per connection.
+#[derive(Clone)]
+pub(crate) enum Claim {
+    Anonymous,
+    /// A login that no list can accept.
+    Invalid,
+    Key(PeerId),
+    Certified {
+        key: PeerId,
+        certificate: Box<Certificate>,
+        verified: bool,
+    },
+    /// A secret, password or nkey that the client has proven to hold, and its id.
+    Proven(PeerId, Box<Credential>),
+    /// A user and password that match no line so far.
+    Unmatched(Box<str>, Box<str>),
+}
+
+impl Claim {
+    pub(crate) fn new(login: &Login<'_>) -> Self {
+        match *login {
+            Login::Key(key, None) => Self::Key(key),
+            Login::Key(key, Some(certificate)) => {
+                Self::Certified { key, certificate: Box::new(certificate.clone()), verified: false }
+            }
+            Login::Secret { secret: "", .. } => Self::Invalid,
+            Login::Secret { name, secret } => Self::Unmatched(name.into(), secret.into()),
+            Login::Nkey { nkey, nonce, signature } => verify_nkey(nkey, nonce, signature)
+                .map_or(Self::Invalid, |key| Self::Proven(key, Box::new(Credential::Nkey(key)))),
+            Login::Anonymous => Self::Anonymous,
+        }
+    }
+
+    /// Replaces a user and password by the credential of their line, if they match it.
+    pub(crate) fn resolve(&mut self, list: &List) {
+        if let Self::Unmatched(user, secret) = self
+            && let Some(Entry::Client(name, client)) = list.by_user(user)
+            && client.credential.matches(secret)
+        {
+            *self = Self::Proven(client.credential.id(name), Box::new(client.credential));
+        }
+    }
+
+    /// The key that the link has proven.
+    pub(crate) fn key(&self) -> Option<PeerId> {
+        if let Self::Key(key) | Self::Certified { key, .. } = self { Some(*key) } else { None }
+    }
+
+    /// The id to look up in the list, and the credential that its line must have.
+    pub(crate) fn credential(&self) -> Option<(PeerId, Credential)> {
+        match self {
+            Self::Proven(id, credential) => Some((*id, **credential)),
+            // A revoked secret has no line, but is still recognized by its id.
+            Self::Unmatched(user, secret) => {
+                let credential = Credential::of_secret(secret);
+                Some((credential.id(&user.parse().ok()?), credential))
+            }
+            _ => self.key().map(|key| (key, Credential::Key(key))),
+        }
+    }
+}
+
+impl fmt::Debug for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Claim").field("key", &self.key()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,190 @@
+//! Handles through which the parts of a node see the current list.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use sinew_topic::Pattern;
+use sinew_wire::PeerId;
+
+use crate::admit::Access;
+use crate::login::{Login, Origin};
+use crate::permissions::{Decision, Permissions, Reason};
+use crate::rules::Verb;
+use crate::text::Timestamp;
+
+/// How many allowed patterns the text of a denial lists.
+const SHOWN_PATTERNS: usize = 4;
+
+/// An action that the list does not allow. The text names the line, and is meant for the client.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Denied(pub String);
+
+impl From<Denied> for sinew_wire::Refusal {
+    fn from(denied: Denied) -> Self {
+        Self::Denied(denied.0)
+    }
+}
+
+/// Records the refusals of one client, including those that an open list does not enforce. Must not block.
+pub trait DenialSink: fmt::Debug + Send + Sync {
+    /// `subject` is a topic, a pattern or the name of a service.
+    fn record(&self, permissions: &Arc<Permissions>, verb: Verb, subject: &str, decision: Decision<'_>);
+}
+
+/// One client's current [`Permissions`]. Clones share them, so a change of the list reaches every holder.
+///
+/// For an unrestricted client, each check is one atomic load.
+#[derive(Debug, Clone)]
+pub struct Permit(Arc<PermitState>);
+
+#[derive(Debug)]
+struct PermitState {
+    generation: AtomicU64,
+    unrestricted: AtomicBool,
+    permissions: ArcSwap<Permissions>,
+    sink: Option<Box<dyn DenialSink>>,
+}
+
+impl Permit {
+    /// A permit that reports its refusals to `sink`.
+    pub fn new(permissions: Arc<Permissions>, sink: Option<Box<dyn DenialSink>>) -> Self {
+        let unrestricted = permissions.is_unrestricted().into();
+        Self(Arc::new(PermitState { generation: 1.into(), unrestricted, permissions: permissions.into(), sink }))
+    }
+
+    /// Allows everything. For the node's own publishers and subscribers, never for a client.
+    pub fn unrestricted() -> Self {
+        let admitted = Access::unrestricted().admit(&Login::Anonymous, Origin::Owner, Timestamp::from_unix(0));
+        Self::new(admitted.expect("unrestricted access admits everybody"), None)
+    }
+
+    /// Installs the result of a new admission. Calls must not overlap.
+    pub fn replace(&self, permissions: Arc<Permissions>) {
+        let unrestricted = permissions.is_unrestricted();
+        self.0.permissions.store(permissions);
+        self.0.unrestricted.store(unrestricted, Ordering::Release);
+        self.0.generation.fetch_add(1, Ordering::Release);
+    }
+
+    /// Starts at 1 and increases with each change. To cache a verdict, read this before the check.
+    #[inline]
+    pub fn generation(&self) -> u64 {
+        self.0.generation.load(Ordering::Acquire)
+    }
+
+    /// Whether no rules apply to the client at present.
+    #[inline]
+    pub fn is_unrestricted(&self) -> bool {
+        self.0.unrestricted.load(Ordering::Acquire)
+    }
+
+    /// The current permissions.
+    pub fn permissions(&self) -> Arc<Permissions> {
+        self.0.permissions.load_full()
+    }
+
+    /// [`Permissions::may`]. Records nothing, which suits filters and listings.
+    #[inline]
+    pub fn may(&self, verb: Verb, name: &str) -> bool {
+        self.is_unrestricted() || self.0.permissions.load().may(verb, name)
+    }
+
+    /// Checks an action on one topic or service, and records a refusal.
+    #[inline]
+    pub fn check(&self, verb: Verb, name: &str) -> Result<(), Denied> {
+        if self.is_unrestricted() { Ok(()) } else { self.decide(verb, name, |current| current.check(verb, name)) }
+    }
+
+    /// Runs [`Permissions::check_subscription`], and records a refusal.
+    pub fn check_subscription(&self, pattern: &Pattern, queue_group: bool) -> Result<(), Denied> {
+        self.decide(Verb::Subscribe, pattern.as_str(), |current| current.check_subscription(pattern, queue_group))
+    }
+
+    /// [`Permissions::needs_filter`].
+    pub fn needs_filter(&self, pattern: &Pattern) -> bool {
+        !self.is_unrestricted() && self.0.permissions.load().needs_filter(pattern)
+    }
+
+    /// [`Permissions::is_personal_call`].
+    pub fn is_personal_call(&self, service: &str) -> bool {
+        !self.is_unrestricted() && self.0.permissions.load().is_personal_call(service)
+    }
+
+    #[inline(never)]
+    fn decide(&self, verb: Verb, subject: &str, check: impl Fn(&Permissions) -> Decision<'_>) -> Result<(), Denied> {
+        let permissions = self.0.permissions.load();
+        let decision = check(&permissions);
+        if let Some(sink) = self.0.sink.as_ref().filter(|_| decision.reason.is_refusal()) {
+            sink.record(&permissions, verb, subject, decision);
+        }
+        if decision.allowed { Ok(()) } else { Err(explain(&permissions, verb, subject, decision.reason)) }
+    }
+}
+
+fn explain(permissions: &Permissions, verb: Verb, subject: &str, reason: Reason<'_>) -> Denied {
+    let client = permissions.name().map_or("this client", |name| name.as_str());
+    let to = if matches!(verb, Verb::Publish | Verb::Subscribe) { " to" } else { "" };
+    let mut text = format!("{client} may not {verb}{to} {subject}: {reason}");
+    let allowed: Vec<_> = permissions.allowed(verb).map(|(_, pattern)| pattern.as_str()).collect();
+    if matches!(reason, Reason::NotAllowed(_)) && (1..=SHOWN_PATTERNS).contains(&allowed.len()) {
+        text += &format!(" (allowed: {})", allowed.join(", "));
+    }
+    Denied(text)
+}
+
+/// A node's current [`Access`]. Clones share it.
+#[derive(Debug, Clone)]
+pub struct SharedAccess(Arc<AccessState>);
+
+#[derive(Debug)]
+struct AccessState {
+    generation: AtomicU64,
+    has_revocations: AtomicBool,
+    access: ArcSwap<Access>,
+}
+
+impl SharedAccess {
+    /// Starts with `access`.
+    pub fn new(access: Access) -> Self {
+        let has_revocations = access.has_revocations().into();
+        Self(Arc::new(AccessState { generation: 1.into(), has_revocations, access: ArcSwap::from_pointee(access) }))
+    }
+
+    /// For a node without access control.
+    pub fn unrestricted() -> Self {
+        Self::new(Access::unrestricted())
+    }
+
+    /// Installs a new state. Calls must not overlap.
+    pub fn replace(&self, access: Access) {
+        let has_revocations = access.has_revocations();
+        self.0.access.store(Arc::new(access));
+        self.0.has_revocations.store(has_revocations, Ordering::Release);
+        self.0.generation.fetch_add(1, Ordering::Release);
+    }
+
+    /// The current state.
+    pub fn load(&self) -> Arc<Access> {
+        self.0.access.load_full()
+    }
+
+    /// Starts at 1 and increases with each change.
+    #[inline]
+    pub fn generation(&self) -> u64 {
+        self.0.generation.load(Ordering::Acquire)
+    }
+
+    /// [`Access::is_revoked`]. One atomic load while nothing is revoked.
+    #[inline]
+    pub fn is_revoked(&self, key: PeerId) -> bool {
+        self.0.has_revocations.load(Ordering::Acquire) && self.0.access.load().is_revoked(key)
+    }
+
+    /// [`Access::may_retain`].
+    pub fn may_retain(&self, publisher: PeerId, topic: &str) -> bool {
+        self.0.access.load().may_retain(publisher, topic)
+    }
+}

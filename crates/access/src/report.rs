@@ -1,0 +1,161 @@
+//! What nodes report to the operator. Sent as JSON, so that later versions can add fields.
+
+use serde::{Deserialize, Serialize};
+use sinew_wire::PeerId;
+
+use crate::certificate::Certificate;
+use crate::text::Timestamp;
+
+/// Why a request about the access list failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum AccessError {
+    /// The node has no invite.
+    #[error("the node has not joined the realm; on its host, run: sinew realm join INVITE")]
+    NotJoined,
+    /// The node has joined, but has no valid list. It accepts an offer.
+    #[error("the node has not received an access list yet")]
+    NoList,
+    /// The node's version has no access control.
+    #[error("the node's version of Sinew has no access control: upgrade it")]
+    Unsupported,
+    /// The sender may not make this request.
+    #[error("{0}")]
+    Denied(String),
+    /// Any other failure.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Whether a node has contributed to its [`NodeReport`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeState {
+    /// It has answered.
+    Answered,
+    /// It is a member, but did not answer in time.
+    Silent,
+    /// It has failed or left.
+    Down,
+    /// Its version has no access control.
+    Outdated,
+}
+
+/// The state of one node. The fields after `state` are empty unless it has answered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeReport {
+    /// The node's key.
+    pub key: PeerId,
+    /// The name that it gives itself.
+    pub name: String,
+    /// The certificate from its invite.
+    pub certificate: Option<Certificate>,
+    /// Whether it has answered.
+    pub state: NodeState,
+    /// Whether it has joined the realm.
+    pub joined: bool,
+    /// Its wall clock.
+    pub clock: Timestamp,
+    /// Its `access.sig`.
+    pub head: Option<String>,
+    /// Whether it was started with `--open`.
+    pub started_open: bool,
+    /// The client connections that it has closed since it received this list.
+    pub closed: u64,
+    /// Its [`FIELDS`](crate::FIELDS).
+    pub fields: Vec<String>,
+    /// Why its health check fails.
+    pub problem: Option<String>,
+    /// Its refusals, if requested.
+    pub denied: Vec<DeniedRow>,
+    /// The rows that it has dropped because the table was full.
+    pub denied_evicted: u64,
+    /// The result of a dry run, if requested.
+    pub would_close: Vec<Closing>,
+    /// The `access.sig` of each list that it has stored, oldest first, if requested.
+    pub history: Vec<String>,
+}
+
+impl NodeReport {
+    /// A report with nothing from the node itself.
+    pub fn new(key: PeerId, name: String, certificate: Option<Certificate>, state: NodeState) -> Self {
+        Self {
+            key,
+            name,
+            certificate,
+            state,
+            joined: false,
+            clock: Timestamp::from_unix(0),
+            head: None,
+            started_open: false,
+            closed: 0,
+            fields: Vec::new(),
+            problem: None,
+            denied: Vec::new(),
+            denied_evicted: 0,
+            would_close: Vec::new(),
+            history: Vec::new(),
+        }
+    }
+}
+
+/// All refusals of one action of one peer on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeniedRow {
+    /// The peer's key or login id.
+    pub key: Option<PeerId>,
+    /// The name of its line or certificate.
+    pub name: Option<String>,
+    /// Where it last connected from.
+    pub address: String,
+    /// `sinew`, `nats`, `mqtt` or `http`.
+    pub protocol: String,
+    /// A verb, `connect`, or `join` for a node.
+    pub action: String,
+    /// The topic, pattern or service. The client chose this text.
+    pub subject: String,
+    /// Why it was last refused.
+    pub reason: String,
+    /// False if the list was open, so that the action went ahead.
+    pub enforced: bool,
+    /// How often it was refused.
+    pub count: u64,
+    /// The first time.
+    pub first: Timestamp,
+    /// The last time.
+    pub last: Timestamp,
+}
+
+/// A connection that a list would close.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Closing {
+    /// The peer's key or login id.
+    pub key: Option<PeerId>,
+    /// The name of its line or certificate, or the node's name.
+    pub name: Option<String>,
+    /// Where a client is connected from.
+    pub address: String,
+    /// Whether it is the reporting node itself that would be shut out.
+    pub node: bool,
+    /// The refusal.
+    pub reason: String,
+}
+
+/// Serializes types by their text form.
+macro_rules! serde_as_text {
+    ($($type:ty),+) => {$(
+        impl Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    )+};
+}
+
+serde_as_text!(Certificate, Timestamp);
