@@ -58,6 +58,10 @@ reasons! {
         NodeGone = "node_gone",
         /// The subscriber's node is not responding. If it returns, its subscribers learn how many messages they missed.
         NodeAway = "node_away",
+        /// The access list does not allow the publish, or no longer allows the delivery.
+        Denied = "denied",
+        /// The headers are larger than a client or node of an older version accepts.
+        HeadersTooLarge = "headers_too_large",
     }
 }
 

@@ -56,6 +56,12 @@ pub struct Handles {
     pub forwarded: Counter,
     /// Messages discarded because their id had been seen before.
     pub duplicates: Counter,
+    /// Messages skipped because a subscription or another node wanted them less often. They are not drops.
+    pub thinned: Counter,
+    /// Topics being thinned now, once for each subscription or node.
+    pub thinning_topics: Gauge,
+    /// Topics that left a full thinning table before their interval was over.
+    pub thinning_evicted: Counter,
     /// Retained values forgotten because their bound was reached.
     pub retained_evicted: Counter,
     /// Subscriptions of silent clients forgotten because their bound was reached.
@@ -127,6 +133,9 @@ impl Metrics {
             delivered: register(registry, "delivered", "Messages written to subscribers, one for each subscription"),
             forwarded: register(registry, "forwarded", "Messages written to other nodes, one for each node"),
             duplicates: register(registry, "duplicates", "Messages suppressed because their id had been seen before"),
+            thinned: register(registry, "thinned", "Messages skipped because subscribers wanted them less often"),
+            thinning_topics: register(registry, "thinning_topics", "Topics being thinned, per subscription or node"),
+            thinning_evicted: register(registry, "thinning_evicted", "Topics that left a full thinning table early"),
             retained_evicted: register(registry, "retained_evicted", "Retained values forgotten at their bound"),
             suspended_evicted: register(
                 registry,

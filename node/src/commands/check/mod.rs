@@ -19,7 +19,7 @@ use crate::output::Output;
 const MIN_CPU_WAIT_SECONDS: f64 = 0.25;
 
 /// Drops that were requested or are part of a shutdown raise no alarm. [`away`] checks `node_away`.
-const EXPECTED_DROPS: [&str; 5] = ["conflated", "expired", "subscriber_gone", "draining", "node_away"];
+const EXPECTED_DROPS: [&str; 6] = ["conflated", "expired", "subscriber_gone", "draining", "denied", "node_away"];
 
 pub(crate) async fn run(check: Check, common: Common, output: Output) -> anyhow::Result<Code> {
     let report = look(&check, &common).await.unwrap_or_else(|error| Report::new(vec![unanswered(&error)]));
