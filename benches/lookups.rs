@@ -15,16 +15,20 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::seq::SliceRandom;
+use sinew_access::Permit;
 use sinew_link::Identity;
 use sinew_observe::{CacheCounters, Metrics, Registry};
 use sinew_overlay::{Overlay, OverlayConfig, Started};
 use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, LocalChanges, Owner};
 use sinew_wire::{LookupOutcome, PeerId};
 use tokio::task::JoinSet;
+
+static UNRESTRICTED: LazyLock<Permit> = LazyLock::new(Permit::unrestricted);
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -79,7 +83,7 @@ impl Node {
                 metadata: vec![("version".into(), "1.2.3".into()), ("zone".into(), "a".into())],
                 procedure: None,
             };
-            self.discovery.announce(owner, spec).map_err(|refusal| refusal.to_string())?;
+            self.discovery.announce(&UNRESTRICTED, owner, spec).map_err(|refusal| refusal.to_string())?;
         }
         Ok(())
     }
@@ -150,7 +154,9 @@ async fn warm(node: &Node) -> Result<()> {
             while begin.elapsed() < LONG {
                 for n in 0..1_000 {
                     let name = &names[(done + n * 7_919 + thread * SERVICES / 2) % SERVICES];
-                    let LookupOutcome::Found(_) = discovery.lookup(name, PATIENCE).await else { return Err(done) };
+                    let LookupOutcome::Found(_) = discovery.lookup(&UNRESTRICTED, name, PATIENCE).await else {
+                        return Err(done);
+                    };
                 }
                 done += 1_000;
             }
@@ -219,7 +225,7 @@ async fn look_up_all(node: &Node, at_once: usize, names: &Arc<Vec<String>>) -> R
         askers.spawn(async move {
             let mut failed = 0;
             while let Some(name) = names.get(next.fetch_add(1, Ordering::Relaxed)) {
-                let outcome = discovery.lookup(name, PATIENCE).await;
+                let outcome = discovery.lookup(&UNRESTRICTED, name, PATIENCE).await;
                 failed += usize::from(!matches!(outcome, LookupOutcome::Found(_)));
             }
             failed

@@ -35,6 +35,7 @@ mod compose;
 mod config;
 mod drain;
 mod error;
+mod find;
 mod handles;
 mod health;
 mod live;

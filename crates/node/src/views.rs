@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
+use sinew_access::Permit;
 use sinew_observe::Views;
 use sinew_peers::pool::Closed;
 use sinew_peers::{LostPeer, Path, PeerInfo};
@@ -35,7 +36,7 @@ pub(crate) fn views(handles: &Arc<Handles>) -> Views {
         pool: view(pool),
         history: view(|handles| Handle::current().block_on(collect_history(handles))),
         live: handles.viewers.clone(),
-        routes: vec![],
+        routes: vec![crate::find::route(handles)],
     }
 }
 
@@ -141,7 +142,7 @@ pub(crate) fn path(peer: &PeerInfo) -> &'static str {
 }
 
 fn services(handles: &Handles) -> Value {
-    let (rows, more) = handles.realm.discovery.list(None, MAX_SERVICES);
+    let (rows, more) = handles.realm.discovery.list(&Permit::unrestricted(), None, MAX_SERVICES);
     let rows: Vec<_> = rows
         .into_iter()
         .map(|row| json!({ "name": row.name, "instances": row.instances, "nodes": row.nodes }))

@@ -4,6 +4,7 @@ mod support;
 
 use std::time::Duration;
 
+use sinew_access::Permit;
 use sinew_link::Identity;
 use sinew_peers::Path;
 use sinew_wire::Policy;
@@ -255,8 +256,10 @@ async fn services_of_other_nodes_are_told_and_untold() {
         metadata: Vec::new(),
         procedure: None,
     };
-    there.discovery.announce(owner, spec).expect("is granted");
-    let listed = |node: &support::Node| node.discovery.list(None, 10).0.iter().map(|row| row.nodes).collect::<Vec<_>>();
+    there.discovery.announce(&Permit::unrestricted(), owner, spec).expect("is granted");
+    let listed = |node: &support::Node| {
+        node.discovery.list(&Permit::unrestricted(), None, 10).0.iter().map(|row| row.nodes).collect::<Vec<_>>()
+    };
     eventually("it is listed elsewhere", || listed(&here) == [1]).await;
     there.leave().await;
     eventually("it is gone with its node", || listed(&here).is_empty()).await;

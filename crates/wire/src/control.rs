@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::bits::bit_set;
+use crate::find::{FoundRow, FoundRows, MAX_FOUND, check_question};
 use crate::label::{check_prefix, check_service};
 use crate::service::{Announce, LookupOutcome, ServiceInstance, ServiceSummaryRow, fitting};
 use crate::{
@@ -220,6 +221,22 @@ pub enum Control {
         /// Names the line of the access list.
         reason: Refusal,
     },
+    /// Client to a node with [`Features::FIND`]: searches the names and descriptions of the realm's services.
+    FindServices {
+        /// The request's number, unique among the client's open requests.
+        request: u32,
+        /// At most [`crate::find::MAX_QUESTION`] bytes.
+        question: String,
+        /// How long to wait for other nodes, in milliseconds; 0 for the node's default.
+        wait_ms: u32,
+    },
+    /// Answer to [`Control::FindServices`].
+    ServicesFound {
+        /// The client's number for the request.
+        request: u32,
+        /// The matches, or why the node refused.
+        outcome: Result<FoundRows, Refusal>,
+    },
 }
 
 impl Control {
@@ -257,6 +274,8 @@ impl Control {
             }
             Self::ListServices { after, .. } => after.as_deref().map_or(Ok(()), check_service),
             Self::ServicePage { services, .. } => services.iter().try_for_each(|row| check_service(&row.name)),
+            Self::FindServices { question, .. } => check_question(question),
+            Self::ServicesFound { outcome: Ok(found), .. } => FoundRow::validate_all(&found.rows, MAX_FOUND),
             Self::WatchServices { prefix, .. } => check_prefix(prefix),
             Self::PublishDenied { topic, .. } => crate::label::check_topic(topic),
             _ => Ok(()),

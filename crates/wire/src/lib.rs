@@ -29,6 +29,7 @@ mod cursor;
 pub mod deliver;
 pub mod entry;
 mod error;
+pub mod find;
 pub mod forward;
 mod frame;
 mod frame_limits;

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_access::Permit;
 use sinew_live::frame::{MAX_SERVICES, MAX_TOPICS, Service, Topic};
 use sinew_live::{Aggregate, Local};
 use sinew_observe::{Beats, wall_clock_ms};
@@ -172,7 +173,7 @@ impl ActiveView {
     }
 
     fn local(&self, handles: &Handles, viewers: usize) -> Local {
-        let (services, _more) = handles.realm.discovery.list(None, MAX_SERVICES);
+        let (services, _more) = handles.realm.discovery.list(&Permit::unrestricted(), None, MAX_SERVICES);
         let service = |row: sinew_wire::ServiceSummaryRow| Service {
             name: row.name,
             instances: row.instances.into(),

@@ -2,9 +2,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use sinew_access::Permit;
 use sinew_connection::Outgoing;
 use sinew_services::find::{AnnounceSpec, Owner, Watch, Watched};
-use sinew_wire::{Announce, Control, Limit, LookupOutcome, Refusal};
+use sinew_wire::{Announce, Control, Features, Limit, LookupOutcome, Refusal};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::client::context::Context;
@@ -36,16 +37,21 @@ pub(crate) struct Requests {
     context: Arc<Context>,
     outgoing: Arc<Outgoing>,
     owner: Owner,
+    permit: Permit,
+    /// Whether the permit was unrestricted at the last check.
+    was_unrestricted: bool,
     open: JoinSet<()>,
     watches: HashMap<u32, AbortHandle>,
 }
 
 impl Requests {
-    pub(crate) fn new(context: &Arc<Context>, outgoing: &Arc<Outgoing>, owner: Owner) -> Self {
+    pub(crate) fn new(context: &Arc<Context>, outgoing: &Arc<Outgoing>, owner: Owner, permit: &Permit) -> Self {
         Self {
             context: Arc::clone(context),
             outgoing: Arc::clone(outgoing),
             owner,
+            permit: permit.clone(),
+            was_unrestricted: permit.is_unrestricted(),
             open: JoinSet::new(),
             watches: HashMap::new(),
         }
@@ -68,9 +74,10 @@ impl Requests {
             }
             Control::Lookup { request, name, deadline_ms } => self.lookup(request, name, deadline_ms),
             Control::ListServices { request, after } => {
-                let (services, more) = self.context.discovery.list(after.as_deref(), PAGE);
+                let (services, more) = self.context.discovery.list(&self.permit, after.as_deref(), PAGE);
                 self.outgoing.control(&Control::service_page(request, services, more));
             }
+            Control::FindServices { request, question, wait_ms } => self.search(request, question, wait_ms),
             Control::WatchServices { request, prefix } => self.watch(request, &prefix),
             Control::Unwatch { request } => {
                 if let Some(watch) = self.watches.remove(&request) {
@@ -83,10 +90,33 @@ impl Requests {
         true
     }
 
+    /// Ends the leases that the access list no longer allows. Also ends the watches, because other services may be
+    /// visible now. The SDK restarts them.
+    pub(crate) fn permissions_changed(&mut self) {
+        let Context { discovery, calls, .. } = &*self.context;
+        let denied = discovery.denied_leases(&self.permit, self.owner.session);
+        for (lease, refusal) in &denied {
+            let _expired = calls.withdraw(self.owner.session, *lease);
+            self.lease(*lease, Err(refusal.clone()));
+        }
+        if !denied.is_empty() {
+            calls.recheck();
+        }
+        let is_unrestricted = self.permit.is_unrestricted();
+        if std::mem::replace(&mut self.was_unrestricted, is_unrestricted) && is_unrestricted {
+            return;
+        }
+        for (request, watch) in self.watches.drain().filter(|(_, watch)| !watch.is_finished()) {
+            watch.abort();
+            let refusal = Refusal::Unavailable("the access list changed: watch again".to_owned());
+            self.outgoing.control(&Control::WatchEnded { request, refusal: Some(refusal) });
+        }
+    }
+
     fn announce(&self, announce: Announce) {
         let Announce { lease, name, ttl_ms, metadata } = announce;
         let spec = AnnounceSpec { lease, name, ttl: Duration::from_millis(ttl_ms), metadata, procedure: None };
-        self.lease(lease, self.context.discovery.announce(self.owner, spec).map(|grant| grant.ttl));
+        self.lease(lease, self.context.discovery.announce(&self.permit, self.owner, spec).map(|grant| grant.ttl));
     }
 
     fn lease(&self, lease: u32, outcome: Result<Duration, Refusal>) {
@@ -118,10 +148,36 @@ impl Requests {
             let outcome = LookupOutcome::Refused(refusal);
             return self.outgoing.control(&Control::LookupResult { request, outcome });
         }
+        let permit = self.permit.clone();
         let (discovery, outgoing) = (self.context.discovery.clone(), Arc::clone(&self.outgoing));
         self.open.spawn(async move {
-            let outcome = discovery.lookup(&name, Duration::from_millis(deadline_ms)).await;
+            let outcome = discovery.lookup(&permit, &name, Duration::from_millis(deadline_ms)).await;
             outgoing.control(&Control::LookupResult { request, outcome });
+        });
+    }
+
+    fn search(&mut self, request: u32, question: String, wait_ms: u32) {
+        if !self.has_room() {
+            let outcome = Err(Refusal::Limit { limit: Limit::Lookups, allowed: MAX_OPEN as u64 });
+            return self.outgoing.control(&Control::ServicesFound { request, outcome });
+        }
+        let searchable = self
+            .context
+            .mesh
+            .as_ref()
+            .map(|mesh| {
+                mesh.peers()
+                    .iter()
+                    .filter(|peer| Features(peer.info.features).contains(Features::FIND))
+                    .map(|peer| peer.info.peer)
+                    .collect::<Vec<_>>()
+            })
+            .unwrap_or_default();
+        let (discovery, outgoing) = (self.context.discovery.clone(), Arc::clone(&self.outgoing));
+        let (permit, wait) = (self.permit.clone(), Duration::from_millis(wait_ms.into()));
+        self.open.spawn(async move {
+            let outcome = discovery.search(&permit, &question, &searchable, wait).await;
+            outgoing.control(&Control::ServicesFound { request, outcome });
         });
     }
 
@@ -133,7 +189,7 @@ impl Requests {
         } else if self.watches.len() >= MAX_WATCHES {
             Err(Refusal::Limit { limit: Limit::Watches, allowed: MAX_WATCHES as u64 })
         } else {
-            self.context.discovery.watch(prefix)
+            self.context.discovery.watch(&self.permit, prefix)
         };
         match started {
             Ok(watch) => {
@@ -201,7 +257,7 @@ mod tests {
     async fn a_client_that_watches_and_stops_leaves_nothing_behind() {
         let (context, outgoing) = (testing::context(), Arc::default());
         let owner = Owner { session: 1, peer: PeerId::from_public_key([2; 32]), instance: 1 };
-        let mut requests = Requests::new(&context, &outgoing, owner);
+        let mut requests = Requests::new(&context, &outgoing, owner, &Permit::unrestricted());
         for request in 0..100 {
             for asked in [Control::WatchServices { request, prefix: "a".to_owned() }, Control::Unwatch { request }] {
                 assert!(requests.handle(asked));

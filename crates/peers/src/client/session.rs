@@ -124,8 +124,8 @@ impl Session {
                 active: HashMap::new(),
                 in_groups: 0,
             },
-            requests: Requests::new(context, &outgoing, owner),
-            endpoint: context.calls.client(owner, Arc::clone(&calls)),
+            requests: Requests::new(context, &outgoing, owner, client.permit()),
+            endpoint: context.calls.client(owner, client.permit().clone(), Arc::clone(&calls)),
             provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),
             monitor: context.monitor.register(Arc::clone(&outgoing), reader.signs()),
             heard: Instant::now(),
@@ -305,6 +305,7 @@ impl Session {
 
     /// Ends whatever the access list no longer allows.
     fn permissions_changed(&mut self) {
+        self.requests.permissions_changed();
         debug!(session = self.client.session, "permissions changed");
     }
 

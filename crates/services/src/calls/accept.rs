@@ -1,8 +1,10 @@
 //! Checks an incoming request and opens its call. Requests come from local clients and from other nodes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use sinew_access::Verb;
 use sinew_observe::SpanKind;
 use sinew_topic::Topic;
 use sinew_wire::call::{Flags, Reply, Request, Status, Strategy, refused_body};
@@ -67,6 +69,7 @@ impl Router {
         let asked = Duration::from_millis(request.deadline_ms.into());
         let timeout = if asked.is_zero() { self.config.default_deadline } else { asked };
         let deadline = now + timeout.min(self.config.max_deadline);
+        let rechecks = self.rechecks.load(Ordering::Acquire);
         // This node chooses the provider for its own clients. Another node has chosen already.
         let (route, target, caller, kind) = match link.is_client() {
             true => (Some(self.check_client(link, request, timeout, now)?), None, link.peer, SpanKind::Call),
@@ -82,6 +85,10 @@ impl Router {
         let out_credit = request.window.min(self.config.max_window);
         let entry = Box::new(CallEntry { route, span, _memory: Some(memory), out_credit, ..entry });
         let attempt = self.insert(link, request.call, entry)?.attempt(0);
+        // A new access list arrived after the check, and its scan of the table may have missed this call.
+        if self.rechecks.load(Ordering::Acquire) != rechecks && self.end_if_denied(attempt.call, now) {
+            return Ok(());
+        }
         trace(request, if link.is_client() { "a client calls" } else { "another node calls" });
         match target {
             Some(instance) => self.admit(attempt, &instance, request.priority, deadline, now),
@@ -111,23 +118,24 @@ impl Router {
             let text = "a call to all providers must fit into one frame";
             return Err(Rejection::Refused(Refusal::Unavailable(text.to_owned())));
         }
-        let procedure = match self.procedures.get(request.name, now) {
-            Some(procedure) => procedure,
-            None => {
-                Topic::parse(request.name)
-                    .map_err(|error| Rejection::Refused(Refusal::InvalidName(error.to_string())))?;
-                self.procedures.get_or_insert(request.name, now)
-            }
-        };
+        let known = self.procedures.get(request.name, now);
+        if known.is_none() {
+            Topic::parse(request.name).map_err(|error| Rejection::Refused(Refusal::InvalidName(error.to_string())))?;
+        }
+        link.permit.check(Verb::Call, request.name).map_err(|denied| Rejection::Refused(denied.into()))?;
+        let procedure = known.unwrap_or_else(|| self.procedures.get_or_insert(request.name, now));
+        // The cache does not distinguish callers.
+        let bypasses_cache = request.flags.contains(Flags::FRESH) || link.permit.is_personal_call(request.name);
         Ok(Box::new(CallRoute {
             idempotent: request.flags.contains(Flags::IDEMPOTENT),
-            caching: if request.flags.contains(Flags::FRESH) { Caching::Never } else { Caching::Allowed },
+            caching: if bypasses_cache { Caching::Never } else { Caching::Allowed },
             ..CallRoute::new(procedure, request.strategy)
         }))
     }
 
     /// The local provider that another node's request is addressed to.
     fn target(&self, request: &Request<'_>) -> Result<Arc<LocalProvider>, Rejection> {
+        self.check_remote_caller(request.caller).map_err(Rejection::Refused)?;
         match self.instance(request.target).filter(|instance| *instance.name == *request.name) {
             None => Err(Rejection::NotSent("there is no such provider any more")),
             Some(_) if self.is_draining() => Err(Rejection::NotSent("the node is shutting down")),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_wire::Refusal;
 use sinew_wire::call::{CallFrame, Reply, Status};
 
 use crate::calls::cache::{CacheKey, CacheLookup};
@@ -78,6 +79,10 @@ impl Router {
         match reply.status {
             // The waiting calls have their own deadlines and callers.
             Status::TimedOut | Status::Cancelled => self.restart(waiting, &Caching::Allowed, now),
+            // They also have their own permissions.
+            Status::Refused if matches!(reply.refusal(), Ok(Refusal::Denied(_))) => {
+                self.restart(waiting, &Caching::Never, now)
+            }
             // A result longer than one frame was streamed to one caller only.
             _ if has_streamed => self.restart(waiting, &Caching::Never, now),
             _ => waiting.into_iter().for_each(|attempt| self.end_call(attempt, reply, now)),

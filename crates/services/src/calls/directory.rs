@@ -2,6 +2,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_access::Permit;
 use sinew_wire::{ProviderHealth, Refusal};
 
 use crate::find::{AnnounceSpec, Discovery, Grant, Owner, Providers, ProvidersError};
@@ -12,7 +13,7 @@ pub type DirectoryFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The part of [`Discovery`] that calls use. Tests substitute their own.
 pub trait Directory: Send + Sync + 'static {
     /// See [`Discovery::announce`].
-    fn announce(&self, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal>;
+    fn announce(&self, permit: &Permit, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal>;
     /// See [`Discovery::withdraw`].
     fn withdraw(&self, session: u64, lease: u32) -> Result<(), Refusal>;
     /// See [`Discovery::set_health`].
@@ -36,8 +37,8 @@ pub trait Directory: Send + Sync + 'static {
 }
 
 impl Directory for Discovery {
-    fn announce(&self, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
-        Self::announce(self, owner, spec)
+    fn announce(&self, permit: &Permit, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
+        Self::announce(self, permit, owner, spec)
     }
 
     fn withdraw(&self, session: u64, lease: u32) -> Result<(), Refusal> {

@@ -39,6 +39,8 @@ pub(crate) enum Cause {
     Cancelled,
     /// The hedge answered first.
     HedgeWon,
+    /// The access list no longer allows the call.
+    Denied,
 }
 
 impl Cause {
@@ -47,7 +49,7 @@ impl Cause {
         match self {
             Self::Gone | Self::Unreachable | Self::Lost => Outcome::NetworkFailure,
             Self::TimedOut => Outcome::Timeout,
-            Self::Cancelled | Self::TimedOutWaiting => Outcome::NotCounted,
+            Self::Cancelled | Self::TimedOutWaiting | Self::Denied => Outcome::NotCounted,
             // The slow provider has not answered, so the time so far is a lower bound on its latency.
             Self::HedgeWon => Outcome::Success { latency: took, load: 1, health: ProviderHealth::Good },
             Self::Replied => match reply.status {
@@ -308,6 +310,7 @@ impl Router {
             self.finish(id, entry, Cause::Cancelled, &Reply::failure(0, Status::Cancelled, ""), now);
         }
         match link.kind {
+            PeerKind::Unary => {}
             PeerKind::Node => self.nodes.link_down(link),
             PeerKind::Client { session } => self.session_ended(session, now),
         }

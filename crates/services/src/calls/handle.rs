@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_access::{Permit, SharedAccess};
 use sinew_connection::CallQueue;
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Pulse, Readings};
@@ -15,6 +16,7 @@ use crate::calls::finish::Cause;
 use crate::calls::link::PeerKind;
 use crate::calls::router::Router;
 use crate::calls::timers::run_timers;
+use crate::calls::unary::UnaryCaller;
 use crate::calls::view::CallsView;
 use crate::find::Owner;
 
@@ -64,18 +66,35 @@ impl Calls {
     }
 
     /// Registers a client's connection. Call frames for the client go to `queue`.
-    pub fn client(&self, owner: Owner, queue: Arc<CallQueue>) -> CallEndpoint {
+    pub fn client(&self, owner: Owner, permit: Permit, queue: Arc<CallQueue>) -> CallEndpoint {
         let router = self.router();
-        let link = router.link(owner.peer, PeerKind::Client { session: owner.session }, queue);
+        let link = router.link(owner.peer, PeerKind::Client { session: owner.session }, permit, queue);
         router.sessions.write().insert(owner.session, Arc::clone(&link));
         CallEndpoint::new(Arc::clone(router), link)
+    }
+
+    /// Returns a caller for a client of another protocol. Results above `max_reply_bytes` fail.
+    pub fn unary_caller(&self, peer: PeerId, permit: Permit, max_reply_bytes: usize) -> UnaryCaller {
+        UnaryCaller::new(Arc::clone(self.router()), peer, permit, max_reply_bytes)
+    }
+
+    /// Applies a new access list, after the clients' permits were replaced. `access` must always be the same handle.
+    pub fn access_changed(&self, access: &SharedAccess) {
+        self.router().access.get_or_init(|| access.clone());
+        self.recheck();
+    }
+
+    /// Ends the open calls whose caller has lost its permission, or whose provider has lost its permission and its
+    /// lease. Scans all open calls.
+    pub fn recheck(&self) {
+        self.router().recheck(Instant::now());
     }
 
     /// Registers a connection to another node. Call frames for that node go to `queue`. Calls on an older connection to
     /// the same node stay there until its endpoint is dropped.
     pub fn node(&self, peer: PeerId, queue: Arc<CallQueue>) -> CallEndpoint {
         let router = self.router();
-        let link = router.link(peer, PeerKind::Node, queue);
+        let link = router.link(peer, PeerKind::Node, Permit::unrestricted(), queue);
         let now = Instant::now();
         router.procedures.all().iter().for_each(|procedure| procedure.reached(&peer));
         for attempt in router.nodes.link_up(&link) {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use sinew_access::Permit;
 use sinew_connection::CallQueue;
 use sinew_wire::PeerId;
 
@@ -17,6 +18,8 @@ pub(crate) struct CallLink {
     pub(crate) id: u64,
     pub(crate) peer: PeerId,
     pub(crate) kind: PeerKind,
+    /// Unrestricted for a node, which checks its own clients.
+    pub(crate) permit: Permit,
     pub(crate) queue: Arc<CallQueue>,
     /// Calls that the peer has opened.
     pub(crate) incoming: Mutex<Incoming>,
@@ -27,7 +30,11 @@ pub(crate) struct CallLink {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerKind {
-    Client { session: u64 },
+    Client {
+        session: u64,
+    },
+    /// A client of another protocol. Its link lasts for one call.
+    Unary,
     Node,
 }
 
@@ -39,8 +46,8 @@ pub(crate) struct Incoming {
 }
 
 impl CallLink {
-    pub(crate) fn new(id: u64, peer: PeerId, kind: PeerKind, queue: Arc<CallQueue>) -> Self {
-        Self { id, peer, kind, queue, incoming: Mutex::default(), in_flight: 0.into(), closed: false.into() }
+    pub(crate) fn new(id: u64, peer: PeerId, kind: PeerKind, permit: Permit, queue: Arc<CallQueue>) -> Self {
+        Self { id, peer, kind, permit, queue, incoming: Mutex::default(), in_flight: 0.into(), closed: false.into() }
     }
 
     pub(crate) fn is_client(&self) -> bool {

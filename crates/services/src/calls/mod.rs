@@ -17,8 +17,8 @@
 //!  data, credit ──► stream ────────────────────────────────────────────────► to the other end
 //! ```
 //!
-//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider` and `serve`, add methods to one `Router`.
-//! The other files define the state that it holds.
+//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `serve` and `access`, add methods to one
+//! `Router`. The other files define the state that it holds.
 //!
 //! **Each call ends once.** A call has one entry in the call table, and the task that removes the entry ends the call.
 //! Attempts are numbered, so a late reply to an earlier attempt is ignored. A hedge, or one part of a call to all
@@ -34,6 +34,7 @@
 //! a provider, a link's incoming calls, a stripe of the call table, a call queue.
 
 mod accept;
+mod access;
 mod alarm;
 mod answers;
 mod cache;
@@ -63,6 +64,7 @@ mod span;
 mod stream;
 mod table;
 mod timers;
+mod unary;
 mod view;
 
 pub use crate::choice::{BalanceConfig, BreakerConfig, BreakerState, InstanceView, RetryConfig};
@@ -71,4 +73,5 @@ pub use config::{AttemptsConfig, CacheConfig, CallsConfig, HedgeConfig};
 pub use directory::{Directory, DirectoryFuture};
 pub use endpoint::CallEndpoint;
 pub use handle::Calls;
+pub use unary::{UnaryCaller, UnaryReply};
 pub use view::{CallsView, ProcedureView, ProviderView};

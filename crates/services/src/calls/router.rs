@@ -1,12 +1,13 @@
 //! The state that all calls of a node share.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use hashbrown::HashMap;
 use parking_lot::RwLock;
+use sinew_access::{Permit, SharedAccess};
 use sinew_connection::CallQueue;
 use sinew_core::Budget;
 use sinew_observe::Metrics;
@@ -40,6 +41,9 @@ pub(crate) struct Router {
     pub(crate) sessions: RwLock<HashMap<u64, Arc<CallLink>>>,
     pub(crate) counts: Counts,
     pub(crate) results: ResultCache,
+    pub(crate) access: OnceLock<SharedAccess>,
+    /// Increases before each check of the open calls against a new access list.
+    pub(crate) rechecks: AtomicU64,
     links: AtomicU64,
     draining: AtomicBool,
 }
@@ -67,6 +71,7 @@ pub(crate) struct Counts {
     pub(crate) link_missed: Counter,
     pub(crate) overloaded: Counter,
     pub(crate) late: Counter,
+    pub(crate) revoked_callers: Counter,
 }
 
 impl Counts {
@@ -84,6 +89,7 @@ impl Counts {
             ("link_missed", self.link_missed.get()),
             ("overloaded", self.overloaded.get()),
             ("late", self.late.get()),
+            ("revoked_callers", self.revoked_callers.get()),
         ]
     }
 }
@@ -105,6 +111,8 @@ impl Router {
             sessions: RwLock::default(),
             counts: Counts::default(),
             results: ResultCache::new(&config.cache, metrics.cache("calls")),
+            access: OnceLock::new(),
+            rechecks: AtomicU64::new(0),
             links: AtomicU64::new(0),
             draining: AtomicBool::new(false),
             config,
@@ -115,12 +123,12 @@ impl Router {
         }
     }
 
-    pub(crate) fn link(&self, peer: PeerId, kind: PeerKind, queue: Arc<CallQueue>) -> Arc<CallLink> {
+    pub(crate) fn link(&self, peer: PeerId, kind: PeerKind, permit: Permit, queue: Arc<CallQueue>) -> Arc<CallLink> {
         queue.allow_backlog(
             Arc::clone(&self.budget),
             if kind == PeerKind::Node { NODE_BACKLOG } else { CLIENT_BACKLOG },
         );
-        Arc::new(CallLink::new(self.links.fetch_add(1, Ordering::Relaxed), peer, kind, queue))
+        Arc::new(CallLink::new(self.links.fetch_add(1, Ordering::Relaxed), peer, kind, permit, queue))
     }
 
     pub(crate) fn instance(&self, id: u64) -> Option<Arc<LocalProvider>> {

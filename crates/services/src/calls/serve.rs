@@ -26,7 +26,7 @@ impl Router {
             metadata,
             procedure: Some(procedure),
         };
-        let grant = self.directory.announce(owner, spec)?;
+        let grant = self.directory.announce(&link.permit, owner, spec)?;
         let mut instances = self.instances.write();
         if let Some(known) = instances.by_id.get(&grant.id).map(Arc::clone) {
             drop(instances);

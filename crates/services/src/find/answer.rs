@@ -30,12 +30,12 @@ pub(crate) async fn answer_all(
         };
         let Some(ask) = ask else { return };
         let now = Instant::now();
-        let answer = if rates.allow(ask.from, now) { shared.answer(&ask.body, now) } else { None };
-        match answer {
-            Some(answer) => {
+        match rates.allow(ask.from, now).then(|| Question::decode(&ask.body)).flatten() {
+            Some(Question::Instances { name, start, max }) => {
                 shared.counts.asks_answered.inc();
-                ask.reply(answer);
+                ask.reply(shared.instances_page(name, start, max, now));
             }
+            Some(Question::Search(search)) => shared.answer_search(ask, search),
             // Dropping the request refuses it.
             None => shared.counts.asks_refused.inc(),
         }
@@ -43,9 +43,7 @@ pub(crate) async fn answer_all(
 }
 
 impl DiscoveryState {
-    /// Returns `None` if `body` is not a valid question.
-    pub(crate) fn answer(&self, body: &[u8], now: Instant) -> Option<Bytes> {
-        let Question::Instances { name, start, max } = Question::decode(body)?;
+    fn instances_page(&self, name: String, start: u32, max: u32, now: Instant) -> Bytes {
         let max = (max as usize).min(MAX_INSTANCES);
         let mut answer = (Vec::new(), false);
         if let Some(service) = self.snapshot.load().get(&name) {
@@ -71,7 +69,7 @@ impl DiscoveryState {
             }
         }
         let (instances, more) = answer;
-        Some(Answer::Instances { name, region: self.config.region.clone(), instances, more }.encode())
+        Answer::Instances { name, region: self.config.region.clone(), instances, more }.encode()
     }
 }
 

@@ -117,6 +117,11 @@ impl Directory {
         self.nodes.len()
     }
 
+    /// Each other node with the names of its services.
+    pub(crate) fn by_node(&self) -> impl Iterator<Item = (&PeerId, &HashSet<Arc<str>>)> {
+        self.nodes.iter()
+    }
+
     pub(crate) fn names(&self) -> usize {
         self.rows.len()
     }

@@ -2,8 +2,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use sinew_access::{Permit, Verb};
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
+use sinew_wire::find::FoundRows;
 use sinew_wire::{Limit, LookupOutcome, PeerId, Procedure, ProviderHealth, Refusal, ServiceSummaryRow};
 use tokio::sync::{mpsc, watch};
 
@@ -14,7 +16,8 @@ use crate::find::maintenance::maintain;
 use crate::find::provider::{Providers, ProvidersError};
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
-use crate::find::watch::Watch;
+use crate::find::stats::Stats;
+use crate::find::watch::{Watch, check_prefix};
 use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, check_name};
 
 /// Maximum rows that [`Discovery::list`] returns.
@@ -58,68 +61,6 @@ pub struct Grant {
     pub id: u64,
 }
 
-/// A snapshot of discovery's gauges and counters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub struct Stats {
-    /// Leases of this node.
-    pub leases: usize,
-    /// Leases that ended because nobody renewed them, since the start.
-    pub expired: u64,
-    /// Names in the realm.
-    pub names: usize,
-    /// The number of (name, remote node) pairs in the directory.
-    pub directory_entries: usize,
-    /// Remote entries dropped since the start, because the directory was full or the name invalid.
-    pub directory_refused: u64,
-    /// Names whose remote instances are cached.
-    pub cached: u64,
-    /// Names for which details are being fetched.
-    pub fetching: usize,
-    /// Names of this node in the DHT.
-    pub dht_provided: usize,
-    /// Local names not published in the DHT yet.
-    pub dht_left_out: usize,
-    /// Publications to the DHT that failed and were, or will be, tried again, since the start.
-    pub dht_failed: u64,
-    /// Questions of other nodes answered, since the start.
-    pub asks_answered: u64,
-    /// Questions of other nodes refused since the start, as invalid or over the rate limit.
-    pub asks_refused: u64,
-    /// Answers of other nodes rejected as invalid since the start.
-    pub answers_refused: u64,
-    /// Watchers.
-    pub watchers: usize,
-}
-
-impl Stats {
-    /// The gauges, by metric label.
-    pub fn gauges(&self) -> [(&'static str, u64); 8] {
-        [
-            ("leases", self.leases as u64),
-            ("names", self.names as u64),
-            ("directory_entries", self.directory_entries as u64),
-            ("cached", self.cached),
-            ("fetching", self.fetching as u64),
-            ("dht_provided", self.dht_provided as u64),
-            ("dht_left_out", self.dht_left_out as u64),
-            ("watchers", self.watchers as u64),
-        ]
-    }
-
-    /// The counters, by metric label.
-    pub const fn counters(&self) -> [(&'static str, u64); 6] {
-        [
-            ("expired", self.expired),
-            ("directory_refused", self.directory_refused),
-            ("dht_failed", self.dht_failed),
-            ("asks_answered", self.asks_answered),
-            ("asks_refused", self.asks_refused),
-            ("answers_refused", self.answers_refused),
-        ]
-    }
-}
-
 impl Discovery {
     /// Starts the tasks of discovery. Must be called in a tokio runtime.
     ///
@@ -154,11 +95,14 @@ impl Discovery {
     /// it moves the lease to the client's new session.
     ///
     /// # Errors
+    /// [`Refusal::Denied`] without the permission `serve`;
     /// [`Refusal::InvalidName`] or [`Refusal::Reserved`]; [`Refusal::Limit`] with [`Limit::LeaseTtl`] (the violated
     /// bound in milliseconds), [`Limit::MetadataBytes`], [`Limit::ServicesPerClient`] or [`Limit::Services`];
     /// [`Refusal::Lease`] if the session uses that number for another name. The caller counts refusals in the metrics.
-    pub fn announce(&self, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
+    pub fn announce(&self, permit: &Permit, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
         let AnnounceSpec { lease, name, ttl, metadata, procedure } = spec;
+        check_name(&name).map_err(|why| refusal_of(why, lease))?;
+        permit.check(Verb::Serve, &name)?;
         let shared = self.shared();
         let mut state = shared.state.lock();
         let offer = Offer { lease, name: &name, ttl, metadata, procedure };
@@ -210,6 +154,19 @@ impl Discovery {
         Ok(())
     }
 
+    /// The leases of a session that its permit no longer allows, with the reasons. The caller withdraws them.
+    pub fn denied_leases(&self, permit: &Permit, session: u64) -> Vec<(u32, Refusal)> {
+        let held = self.shared().state.lock().registry.held_by(session);
+        held.into_iter()
+            .filter_map(|(lease, name)| Some((lease, permit.check(Verb::Serve, &name).err()?.into())))
+            .collect()
+    }
+
+    /// Whether the directory lists an instance of this service on any node.
+    pub fn is_announced(&self, name: &str) -> bool {
+        self.shared().state.lock().directory.instances(name) > 0
+    }
+
     /// Ends all leases of a session.
     pub fn session_lost(&self, session: u64) {
         let shared = self.shared();
@@ -230,11 +187,20 @@ impl Discovery {
     /// | [`LookupOutcome::NotFound`] | all nodes that could have it were asked, or this node is standalone |
     /// | [`LookupOutcome::NoPeers`] | this node has no peers, but had or [expects](DiscoveryConfig::expects_peers) some |
     /// | [`LookupOutcome::TimedOut`] | the nodes or the DHT did not answer in time |
-    /// | [`LookupOutcome::Refused`] | the name is invalid, there are too many lookups, or the nodes could not be asked |
+    /// | [`LookupOutcome::Refused`] | the name is invalid or denied, too many lookups are open, or no node answered |
     ///
     /// Cancel safe. A fetch that has started completes and serves later lookups.
-    pub async fn lookup(&self, name: &str, deadline: Duration) -> LookupOutcome {
-        self.shared().lookup(name, deadline).await
+    pub async fn lookup(&self, permit: &Permit, name: &str, deadline: Duration) -> LookupOutcome {
+        if let Err(error) = check_name(name) {
+            return LookupOutcome::Refused(refusal_of(error, 0));
+        }
+        let denied = || permit.check(Verb::Call, name).err().map(|denied| LookupOutcome::Refused(denied.into()));
+        let generation = permit.generation();
+        if let Some(refused) = denied() {
+            return refused;
+        }
+        let outcome = self.shared().lookup(name, deadline).await;
+        if permit.generation() == generation { outcome } else { denied().unwrap_or(outcome) }
     }
 
     /// Returns the providers of a procedure, fetching them like [`Discovery::lookup`] if necessary. Never waits for
@@ -284,22 +250,54 @@ impl Discovery {
     }
 
     /// Lists up to `max` services (at most 10,000) whose names sort after `after`, and says whether more follow.
-    pub fn list(&self, after: Option<&str>, max: usize) -> (Vec<ServiceSummaryRow>, bool) {
-        self.shared().state.lock().directory.list(after, max.min(MAX_ROWS))
+    /// Leaves out those that the client may not call.
+    pub fn list(&self, permit: &Permit, after: Option<&str>, max: usize) -> (Vec<ServiceSummaryRow>, bool) {
+        let (max, mut after, mut rows) = (max.min(MAX_ROWS), after.map(str::to_owned), Vec::new());
+        // Page by page, so that a long stretch of hidden names does not hold the lock.
+        loop {
+            let (page, more) = self.shared().state.lock().directory.list(after.as_deref(), max + 1);
+            after = page.last().map(|row| row.name.clone());
+            rows.extend(page.into_iter().filter(|row| permit.may(Verb::Call, &row.name)));
+            if rows.len() > max {
+                rows.truncate(max);
+                return (rows, true);
+            }
+            if !more {
+                return (rows, false);
+            }
+        }
+    }
+
+    /// Ranks the services that the client may call by the words they share with `question`. Cancel safe.
+    ///
+    /// `searchable` are the members with [`Features::FIND`](sinew_wire::Features::FIND). Each gets `wait` to answer, or
+    /// 200 ms if that is zero. The services of older nodes are looked up one by one, for at least 2 s.
+    ///
+    /// # Errors
+    /// The question is too long, or [`Refusal::Limit`] with [`Limit::Lookups`] after waiting 2 s for other searches.
+    pub async fn search(
+        &self,
+        permit: &Permit,
+        question: &str,
+        searchable: &[PeerId],
+        wait: Duration,
+    ) -> Result<FoundRows, Refusal> {
+        self.shared().search(permit, question, searchable, wait).await
     }
 
     /// Watches the services whose names begin with `prefix`. Reports the existing ones first, then changes.
     ///
     /// # Errors
-    /// [`Refusal::Limit`] with [`Limit::Watches`].
-    pub fn watch(&self, prefix: &str) -> Result<Watch, Refusal> {
+    /// [`Refusal::Limit`] with [`Limit::Watches`]; [`Refusal::Denied`] if the client may call no name with this prefix.
+    pub fn watch(&self, permit: &Permit, prefix: &str) -> Result<Watch, Refusal> {
+        check_prefix(permit, prefix)?;
         let shared = self.shared();
         let watcher = shared.state.lock().watchers.add(prefix);
         let Some((number, watcher)) = watcher else {
             let allowed = shared.config.watchers as u64;
             return Err(Refusal::Limit { limit: Limit::Watches, allowed });
         };
-        Ok(Watch::new(Arc::clone(shared), number, watcher))
+        Ok(Watch::new(Arc::clone(shared), permit.clone(), number, watcher))
     }
 
     /// Records how many instances of a service another node has (`None` for zero), and drops the name's cached
@@ -349,6 +347,8 @@ impl Discovery {
             asks_answered: counts.asks_answered.get(),
             asks_refused: counts.asks_refused.get(),
             answers_refused: counts.answers_refused.get(),
+            searches: counts.searches.get(),
+            search_nodes_missing: counts.search_nodes_missing.get(),
             watchers: state.watchers.len(),
         }
     }

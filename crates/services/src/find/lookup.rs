@@ -14,9 +14,7 @@ use tracing::debug;
 
 use crate::find::cache::{FetchOutcome, RemoteInstance, RemoteInstances};
 use crate::find::protocol::{Answer, MAX_INSTANCES, Question, dht_key};
-use crate::find::refusal::refusal_of;
 use crate::find::state::{DiscoveryState, RunningFetch};
-use crate::leases::check_name;
 
 /// Maximum pages fetched from one node per lookup.
 const MAX_PAGES: usize = 8;
@@ -31,9 +29,6 @@ const MAX_BACKOFF: Duration = Duration::from_millis(400);
 impl DiscoveryState {
     /// See [`crate::find::Discovery::lookup`].
     pub(crate) async fn lookup(self: &Arc<Self>, name: &str, deadline: Duration) -> LookupOutcome {
-        if let Err(error) = check_name(name) {
-            return LookupOutcome::Refused(refusal_of(error, 0));
-        }
         let now = Instant::now();
         let mut found = self.local_instances(name, now);
         let remote = match self.cached_entry(name, !found.is_empty(), now) {
@@ -251,7 +246,7 @@ impl DiscoveryState {
 
 /// Sends a question and retries with backoff until `limit`. Retries if the node's rate limit refuses it, or if the
 /// connection closes, as happens to one of two duplicate connections.
-async fn request_with_retry(
+pub(crate) async fn request_with_retry(
     overlay: &Overlay,
     node: PeerId,
     question: Bytes,

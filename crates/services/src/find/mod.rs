@@ -13,6 +13,9 @@
 //! A service announced with a [`Procedure`](sinew_wire::Procedure) accepts calls. Its [`Providers`] are cached per
 //! name, and refreshed in the background while they are in use.
 //!
+//! A *search* ranks the services by their descriptions. It asks every node that has services for its best matches, and
+//! caches nothing.
+//!
 //! The DHT serves nodes whose directory is not filled yet, or is full. Each node publishes at most
 //! [`DiscoveryConfig::dht_names`] names there, and the rest ([`Stats::dht_left_out`]) can be found only through the
 //! directory. [`DiscoveryConfig`] lists all other limits.
@@ -33,13 +36,17 @@ mod protocol;
 mod provider;
 mod provider_sets;
 mod refusal;
+mod search;
+mod shortlist;
 mod state;
+mod stats;
 mod watch;
 mod watchers;
 
 pub use crate::leases::{Limits, Owner};
 pub use config::DiscoveryConfig;
-pub use discovery::{AnnounceSpec, Discovery, Grant, Stats};
+pub use discovery::{AnnounceSpec, Discovery, Grant};
 pub use local::LocalChanges;
 pub use provider::{Provider, Providers, ProvidersError};
+pub use stats::Stats;
 pub use watch::{Watch, Watched};

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use sinew_search::Shortlist;
+use sinew_topic::Pattern;
+use sinew_wire::find::check_question;
 use sinew_wire::{DecodeError, PeerId, Procedure, ProviderHealth, ServiceInstance, codec};
 
 use crate::find::cache::RemoteInstance;
@@ -15,10 +18,13 @@ use crate::find::provider::Provider;
 use crate::leases::check_name;
 
 /// Largest question, in bytes.
-pub(crate) const MAX_QUESTION: usize = 1 << 10;
+pub(crate) const MAX_QUESTION: usize = 16 << 10;
 
 /// Largest answer, in bytes.
 pub(crate) const MAX_ANSWER: usize = 64 << 10;
+
+/// Maximum patterns in a [`Search`].
+pub(crate) const MAX_PATTERNS: usize = 30;
 
 /// Maximum instances in one answer.
 pub(crate) const MAX_INSTANCES: usize = 256;
@@ -38,6 +44,16 @@ pub(crate) enum Question {
         /// Maximum instances to return.
         max: u32,
     },
+    /// Asks a node with [`sinew_wire::Features::FIND`] for its best matches.
+    Search(Search),
+}
+
+/// What a search looks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Search {
+    pub(crate) question: String,
+    /// The patterns that the client may call, so that other services cannot crowd them out of the answer.
+    pub(crate) within: Vec<String>,
 }
 
 /// Answer to a [`Question`].
@@ -54,6 +70,8 @@ pub(crate) enum Answer {
         /// Whether more follow.
         more: bool,
     },
+    /// The answer to [`Question::Search`].
+    Shortlist(Box<Shortlist>),
 }
 
 /// One instance.
@@ -125,15 +143,21 @@ impl Question {
         codec::encode(self).into()
     }
 
-    /// Decodes untrusted input, checking its size and the name.
+    /// Decodes untrusted input, checking its size and its texts.
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         if body.len() > MAX_QUESTION {
             return None;
         }
         let question: Self = codec::decode(body).ok()?;
-        let Self::Instances { name, .. } = &question;
-        check_name(name).ok()?;
-        Some(question)
+        let is_valid = match &question {
+            Self::Instances { name, .. } => check_name(name).is_ok(),
+            Self::Search(Search { question, within }) => {
+                check_question(question).is_ok()
+                    && within.len() <= MAX_PATTERNS
+                    && within.iter().all(|pattern| Pattern::parse(pattern).is_ok())
+            }
+        };
+        is_valid.then_some(question)
     }
 }
 
@@ -149,12 +173,23 @@ impl Answer {
         codec::encode(self).into()
     }
 
+    /// Decodes the untrusted answer to a search. Its texts are checked when it is merged.
+    pub(crate) fn decode_shortlist(body: &[u8]) -> Result<Shortlist, InvalidAnswer> {
+        if body.len() > MAX_ANSWER {
+            return Err(InvalidAnswer::TooLarge);
+        }
+        let Self::Shortlist(shortlist) = codec::decode(body)? else { return Err(InvalidAnswer::Undecodable) };
+        Ok(*shortlist)
+    }
+
     /// Decodes the untrusted answer of `node` to a question for up to `max` instances of `asked`.
     pub(crate) fn decode(body: &[u8], node: PeerId, asked: &str, max: usize) -> Result<Page, InvalidAnswer> {
         if body.len() > MAX_ANSWER {
             return Err(InvalidAnswer::TooLarge);
         }
-        let Self::Instances { name, region, instances, more } = codec::decode(body)?;
+        let Self::Instances { name, region, instances, more } = codec::decode(body)? else {
+            return Err(InvalidAnswer::Undecodable);
+        };
         if name != asked {
             return Err(InvalidAnswer::OtherName);
         }
@@ -260,6 +295,17 @@ mod tests {
             assert_eq!(Question::decode(&question(name).encode()), None, "{name}");
         }
         assert_eq!(Question::decode(&[0xff; 20]), None);
+    }
+
+    #[test]
+    fn a_search_has_a_fixed_layout() {
+        let search = Question::Search(Search { question: "a".into(), within: vec![">".into()] });
+        let one = 1_u64.to_le_bytes();
+        assert_eq!(search.encode(), [&[1, 0, 0, 0][..], &one, b"a", &one, &one, b">"].concat());
+        assert_eq!(Answer::Shortlist(Box::default()).encode(), [&[1, 0, 0, 0][..], &[0; 34 * 4 + 8]].concat());
+        let largest =
+            Question::Search(Search { question: "a".repeat(512), within: vec!["a".repeat(512); MAX_PATTERNS] });
+        assert_eq!(Question::decode(&largest.encode()), Some(largest));
     }
 
     #[test]

@@ -29,6 +29,15 @@ const MAX_GONE: usize = 256;
 /// Fetches that may wait, per fetch that may run.
 const WAITING: usize = 16;
 
+/// Searches of this node's clients that run at once.
+pub(crate) const MAX_SEARCHES: usize = 8;
+
+/// Searches of other nodes that may run or wait. Further ones are refused.
+const MAX_REMOTE_SEARCHES: usize = 64;
+
+/// Threads that scan the local services at once.
+const MAX_SCANS: usize = 2;
+
 /// The result of a running fetch. Concurrent lookups of one name share it.
 pub(crate) type RunningFetch = watch::Receiver<Option<FetchOutcome>>;
 
@@ -58,6 +67,10 @@ pub(crate) struct DiscoveryState {
     /// Limits running and waiting fetches together.
     pub(crate) admitted_fetches: Arc<Semaphore>,
     pub(crate) dht_queries: Semaphore,
+    pub(crate) searches: Semaphore,
+    pub(crate) scans: Arc<Semaphore>,
+    /// Limits the searches of other nodes that run or wait here.
+    pub(crate) remote_searches: Arc<Semaphore>,
     /// Signals that there are local changes to publish.
     pub(crate) changed: Notify,
     /// Wakes the maintenance task after a change of leases.
@@ -96,6 +109,8 @@ pub(crate) struct Counts {
     pub(crate) asks_refused: Counter,
     pub(crate) answers_refused: Counter,
     pub(crate) dht_failed: Counter,
+    pub(crate) searches: Counter,
+    pub(crate) search_nodes_missing: Counter,
 }
 
 impl DiscoveryState {
@@ -126,6 +141,9 @@ impl DiscoveryState {
                 config.fetches.saturating_mul(1 + WAITING).min(Semaphore::MAX_PERMITS),
             )),
             dht_queries: Semaphore::new(config.dht_queries.clamp(1, Semaphore::MAX_PERMITS)),
+            searches: Semaphore::new(MAX_SEARCHES),
+            scans: Arc::new(Semaphore::new(MAX_SCANS)),
+            remote_searches: Arc::new(Semaphore::new(MAX_REMOTE_SEARCHES)),
             cached: metrics.cache("services"),
             counts: Counts::default(),
             state: Mutex::new(state),

@@ -1,5 +1,7 @@
 use std::sync::Arc;
 
+use sinew_access::{Denied, Permit, Verb};
+
 use crate::find::state::DiscoveryState;
 use crate::find::watchers::Watcher;
 
@@ -17,7 +19,8 @@ pub enum Watched {
     Resync,
 }
 
-/// Reports the services with a given prefix: first the existing ones, then changes.
+/// Reports the services with a given prefix: first the existing ones, then changes. Leaves out those that the client
+/// may not call.
 ///
 /// Repeated changes of one name are merged. If the bounded queue of changes overflows, it is cleared and the watcher
 /// gets [`Watched::Resync`]. Dropping the watch unregisters it.
@@ -26,13 +29,14 @@ pub struct Watch {
     shared: Arc<DiscoveryState>,
     watcher: Arc<Watcher>,
     number: u64,
+    permit: Permit,
     /// `Some` while the full list is being reported, with the last name reported so far.
     listing: Option<Option<Arc<str>>>,
 }
 
 impl Watch {
-    pub(crate) fn new(shared: Arc<DiscoveryState>, number: u64, watcher: Arc<Watcher>) -> Self {
-        Self { shared, watcher, number, listing: Some(None) }
+    pub(crate) fn new(shared: Arc<DiscoveryState>, permit: Permit, number: u64, watcher: Arc<Watcher>) -> Self {
+        Self { shared, watcher, number, permit, listing: Some(None) }
     }
 
     /// The prefix it watches.
@@ -73,6 +77,8 @@ impl Watch {
             let instances = state.directory.instances(&name);
             events.push(Watched::Changed { name, instances });
         }
+        drop((pending, state));
+        events.retain(|event| !matches!(event, Watched::Changed { name, .. } if !self.permit.may(Verb::Call, name)));
         events
     }
 
@@ -90,5 +96,24 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.shared.state.lock().watchers.remove(self.number);
+    }
+}
+
+/// Refuses a watch that could never report anything, so that the client and the operator learn why.
+pub(crate) fn check_prefix(permit: &Permit, prefix: &str) -> Result<(), Denied> {
+    if permit.permissions().allowed(Verb::Call).any(|(_, pattern)| can_start_with(pattern.as_str(), prefix)) {
+        return Ok(());
+    }
+    let rest = if prefix.is_empty() || prefix.ends_with('.') { ">" } else { "" };
+    permit.check(Verb::Call, &format!("{prefix}{rest}"))
+}
+
+/// Whether `pattern` matches some name that starts with `prefix`.
+fn can_start_with(pattern: &str, prefix: &str) -> bool {
+    let (token, tokens) = pattern.split_once('.').unwrap_or((pattern, ""));
+    match prefix.split_once('.') {
+        _ if token == ">" => true,
+        None => token == "*" || token.starts_with(prefix),
+        Some((first, rest)) => (token == "*" || token == first) && !tokens.is_empty() && can_start_with(tokens, rest),
     }
 }

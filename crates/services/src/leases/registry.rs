@@ -165,6 +165,12 @@ impl Registry {
         self.end(id).ok_or(NoSuchLease(id))
     }
 
+    /// The numbers and names of a session's leases.
+    pub fn held_by(&self, session: u64) -> Vec<(u32, Arc<str>)> {
+        let named = |&lease: &u32| Some((lease, Arc::clone(&self.leases.get(&LeaseId { session, lease })?.name)));
+        self.sessions.get(&session).into_iter().flatten().filter_map(named).collect()
+    }
+
     /// Ends all leases of a session. The per-client limit bounds their number.
     pub fn session_lost(&mut self, session: u64) -> Vec<Ended> {
         let leases = self.sessions.get(&session).map_or_else(Vec::new, |leases| leases.iter().copied().collect());

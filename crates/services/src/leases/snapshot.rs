@@ -42,6 +42,11 @@ impl Snapshot {
         self.root[branch][leaf].find(hash, |service| **service.name() == *name)
     }
 
+    /// All services, in no particular order.
+    pub fn services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.root.iter().flat_map(|branch| branch.iter()).flat_map(|leaf| leaf.iter())
+    }
+
     /// Returns a service for changing, and creates it if needed. The caller must add an instance to a new one.
     pub(crate) fn get_or_insert(&mut self, name: &Arc<str>) -> &mut Service {
         let hash = self.hasher.hash_one(&**name);

@@ -10,7 +10,7 @@ use sinew_wire::{CachePolicy, Headers, Procedure, ProviderHealth, encode_header}
 
 use crate::support::{Frame, TIMEOUT, World, data, idempotent, request};
 
-fn cached(ttl_ms: u32) -> Procedure {
+pub(crate) fn cached(ttl_ms: u32) -> Procedure {
     let vary = vec!["lang".to_owned()];
     let cache = CachePolicy { ttl_ms, negative_ttl_ms: ttl_ms / 2, max_bytes: 1_000, vary };
     Procedure { cache: Some(cache), ..Procedure::default() }
@@ -21,7 +21,7 @@ fn world(nodes: u8) -> World {
 }
 
 /// Answers every request that has come to a provider with its own body, and counts them.
-async fn echo(world: &mut World, provider: usize) -> usize {
+pub(crate) async fn echo(world: &mut World, provider: usize) -> usize {
     let got = world.got(provider).await;
     let requests = got.iter().filter_map(|frame| match frame.frame() {
         CallFrame::Request(request) => Some((request.call, request.body.to_vec())),

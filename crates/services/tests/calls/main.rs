@@ -1,8 +1,12 @@
 //! Calls between nodes in one process, with real frames and simulated links.
 
+mod access;
 mod extras;
 mod hostile;
 mod lost;
+mod other_protocols;
+#[path = "../permits/mod.rs"]
+mod permits;
 mod simulation;
 mod streams;
 mod stress;

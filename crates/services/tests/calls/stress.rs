@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::BytesMut;
+use sinew_access::Permit;
 use sinew_connection::CallQueue;
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Registry};
@@ -80,7 +81,7 @@ async fn provide(
         let session = sessions.fetch_add(1, Ordering::Relaxed);
         let owner = Owner { session, peer: peer(7), instance: session };
         let queue = CallQueue::new(16 << 20);
-        let mut endpoint = calls.client(owner, Arc::clone(&queue));
+        let mut endpoint = calls.client(owner, Permit::unrestricted(), Arc::clone(&queue));
         let procedure = procedure.clone();
         let serve = Serve { lease: 1, name: name.to_owned(), ttl_ms: 0, metadata: Vec::new(), procedure };
         calls.serve(owner, serve).expect("is granted");
@@ -110,7 +111,7 @@ async fn provide(
 async fn call(calls: Calls, session: u64) -> Vec<u8> {
     let owner = Owner { session, peer: peer(8), instance: session };
     let queue = CallQueue::new(16 << 20);
-    let mut endpoint = calls.client(owner, Arc::clone(&queue));
+    let mut endpoint = calls.client(owner, Permit::unrestricted(), Arc::clone(&queue));
     let mut answered = vec![0_u8; CALLS as usize];
     let (mut sent, mut open) = (0, 0_usize);
     while sent < CALLS || open > 0 {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use sinew_access::Permit;
 use sinew_connection::CallQueue;
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Registry};
@@ -119,7 +120,7 @@ pub(crate) struct NodeDirectory {
 }
 
 impl Directory for NodeDirectory {
-    fn announce(&self, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
+    fn announce(&self, _: &Permit, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
         let mut leases = self.realm.0.lock();
         let ttl = Duration::from_secs(60);
         let known = leases.rows.iter_mut().find(|row| row.session == owner.session && row.lease == spec.lease);
@@ -216,6 +217,7 @@ pub(crate) struct Node {
 pub(crate) struct Client {
     pub(crate) session: u64,
     pub(crate) owner: Owner,
+    pub(crate) permit: Permit,
     pub(crate) node: usize,
     pub(crate) queue: Arc<CallQueue>,
     pub(crate) endpoint: Option<CallEndpoint>,
@@ -294,8 +296,9 @@ impl World {
         let session = self.clients.len() as u64 + 1;
         let queue = CallQueue::new(queue);
         let owner = Owner { session, peer: peer(session as u8), instance: session };
-        let endpoint = Some(self.nodes[node].calls.client(owner, Arc::clone(&queue)));
-        self.clients.push(Client { session, owner, node, queue, endpoint });
+        let permit = Permit::unrestricted();
+        let endpoint = Some(self.nodes[node].calls.client(owner, permit.clone(), Arc::clone(&queue)));
+        self.clients.push(Client { session, owner, permit, node, queue, endpoint });
         self.clients.len() - 1
     }
 

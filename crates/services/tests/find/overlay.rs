@@ -12,8 +12,10 @@ use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, LocalChange
 use sinew_wire::{CachePolicy, LookupOutcome, PeerId, Procedure, ProviderHealth, Refusal, ServiceInstance, codec};
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::alone::UNRESTRICTED;
+
 /// Much longer than anything takes here, so that a slow machine does not fail a test.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(TIMEOUT, future).await {
@@ -23,7 +25,7 @@ async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 }
 
 /// A node of the control plane, whose questions about services the test answers.
-struct Bare {
+pub(crate) struct Bare {
     overlay: Overlay,
     asks: mpsc::Receiver<Ask>,
 }
@@ -43,7 +45,7 @@ impl Bare {
         Self { overlay, asks }
     }
 
-    fn id(&self) -> PeerId {
+    pub(crate) fn id(&self) -> PeerId {
         self.overlay.peer_id()
     }
 
@@ -51,20 +53,20 @@ impl Bare {
         self.overlay.listen_addresses()
     }
 
-    async fn ask(&mut self) -> Ask {
+    pub(crate) async fn ask(&mut self) -> Ask {
         soon("a question", self.asks.recv()).await.expect("the overlay runs")
     }
 }
 
-struct Node {
+pub(crate) struct Node {
     overlay: Overlay,
-    discovery: Discovery,
+    pub(crate) discovery: Discovery,
     cached: CacheCounters,
     _changes: LocalChanges,
 }
 
 /// Short times, so that a test that waits for one does not wait long.
-fn config() -> DiscoveryConfig {
+pub(crate) fn config() -> DiscoveryConfig {
     DiscoveryConfig {
         realm: "test".into(),
         region: "eu".into(),
@@ -83,7 +85,7 @@ impl Node {
         Self { overlay, discovery, cached, _changes: changes }
     }
 
-    fn id(&self) -> PeerId {
+    pub(crate) fn id(&self) -> PeerId {
         self.overlay.peer_id()
     }
 
@@ -91,18 +93,18 @@ impl Node {
         let owner = Owner { session, peer: client(session), instance: session };
         let metadata = vec![("k".into(), "v".into())];
         let spec = AnnounceSpec { lease: 1, name: name.to_owned(), ttl: Duration::ZERO, metadata, procedure: None };
-        self.discovery.announce(owner, spec).expect("has room");
+        self.discovery.announce(&UNRESTRICTED, owner, spec).expect("has room");
     }
 
     fn serve(&self, session: u64, name: &str, procedure: &Procedure) -> u64 {
         let owner = Owner { session, peer: client(session), instance: session };
         let (name, procedure) = (name.to_owned(), Some(procedure.clone()));
         let spec = AnnounceSpec { lease: 1, name, ttl: Duration::ZERO, metadata: Vec::new(), procedure };
-        self.discovery.announce(owner, spec).expect("has room").id
+        self.discovery.announce(&UNRESTRICTED, owner, spec).expect("has room").id
     }
 
     async fn lookup(&self, name: &str) -> LookupOutcome {
-        self.discovery.lookup(name, TIMEOUT).await
+        self.discovery.lookup(&UNRESTRICTED, name, TIMEOUT).await
     }
 
     async fn found(&self, name: &str) -> Vec<ServiceInstance> {
@@ -147,7 +149,7 @@ fn client(n: u64) -> PeerId {
 }
 
 /// `count` nodes that know each other by way of the first.
-async fn nodes(count: usize) -> Vec<Node> {
+pub(crate) async fn nodes(count: usize) -> Vec<Node> {
     let mut nodes = vec![Node::start(&[], config()).await];
     for _ in 1..count {
         let bootstrap = nodes[0].overlay.listen_addresses();
@@ -235,10 +237,10 @@ async fn with_a_node_its_services_go() {
     for node in &nodes {
         node.until("the end", |node| node.overlay.peers().iter().all(|peer| peer.peer != id)).await;
         node.discovery.remote_gone(id);
-        assert_eq!(node.discovery.list(None, 9), (vec![], false));
+        assert_eq!(node.discovery.list(&UNRESTRICTED, None, 9), (vec![], false));
         for name in ["echo", "other"] {
             // The DHT may try to reach it once more before it says that nobody has it.
-            let outcome = node.discovery.lookup(name, Duration::from_millis(300)).await;
+            let outcome = node.discovery.lookup(&UNRESTRICTED, name, Duration::from_millis(300)).await;
             assert!(matches!(outcome, LookupOutcome::NotFound | LookupOutcome::TimedOut), "{outcome:?}");
         }
     }
@@ -298,7 +300,7 @@ async fn many_instances_come_in_pages() {
         let owner = Owner { session, peer: client(session), instance: session };
         let metadata = vec![("large".to_owned(), "x".repeat(3_000))];
         let spec = AnnounceSpec { lease: 1, name: "many".into(), ttl: Duration::ZERO, metadata, procedure: None };
-        nodes[1].discovery.announce(owner, spec).expect("has room");
+        nodes[1].discovery.announce(&UNRESTRICTED, owner, spec).expect("has room");
     }
     nodes[0].discovery.remote_changed(nodes[1].id(), "many", Some(100));
     // As many as a frame to a client holds; more of them were fetched, 64 KiB at a time.
@@ -343,7 +345,7 @@ fn answer(name: &str, instances: Vec<Detail>) -> Bytes {
 }
 
 /// A node, and one whose answers the test gives.
-async fn beside_a_bare_one(config: DiscoveryConfig) -> (Node, Bare) {
+pub(crate) async fn beside_a_bare_one(config: DiscoveryConfig) -> (Node, Bare) {
     let bare = Bare::start(&[]).await;
     let node = Node::start(&bare.addresses(), config).await;
     node.connected(1).await;
@@ -404,7 +406,7 @@ async fn concurrent_lookups_share_a_fetch_and_stale_results_are_not_cached() {
         .map(|_| {
             let (discovery, waiting) = (node.discovery.clone(), Arc::clone(&waiting));
             tokio::spawn(async move {
-                let mut looking = pin!(discovery.lookup("echo", TIMEOUT));
+                let mut looking = pin!(discovery.lookup(&UNRESTRICTED, "echo", TIMEOUT));
                 assert!(futures::poll!(&mut looking).is_pending());
                 waiting.add_permits(1);
                 looking.await
@@ -423,7 +425,7 @@ async fn concurrent_lookups_share_a_fetch_and_stale_results_are_not_cached() {
     node.discovery.remote_changed(bare.id(), "echo", Some(2));
     let late = tokio::spawn({
         let discovery = node.discovery.clone();
-        async move { discovery.lookup("echo", TIMEOUT).await }
+        async move { discovery.lookup(&UNRESTRICTED, "echo", TIMEOUT).await }
     });
     let second = bare.ask().await;
     first.reply(answer("echo", vec![detail()]));
@@ -444,13 +446,14 @@ async fn lookups_end_with_their_deadline_and_are_bounded() {
     node.discovery.remote_changed(bare.id(), "slow", Some(1));
     node.discovery.remote_changed(bare.id(), "other", Some(1));
     let begun = Instant::now();
-    let (outcome, _unanswered) = tokio::join!(node.discovery.lookup("slow", Duration::from_millis(100)), bare.ask());
+    let (outcome, _unanswered) =
+        tokio::join!(node.discovery.lookup(&UNRESTRICTED, "slow", Duration::from_millis(100)), bare.ask());
     assert_eq!(outcome, LookupOutcome::TimedOut);
     assert!(begun.elapsed() < Duration::from_secs(5));
     // The next ones wait for their turn: sixteen times as many as are fetched at once.
     let names: Vec<String> = (0..17).map(|n| format!("next.{n}")).collect();
     names.iter().for_each(|name| node.discovery.remote_changed(bare.id(), name, Some(1)));
-    let looking = names.iter().map(|name| node.discovery.lookup(name, Duration::from_millis(100)));
+    let looking = names.iter().map(|name| node.discovery.lookup(&UNRESTRICTED, name, Duration::from_millis(100)));
     let outcomes = futures::future::join_all(looking).await;
     let refused =
         |outcome: &&LookupOutcome| matches!(outcome, LookupOutcome::Refused(Refusal::Limit { allowed: 1, .. }));
@@ -589,7 +592,9 @@ async fn four_thousand_concurrent_lookups_all_succeed() {
         there.announce(session, name);
         here.discovery.remote_changed(there.id(), name, Some(1));
     }
-    for outcome in futures::future::join_all(names.iter().map(|name| here.discovery.lookup(name, timeout))).await {
+    for outcome in
+        futures::future::join_all(names.iter().map(|name| here.discovery.lookup(&UNRESTRICTED, name, timeout))).await
+    {
         assert!(matches!(&outcome, LookupOutcome::Found(instances) if instances.len() == 1), "{outcome:?}");
     }
 }

@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 use bytes::BytesMut;
 
 use super::{hex, unhex};
+use crate::find::{FoundRow, FoundRows};
 use crate::{
     Announce, CachePolicy, Control, Features, FrameHeader, FrameKind, FrameLimits, Goodbye, HEADER_LEN, Hello, Limit,
     LookupOutcome, PeerId, Policy, Procedure, ProviderHealth, PublishResult, Refusal, RefusedRun, Role, Serve,
@@ -62,9 +63,11 @@ const fn place(control: &Control) -> usize {
         Control::NodeProof { .. } => 33,
         Control::Certificate(_) => 34,
         Control::PublishDenied { .. } => 35,
+        Control::FindServices { .. } => 36,
+        Control::ServicesFound { .. } => 37,
     }
 }
-const CONTROLS: usize = 36;
+const CONTROLS: usize = 38;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -268,6 +271,21 @@ fn controls() -> Vec<(Control, &'static str)> {
         (
             Control::PublishDenied { topic: "t".into(), reason: Refusal::Reserved },
             "11000000 01 23000000 0100000000000000 74 05000000",
+        ),
+        (
+            Control::FindServices { request: 9, question: "a".into(), wait_ms: 200 },
+            "15000000 01 24000000 09000000 0100000000000000 61 c8000000",
+        ),
+        (
+            Control::ServicesFound {
+                request: 9,
+                outcome: Ok(FoundRows::new(
+                    vec![FoundRow { name: "a".into(), fit: 258, instances: 3, metadata: vec![] }],
+                    1,
+                )),
+            },
+            "2f000000 01 25000000 09000000 00000000 01000000 0100000000000000 \
+             0100000000000000 61 0201 03000000 0000000000000000",
         ),
     ]
 }

@@ -1,0 +1,5 @@
+//! The rules of the ranking, and its quality on model-written questions.
+
+mod quality;
+mod rules;
+mod untrusted;

@@ -1,0 +1,192 @@
+//! Calls with one argument and one result, for clients of protocols that have no call frames.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use sinew_access::Permit;
+use sinew_connection::CallQueue;
+use sinew_topic::validate_topic;
+use sinew_wire::call::{CallFrame, Flags, Reply, Request, Status, Strategy};
+use sinew_wire::{HEADER_LEN, Headers, Limit, PeerId, Refusal};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::calls::link::{CallLink, PeerKind};
+use crate::calls::replies::OUT_OF_MEMORY;
+use crate::calls::router::Router;
+
+/// Each call has a link of its own, so all calls can have the same number.
+const NUMBER: u64 = 1;
+
+/// The SDK's default priority.
+const PRIORITY: u8 = 128;
+
+/// Size of the queue for a reply. The rest goes to the queue's backlog, which is charged to the memory budget.
+const QUEUE_BYTES: usize = 64 << 10;
+
+/// Makes calls on behalf of one client. Clones share the client's limit of open calls.
+#[derive(Debug, Clone)]
+pub struct UnaryCaller {
+    router: Arc<Router>,
+    peer: PeerId,
+    permit: Permit,
+    max_reply_bytes: usize,
+    slots: Arc<Semaphore>,
+}
+
+/// The outcome of [`UnaryCaller::call`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnaryReply {
+    /// How the call ended. A result above the caller's size limit gives [`Status::Unknown`].
+    pub status: Status,
+    /// See [`Reply::code`].
+    pub code: u16,
+    /// See [`Reply::retry_after_ms`].
+    pub retry_after_ms: u32,
+    /// The encoded headers.
+    pub headers: Bytes,
+    /// The result, or an error text.
+    pub body: Bytes,
+    /// The reason for [`Status::Refused`].
+    pub refusal: Option<Refusal>,
+}
+
+/// Dropping it cancels the call.
+struct OpenCall {
+    router: Arc<Router>,
+    link: Arc<CallLink>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl UnaryCaller {
+    pub(crate) fn new(router: Arc<Router>, peer: PeerId, permit: Permit, max_reply_bytes: usize) -> Self {
+        let slots = Arc::new(Semaphore::new(router.config.max_calls_per_client.min(Semaphore::MAX_PERMITS)));
+        Self { router, peer, permit, max_reply_bytes, slots }
+    }
+
+    /// Starts a call at once. Dropping the future cancels it. A `timeout` of zero means the node's default.
+    ///
+    /// The caller must have checked `headers` and `body` against the node's size limits for a message.
+    pub fn call(
+        &self,
+        name: &str,
+        headers: Headers<'_>,
+        body: &[u8],
+        timeout: Duration,
+    ) -> impl Future<Output = UnaryReply> + Send + use<> {
+        let opened = self.open(&Request {
+            call: NUMBER,
+            flags: Flags::default(),
+            strategy: Strategy::default(),
+            priority: PRIORITY,
+            target: 0,
+            caller: self.peer,
+            deadline_ms: u32::try_from(timeout.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX),
+            window: u32::try_from(self.max_reply_bytes.max(1)).unwrap_or(u32::MAX),
+            answers: 0,
+            name,
+            key: &[],
+            headers,
+            body,
+        });
+        let max_bytes = self.max_reply_bytes;
+        async move {
+            match opened {
+                Ok(call) => {
+                    call.reply(max_bytes).await.unwrap_or_else(|text| UnaryReply::failure(Status::Unknown, text))
+                }
+                Err(refusal) => UnaryReply::refused(refusal),
+            }
+        }
+    }
+
+    fn open(&self, request: &Request<'_>) -> Result<OpenCall, Refusal> {
+        let router = &self.router;
+        validate_topic(request.name).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
+            router.metrics.limit_refused(Limit::CallsPerClient).inc();
+            router.metrics.calls(Status::Refused).inc();
+            Refusal::Limit { limit: Limit::CallsPerClient, allowed: router.config.max_calls_per_client as u64 }
+        })?;
+        let mut frame = BytesMut::new();
+        request.encode(&mut frame);
+        let link = router.link(self.peer, PeerKind::Unary, self.permit.clone(), CallQueue::new(QUEUE_BYTES));
+        router.request(&link, request, &frame[HEADER_LEN..], Instant::now())?;
+        Ok(OpenCall { router: Arc::clone(router), link, _slot: slot })
+    }
+}
+
+impl OpenCall {
+    /// Joins the data frames and the reply. The router's timer ends the wait at the deadline.
+    async fn reply(self, max_bytes: usize) -> Result<UnaryReply, String> {
+        let too_large = || format!("the result is larger than the limit of {max_bytes} bytes");
+        let (mut input, mut body) = (Bytes::new(), BytesMut::new());
+        let mut memory = self.router.budget.try_reserve(0).ok_or(OUT_OF_MEMORY)?;
+        loop {
+            let frame = self.next_frame(&mut input).await;
+            match CallFrame::decode(&frame).map_err(|error| error.to_string())? {
+                CallFrame::Data(data) if body.len() + data.body.len() > max_bytes => return Err(too_large()),
+                CallFrame::Data(data) if !data.body.is_empty() => {
+                    if !memory.resize(body.len() + data.body.len()) {
+                        return Err(OUT_OF_MEMORY.to_owned());
+                    }
+                    body.extend_from_slice(data.body);
+                    let credit =
+                        self.router.credit_from_caller(&self.link, NUMBER, data.body.len() as u32, Instant::now());
+                    credit.map_err(|refusal| refusal.to_string())?;
+                }
+                CallFrame::Reply(reply) => {
+                    if reply.status != Status::Ok {
+                        body.clear();
+                    } else if body.len() + reply.body.len() > max_bytes {
+                        return Err(too_large());
+                    }
+                    body.extend_from_slice(reply.body);
+                    return Ok(UnaryReply::new(&reply, body.freeze()));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Takes the body of the next frame from `input`, and refills `input` from the queue when it is empty.
+    async fn next_frame(&self, input: &mut Bytes) -> Bytes {
+        loop {
+            // The queue hands out whole frames only.
+            if let Some(len) = input.first_chunk().copied().map(u32::from_le_bytes) {
+                return input.split_to(HEADER_LEN + len as usize).slice(HEADER_LEN..);
+            }
+            let mut chunks = Vec::new();
+            if self.link.queue.collect(&mut chunks, usize::MAX) == 0 {
+                self.link.queue.woken().await;
+            }
+            *input = chunks.concat().into();
+        }
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.router.link_down(&self.link, Instant::now());
+    }
+}
+
+impl UnaryReply {
+    fn new(reply: &Reply<'_>, body: Bytes) -> Self {
+        let Reply { status, code, retry_after_ms, headers, .. } = *reply;
+        if status == Status::Refused {
+            return Self::refused(reply.refusal().unwrap_or_else(Refusal::from));
+        }
+        Self { status, code, retry_after_ms, headers: Bytes::copy_from_slice(headers.as_bytes()), body, refusal: None }
+    }
+
+    fn failure(status: Status, text: String) -> Self {
+        Self { status, code: 0, retry_after_ms: 0, headers: Bytes::new(), body: text.into(), refusal: None }
+    }
+
+    fn refused(refusal: Refusal) -> Self {
+        let failure = Self::failure(Status::Refused, refusal.to_string());
+        Self { refusal: Some(refusal), ..failure }
+    }
+}
