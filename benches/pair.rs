@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use sinew_access::Permit;
 use sinew_connection::{Next, WriteBatch};
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Registry};
@@ -30,9 +31,9 @@ impl Pair {
         let metrics = Metrics::new(&mut Registry::default());
         let budget = Arc::new(Budget::new(256 << 20));
         let hub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics);
-        let state = ClientState::new(Features::default());
+        let state = ClientState::new(Features::default(), Permit::unrestricted());
         let origin = Arc::new(Origin { peer: PeerId::from_public_key([1; 32]), instance: 1 });
-        let publisher = hub.publisher(origin, ClientState::new(Features::default()));
+        let publisher = hub.publisher(origin, ClientState::new(Features::default(), Permit::unrestricted()));
         let spec = SubscriptionSpec {
             number: 1,
             pattern: Pattern::parse(pattern).expect("a valid pattern"),
@@ -41,6 +42,8 @@ impl Pair {
             buffer: 0,
             last: false,
             window: 8 << 20,
+            no_local: false,
+            every: sinew_core::Interval::ZERO,
         };
         let subscription = hub.subscribe(spec, &state, Instant::now(), || {}).expect("is admitted");
         let mut block = BytesMut::new();

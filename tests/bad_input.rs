@@ -291,8 +291,8 @@ async fn bombs_are_refused_before_they_go_off() -> Result<()> {
     let mut scene = Scene::new(&[]).await?;
     let before = scene.node.resident()?;
     // Headers: more than fit, and a length that runs past the end.
-    let headers = vec![b'x'; 4097];
-    scene.refuses(&over(Limit::HeaderBytes, 4096), || publish("a", &block(&headers, b""), |_| {})).await?;
+    let headers = vec![b'x'; 32_769];
+    scene.refuses(&over(Limit::HeaderBytes, 32_768), || publish("a", &block(&headers, b""), |_| {})).await?;
     scene
         .calls_a_violation("headers is cut short", || publish("a", &block(&[9, 0xff, 0xff, b'k'], b""), |_| {}))
         .await?;

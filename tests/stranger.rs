@@ -178,7 +178,7 @@ pub fn block(headers: &[u8], payload: &[u8]) -> Bytes {
     block.put_slice(headers);
     block.put_slice(payload);
     debug_assert!(
-        headers.len() > 4096 || {
+        headers.len() > 32_768 || {
             let mut same = BytesMut::new();
             Entry { id: &[], headers, payload }.encode(&mut same);
             same == block

@@ -91,7 +91,7 @@ impl<P> Draft<P> {
         self.payload(payload)
     }
 
-    /// Adds a header. A key has 1 to 255 bytes. All headers together may have 4 KiB, counting 3 extra bytes for each.
+    /// Adds a header. A key has 1 to 255 bytes. All headers together may have 32 KiB, counting 3 extra bytes for each.
     /// An invalid header makes publishing fail.
     pub fn header(mut self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Self {
         if let Err(error) = encode_header(key.as_ref(), value.as_ref(), &mut self.headers) {

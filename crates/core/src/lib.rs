@@ -13,6 +13,7 @@
 
 #![warn(missing_docs)]
 
+mod advice;
 mod batch;
 mod budget;
 mod index;
@@ -25,6 +26,7 @@ mod queue;
 pub mod session;
 mod window;
 
+pub use advice::Advice;
 pub use batch::Batch;
 pub use budget::{Budget, Reservation};
 pub use interval::{Interval, InvalidInterval};

@@ -102,6 +102,7 @@ impl Node {
 
         let forward = compose::forward(&config);
         let pubsub = PubSub::start_with(compose::pubsub(&config), forward, Arc::clone(&budget), metrics.clone());
+        pubsub.set_node(peer);
         let realm = Realm::start(&config, &storage.identity, &addresses, &pubsub, (&budget, &metrics)).await?;
         let services = Services {
             pubsub: pubsub.clone(),

@@ -5,16 +5,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use sinew_access::Permit;
 use sinew_connection::Outgoing;
+use sinew_core::Batch;
 use sinew_wire::Features;
 
-use crate::confirm::{Ack, PendingAck, PendingAcks};
+use crate::confirm::{Ack, PendingAck, PendingAcks, Reply, Wants};
+use crate::run::Slice;
+use crate::shared_queue::SharedQueue;
 
 /// The state that a client's publisher and subscriptions share.
 #[derive(Debug)]
 pub struct ClientState {
     pub(crate) features: Features,
     pub(crate) outgoing: Arc<Outgoing>,
+    /// What the client may publish and receive.
+    pub(crate) permit: Permit,
+    /// Takes the place of `outgoing` and of the subscriptions' own queues. See [`crate::SessionQueue`].
+    pub(crate) queue: Option<Arc<SharedQueue>>,
     /// Deliveries that the client has yet to confirm.
     pending_acks: Mutex<PendingAcks>,
     /// The client is not responding.
@@ -23,9 +31,15 @@ pub struct ClientState {
 
 impl ClientState {
     /// Creates the state of a client that supports `features`, with an empty outgoing queue.
-    pub fn new(features: Features) -> Arc<Self> {
+    pub fn new(features: Features, permit: Permit) -> Arc<Self> {
+        Self::with_queue(features, permit, None)
+    }
+
+    pub(crate) fn with_queue(features: Features, permit: Permit, queue: Option<Arc<SharedQueue>>) -> Arc<Self> {
         Arc::new(Self {
             features,
+            permit,
+            queue,
             outgoing: Arc::default(),
             pending_acks: Mutex::new(PendingAcks::after(0)),
             silent: AtomicBool::new(false),
@@ -37,12 +51,27 @@ impl ClientState {
         &self.outgoing
     }
 
+    /// Where the results of its runs go.
+    pub(crate) fn reply(&self) -> Reply {
+        match &self.queue {
+            Some(queue) => Reply::Session(Arc::<SharedQueue>::clone(queue)),
+            None => Reply::Client(Arc::clone(&self.outgoing)),
+        }
+    }
+
+    /// The token that the client must confirm for this slice, if its publisher waits for that.
+    #[inline]
+    pub(crate) fn token_for(&self, slice: &Slice, now: Instant) -> Option<u64> {
+        let ack = slice.run().ack.as_ref().filter(|ack| ack.wants == Wants::Confirmed)?;
+        Some(self.expect_ack(ack, slice.messages() as u64, now))
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         self.silent.load(Ordering::Relaxed)
     }
 
     /// Registers `messages` deliveries for confirmation. Returns the token that the client must send back.
-    pub(crate) fn expect_ack(&self, ack: &Arc<Ack>, messages: u64, now: Instant) -> u64 {
+    fn expect_ack(&self, ack: &Arc<Ack>, messages: u64, now: Instant) -> u64 {
         let pending = PendingAck { ack: Arc::clone(ack), expected: messages, share: None };
         self.pending_acks.lock().open(pending, now)
     }

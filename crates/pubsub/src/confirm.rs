@@ -26,8 +26,10 @@ pub enum Wants {
 pub(crate) enum Reply {
     /// To the client that published the run.
     Client(Arc<Outgoing>),
+    /// To a client with a shared queue.
+    Session(Arc<dyn SessionResults>),
     /// To the node that forwarded the run with this token.
-    Node { node: Arc<dyn ResultSink>, token: u64, _permit: Permit },
+    Node { node: Arc<dyn ResultSink>, token: u64, _slot: ResultSlot },
 }
 
 /// A node that waits for the results of runs it has forwarded.
@@ -35,12 +37,17 @@ pub(crate) trait ResultSink: Debug + Send + Sync {
     fn send_result(self: Arc<Self>, token: u64, outcome: Outcome);
 }
 
+/// A client that takes its results as values instead of frames.
+pub(crate) trait SessionResults: Debug + Send + Sync {
+    fn push_result(&self, result: PublishResult);
+}
+
 /// Counts one pending result against a limit, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Permit(Arc<AtomicUsize>);
+pub(crate) struct ResultSlot(Arc<AtomicUsize>);
 
-impl Permit {
-    /// Returns `None` if `allowed` permits are already taken.
+impl ResultSlot {
+    /// Returns `None` if `allowed` slots are already taken.
     pub(crate) fn take(taken: &Arc<AtomicUsize>, allowed: usize) -> Option<Self> {
         let admit = |taken| (taken < allowed).then_some(taken + 1);
         taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, admit).ok()?;
@@ -48,7 +55,7 @@ impl Permit {
     }
 }
 
-impl Drop for Permit {
+impl Drop for ResultSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -81,7 +88,7 @@ struct Tally {
     /// Cleared when the result is sent, so that the connection's state is not kept alive until the deadline.
     reply: Option<Reply>,
     /// Released when the result is sent.
-    permit: Option<Permit>,
+    slot: Option<ResultSlot>,
     report: Option<Box<PendingEvent>>,
 }
 
@@ -89,7 +96,7 @@ impl Ack {
     pub(crate) fn new(
         wants: Wants,
         reply: Reply,
-        permit: Option<Permit>,
+        slot: Option<ResultSlot>,
         deadline: Instant,
         first_seq: u64,
         messages: u32,
@@ -107,7 +114,7 @@ impl Ack {
         Arc::new(Self {
             wants,
             deadline,
-            tally: Mutex::new(Tally { result, open: None, reply: Some(reply), permit, report: None }),
+            tally: Mutex::new(Tally { result, open: None, reply: Some(reply), slot, report: None }),
         })
     }
 
@@ -191,12 +198,13 @@ impl Ack {
             return;
         }
         tally.open = None;
-        tally.permit = None;
+        tally.slot = None;
         if let Some(report) = tally.report.take() {
             report.emit(&tally.result);
         }
         match tally.reply.take() {
             Some(Reply::Client(outgoing)) => outgoing.control(&Control::PublishResult(tally.result)),
+            Some(Reply::Session(queue)) => queue.push_result(tally.result),
             Some(Reply::Node { node, token, .. }) => {
                 let PublishResult { matched, delivered, dropped, unknown, .. } = tally.result;
                 node.send_result(token, Outcome { matched, delivered, dropped, unknown });

@@ -69,8 +69,17 @@ impl Delivery {
         !self.blocked.is_empty()
     }
 
+    /// A part of the run that is blocked.
+    pub(crate) fn blocked_slice(&self) -> Option<&Slice> {
+        self.blocked.first().map(|blocked| match blocked {
+            Blocked::Queue(_, slice) | Blocked::Share(_, slice) | Blocked::BehindWorkers(_, slice, _) => slice,
+            Blocked::Remote(_, item) => &item.slice,
+            Blocked::Worker(_, job) => &job.slice,
+        })
+    }
+
     /// Delivers the parts of a run and returns how many other nodes get a copy. Must not be called while blocked.
-    pub(crate) fn deliver_all(&mut self, route: &Arc<Route>, slices: Vec<Slice>, audience: &Audience) -> usize {
+    pub(crate) fn deliver_all(&mut self, route: &Arc<Route>, slices: &[Slice], audience: &Audience) -> usize {
         self.reached = 0;
         for slice in slices {
             self.deliver(route, slice, audience);
@@ -78,30 +87,33 @@ impl Delivery {
         self.reached
     }
 
-    fn deliver(&mut self, route: &Arc<Route>, slice: Slice, audience: &Audience) {
+    fn deliver(&mut self, route: &Arc<Route>, slice: &Slice, audience: &Audience) {
         let acked = slice.is_acked();
         let behind_workers = self.workers_pending();
         if acked && behind_workers {
             // Group members are chosen later, so report all nodes that could get it.
             self.reached = route.remotes.len();
-            self.block_on_target(Target::Workers, Blocked::BehindWorkers(Arc::clone(route), slice, audience.clone()));
+            self.block_on_target(
+                Target::Workers,
+                Blocked::BehindWorkers(Arc::clone(route), slice.clone(), audience.clone()),
+            );
             return;
         }
         if audience.has_direct() {
-            route.count_absent(&slice);
+            route.count_absent(slice);
             if !acked && (behind_workers || route.is_wide()) {
                 for worker in 0..self.hub.workers.len() {
                     let job = Job { slice: slice.clone(), route: Arc::clone(route) };
                     self.push_to_worker(worker, job);
                 }
-                self.offer_all(route.blocking(), &slice);
+                self.offer_all(route, route.blocking(), slice);
             } else {
-                self.offer_all(&route.direct, &slice);
+                self.offer_all(route, &route.direct, slice);
             }
         }
         let Audience::Here { groups, .. } = audience else {
-            self.deliver_to_groups_and_nodes(route, &slice);
-            return route.count_away(&slice);
+            self.deliver_to_groups_and_nodes(route, slice);
+            return route.count_away(slice);
         };
         for name in groups.as_groups().iter() {
             match route.group(name) {
@@ -109,7 +121,7 @@ impl Delivery {
                     group.shares(slice.clone()).for_each(|share| self.assign(route, group, share, GroupNode::fill))
                 }
                 // The last member left while the run was on its way.
-                None => self.hub.drop_share(route, name, &slice, DropReason::SubscriberGone),
+                None => self.hub.drop_share(route, name, slice, DropReason::SubscriberGone),
             }
         }
     }
@@ -146,7 +158,9 @@ impl Delivery {
             for node in &route.remotes {
                 if let Some(to) = &node.direct {
                     self.reached += 1;
-                    self.forward(&node.remote, Forwarded::new(slice.clone(), Arc::clone(to)));
+                    if !route.count_thinned(slice, node.remote.thin(slice, to)) {
+                        self.forward(&node.remote, Forwarded::new(slice.clone(), Arc::clone(to)));
+                    }
                 }
             }
             return;
@@ -166,7 +180,9 @@ impl Delivery {
             if last.replace(remote).is_none_or(|last| !Arc::ptr_eq(last, remote)) {
                 self.reached += 1;
             }
-            self.forward_copy(route, remote, item);
+            if !route.count_thinned(slice, remote.thin(&item.slice, &item.to)) {
+                self.forward_copy(route, remote, item);
+            }
         }
     }
 
@@ -202,9 +218,11 @@ impl Delivery {
         }
     }
 
-    fn offer_all(&mut self, subscriptions: &[Arc<Subscription>], slice: &Slice) {
+    fn offer_all(&mut self, route: &Route, subscriptions: &[Arc<Subscription>], slice: &Slice) {
         for subscription in subscriptions {
-            self.offer(subscription, slice.clone());
+            if !route.count_thinned(slice, subscription.thin(slice)) {
+                self.offer(subscription, slice.clone());
+            }
         }
     }
 
@@ -232,6 +250,9 @@ impl Delivery {
 
     /// Whether runs of this publisher still wait for a worker. If so, the publisher is woken when the worker advances.
     pub(crate) fn workers_pending(&self) -> bool {
+        if self.worker_jobs.is_empty() {
+            return false;
+        }
         let mut workers = self.hub.workers.iter().zip(&self.worker_jobs);
         self.busy.contains(&Target::Workers) || workers.any(|(worker, job)| !worker.is_done(*job, &self.woken))
     }
@@ -242,7 +263,7 @@ impl Delivery {
         for blocked in std::mem::take(&mut self.blocked) {
             match blocked {
                 Blocked::Queue(subscription, slice) if subscription.is_closed() => {
-                    self.hub.reassign(&subscription, slice);
+                    self.hub.reassign(subscription.group(), slice);
                 }
                 Blocked::Queue(subscription, slice) if give_up => subscription.give_up(slice),
                 Blocked::Queue(subscription, slice) => self.offer(&subscription, slice),
@@ -251,7 +272,7 @@ impl Delivery {
                 Blocked::Remote(remote, item) if give_up => remote.give_up(item),
                 Blocked::Remote(remote, item) => self.forward(&remote, item),
                 Blocked::Worker(worker, job) => self.push_to_worker(worker, job),
-                Blocked::BehindWorkers(route, slice, audience) => self.deliver(&route, slice, &audience),
+                Blocked::BehindWorkers(route, slice, audience) => self.deliver(&route, &slice, &audience),
             }
         }
     }
@@ -274,6 +295,7 @@ impl Delivery {
 
     /// Drops the blocked parts and counts them as missed.
     pub(crate) fn miss_blocked(&mut self, reason: DropReason) {
+        self.busy.clear();
         for blocked in std::mem::take(&mut self.blocked) {
             match blocked {
                 Blocked::Queue(subscription, slice) => subscription.miss(&slice, reason),

@@ -57,8 +57,8 @@ impl Hub {
     }
 
     /// Hands a slice of a closed subscription to another member of its queue group, if there is one.
-    pub(crate) fn reassign(&self, closed: &Subscription, slice: Slice) {
-        match closed.group() {
+    pub(crate) fn reassign(&self, group: Option<&Arc<str>>, slice: Slice) {
+        match group {
             Some(name) => self.give_to_group(name, slice, DropReason::SubscriberGone),
             None => self.shared.drop_slice(&slice, 1, DropReason::SubscriberGone),
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashSet;
 use lru::LruCache;
+use sinew_core::Interval;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
 use sinew_wire::{MeshControl, Refusal};
@@ -122,8 +123,8 @@ impl Inbound {
         if header.ack != 0 {
             self.remote.check_controls()?;
         }
-        if sinew_topic::is_reserved(header.topic) && header.publisher != self.remote.node() {
-            // A node may publish on reserved topics only under its own id.
+        if sinew_topic::is_read_only(header.topic) && header.publisher != self.remote.node() {
+            // A node may publish on internal topics only under its own id.
             self.hub.shared.metrics.live_forged.inc_by(header.messages.into());
             return Ok(());
         }
@@ -205,8 +206,20 @@ impl Inbound {
                 self.missed_by(&pattern, group.as_deref(), messages, known);
                 Ok(())
             }
+            MeshControl::Every { patterns } => {
+                self.count(0, now);
+                patterns.iter().try_for_each(|(pattern, millis)| self.set_every(pattern, *millis))
+            }
             _ => Err(Refusal::Protocol("unexpected mesh frame after the handshake".to_owned())),
         }
+    }
+
+    fn set_every(&self, pattern: &str, millis: u32) -> Result<(), Refusal> {
+        let pattern = Pattern::parse(pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+        // An interval that only a newer version allows counts as 0.
+        self.remote.set_every(&pattern, Interval::from_millis(millis).unwrap_or_default());
+        self.hub.followers.touch(&pattern);
+        Ok(())
     }
 
     /// Notifies the local subscriptions of a topic that the other node has dropped messages for them.

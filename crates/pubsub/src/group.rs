@@ -63,7 +63,7 @@ pub(crate) enum GroupMember<'a> {
 impl GroupMember<'_> {
     fn load(&self) -> u64 {
         match self {
-            Self::Local(member) => member.load.get(),
+            Self::Local(member) => member.load(),
             Self::Remote(remote) => remote.load(),
         }
     }
@@ -112,6 +112,10 @@ impl GroupMember<'_> {
 impl Group {
     pub(crate) const fn new(name: Arc<str>, members: Vec<Arc<Subscription>>, remotes: Vec<GroupNode>) -> Self {
         Self { name, members, remotes, turn: AtomicUsize::new(0) }
+    }
+
+    pub(crate) fn set_turn(&self, turn: usize) {
+        self.turn.store(turn, Ordering::Relaxed);
     }
 
     /// Chooses a member, in this order of preference: the least loaded local member with room, the least loaded node
@@ -175,12 +179,12 @@ impl Group {
 
     /// The least loaded local member.
     pub(crate) fn here(&self) -> Option<&Arc<Subscription>> {
-        self.members.iter().min_by_key(|member| member.load.get())
+        self.members.iter().min_by_key(|member| member.load())
     }
 
     /// Whether any member is responsive.
     pub(crate) fn is_responsive(&self) -> bool {
-        self.members.iter().any(|member| member.load.get() < Load::SILENT)
+        self.members.iter().any(|member| member.load() < Load::SILENT)
             || self.remotes.iter().any(|remote| remote.is_responsive)
     }
 

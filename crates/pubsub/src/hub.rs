@@ -2,20 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use hashbrown::HashMap;
 use lru::LruCache;
-use parking_lot::Mutex;
-use sinew_core::Budget;
+use parking_lot::{Mutex, RwLock};
+use sinew_core::{Budget, Interval};
 use sinew_observe::{CacheCounters, Metrics, Pulse};
 use sinew_topic::{Pattern, Topic};
 use tokio::task::JoinHandle;
 
+use crate::attention::followers::Followers;
+use crate::attention::timers::Timers;
+use crate::attention::upstream::Upstream;
 use crate::config::{ForwardConfig, PubSubConfig};
 use crate::dedup::Dedup;
+use crate::inbox::InboxOwners;
 use crate::interest::InterestFeed;
+use crate::node::Remote;
 use crate::retained::RetainedTotals;
 use crate::route::Route;
 use crate::route_cache::RouteTotals;
@@ -43,6 +49,14 @@ pub(crate) struct Hub {
     hasher: RandomState,
     pub(crate) next_key: AtomicU64,
     pub(crate) next_node: AtomicU64,
+    pub(crate) next_queue: AtomicU64,
+    /// The other nodes, by their tag in reply addresses.
+    pub(crate) nodes: RwLock<HashMap<u64, Arc<Remote>>>,
+    pub(crate) inboxes: InboxOwners,
+    pub(crate) upstream: Upstream,
+    pub(crate) followers: Followers,
+    /// Scales the intervals that sources are advised to use, in percent.
+    pub(crate) load_factor: AtomicU32,
     pub(crate) subscriptions: AtomicUsize,
     pub(crate) route_cache: CacheCounters,
     pub(crate) interest: InterestFeed,
@@ -73,6 +87,10 @@ pub struct TopicInfo {
     pub published: u64,
     /// Published messages that had no subscriber.
     pub unheard: u64,
+    /// The shortest interval that a subscriber wants, or 0 for every message. `None` if nobody wants any.
+    pub every_ms: Option<u32>,
+    /// Messages that this node skipped because of intervals, once for each subscription or other node.
+    pub thinned: u64,
 }
 
 impl PubSub {
@@ -89,7 +107,7 @@ impl PubSub {
         let shards = (0..config.shards).map(|_| Shard::new(&routes, &retained)).collect();
         let workers: Vec<Arc<Worker>> = (0..config.workers).map(|_| Arc::default()).collect();
         let pulses: Vec<Pulse> = workers.iter().map(|_| Pulse::new()).collect();
-        let tasks = workers
+        let mut tasks: Vec<_> = workers
             .iter()
             .enumerate()
             .map(|(number, worker)| {
@@ -97,10 +115,22 @@ impl PubSub {
                 tokio::spawn(async move { worker.work(number, beats).await })
             })
             .collect();
+        let timers = Arc::<Timers>::default();
+        let running = Arc::clone(&timers);
+        tasks.push(tokio::spawn(async move { running.run().await }));
         let route_cache = metrics.cache("plan");
         let dedup = Mutex::new(Dedup::new(config.dedup_ids, config.dedup_window));
         Self(Arc::new(Hub {
-            shared: Arc::new(Shared { config, forwarding, budget, metrics }),
+            shared: Arc::new(Shared {
+                config,
+                forwarding,
+                budget,
+                metrics,
+                timers,
+                demand_stale: AtomicBool::new(false),
+                node: OnceLock::new(),
+                access: OnceLock::new(),
+            }),
             shards,
             retained,
             dedup,
@@ -111,6 +141,12 @@ impl PubSub {
             next_key: AtomicU64::new(0),
             // 0 is this node.
             next_node: AtomicU64::new(1),
+            next_queue: AtomicU64::new(0),
+            nodes: RwLock::default(),
+            inboxes: InboxOwners::default(),
+            upstream: Upstream::default(),
+            followers: Followers::default(),
+            load_factor: AtomicU32::new(100),
             subscriptions: AtomicUsize::new(0),
             route_cache,
             interest: InterestFeed::default(),
@@ -134,14 +170,16 @@ impl PubSub {
     pub fn topics(&self) -> Vec<TopicInfo> {
         let mut topics = Vec::new();
         for shard in &self.0.shards {
-            let state = shard.state.lock();
-            let of_clients = state.routes.iter().filter(|route| !route.topic.is_reserved());
+            let routes: Vec<_> = shard.state.lock().routes.iter().cloned().collect();
+            let of_clients = routes.iter().filter(|route| !sinew_topic::is_internal(route.topic.as_str()));
             topics.extend(of_clients.map(|route| TopicInfo {
                 topic: route.topic.clone(),
                 matched: route.matched() as usize,
                 local: route.matched_here() as usize,
                 published: route.counts.published.load(Ordering::Relaxed),
                 unheard: route.counts.unheard.load(Ordering::Relaxed),
+                every_ms: Some(route.demand()).filter(|every| *every != Interval::PAUSED).map(Interval::millis),
+                thinned: route.counts.thinned.load(Ordering::Relaxed),
             }));
         }
         topics

@@ -1,16 +1,19 @@
 //! Sums up the local subscriptions by pattern, for the other nodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
+use sinew_core::Interval;
 use sinew_topic::Pattern;
 use sinew_wire::Policy;
 use tokio::sync::Notify;
 
 use crate::reach::NodeInterest;
 use crate::subscription::Subscription;
+use crate::subscription::spec::Kind;
 
 /// The node's *interest*: its subscriptions summed up by pattern. Tracks which changes are not announced yet.
 ///
@@ -36,6 +39,9 @@ struct PatternEntry {
     blocking: u32,
     groups: HashMap<Arc<str>, GroupSize>,
     announced: Option<NodeInterest>,
+    /// How many of the direct subscriptions have an interval, in all and by interval.
+    thinning: u32,
+    intervals: BTreeMap<Interval, u32>,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +52,21 @@ struct GroupSize {
 }
 
 impl PatternEntry {
+    /// Counts a subscription under another interval.
+    fn recount(&mut self, before: Interval, after: Interval) {
+        if let Some(count) = self.intervals.get_mut(&before) {
+            self.thinning -= 1;
+            *count -= 1;
+            if *count == 0 {
+                self.intervals.remove(&before);
+            }
+        }
+        if !after.is_zero() {
+            self.thinning += 1;
+            *self.intervals.entry(after).or_default() += 1;
+        }
+    }
+
     /// Whether it has no subscriptions and no announcement to withdraw.
     fn is_unused(&self) -> bool {
         self.direct == 0 && self.groups.is_empty() && self.announced.is_none()
@@ -120,6 +141,7 @@ impl InterestFeed {
             Some(group) => entry.groups.entry(Arc::clone(group)).or_default().all += 1,
             None => {
                 entry.direct += 1;
+                entry.recount(Interval::ZERO, subscription.every());
                 entry.blocking += u32::from(blocking);
             }
         });
@@ -138,9 +160,26 @@ impl InterestFeed {
             }
             None => {
                 entry.direct -= 1;
+                entry.recount(subscription.every(), Interval::ZERO);
                 entry.blocking -= u32::from(blocking);
             }
         });
+    }
+
+    /// Records a change of a subscription's interval. Intervals are not part of the announced interest.
+    pub(crate) fn set_every(&self, subscription: &Subscription, before: Interval) {
+        if subscription.kind() == Kind::Topics
+            && let Some(entry) = self.state.lock().patterns.get_mut(subscription.pattern())
+        {
+            entry.recount(before, subscription.every());
+        }
+    }
+
+    /// The shortest interval of the direct subscriptions to a pattern, or `None` if it has none.
+    pub(crate) fn shortest(&self, pattern: &Pattern) -> Option<Interval> {
+        let state = self.state.lock();
+        let entry = state.patterns.get(pattern)?;
+        if entry.direct > entry.thinning { Some(Interval::ZERO) } else { entry.intervals.keys().next().copied() }
     }
 
     /// Marks a member of a queue group as silent, or clears the mark.
@@ -156,6 +195,9 @@ impl InterestFeed {
 
     /// Takes constant time, because the list of groups is built only in [`Self::take`].
     fn change(&self, subscription: &Subscription, change: impl FnOnce(&mut PatternEntry, bool)) {
+        if subscription.kind() != Kind::Topics {
+            return;
+        }
         let pattern = subscription.pattern();
         let mut state = self.state.lock();
         let State { patterns, dirty } = &mut *state;

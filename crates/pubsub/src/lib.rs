@@ -10,6 +10,8 @@
 //! node ─► Inbound ──┘                       └─► Remote ───────► outgoing queue ─► node
 //! ```
 //!
+//! The subscriptions of a NATS, MQTT or HTTP client all feed one [`SessionQueue`] instead.
+//!
 //! A *direct* subscription is one outside of queue groups. A *share* is the part of a run that goes to one member of a
 //! queue group. A *delivery* is one message for one direct subscription or one group. An *entry* is one encoded
 //! message; queue limits and credit are measured in *entry bytes*.
@@ -19,6 +21,8 @@
 
 #![warn(missing_docs)]
 
+mod access;
+mod attention;
 mod client;
 mod config;
 mod confirm;
@@ -29,18 +33,23 @@ mod failover;
 mod from_node;
 mod group;
 mod hub;
+mod inbox;
 mod interest;
+mod large_headers;
 mod node;
 mod node_queue;
 mod publisher;
 mod reach;
 mod realm;
+mod reply;
 mod report;
 mod retained;
 mod route;
 mod route_cache;
 mod run;
+mod session;
 mod shard;
+mod shared_queue;
 mod subscribe;
 mod subscriber;
 mod subscription;
@@ -48,6 +57,7 @@ mod suspended;
 mod tap;
 mod time_slice;
 mod trace;
+mod verdict;
 mod workers;
 
 pub use client::ClientState;
@@ -61,8 +71,10 @@ pub use node::stats::RemoteStats;
 pub use publisher::{Publisher, Submission};
 pub use reach::NodeInterest;
 pub use run::{Block, Origin, Run, Slice};
+pub use session::SessionQueue;
+pub use shared_queue::item::Queued;
 pub use subscribe::SubscribeError;
+pub use subscriber::Lagging;
 pub use subscription::Subscription;
-pub use subscription::local::Lagging;
 pub use subscription::spec::SubscriptionSpec;
 pub use tap::{Announcer, Heard, Tap};

@@ -1,10 +1,12 @@
 //! Another node as a subscriber: queueing runs for it, and writing them to its link.
 
 mod control;
+mod intervals;
 mod links;
 mod missed;
 mod pressure;
 pub(crate) mod stats;
+mod thinning;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,13 +23,15 @@ use sinew_wire::{Features, MeshControl, PeerId, encode_mesh};
 use tokio::sync::Notify;
 
 use crate::confirm::{PendingAck, PendingAcks};
+use crate::node::intervals::{Requested, Throttles};
 use crate::node::missed::MissedCounts;
 use crate::node_queue::{Forwarded, InFlight, NodeQueue, Sent, encode_forward};
 use crate::reach::Recipients;
 use crate::run::Origin;
 use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
+use crate::{large_headers, reply};
 
-/// Missed counts are sent only while fewer control frames than this are in flight.
+/// Missed counts and intervals are sent only while fewer control frames than this are in flight.
 const MAX_REPORTS: usize = 4_096;
 
 /// Another node of the realm, with the runs that are queued or in flight for it. It outlives the links to that node.
@@ -53,6 +57,9 @@ pub struct Remote {
     /// Its patterns, with their keys in the shards. `None` after the node was removed.
     pub(crate) interests: Mutex<Option<HashMap<Pattern, u64>>>,
     work: Notify,
+    /// Locked before `state`.
+    throttles: Mutex<Throttles>,
+    has_throttles: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -66,6 +73,7 @@ struct State {
     /// The frame count to acknowledge in the next write.
     owed_ack: Option<u64>,
     missed: MissedCounts,
+    requested: Requested,
     held: HashMap<Origin, OnHold>,
     /// Sent runs that await a result. Tokens start at a random value, so that a late result meant for an earlier
     /// `Remote` of the same node matches nothing.
@@ -102,6 +110,7 @@ impl Remote {
             controls: VecDeque::new(),
             owed_ack: None,
             missed: MissedCounts::default(),
+            requested: Requested::default(),
             held: HashMap::new(),
             pending_acks: PendingAcks::after(last_token),
             forwarded: 0,
@@ -119,6 +128,8 @@ impl Remote {
             state: Mutex::new(state),
             interests: Mutex::new(Some(HashMap::new())),
             work: Notify::new(),
+            throttles: Mutex::default(),
+            has_throttles: AtomicBool::new(false),
         }
     }
 
@@ -206,35 +217,66 @@ impl Remote {
         }
     }
 
-    /// The next counted frame. Control frames go first, because they are small and the peer is waiting for them.
-    fn next(&self, state: &mut State, window: u64, now: Instant, room: usize, popped: &mut bool) -> Option<Sent> {
-        loop {
-            if state.controls.is_empty() && !state.missed.is_empty() && state.in_flight.controls() < MAX_REPORTS {
+    /// Puts the next counted frame in flight, if there is one. Control frames go first, because they are small and the
+    /// peer is waiting for them. Returns whether anything has left the queue.
+    fn refill(&self, state: &mut State, link: &CurrentLink, now: Instant, room: usize) -> bool {
+        let mut popped = false;
+        while state.in_flight.all_written() {
+            if state.controls.is_empty() && state.has_reports() && state.in_flight.controls() < MAX_REPORTS {
                 state.controls.extend(state.missed.take(MAX_REPORTS));
+                state.controls.extend(state.requested.take_frames());
             }
             if let Some(control) = state.controls.pop_front() {
-                return Some(Sent::Control(control));
+                state.in_flight.push(Sent::Control(control));
+                break;
             }
-            let available = window.saturating_sub(state.in_flight.bytes());
+            let available = link.window.saturating_sub(state.in_flight.bytes());
             if available == 0 {
-                return None;
+                break;
             }
-            let item = state.queue.pop(usize::try_from(available).unwrap_or(usize::MAX).min(room))?;
-            *popped = true;
+            let Some(item) = state.queue.pop(usize::try_from(available).unwrap_or(usize::MAX).min(room)) else { break };
+            popped = true;
             if item.slice.is_expired(now) {
                 self.drop_locked(state, &item, DropReason::Expired);
-                continue;
+            } else if item.slice.is_requests() || large_headers::exceed(&item.slice, link.features) {
+                self.send_adapted(state, item, link.features, now);
+            } else {
+                self.send_run(state, item, now);
             }
-            let messages = item.messages() as u64;
-            if !item.slice.run().topic.is_reserved() {
-                state.forwarded += messages;
-                self.shared.metrics.forwarded.inc_by(messages);
+        }
+        popped
+    }
+
+    #[inline]
+    fn send_run(&self, state: &mut State, item: Forwarded, now: Instant) {
+        let messages = item.messages() as u64;
+        if !sinew_topic::is_internal(item.slice.run().topic.as_str()) {
+            state.forwarded += messages;
+            self.shared.metrics.forwarded.inc_by(messages);
+        }
+        let token = item.slice.awaited().map_or(0, |ack| {
+            let (ack, expected, share) = (Arc::clone(ack), item.expected(), self.failover_copy(&item));
+            state.pending_acks.open(PendingAck { ack, expected, share }, now)
+        });
+        state.in_flight.push(Sent::Run(item, token));
+    }
+
+    /// Adds this node to the reply addresses, and drops the messages whose headers the other node can't accept.
+    #[inline(never)]
+    fn send_adapted(&self, state: &mut State, mut item: Forwarded, features: Features, now: Instant) {
+        if let Some(node) = self.shared.node.get().filter(|_| item.slice.is_requests()) {
+            let max_headers = self.shared.forwarding.limits.entry.headers;
+            item.slice = reply::with_prefix(&item.slice, *node, max_headers, &self.shared.budget);
+        }
+        if !large_headers::exceed(&item.slice, features) {
+            return self.send_run(state, item, now);
+        }
+        for (part, is_large) in item.slice.split_by(large_headers::is_large) {
+            let part = Forwarded::new(part, Arc::clone(&item.to));
+            match is_large {
+                true => self.drop_locked(state, &part, DropReason::HeadersTooLarge),
+                false => self.send_run(state, part, now),
             }
-            let token = item.slice.awaited().map_or(0, |ack| {
-                let (ack, expected, share) = (Arc::clone(ack), item.expected(), self.failover_copy(&item));
-                state.pending_acks.open(PendingAck { ack, expected, share }, now)
-            });
-            return Some(Sent::Run(item, token));
         }
     }
 
@@ -298,14 +340,19 @@ impl State {
             && (!self.queue.is_empty()
                 || self.in_flight.frames() > 0
                 || !self.controls.is_empty()
-                || !self.missed.is_empty())
+                || self.has_reports())
+    }
+
+    /// Whether missed counts or intervals wait to be turned into frames.
+    fn has_reports(&self) -> bool {
+        !self.missed.is_empty() || self.requested.has_unsent()
     }
 
     fn has_work(&self, link: &CurrentLink) -> bool {
         self.owed_ack.is_some()
             || !self.in_flight.all_written()
             || !self.controls.is_empty()
-            || (!self.missed.is_empty() && self.in_flight.controls() < MAX_REPORTS)
+            || (self.has_reports() && self.in_flight.controls() < MAX_REPORTS)
             || (!self.queue.is_empty() && self.in_flight.bytes() < link.window)
     }
 
@@ -330,8 +377,7 @@ impl Source for Remote {
         while batch.gathered() < until {
             if state.in_flight.all_written() {
                 let room = until - batch.gathered();
-                let Some(sent) = self.next(state, up.window, now, room, &mut popped) else { break };
-                state.in_flight.push(sent);
+                popped |= self.refill(state, &up, now, room);
             }
             match state.in_flight.write_next() {
                 Some(Sent::Run(item, token)) => encode_forward(item, *token, up.features, now, batch),

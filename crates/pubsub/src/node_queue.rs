@@ -301,6 +301,15 @@ impl InFlight {
         self.frames.len()
     }
 
+    pub(crate) const fn acknowledged(&self) -> u64 {
+        self.acknowledged
+    }
+
+    pub(crate) fn control_frames(&self) -> impl Iterator<Item = &MeshControl> {
+        let controls = self.frames.iter().filter_map(|sent| if let Sent::Control(c) = sent { Some(c) } else { None });
+        controls.take(self.controls)
+    }
+
     /// Control frames in flight.
     pub(crate) const fn controls(&self) -> usize {
         self.controls

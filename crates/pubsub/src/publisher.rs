@@ -1,29 +1,35 @@
 //! Processes the runs of one publisher in order.
 
+mod access;
+mod requests;
+mod results;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use sinew_core::Reservation;
 use sinew_observe::DropReason;
 use sinew_topic::{NameError, Topic};
-use sinew_wire::{Control, Limit, Refusal, RefusedRun, live};
+use sinew_wire::entry::Summary;
+use sinew_wire::{Control, Refusal, RefusedRun};
 use tokio::sync::Notify;
 
 use crate::client::ClientState;
 use crate::config::RunLimits;
-use crate::confirm::{Ack, Outcome, Permit, Reply, ResultSink, Wants};
+use crate::confirm::{Ack, Outcome, ResultSink, Wants};
 use crate::dedup::Dedup;
 use crate::delivery::{Delivery, miss_all};
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
-use crate::report::{PendingEvent, PublishEvent};
 use crate::route::{Audience, Route};
 use crate::run::{Block, Origin, Run, Slice};
 use crate::shard::LockedRoute;
 use crate::time_slice::TimeSlice;
 use crate::trace::TracedRun;
+use crate::verdict::LastVerdict;
 
 /// How many waiting items are processed between two readings of the clock.
 const CLOCK_CHECK_EVERY: usize = 64;
@@ -62,6 +68,11 @@ pub struct Publisher {
     pub(crate) hub: Arc<Hub>,
     origin: Arc<Origin>,
     sender: Sender,
+    /// Whether it may publish on internal topics.
+    pub(crate) is_node_itself: bool,
+    allowed: LastVerdict,
+    /// The denial that the client was last informed of.
+    denied: LastVerdict,
     /// The route used last: most publishers stay on a topic for a while.
     last_route: Option<Arc<Route>>,
     /// See [`Publisher::has_searched`].
@@ -89,6 +100,21 @@ enum Waiting {
     /// Entry bytes of dropped runs. Their credit must return in order.
     Credit(u64),
     Barrier(u64),
+}
+
+/// The parts of a run that are delivered. The usual case needs no allocation.
+enum Parts {
+    Whole([Slice; 1]),
+    Split(Vec<Slice>),
+}
+
+impl Parts {
+    fn slices(&self) -> &[Slice] {
+        match self {
+            Self::Whole(whole) => whole,
+            Self::Split(parts) => parts,
+        }
+    }
 }
 
 /// A submitted run that has not been routed yet.
@@ -131,6 +157,9 @@ impl Publisher {
             hub,
             origin,
             sender,
+            is_node_itself: false,
+            allowed: LastVerdict::default(),
+            denied: LastVerdict::default(),
             last_route: None,
             searched: false,
             block_deadline: None,
@@ -166,6 +195,20 @@ impl Publisher {
         block.into_run(topic, &self.origin, limits, &self.hub.shared.budget, now)
     }
 
+    /// Makes a run of entries that the node has encoded itself, without copying or validating them. The caller keeps
+    /// to the limits of messages and runs. `ttl_ms` is 0 for none.
+    pub fn run(
+        &self,
+        topic: Topic,
+        entries: Bytes,
+        summary: Summary,
+        first_seq: u64,
+        ttl_ms: u32,
+        now: Instant,
+    ) -> Run {
+        Run::new(topic, &self.origin, entries, summary, first_seq, now).admitted(ttl_ms, &self.hub.shared.budget)
+    }
+
     /// Delivers a run, or queues it behind a blocked one.
     pub fn submit(&mut self, submission: Submission, now: Instant) {
         self.submit_to(submission, Audience::Realm, 0, now);
@@ -174,7 +217,7 @@ impl Publisher {
     /// As [`Publisher::submit`], for a part of the route. `token` identifies the result to the forwarding node.
     pub(crate) fn submit_to(&mut self, submission: Submission, audience: Audience, token: u64, now: Instant) {
         let Submission { run, wants, deadline, retain, require_subscribers } = submission;
-        let deadline = now.checked_add(deadline).unwrap_or(now);
+        let deadline = wants.and_then(|_| now.checked_add(deadline)).unwrap_or(now);
         let mut work = PendingRun { run, wants, deadline, retain, require_subscribers, audience, token };
         if !self.is_blocked() {
             return self.process(work, now);
@@ -199,22 +242,32 @@ impl Publisher {
 
     /// Answers a ping after everything submitted before it was processed.
     pub fn barrier(&mut self, nonce: u64) {
-        if self.is_blocked() {
+        if self.is_blocked() || self.barrier_waits() {
             self.waiting.push_back(Waiting::Barrier(nonce));
         } else {
             self.pong(nonce);
         }
     }
 
-    fn pong(&self, nonce: u64) {
-        if let Sender::Client(client) = &self.sender {
-            client.outgoing.control(&Control::Pong { nonce });
+    /// In a shared queue, a barrier must follow the client's own messages, which may still be with a delivery worker.
+    fn barrier_waits(&self) -> bool {
+        matches!(&self.sender, Sender::Client(client) if client.queue.is_some()) && self.delivery.workers_pending()
+    }
+
+    fn pong(&mut self, nonce: u64) {
+        // Each flush must learn of the denials since the one before.
+        self.denied = LastVerdict::default();
+        let Sender::Client(client) = &self.sender else { return };
+        match &client.queue {
+            Some(queue) => queue.barrier(nonce),
+            None => client.outgoing.control(&Control::Pong { nonce }),
         }
     }
 
-    /// Runs and barriers that wait behind a blocked run.
+    /// Runs and barriers that wait behind a blocked run, and the answers in the client's [`crate::SessionQueue`].
     pub fn backlog(&self) -> usize {
-        self.waiting.len()
+        let queue = if let Sender::Client(client) = &self.sender { client.queue.as_ref() } else { None };
+        self.waiting.len() + queue.map_or(0, |queue| queue.answers())
     }
 
     /// Whether a run is blocked or waiting. If so, wait for [`Publisher::woken`].
@@ -272,6 +325,9 @@ impl Publisher {
                     }
                 }
                 Waiting::Credit(bytes) => self.processed += bytes,
+                Waiting::Barrier(nonce) if self.barrier_waits() => {
+                    return self.waiting.push_front(Waiting::Barrier(nonce));
+                }
                 Waiting::Barrier(nonce) => self.pong(nonce),
             }
             done += 1;
@@ -299,9 +355,19 @@ impl Publisher {
         }
     }
 
-    fn dispatch(&mut self, work: PendingRun, now: Instant) {
+    fn dispatch(&mut self, mut work: PendingRun, now: Instant) {
+        let mut reply_route = None;
+        if !self.is_cleared(&work.run.topic) {
+            match self.authorize(&work.run.topic, work.retain) {
+                Ok(Some((node, address))) => {
+                    (reply_route, work.run.topic) = (self.reply_route(node, &address), address)
+                }
+                Ok(None) => {}
+                Err(reason) => return self.deny(&work, reason),
+            }
+        }
         let PendingRun { mut run, wants, deadline, retain, require_subscribers, audience, token } = work;
-        let (messages, received) = (run.messages, run.received);
+        let (messages, received, any_headers) = (run.messages, run.received, run.any_headers);
         let has_memory = run.memory.is_some();
         let ack = wants.and_then(|wants| self.open_ack(wants, &run, token, deadline));
         let refused = wants.is_some() && ack.is_none();
@@ -313,12 +379,26 @@ impl Publisher {
         let is_traced =
             run.any_headers && matches!(self.sender, Sender::Client(_)) && self.hub.shared.metrics.spans.wanted();
         let traced = is_traced.then(|| TracedRun::new(&run));
-        let (route, slices, duplicates) = self.admit(run, &audience, retain, require_subscribers, now);
+        let (route, mut parts, duplicates) = if (run.any_id || retain) && reply_route.is_none() {
+            let (route, slices, duplicates) = self.admit(run, &audience, retain, require_subscribers, now);
+            self.hub.shared.metrics.duplicates.inc_by(u64::from(duplicates));
+            (route, Parts::Split(slices), duplicates)
+        } else {
+            let route = reply_route.unwrap_or_else(|| self.find_route(&run.topic));
+            (route, Parts::Whole([self.slice_of(run, &audience).0]), 0)
+        };
+        let route = self.without_echo(route);
+        if any_headers
+            && !route.remotes.is_empty()
+            && let Some(marked) = self.mark_requests(parts.slices())
+        {
+            parts = Parts::Split(marked);
+        }
+        let slices = parts.slices();
         let due = u64::from(messages - duplicates) * audience.matched(&route);
-        self.hub.shared.metrics.duplicates.inc_by(u64::from(duplicates));
         match &self.sender {
-            // The node's own messages, on reserved topics, are not counted.
-            Sender::Client(_) if !route.topic.is_reserved() => {
+            // The node's own messages are not counted.
+            Sender::Client(_) if !self.is_node_itself => {
                 route.count_published(u64::from(messages));
                 self.hub.shared.metrics.published.inc_by(u64::from(messages));
             }
@@ -345,33 +425,15 @@ impl Publisher {
         if let Some(traced) = traced {
             traced.published(&self.hub.shared.metrics.spans, route.matched(), reached, has_memory);
         }
+        if let Sender::Node(remote) = &self.sender
+            && route.should_ask(remote)
+        {
+            self.hub.ask_to_thin(&route, remote);
+        }
         self.last_route = Some(route);
         // Most reports are complete by now.
         if let Some(ack) = ack.filter(|ack| !ack.is_settled()) {
             self.watch(ack);
-        }
-    }
-
-    /// Emits the live event for a client's run. At level acked the event waits for the result.
-    fn report(
-        &self,
-        route: &Route,
-        messages: u32,
-        nodes: usize,
-        received: Instant,
-        has_memory: bool,
-        ack: Option<&Arc<Ack>>,
-    ) {
-        let events = &self.hub.shared.metrics.events;
-        if !events.wanted() || !matches!(self.sender, Sender::Client(_)) || route.topic.is_reserved() {
-            return;
-        }
-        let published = PublishEvent { topic: route.topic.clone(), messages, nodes };
-        match ack.filter(|ack| ack.wants == Wants::Confirmed) {
-            Some(ack) => ack.report_to(PendingEvent { events: events.clone(), published, received }),
-            None if route.matched() == 0 => published.emit(events, live::Outcome::Unheard, None),
-            None if has_memory => published.emit(events, live::Outcome::Ok, None),
-            None => published.emit(events, live::Outcome::Dropped, None),
         }
     }
 
@@ -388,10 +450,7 @@ impl Publisher {
         // A share that a second node has passed on was already de-duplicated. Checking again could drop it, because a
         // copy for other subscribers may have brought the same ids here.
         let any_id = run.any_id && !audience.is_passed_on();
-        let (slice, via) = match &self.sender {
-            Sender::Client(_) => (Slice::whole(Arc::new(run)), Dedup::HERE),
-            Sender::Node(remote) => (Slice::foreign(Arc::new(run), audience.is_passed_on()), remote.number),
-        };
+        let (slice, via) = self.slice_of(run, audience);
         if !any_id && !retain {
             return (self.find_route(&slice.run().topic), vec![slice], 0);
         }
@@ -414,11 +473,28 @@ impl Publisher {
         (route, slices, duplicates)
     }
 
+    /// The whole run, and the number of the node that it came from.
+    #[inline]
+    fn slice_of(&self, run: Run, audience: &Audience) -> (Slice, u64) {
+        match &self.sender {
+            Sender::Client(_) => (Slice::whole(Arc::new(run)), Dedup::HERE),
+            Sender::Node(remote) => (Slice::foreign(Arc::new(run), audience.is_passed_on()), remote.number),
+        }
+    }
+
+    #[inline]
+    fn without_echo(&self, route: Arc<Route>) -> Arc<Route> {
+        let Sender::Client(client) = &self.sender else { return route };
+        route.without_echo(client).unwrap_or(route)
+    }
+
+    /// The caller puts the route back into `last_route`.
+    #[inline]
     fn find_route(&mut self, topic: &Topic) -> Arc<Route> {
-        match &self.last_route {
-            Some(route) if route.topic == *topic && route.is_current() => {
+        match self.last_route.take() {
+            Some(route) if route.topic.is(topic) && route.is_current() => {
                 self.hub.route_cache.hits.inc();
-                Arc::clone(route)
+                route
             }
             _ => {
                 let (route, cached) = self.hub.look_up(topic);
@@ -432,52 +508,11 @@ impl Publisher {
         if !self.delivery.is_blocked() {
             return;
         }
+        self.recheck_blocked();
         self.delivery.retry(self.block_deadline.is_some_and(|at| at <= now));
         if !self.delivery.is_blocked() {
             self.block_deadline = None;
             self.processed += std::mem::take(&mut self.blocked_bytes);
-        }
-    }
-
-    /// Starts tracking a run's result. Returns `None` at a limit, after sending the refusal if the sender is a client.
-    fn open_ack(&self, wants: Wants, run: &Run, token: u64, deadline: Instant) -> Option<Arc<Ack>> {
-        let reply = match &self.sender {
-            Sender::Client(client) => Reply::Client(Arc::clone(&client.outgoing)),
-            Sender::Node(remote) => remote.open_result(token)?,
-        };
-        let permit = Permit::take(&self.acks_open, self.hub.shared.config.max_open_acks);
-        let is_full = permit.is_none();
-        let ack = Ack::new(wants, reply, permit, deadline, run.first_seq, run.messages);
-        let is_client = matches!(self.sender, Sender::Client(_));
-        let (limit, refusal) = if is_client && wants == Wants::Confirmed && run.memory.is_none() {
-            (Limit::QueueMemory, RefusedRun::QueueMemory)
-        } else if is_full {
-            (Limit::OpenAcks, RefusedRun::OpenAcks)
-        } else {
-            return Some(ack);
-        };
-        self.hub.shared.metrics.limit_refused(limit).inc();
-        if is_client {
-            ack.refuse(refusal);
-        }
-        None
-    }
-
-    /// Schedules a result to expire at its deadline.
-    fn watch(&mut self, ack: Arc<Ack>) {
-        if self.acks.len() / 2 >= self.hub.shared.config.max_open_acks {
-            // At most `max_open_acks` are unsettled, so this removes at least half.
-            self.acks.retain(|_, ack| !ack.is_settled());
-        }
-        self.acks_made += 1;
-        self.acks.insert((ack.deadline, self.acks_made), ack);
-    }
-
-    fn expire_acks(&mut self, now: Instant) {
-        while let Some(first) = self.acks.first_entry()
-            && first.key().0 <= now
-        {
-            first.remove().expire();
         }
     }
 }
@@ -488,7 +523,9 @@ impl Drop for Publisher {
         let reason = DropReason::Draining;
         self.delivery.miss_blocked(reason);
         for waiting in std::mem::take(&mut self.waiting) {
-            if let Waiting::Run(PendingRun { run, audience, .. }) = waiting {
+            if let Waiting::Run(PendingRun { run, audience, .. }) = waiting
+                && self.check(&run.topic).is_ok()
+            {
                 let route = self.find_route(&run.topic);
                 miss_all(&self.hub, &route, &Slice::whole(Arc::new(run)), &audience, reason);
             }

@@ -55,6 +55,11 @@ impl Recipients {
         }
     }
 
+    /// The patterns of the subscriptions outside of queue groups.
+    pub(crate) fn direct_patterns(&self) -> impl Iterator<Item = &Pattern> {
+        self.listeners.iter().filter(|listener| listener.group.is_none()).map(|listener| &listener.pattern)
+    }
+
     /// Without the members of queue groups.
     pub(crate) fn outside_of_groups(&self) -> Self {
         let listeners = self.listeners.iter().filter(|listener| listener.group.is_none()).cloned().collect();

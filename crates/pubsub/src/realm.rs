@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use hashbrown::HashMap;
 use sinew_topic::Pattern;
@@ -10,18 +11,35 @@ use sinew_wire::PeerId;
 use crate::hub::PubSub;
 use crate::node::Remote;
 use crate::reach::NodeInterest;
+use crate::reply::node_tag;
 
 impl PubSub {
+    /// Sets this node's id, which reply addresses and demand messages carry. Only the first call counts.
+    pub fn set_node(&self, node: PeerId) {
+        self.0.shared.node.get_or_init(|| node);
+    }
+
     /// Adds another node. It gets no messages until its interest is set.
     pub fn add_remote(&self, node: PeerId) -> Arc<Remote> {
         let number = self.0.next_node.fetch_add(1, Ordering::Relaxed);
-        Arc::new(Remote::new(node, number, self.0.random_start(), Arc::clone(&self.0.shared)))
+        let remote = Arc::new(Remote::new(node, number, self.0.random_start(), Arc::clone(&self.0.shared)));
+        self.0.nodes.write().insert(node_tag(node), Arc::clone(&remote));
+        remote
     }
 
     /// Sets another node's interest in a pattern, or removes it with `None`. Applies to all later messages.
     ///
     /// Returns `false` if the node has too many patterns or was removed.
     pub fn set_remote_interest(&self, remote: &Arc<Remote>, pattern: &Pattern, interest: Option<NodeInterest>) -> bool {
+        if interest.as_ref().is_none_or(|interest| interest.direct == 0) {
+            remote.flush_throttle(pattern);
+        }
+        let applied = self.apply_interest(remote, pattern, interest);
+        self.0.followers.touch(pattern);
+        applied
+    }
+
+    fn apply_interest(&self, remote: &Arc<Remote>, pattern: &Pattern, interest: Option<NodeInterest>) -> bool {
         // Held to the end, so that two changes of one pattern reach the shards in their order.
         let mut interests = remote.interests.lock();
         let Some(known) = interests.as_mut() else { return false };
@@ -53,6 +71,8 @@ impl PubSub {
         for (pattern, key) in interests {
             self.0.shards_of(&pattern).iter().for_each(|shard| shard.remove_interest(key, &pattern));
         }
+        self.0.nodes.write().retain(|_, known| !Arc::ptr_eq(known, remote));
+        self.0.followers.touch_all();
         for item in remote.close() {
             self.0.reassign_from_node(remote, &item);
         }
@@ -74,6 +94,17 @@ impl PubSub {
         self.invalidate_routes(remote);
     }
 
+    /// Waits until the other nodes have acknowledged the intervals requested so far, at most for `limit`. Returns how
+    /// many have not. Those may still thin the messages for a new subscription that wants all of them. Cancel safe.
+    pub async fn settle_intervals(&self, limit: Duration) -> u32 {
+        let nodes: Vec<_> = self.0.nodes.read().values().cloned().collect();
+        let (until, mut missing) = (tokio::time::Instant::now() + limit, 0);
+        for node in nodes {
+            missing += u32::from(tokio::time::timeout_at(until, node.intervals_acknowledged()).await.is_err());
+        }
+        missing
+    }
+
     /// Invalidates the routes of all shards in which the node has patterns.
     fn invalidate_routes(&self, remote: &Remote) {
         let interests = remote.interests.lock();
@@ -87,5 +118,6 @@ impl PubSub {
         drop(interests);
         let concerned = self.0.shards.iter().zip(shards).filter(|(_, concerned)| *concerned);
         concerned.for_each(|(shard, _)| shard.invalidate_routes());
+        self.0.followers.touch_all();
     }
 }

@@ -99,6 +99,14 @@ impl Retained {
         self.values.put(topic, Value { slice, serial });
     }
 
+    /// Removes the values that `keep` rejects.
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Run) -> bool) {
+        let rejected = self.values.iter().filter(|(_, value)| !keep(value.slice.run()));
+        for topic in rejected.map(|(topic, _)| topic.clone()).collect::<Vec<_>>() {
+            self.values.pop(&topic).inspect(|old| self.forget(old));
+        }
+    }
+
     /// The serial of the least recently updated value.
     pub(crate) fn oldest(&self) -> Option<u64> {
         self.values.peek_lru().map(|(_, value)| value.serial)

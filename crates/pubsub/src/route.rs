@@ -1,9 +1,13 @@
 //! The subscribers of one topic.
 
+mod special;
+mod thinning;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hashbrown::{HashMap, HashSet};
+use parking_lot::Mutex;
 use sinew_core::Batch;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::forward::{GroupList, MAX_GROUPS};
@@ -14,6 +18,7 @@ use crate::reach::{Listener, NodeInterest, Recipients};
 use crate::run::Slice;
 use crate::subscription::Subscription;
 use crate::subscription::absence::RouteCounter;
+use crate::subscription::merge::merge_shared;
 
 /// A route with at least this many non-blocking direct subscriptions is served by the delivery workers.
 const WIDE: usize = 128;
@@ -40,6 +45,12 @@ pub(crate) struct Route {
     /// Subscriptions outside of queue groups on other nodes.
     remote_direct: u64,
     pub(crate) counts: Arc<TopicCounts>,
+    /// Kept if a subscription has `no_local`, to build its client a route without it.
+    with_echo: Option<Box<Matched>>,
+    /// A subscription here has skipped a message from another node.
+    has_surplus: AtomicBool,
+    /// The numbers of the nodes that were asked to thin this topic since the route was built.
+    asked: Mutex<Vec<u64>>,
 }
 
 /// Another node in a route.
@@ -56,10 +67,12 @@ pub(crate) struct TopicCounts {
     pub(crate) published: AtomicU64,
     /// Published messages that had no subscriber.
     pub(crate) unheard: AtomicU64,
+    /// Messages skipped, once for each subscription or node.
+    pub(crate) thinned: AtomicU64,
 }
 
 /// The subscribers that the shard's trie has found for a topic.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Matched {
     pub(crate) local: Vec<Arc<Subscription>>,
     pub(crate) remote: Vec<Interested>,
@@ -81,6 +94,7 @@ impl Route {
         workers: usize,
         counts: Arc<TopicCounts>,
     ) -> Self {
+        let with_echo = matched.local.iter().any(|local| local.spec.no_local).then(|| Box::new(matched.clone()));
         let (mut direct, mut absent) = (Vec::with_capacity(matched.local.len()), Vec::new());
         let mut by_group = ByGroup::new();
         for subscription in matched.local {
@@ -94,6 +108,7 @@ impl Route {
         let remotes = add_remotes(there, &mut by_group);
         let away = add_away(gone, &by_group);
         let remote_direct = remotes.iter().filter_map(|r| r.direct.as_ref()).map(|to| u64::from(to.direct)).sum();
+        merge_shared(&mut direct);
         direct.sort_unstable_by_key(|subscription| (subscription.worker, subscription.key));
         let starts =
             (0..=workers as u32).map(|worker| direct.partition_point(|s| s.worker < Some(worker))).collect::<Vec<_>>();
@@ -115,6 +130,9 @@ impl Route {
             absent,
             remote_direct,
             counts,
+            with_echo,
+            has_surplus: AtomicBool::new(false),
+            asked: Mutex::default(),
         }
     }
 

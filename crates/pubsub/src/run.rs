@@ -55,6 +55,42 @@ pub struct Run {
 impl Run {
     /// Bytes charged per run on top of its entries, for the struct, reference counts and allocator overhead.
     pub const OVERHEAD: usize = 256;
+
+    /// A run of valid entries, without options or reserved memory.
+    #[inline]
+    pub(crate) fn new(
+        topic: Topic,
+        origin: &Arc<Origin>,
+        entries: Bytes,
+        summary: entry::Summary,
+        first_seq: u64,
+        now: Instant,
+    ) -> Self {
+        Self {
+            topic,
+            origin: Arc::clone(origin),
+            entries,
+            packed: None,
+            messages: summary.messages as u32,
+            first_seq,
+            any_headers: summary.any_headers,
+            any_id: summary.any_id,
+            received: now,
+            expires: None,
+            retained: false,
+            ack: None,
+            memory: None,
+        }
+    }
+
+    /// Reserves its memory and starts its time to live, which is 0 for none.
+    #[inline]
+    pub(crate) fn admitted(mut self, ttl_ms: u32, budget: &Arc<Budget>) -> Self {
+        self.expires = (ttl_ms > 0).then(|| self.received + Duration::from_millis(ttl_ms.into()));
+        let packed = self.packed.as_ref().map_or(0, Bytes::len);
+        self.memory = budget.try_reserve(self.entries.len() + packed + Self::OVERHEAD);
+        self
+    }
 }
 
 /// The unchecked body of a frame, with the header fields that describe it.
@@ -94,22 +130,8 @@ impl Block<'_> {
         if summary.messages != self.messages as usize {
             return Err(Refusal::Protocol("the message count of a run differs from its header".to_owned()));
         }
-        let charge = entries.len() + packed.as_ref().map_or(0, Bytes::len) + Run::OVERHEAD;
-        Ok(Run {
-            topic,
-            origin: Arc::clone(origin),
-            entries,
-            packed,
-            messages: self.messages,
-            first_seq: self.first_seq,
-            any_headers: summary.any_headers,
-            any_id: summary.any_id,
-            received: now,
-            expires: (self.ttl_ms > 0).then(|| now + Duration::from_millis(self.ttl_ms.into())),
-            retained: false,
-            ack: None,
-            memory: budget.try_reserve(charge),
-        })
+        let run = Run { packed, ..Run::new(topic, origin, entries, summary, self.first_seq, now) };
+        Ok(run.admitted(self.ttl_ms, budget))
     }
 }
 
@@ -134,7 +156,10 @@ impl Slice {
     /// Flag: the slice has been forwarded twice, because the first node had no member with room.
     const PASSED_ON: u32 = 1 << 29;
 
-    const MARKS: u32 = Self::FOREIGN | Self::QUEUED | Self::PASSED_ON;
+    /// Flag: the messages are requests whose replies must come back to this node.
+    const REQUESTS: u32 = 1 << 28;
+
+    const MARKS: u32 = Self::FOREIGN | Self::QUEUED | Self::PASSED_ON | Self::REQUESTS;
 
     /// [`Slice::unpinned`] copies a slice if its run is at least this many times larger.
     const SMALL_PART: usize = 8;
@@ -159,6 +184,14 @@ impl Slice {
 
     pub(crate) const fn is_passed_on(&self) -> bool {
         self.first & Self::PASSED_ON != 0
+    }
+
+    pub(crate) const fn is_requests(&self) -> bool {
+        self.first & Self::REQUESTS != 0
+    }
+
+    pub(crate) fn into_requests(self) -> Self {
+        Self { first: self.first | Self::REQUESTS, ..self }
     }
 
     /// Marks a slice that has left a queue, so that a report does not count it twice.
@@ -222,6 +255,19 @@ impl Slice {
         })
     }
 
+    /// Splits wherever the result of `test` changes. Returns each part with its result.
+    pub(crate) fn split_by(&self, mut test: impl FnMut(&entry::Entry<'_>) -> bool) -> Vec<(Self, bool)> {
+        let mut parts: Vec<(Self, bool)> = Vec::new();
+        for (single, entry) in self.singles() {
+            let result = test(&entry);
+            match parts.last_mut() {
+                Some((part, same)) if *same == result => _ = part.join(single),
+                _ => parts.push((single, result)),
+            }
+        }
+        parts
+    }
+
     /// Appends `next` if it follows directly in the same run. Otherwise fails with it.
     pub fn join(&mut self, next: Self) -> Result<(), Self> {
         if Arc::ptr_eq(&self.run, &next.run) && self.end == next.start {
@@ -235,16 +281,26 @@ impl Slice {
 
     /// Copies the messages into a new run.
     pub(crate) fn to_run(&self, budget: &Arc<Budget>) -> Run {
+        self.run_of(Bytes::copy_from_slice(self.block()), budget)
+    }
+
+    /// The same messages, with reply addresses that were rewritten in `entries`.
+    pub(crate) fn with_entries(&self, entries: Bytes, budget: &Arc<Budget>) -> Self {
+        let marks = self.first & Self::MARKS & !Self::REQUESTS;
+        Self { first: marks, ..Self::whole(Arc::new(self.run_of(entries, budget))) }
+    }
+
+    fn run_of(&self, entries: Bytes, budget: &Arc<Budget>) -> Run {
         let run = &self.run;
         Run {
             topic: run.topic.clone(),
             origin: Arc::clone(&run.origin),
-            entries: Bytes::copy_from_slice(self.block()),
             packed: None,
             messages: self.messages,
             first_seq: self.first_seq(),
             ack: run.ack.clone(),
-            memory: budget.try_reserve(self.bytes() + Run::OVERHEAD),
+            memory: budget.try_reserve(entries.len() + Run::OVERHEAD),
+            entries,
             ..**run
         }
     }

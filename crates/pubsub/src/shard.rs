@@ -70,7 +70,10 @@ impl Shard {
         let route = Route::new(topic.clone(), Arc::clone(&self.generation), patterns.matching(topic), workers, counts);
         let route = Arc::new(route);
         let mut state = self.state.lock();
-        state.routes.put(Arc::clone(&route));
+        // Most inbox names are used once, and would only displace other routes.
+        if !sinew_topic::is_inbox(topic.as_str()) {
+            state.routes.put(Arc::clone(&route));
+        }
         LockedRoute { route, cached: false, state }
     }
 
@@ -81,7 +84,8 @@ impl Shard {
                 patterns.remove(former);
             }
             if subscription.spec.last {
-                subscription.push(state.retained.matching(subscription.pattern(), now));
+                let values = state.retained.matching(subscription.pattern(), now).into_iter();
+                subscription.push(values.filter(|value| subscription.may_receive(&value.run().topic)));
             }
             patterns.trie.insert(subscription.pattern(), subscription.key);
             patterns.subscriptions.insert(subscription.key, Arc::clone(subscription));
@@ -137,7 +141,8 @@ impl Patterns {
     fn matching(&self, topic: &Topic) -> Matched {
         let mut matched = Matched::default();
         self.trie.for_each_match(topic.as_str(), |key| match self.subscriptions.get(&key) {
-            Some(subscription) => matched.local.push(Arc::clone(subscription)),
+            Some(subscription) if subscription.may_receive(topic) => matched.local.push(Arc::clone(subscription)),
+            Some(_) => {}
             None => matched.remote.extend(self.interests.get(&key).cloned()),
         });
         matched

@@ -4,16 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use sinew_wire::Limit;
+use sinew_access::Denied;
+use sinew_core::Interval;
+use sinew_wire::{Limit, Refusal};
 
 use crate::client::ClientState;
 use crate::config::PubSubConfig;
 use crate::failover::member_key;
 use crate::hub::PubSub;
 use crate::run::Slice;
-use crate::subscription::Subscription;
 use crate::subscription::closing::CloseCause;
-use crate::subscription::spec::SubscriptionSpec;
+use crate::subscription::spec::{Kind, SubscriptionSpec};
+use crate::subscription::{Subscription, access};
 
 /// Why a subscription is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +28,48 @@ pub enum SubscribeError {
         /// Its value.
         allowed: usize,
     },
+    /// The pattern names topics that only nodes use.
+    #[error("{}", Refusal::Reserved)]
+    Reserved,
+    /// The access list does not allow it, or the inbox belongs to another login.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// The options contradict each other.
+    #[error("{0}")]
+    Invalid(&'static str),
+}
+
+impl SubscribeError {
+    pub(crate) const INTERVAL: Self =
+        Self::Invalid("an interval cannot be combined with a queue group or the policies block and drop-newest");
+}
+
+impl From<SubscribeError> for Refusal {
+    fn from(error: SubscribeError) -> Self {
+        match error {
+            SubscribeError::Limit { limit, allowed } => Self::Limit { limit, allowed: allowed as u64 },
+            SubscribeError::Reserved => Self::Reserved,
+            SubscribeError::Denied(denied) => denied.into(),
+            SubscribeError::Invalid(text) => Self::InvalidName(text.to_owned()),
+        }
+    }
+}
+
+fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(), SubscribeError> {
+    if sinew_topic::is_internal(spec.pattern.as_str()) {
+        return Err(SubscribeError::Reserved);
+    }
+    if !spec.allows(spec.every) {
+        return Err(SubscribeError::INTERVAL);
+    }
+    if let Kind::Demand(topic) = spec.kind(false)
+        && (!spec.pattern.is_literal() || spec.group.is_some() || sinew_topic::is_read_only(topic))
+    {
+        return Err(SubscribeError::Invalid(
+            "$demand. needs one application topic, without wildcards or a queue group",
+        ));
+    }
+    Ok(access::check(spec, client)?)
 }
 
 /// The earlier subscription that a client resumes.
@@ -59,6 +103,7 @@ impl PubSub {
         confirm: impl FnOnce(),
     ) -> Result<Arc<Subscription>, SubscribeError> {
         let hub = &self.0;
+        check(&spec, client)?;
         let PubSubConfig { max_queue_messages, max_subscriptions, .. } = hub.shared.config;
         let refuse = |limit, allowed| {
             hub.shared.metrics.limit_refused(limit).inc();
@@ -70,6 +115,12 @@ impl PubSub {
         let admit = |n| (n < max_subscriptions).then_some(n + 1);
         if hub.subscriptions.fetch_update(Ordering::Relaxed, Ordering::Relaxed, admit).is_err() {
             return refuse(Limit::Subscriptions, max_subscriptions);
+        }
+        if let Kind::Inbox(inbox) = spec.kind(client.queue.is_some())
+            && !hub.inboxes.claim(inbox, client.permit.permissions().id())
+        {
+            hub.subscriptions.fetch_sub(1, Ordering::Relaxed);
+            return Err(Denied(format!("{} is the inbox of another login", spec.pattern)).into());
         }
         let subscription = self.install(former, spec, client, now, confirm);
         hub.shared.metrics.subscriptions.inc();
@@ -96,7 +147,12 @@ impl PubSub {
         if subscription.group().is_some() {
             hub.group_members.lock().insert(member_key(client, key), Arc::clone(&subscription));
         }
+        subscription.set_every(subscription.spec.every);
         confirm();
+        if let Kind::Demand(topic) = subscription.kind() {
+            hub.follow(topic, &subscription);
+            return subscription;
+        }
         for shard in self.0.shards_of(subscription.pattern()) {
             shard.insert(&subscription, former.as_deref(), now);
         }
@@ -106,7 +162,26 @@ impl PubSub {
             hub.interest.remove(former);
             former.resume_as(&subscription, *position);
         }
+        hub.demand_changed(subscription.pattern());
         subscription
+    }
+
+    /// Changes the interval of a subscription. Must not overlap with other calls for the same subscription.
+    pub fn set_every(&self, subscription: &Arc<Subscription>, every: Interval) -> Result<(), SubscribeError> {
+        if !subscription.spec.allows(every) {
+            return Err(SubscribeError::INTERVAL);
+        }
+        let before = subscription.every();
+        if before != every && !subscription.is_closed() {
+            subscription.set_every(every);
+            if subscription.client.queue.is_some() {
+                // Routes merge only the subscriptions that have no interval.
+                self.0.shards_of(subscription.pattern()).iter().for_each(|shard| shard.invalidate_routes());
+            }
+            self.0.interest.set_every(subscription, before);
+            self.0.demand_changed(subscription.pattern());
+        }
+        Ok(())
     }
 
     /// Ends a subscription at its client's request. The untaken messages of a group member go to the other members. The
@@ -124,7 +199,7 @@ impl PubSub {
 
     fn retire(&self, subscription: &Arc<Subscription>, cause: CloseCause) {
         for slice in self.uninstall(subscription, cause) {
-            self.0.reassign(subscription, slice);
+            self.0.reassign(subscription.group(), slice);
         }
         self.count_ended();
     }
@@ -136,13 +211,21 @@ impl PubSub {
 
     /// Removes and closes a subscription. Returns the messages that other members of its group may get.
     pub(crate) fn uninstall(&self, subscription: &Subscription, cause: CloseCause) -> Vec<Slice> {
-        self.0.interest.remove(subscription);
+        match subscription.kind() {
+            Kind::Topics => self.0.interest.remove(subscription),
+            Kind::Inbox(inbox) => self.0.inboxes.release(inbox),
+            Kind::Demand(topic) => {
+                self.0.followers.remove(topic, subscription);
+                return subscription.close(cause);
+            }
+        }
         for shard in self.0.shards_of(subscription.pattern()) {
             shard.remove(subscription);
         }
         if subscription.group().is_some() {
             self.0.group_members.lock().remove(&member_key(&subscription.client, subscription.key));
         }
+        self.0.demand_changed(subscription.pattern());
         subscription.close(cause)
     }
 }

@@ -1,15 +1,19 @@
 //! What the queues of subscriptions and of nodes share: memory limits, drop counts, scheduling and waiting publishers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::hash::Hash;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use hashbrown::HashSet;
-use sinew_core::{Batch, Budget, Reservation};
+use sinew_access::SharedAccess;
+use sinew_core::{Batch, Budget, Queue, Reservation};
 use sinew_observe::{DropReason, Metrics};
 use sinew_topic::Topic;
+use sinew_wire::PeerId;
 use tokio::sync::Notify;
 
+use crate::attention::timers::Timers;
 use crate::config::{ForwardConfig, PubSubConfig};
 use crate::run::Slice;
 
@@ -20,12 +24,19 @@ pub(crate) struct Shared {
     pub(crate) forwarding: ForwardConfig,
     pub(crate) budget: Arc<Budget>,
     pub(crate) metrics: Metrics,
+    pub(crate) timers: Arc<Timers>,
+    /// Another node's intervals were reset, so the demand of all topics must be recomputed.
+    pub(crate) demand_stale: AtomicBool,
+    /// This node's id.
+    pub(crate) node: OnceLock<PeerId>,
+    /// Unset on a node without access control.
+    pub(crate) access: OnceLock<SharedAccess>,
 }
 
 impl Shared {
-    /// Counts dropped deliveries. The node's own messages, on reserved topics, have a separate metric.
+    /// Counts dropped deliveries. The node's own messages, on internal topics, have a separate metric.
     pub(crate) fn count_dropped(&self, topic: &Topic, reason: DropReason, deliveries: u64) {
-        match topic.is_reserved() {
+        match sinew_topic::is_internal(topic.as_str()) {
             true => self.metrics.live_lost.inc_by(deliveries),
             false => self.metrics.dropped(reason).inc_by(deliveries),
         };
@@ -107,6 +118,7 @@ impl Waiters {
     }
 }
 
+#[inline]
 pub(crate) fn wake_all(waiters: Vec<Arc<Notify>>) {
     for waiter in waiters {
         waiter.notify_one();
@@ -159,5 +171,35 @@ impl Lag {
 
     pub(crate) fn take_unreported(&mut self) -> u64 {
         std::mem::take(&mut self.unreported)
+    }
+}
+
+/// How far a subscriber is behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lagging {
+    /// Messages queued.
+    pub queued: usize,
+    /// Messages that may be queued.
+    pub capacity: usize,
+    /// Entry bytes queued.
+    pub queued_bytes: usize,
+    /// Entry bytes that may be queued, unless memory is short.
+    pub capacity_bytes: usize,
+    /// Messages missed since it subscribed.
+    pub missed: u64,
+    /// When the last message was missed.
+    pub last_missed: Option<Instant>,
+}
+
+impl Lagging {
+    pub(crate) fn of<B: Batch, K: Eq + Hash>(queue: &Queue<B, K>, capacity_bytes: usize, missed: &Lag) -> Self {
+        Self {
+            queued: queue.messages(),
+            capacity: queue.limits().messages,
+            queued_bytes: queue.bytes(),
+            capacity_bytes,
+            missed: missed.total,
+            last_missed: missed.last,
+        }
     }
 }

@@ -1,34 +1,36 @@
-//! A subscription as a subscriber: queueing runs for it, and writing them to its client.
+//! A subscription as a subscriber: queueing runs for it.
 
 pub(crate) mod absence;
+pub(crate) mod access;
 pub(crate) mod closing;
-pub(crate) mod local;
+mod local;
+pub(crate) mod merge;
 mod pressure;
 pub(crate) mod spec;
+mod thinning;
 mod untaken;
+mod write;
 
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use sinew_connection::{Outgoing, Source, WriteBatch};
 use sinew_core::{Batch, Limits, Overgranted, Queue, SendWindow};
 use sinew_observe::DropReason;
 use sinew_topic::{Pattern, Topic};
-use sinew_wire::deliver::{DeliverHeader, Flags};
-use sinew_wire::{Control, Headers, Policy, encode_control};
+use sinew_wire::{Headers, Policy};
 use tokio::sync::Notify;
 
+use crate::attention::throttle::Throttle;
 use crate::client::ClientState;
-use crate::confirm::{Ack, Wants};
+use crate::confirm::Ack;
 use crate::run::Slice;
+use crate::shared_queue::SharedQueue;
+use crate::shared_queue::item::Feed;
 use crate::subscriber::{Backlog, Lag, Load, Shared, wake_all};
 use crate::subscription::absence::MissedCounters;
-use crate::subscription::spec::SubscriptionSpec;
+use crate::subscription::spec::{Kind, SubscriptionSpec};
 use crate::subscription::untaken::Untaken;
-use crate::trace::trace_delivery;
 
 /// Topic and `key` header. Policy `latest` keeps one message for each.
 type LatestKey = (Topic, Box<[u8]>);
@@ -44,7 +46,13 @@ pub struct Subscription {
     pub(crate) worker: Option<u32>,
     shared: Arc<Shared>,
     pub(crate) client: Arc<ClientState>,
-    pub(crate) load: Load,
+    /// The client's shared queue, if it has one. The subscription's own queue then stays empty.
+    feed: Option<(Arc<SharedQueue>, Arc<Feed>)>,
+    /// Created with the first interval.
+    throttle: OnceLock<Arc<Throttle<Slice>>>,
+    /// The generation of the permit in which a denied topic was last recorded.
+    refused_generation: AtomicU64,
+    load: Load,
     /// Whether the node's interest counts it as a silent member. Changed under the lock of the interest feed.
     pub(crate) counted_silent: AtomicBool,
     /// Its client was lost and may resume. See [`PubSub::suspend`](crate::PubSub::suspend).
@@ -66,6 +74,8 @@ struct State {
     silent: bool,
     /// Messages sent or reported as missed. The client keeps the same count across its connections to this node.
     position: u64,
+    /// A generation of the permit, and whether it denies any topic that the pattern matches.
+    filter: (u64, bool),
     /// Set when it is suspended.
     absence: Option<Box<Suspension>>,
 }
@@ -102,15 +112,33 @@ impl Subscription {
         let queue = Queue::new(limits, policy);
         let untaken = spec.group.is_some().then(Box::default);
         let (missed, backlog) = (Lag::default(), Backlog::default());
-        let state =
-            State { queue, window, missed, backlog, unsent: false, untaken, silent: false, position, absence: None };
+        let state = State {
+            queue,
+            window,
+            missed,
+            backlog,
+            unsent: false,
+            untaken,
+            silent: false,
+            position,
+            filter: (0, true),
+            absence: None,
+        };
+        let feed = client.queue.clone().map(|queue| {
+            let is_checked = spec.kind(true) == Kind::Topics;
+            (queue, Arc::new(Feed { numbers: Arc::new([spec.number]), group: spec.group.clone(), is_checked }))
+        });
+        let worker = client.queue.as_ref().map_or(key, |queue| queue.key) % config.workers as u64;
         Self {
             key,
             since_version,
-            worker: (spec.policy != Policy::Block).then_some((key % config.workers as u64) as u32),
+            worker: (spec.policy != Policy::Block).then_some(worker as u32),
             spec,
             shared,
             client,
+            feed,
+            throttle: OnceLock::new(),
+            refused_generation: AtomicU64::new(0),
             load: Load::default(),
             counted_silent: AtomicBool::new(false),
             suspended: AtomicBool::new(false),
@@ -133,8 +161,21 @@ impl Subscription {
         self.spec.group.as_ref()
     }
 
+    pub(crate) fn kind(&self) -> Kind<'_> {
+        self.spec.kind(self.feed.is_some())
+    }
+
+    /// Its [`Load`] as a member of a queue group.
+    pub(crate) fn load(&self) -> u64 {
+        // The subscription's own load says whether it is closed or silent.
+        self.load.get().max(self.feed.as_ref().map_or(0, |(queue, _)| queue.load.get()))
+    }
+
     /// Queues slices without waiting. If the queue is full, its policy decides what to drop.
     pub(crate) fn push(self: &Arc<Self>, slices: impl IntoIterator<Item = Slice>) {
+        if let Some((queue, feed)) = &self.feed {
+            return slices.into_iter().for_each(|slice| queue.push(slice, feed));
+        }
         let mut state = self.state.lock();
         for slice in slices {
             self.push_locked(&mut state, slice);
@@ -156,6 +197,9 @@ impl Subscription {
             return Some(slice);
         }
         let waits = acked || self.spec.policy == Policy::Block;
+        if let Some((queue, feed)) = &self.feed {
+            return queue.offer(slice, feed, waits, waiter);
+        }
         if state.backlog.closed || state.backlog.lagging || !waits || self.spec.policy == Policy::Latest {
             self.push_locked(&mut state, slice);
             self.after_push(state);
@@ -230,13 +274,20 @@ impl Subscription {
     /// Reports missed messages to the client that were dropped and counted elsewhere, such as on another node.
     pub(crate) fn missed_elsewhere(self: &Arc<Self>, messages: u64) {
         let mut state = self.state.lock();
-        state.missed.add(messages);
+        self.add_missed(&mut state, messages);
         self.after_push(state);
+    }
+
+    fn add_missed(&self, state: &mut State, messages: u64) {
+        match &self.feed {
+            Some((queue, feed)) => queue.missed(feed, messages),
+            None => state.missed.add(messages),
+        }
     }
 
     /// Counts messages that never entered the queue. The subscriber sees them in its next `Lagged`.
     fn miss_locked(&self, state: &mut State, slice: &Slice, reason: DropReason) {
-        state.missed.add(slice.messages() as u64);
+        self.add_missed(state, slice.messages() as u64);
         self.shared.drop_slice(slice, 1, reason);
     }
 
@@ -255,42 +306,6 @@ impl Subscription {
         }
         self.after_push(state);
         Ok(())
-    }
-
-    /// Writes a deliver frame. Returns the token that the client must confirm, or 0 for none.
-    fn encode(&self, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
-        let run = slice.run();
-        let ack = match &run.ack {
-            Some(ack) if ack.wants == Wants::Confirmed => self.client.expect_ack(ack, slice.messages() as u64, now),
-            _ => 0,
-        };
-        let packed = slice.packed(self.client.features);
-        let mut flags = Flags::default();
-        if run.retained {
-            flags = flags.with(Flags::RETAINED);
-        }
-        if packed.is_some() {
-            flags = flags.with(Flags::PACKED);
-        }
-        let header = DeliverHeader {
-            flags,
-            topic: run.topic.as_str(),
-            messages: slice.messages() as u32,
-            first_seq: slice.first_seq(),
-            subscription: self.spec.number,
-            entries_len: slice.bytes() as u32,
-            ack,
-            instance: run.origin.instance,
-            publisher: run.origin.peer,
-        };
-        let len = packed.map_or_else(|| slice.bytes(), Bytes::len);
-        match self.spec.group {
-            // Shares keep separate frames, because they fail over one by one.
-            Some(_) => header.encode(len, batch.head()),
-            None => batch.run_head(&header, len),
-        }
-        slice.write_body(packed, batch);
-        ack
     }
 
     /// For a suspended subscription whose client has resumed: passes the missed count to the new subscription.
@@ -354,58 +369,5 @@ impl State {
     fn has_work(&self) -> bool {
         !self.backlog.closed
             && (self.missed.has_unreported() || (!self.queue.is_empty() && self.window.available() > 0 && !self.silent))
-    }
-}
-
-impl Source for Subscription {
-    fn write(&self, _: &Outgoing, now: Instant, max_bytes: usize, batch: &mut WriteBatch) -> bool {
-        let mut state = self.state.lock();
-        let until = batch.gathered() + max_bytes;
-        let mut sent = 0;
-        let mut oldest = None;
-        while !state.backlog.closed {
-            if state.missed.has_unreported() {
-                let missed = state.missed.take_unreported();
-                state.position = state.position.wrapping_add(missed);
-                encode_control(&Control::Lagged { subscription: self.spec.number, missed }, batch.head());
-            }
-            let room = until.saturating_sub(batch.gathered());
-            let allowed = usize::try_from(state.window.available()).unwrap_or(0).min(room);
-            if allowed == 0 || state.silent {
-                break;
-            }
-            let Some(slice) = state.queue.pop(allowed) else { break };
-            if slice.is_expired(now) {
-                self.drop_queued(&mut state.missed, slice, DropReason::Expired);
-                continue;
-            }
-            state.window.spend(slice.bytes());
-            sent += slice.messages() as u64;
-            oldest.get_or_insert(slice.run().received);
-            if slice.run().any_headers {
-                trace_delivery(&slice, &self.shared.metrics.spans);
-            }
-            let token = self.encode(&slice, now, batch);
-            if let Some(untaken) = &mut state.untaken {
-                untaken.push(slice, token);
-                if self.shared.is_memory_short() {
-                    // Free two shares for each one added, so that their memory use falls.
-                    untaken.forget();
-                    untaken.forget();
-                }
-            }
-        }
-        state.position = state.position.wrapping_add(sent);
-        if state.queue.is_empty() {
-            state.backlog.lagging = false;
-        }
-        state.backlog.scheduled = state.has_work();
-        let again = state.backlog.scheduled;
-        self.after_pop(state);
-        if let Some(received) = oldest {
-            self.shared.metrics.delivered.inc_by(sent);
-            self.shared.metrics.deliver_seconds.observe(now.saturating_duration_since(received), sent);
-        }
-        again
     }
 }

@@ -32,6 +32,7 @@ impl PubSub {
         }
         subscription.suspend();
         self.0.shards_of(subscription.pattern()).iter().for_each(Shard::invalidate_routes);
+        self.0.demand_changed(subscription.pattern());
         self.count_ended();
         let mut suspended = self.0.suspended.lock();
         let table = &mut suspended.subscriptions;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use sinew_access::Permit;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::{Features, PeerId, Policy, Refusal};
+use sinew_wire::{Features, PeerId, Refusal};
 
 use crate::client::ClientState;
 use crate::hub::PubSub;
@@ -144,16 +145,8 @@ impl PubSub {
     /// Subscribes the node itself to reserved topics. This does not count against the subscription limit. Beyond
     /// `buffer` queued messages the oldest are dropped.
     pub fn tap(&self, pattern: Pattern, buffer: usize, now: Instant) -> Tap {
-        let client = ClientState::new(Features::default());
-        let spec = SubscriptionSpec {
-            number: 0,
-            pattern,
-            group: None,
-            policy: Policy::DropOldest,
-            buffer,
-            last: false,
-            window: u64::MAX,
-        };
+        let client = ClientState::new(Features::default(), Permit::unrestricted());
+        let spec = SubscriptionSpec { buffer, ..SubscriptionSpec::new(0, pattern) };
         let subscription = self.install(&Predecessor::default(), spec, &client, now, || {});
         Tap { hub: self.clone(), subscription, slices: Vec::new() }
     }
@@ -162,6 +155,8 @@ impl PubSub {
     pub fn announcer(&self, node: PeerId) -> Announcer {
         let origin = Arc::new(Origin { peer: node, instance: self.0.random_start() });
         // It asks for no results, so its outgoing queue stays empty.
-        Announcer { publisher: self.publisher(origin, ClientState::new(Features::default())), next_seq: 1 }
+        let mut publisher = self.publisher(origin, ClientState::new(Features::default(), Permit::unrestricted()));
+        publisher.is_node_itself = true;
+        Announcer { publisher, next_seq: 1 }
     }
 }

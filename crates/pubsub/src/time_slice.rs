@@ -16,4 +16,12 @@ impl TimeSlice {
     pub(crate) fn is_over(&self) -> bool {
         self.0.elapsed() >= MAX_DURATION
     }
+
+    /// If the slice is over, lets other tasks run and begins the next one.
+    pub(crate) async fn yield_if_over(&mut self) {
+        if self.is_over() {
+            tokio::task::yield_now().await;
+            *self = Self::begin();
+        }
+    }
 }

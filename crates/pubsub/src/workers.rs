@@ -103,12 +103,17 @@ async fn deliver(jobs: &[Job], worker: usize) {
     for same_route in jobs.chunk_by(|a, b| Arc::ptr_eq(&a.route, &b.route)) {
         for portion in same_route[0].route.worker(worker).chunks(CLOCK_CHECK_EVERY) {
             for subscription in portion {
-                subscription.push(same_route.iter().map(|job| job.slice.clone()));
+                if subscription.every().is_zero() {
+                    subscription.push(same_route.iter().map(|job| job.slice.clone()));
+                    continue;
+                }
+                for Job { slice, route } in same_route {
+                    if !route.count_thinned(slice, subscription.thin(slice)) {
+                        subscription.push([slice.clone()]);
+                    }
+                }
             }
-            if turn.is_over() {
-                tokio::task::yield_now().await;
-                turn = TimeSlice::begin();
-            }
+            turn.yield_if_over().await;
         }
     }
 }

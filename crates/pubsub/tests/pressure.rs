@@ -372,7 +372,17 @@ async fn a_longer_queue_than_the_node_allows_is_refused_by_name() {
     let subscribe = |buffer| {
         let pattern = Pattern::parse("a").expect("a valid pattern");
         let policy = Policy::DropOldest;
-        let spec = SubscriptionSpec { number: 1, pattern, group: None, policy, buffer, last: false, window: 1 };
+        let spec = SubscriptionSpec {
+            number: 1,
+            pattern,
+            group: None,
+            policy,
+            buffer,
+            last: false,
+            window: 1,
+            no_local: false,
+            every: sinew_core::Interval::ZERO,
+        };
         service.hub.subscribe(spec, &client.state, Instant::now(), || {})
     };
     assert_eq!(subscribe(101).err(), Some(SubscribeError::Limit { limit: Limit::QueueMessages, allowed: 100 }));

@@ -341,7 +341,7 @@ impl<'a> Request<'a> {
         bounded("call key", key_len, MAX_KEY)?;
         let name = cursor.str(name_len.into(), "procedure name")?;
         let key = cursor.bytes(key_len.into(), "call key")?;
-        let headers = Headers::decode(cursor.bytes(headers_len.into(), "headers")?)?;
+        let headers = Headers::decode_within(cursor.bytes(headers_len.into(), "headers")?, crate::MAX_SMALL_HEADERS)?;
         let body = cursor.rest();
         if flags.contains(Flags::ITEMS_IN) && (!flags.contains(Flags::MORE) || !body.is_empty()) {
             return Err(DecodeError::invalid(FLAGS, "ITEMS_IN requires MORE and an empty body"));
@@ -416,7 +416,7 @@ impl<'a> Reply<'a> {
         let health = ProviderHealth::try_from(cursor.u8()?)?;
         reserved(cursor.u8()? == 0)?;
         let headers_len = cursor.u16()?;
-        let headers = Headers::decode(cursor.bytes(headers_len.into(), "headers")?)?;
+        let headers = Headers::decode_within(cursor.bytes(headers_len.into(), "headers")?, crate::MAX_SMALL_HEADERS)?;
         Ok(Self { call, status, code, load, retry_after_ms, health, headers, body: cursor.rest() })
     }
 

@@ -237,6 +237,23 @@ pub enum Control {
         /// The matches, or why the node refused.
         outcome: Result<FoundRows, Refusal>,
     },
+    /// Client to a node with [`Features::EVERY`]: [`Control::Subscribe`] or [`Control::Resume`], with an interval.
+    SubscribeEvery {
+        /// The subscription.
+        subscribe: Subscribe,
+        /// As in [`Control::Resume`], if it resumes.
+        position: Option<u64>,
+        /// As in [`Control::Every`].
+        every_ms: u32,
+    },
+    /// Client to a node with [`Features::EVERY`]: changes a subscription's interval. Not answered, unless the node
+    /// refuses it and ends the subscription.
+    Every {
+        /// The client's number for it.
+        subscription: u32,
+        /// Milliseconds between two messages of a topic: 0 for every message, 10 to 300,000, or `u32::MAX` for a pause.
+        every_ms: u32,
+    },
 }
 
 impl Control {
@@ -265,7 +282,9 @@ impl Control {
     pub fn validate(&self) -> Result<(), DecodeError> {
         match self {
             Self::Hello(hello) => hello.validate(),
-            Self::Subscribe(subscribe) | Self::Resume { subscribe, .. } => subscribe.validate(),
+            Self::Subscribe(subscribe) | Self::Resume { subscribe, .. } | Self::SubscribeEvery { subscribe, .. } => {
+                subscribe.validate()
+            }
             Self::Announce(announce) => announce.validate(),
             Self::Serve(serve) => serve.validate(),
             Self::Lookup { name, .. } | Self::ServiceChanged { name, .. } => check_service(name),

@@ -29,7 +29,7 @@ impl FrameLimits {
         Self {
             control: MAX_CONTROL,
             run: largest.saturating_add(Self::RUN_HEADER_ROOM),
-            call: (call::MAX_HEAD + MAX_HEADERS).saturating_add(part),
+            call: (call::MAX_HEAD + crate::MAX_SMALL_HEADERS).saturating_add(part),
         }
     }
 

@@ -2,7 +2,7 @@ use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::{DecodeError, Limit, MAX_HEADERS};
+use crate::{DecodeError, Limit, MAX_HEADERS, MAX_SMALL_HEADERS};
 
 /// The headers of one message, still encoded: `key_len u8, value_len u16, key, value`, repeated.
 ///
@@ -14,8 +14,12 @@ pub struct Headers<'a>(&'a [u8]);
 impl<'a> Headers<'a> {
     /// Checks encoded headers, without allocating.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
-        if bytes.len() > MAX_HEADERS {
-            return Err(DecodeError::too_large(Limit::HeaderBytes, bytes.len(), MAX_HEADERS));
+        Self::decode_within(bytes, MAX_HEADERS)
+    }
+
+    pub(crate) fn decode_within(bytes: &'a [u8], max: usize) -> Result<Self, DecodeError> {
+        if bytes.len() > max {
+            return Err(DecodeError::too_large(Limit::HeaderBytes, bytes.len(), max));
         }
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -101,6 +105,15 @@ fn split_first(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 /// Appends one header to an encoded block. Fails if the key is empty or longer than 255 bytes, or if the block would
 /// exceed [`MAX_HEADERS`].
 pub fn encode_header(key: &str, value: &[u8], out: &mut BytesMut) -> Result<(), DecodeError> {
+    encode_within(key, value, MAX_HEADERS, out)
+}
+
+/// As [`encode_header`], for a call or its result, whose limit is [`MAX_SMALL_HEADERS`].
+pub fn encode_call_header(key: &str, value: &[u8], out: &mut BytesMut) -> Result<(), DecodeError> {
+    encode_within(key, value, MAX_SMALL_HEADERS, out)
+}
+
+fn encode_within(key: &str, value: &[u8], max: usize, out: &mut BytesMut) -> Result<(), DecodeError> {
     let key_len =
         u8::try_from(key.len()).map_err(|_| DecodeError::invalid("header key", "is longer than 255 bytes"))?;
     if key_len == 0 {
@@ -109,8 +122,8 @@ pub fn encode_header(key: &str, value: &[u8], out: &mut BytesMut) -> Result<(), 
     let total = out.len() + 3 + key.len() + value.len();
     let value_len = u16::try_from(value.len())
         .ok()
-        .filter(|_| total <= MAX_HEADERS)
-        .ok_or_else(|| DecodeError::too_large(Limit::HeaderBytes, total, MAX_HEADERS))?;
+        .filter(|_| total <= max)
+        .ok_or_else(|| DecodeError::too_large(Limit::HeaderBytes, total, max))?;
     out.put_u8(key_len);
     out.put_u16_le(value_len);
     out.put_slice(key.as_bytes());

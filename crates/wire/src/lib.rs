@@ -52,7 +52,7 @@ pub use control::{Control, Features, Goodbye, Hello, Policy, PublishResult, Refu
 pub use error::DecodeError;
 pub use frame::{Frame, FrameHeader, FrameKind, HEADER_LEN, encode_control};
 pub use frame_limits::FrameLimits;
-pub use headers::{HeaderIter, Headers, encode_header};
+pub use headers::{HeaderIter, Headers, encode_call_header, encode_header};
 pub use label::{check_group, check_name, check_realm, check_region};
 pub use limit::Limit;
 pub use mesh::{MeshControl, encode_mesh};
@@ -68,8 +68,11 @@ pub const PROTOCOL_VERSION: u16 = 1;
 /// Largest payload of one message, in bytes, unless configured lower: 1 MiB.
 pub const MAX_PAYLOAD: usize = 1 << 20;
 
-/// Largest encoded headers of one message, in bytes: 4 KiB.
-pub const MAX_HEADERS: usize = 4 << 10;
+/// Largest encoded headers of one message, in bytes: 32 KiB.
+pub const MAX_HEADERS: usize = 32 << 10;
+
+/// Largest encoded headers of a call, and of a message for a peer without [`Features::LARGE_HEADERS`]: 4 KiB.
+pub const MAX_SMALL_HEADERS: usize = 4 << 10;
 
 /// Longest message id, in bytes.
 pub const MAX_ID: usize = u8::MAX as usize;

@@ -11,8 +11,9 @@ use crate::{DecodeError, Features, FrameKind, PeerId, codec, forward, frame};
 /// Nodes also use `Hello`, `Goodbye`, `Ping` and `Pong` of [`crate::Control`]. Variants are encoded by their index, so
 /// add new ones at the end. Golden tests pin the bytes.
 ///
-/// Frames that must not be lost are *counted*: forward frames, `ForwardResult`, `Hold`, `Release`, `Missed` and
-/// `MissedBy`. Each node counts those that it receives from a peer's epoch (`received`), across all links, from a
+/// Frames that must not be lost are *counted*: forward frames, `ForwardResult`, `Hold`, `Release`, `Missed`,
+/// `MissedBy` and `Every`.
+/// Each node counts those that it receives from a peer's epoch (`received`), across all links, from a
 /// starting value of its choice. On a new link the two exchange their counts, and each resends exactly the frames that
 /// the other lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +94,12 @@ pub enum MeshControl {
         /// The version of the receiver's interest that the sender had. Newer subscriptions have missed nothing.
         known: u64,
     },
+    /// Asks a node with [`Features::EVERY`] to forward at most one message per topic and interval. An interval holds
+    /// until it is replaced, even while its pattern has no subscriptions.
+    Every {
+        /// Patterns and their intervals in milliseconds: 0 for every message, `u32::MAX` for a pause.
+        patterns: Vec<(String, u32)>,
+    },
 }
 
 impl MeshControl {
@@ -113,6 +120,7 @@ impl MeshControl {
                 check_topic(pattern)?;
                 return group.as_deref().map_or(Ok(()), check_group);
             }
+            Self::Every { patterns } => return patterns.iter().try_for_each(|(pattern, _)| check_topic(pattern)),
             _ => return Ok(()),
         };
         if !topic.is_empty() {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_topic::validate_topic;
 use sinew_wire::call::{Flags, MAX_KEY, Strategy};
-use sinew_wire::{TRACEPARENT, encode_header};
+use sinew_wire::{TRACEPARENT, encode_call_header};
 
 use crate::calls::open::{CallOptions, CallSpec};
 use crate::calls::reply::Reply;
@@ -126,7 +126,7 @@ impl CallBuilder {
     /// Adds a header. A key has 1 to 255 bytes. All headers together may have 4 KiB, counting 3 extra bytes for each.
     /// An invalid header makes the call fail when it is sent.
     pub fn header(mut self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Self {
-        if let Err(error) = encode_header(key.as_ref(), value.as_ref(), &mut self.headers) {
+        if let Err(error) = encode_call_header(key.as_ref(), value.as_ref(), &mut self.headers) {
             self.invalid.get_or_insert(CallError::Header(error));
         }
         self

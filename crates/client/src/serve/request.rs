@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use sinew_wire::call::Flags;
-use sinew_wire::{Headers, PeerId, TRACEPARENT, encode_header};
+use sinew_wire::{Headers, PeerId, TRACEPARENT, encode_call_header};
 use tokio::sync::mpsc;
 
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
@@ -145,7 +145,7 @@ impl Request {
     /// The header exceeds the limits of [`CallBuilder::header`](crate::CallBuilder::header).
     pub fn with_header(self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Result<Self, CallError> {
         let mut headers = BytesMut::from(self.headers);
-        encode_header(key.as_ref(), value.as_ref(), &mut headers).map_err(CallError::Header)?;
+        encode_call_header(key.as_ref(), value.as_ref(), &mut headers).map_err(CallError::Header)?;
         Ok(Self { headers: headers.freeze(), ..self })
     }
 

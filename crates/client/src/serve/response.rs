@@ -1,6 +1,6 @@
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
-use sinew_wire::{DecodeError, encode_header};
+use sinew_wire::{DecodeError, encode_call_header};
 
 use crate::error::calls::AppError;
 
@@ -32,7 +32,7 @@ impl Response {
     /// # Errors
     /// The key is empty or too long, or the headers are too large together.
     pub fn header(mut self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Result<Self, DecodeError> {
-        encode_header(key.as_ref(), value.as_ref(), &mut self.headers)?;
+        encode_call_header(key.as_ref(), value.as_ref(), &mut self.headers)?;
         Ok(self)
     }
 }

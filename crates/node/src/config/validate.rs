@@ -71,8 +71,9 @@ impl Settings {
             let (idle, ping) = (format_duration(idle), format_duration(ping));
             format!("{ping} is more than half of limits.idle_timeout ({idle}): links would be cut between two pings")
         })?;
-        // One message of full size has to fit, or it could never be published or queued.
-        let message = limits.max_message_bytes + limits.max_header_bytes;
+        // One message of full size has to fit, or it could never be published or queued. Headers count up to
+        // their former limit only, so that configurations written for it stay valid.
+        let message = limits.max_message_bytes + limits.max_header_bytes.min(sinew_wire::MAX_SMALL_HEADERS as u64);
         for (key, size) in
             [("limits.max_queue_bytes", limits.max_queue_bytes), ("limits.queue_memory", limits.queue_memory)]
         {

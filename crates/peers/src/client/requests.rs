@@ -135,10 +135,11 @@ impl Requests {
             let missing = u32::try_from(mesh.peers().len()).unwrap_or(u32::MAX);
             return self.outgoing.control(&Control::Settled { nonce, nodes: missing, missing });
         }
-        let outgoing = Arc::clone(&self.outgoing);
+        let (outgoing, pubsub) = (Arc::clone(&self.outgoing), self.context.pubsub.clone());
         self.open.spawn(async move {
-            let settled = mesh.settle(SETTLE_TIME).await;
-            outgoing.control(&Control::Settled { nonce, nodes: settled.nodes, missing: settled.missing });
+            let (settled, thinning) = tokio::join!(mesh.settle(SETTLE_TIME), pubsub.settle_intervals(SETTLE_TIME));
+            let missing = settled.missing.max(thinning);
+            outgoing.control(&Control::Settled { nonce, nodes: settled.nodes, missing });
         });
     }
 

@@ -97,7 +97,7 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
 impl Session {
     fn start(greeting: Greeting, welcome: Welcome, client: &Arc<Client>, context: &Arc<Context>) -> (Self, Connection) {
         let (config, features, (reader, writer)) = (&context.config, welcome.features, greeting.finish());
-        let state = ClientState::new(features);
+        let state = ClientState::new(features, client.permit().clone());
         let (outgoing, calls) = (Arc::clone(state.outgoing()), CallQueue::new(config.call_queue));
         outgoing.control(&Control::Welcome(welcome));
         if features.contains(Features::LIMITS) {
@@ -214,7 +214,7 @@ impl Session {
         let (header, bytes) = PublishHeader::decode(body)?;
         let PublishHeader { flags, topic, entries_len, messages, first_seq, ttl_ms, deadline_ms } = header;
         let topic = self.publisher.topic(topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-        if topic.is_reserved() {
+        if sinew_topic::is_read_only(topic.as_str()) {
             return Err(Refusal::Reserved);
         }
         let block = Block { bytes, packed: flags.contains(Flags::PACKED), entries_len, messages, first_seq, ttl_ms };
@@ -246,8 +246,14 @@ impl Session {
                 }
             }
             Control::DeliverAck { token } => self.subscriptions.state.confirm(token),
-            Control::Subscribe(subscribe) => self.subscriptions.subscribe(subscribe, None, now)?,
-            Control::Resume { subscribe, position } => self.subscriptions.subscribe(subscribe, Some(position), now)?,
+            Control::Subscribe(subscribe) => self.subscriptions.subscribe(subscribe, None, 0, now)?,
+            Control::Resume { subscribe, position } => {
+                self.subscriptions.subscribe(subscribe, Some(position), 0, now)?
+            }
+            Control::SubscribeEvery { subscribe, position, every_ms } => {
+                self.subscriptions.subscribe(subscribe, position, every_ms, now)?
+            }
+            Control::Every { subscription, every_ms } => self.subscriptions.set_every(subscription, every_ms),
             Control::Unsubscribe { subscription } => self.subscriptions.unsubscribe(subscription),
             Control::Ping { .. } if self.publisher.backlog() > MAX_BACKLOG => {
                 return Err(End::violation("too much sent while a publish waits"));
@@ -307,6 +313,7 @@ impl Session {
     fn permissions_changed(&mut self) {
         self.requests.permissions_changed();
         debug!(session = self.client.session, "permissions changed");
+        self.subscriptions.recheck();
     }
 
     /// Returns credit half a window at a time, to save frames. The remainder follows at the monitor's next check.

@@ -3,7 +3,8 @@ use std::time::Instant;
 
 use hashbrown::HashMap;
 use sinew_connection::{End, Outgoing, TIME_SLICE};
-use sinew_pubsub::{ClientState, Origin, SubscribeError, Subscription, SubscriptionSpec};
+use sinew_core::Interval;
+use sinew_pubsub::{ClientState, Origin, Subscription, SubscriptionSpec};
 use sinew_topic::Pattern;
 use sinew_wire::{Control, Limit, Refusal, Subscribe};
 
@@ -26,7 +27,13 @@ pub(super) struct Subscriptions {
 impl Subscriptions {
     /// `position` is where a subscription of a previous session resumes. A refusal is sent to the client; only a
     /// duplicate number ends the session.
-    pub(super) fn subscribe(&mut self, subscribe: Subscribe, position: Option<u64>, now: Instant) -> Result<(), End> {
+    pub(super) fn subscribe(
+        &mut self,
+        subscribe: Subscribe,
+        position: Option<u64>,
+        every_ms: u32,
+        now: Instant,
+    ) -> Result<(), End> {
         let number = subscribe.subscription;
         if self.active.contains_key(&number) {
             return Err(End::violation("a subscription number that is in use"));
@@ -34,7 +41,7 @@ impl Subscriptions {
         if position.is_some() {
             self.take_over(number);
         }
-        match self.try_subscribe(subscribe, position, now) {
+        match self.try_subscribe(subscribe, position, every_ms, now) {
             Ok(subscription) => {
                 self.client.subscriptions.lock().insert(number, Arc::clone(&subscription));
                 self.in_groups += usize::from(subscription.group().is_some());
@@ -62,6 +69,7 @@ impl Subscriptions {
         &self,
         subscribe: Subscribe,
         position: Option<u64>,
+        every_ms: u32,
         now: Instant,
     ) -> Result<Arc<Subscription>, Refusal> {
         let allowed = self.context.config.max_subscriptions_per_client;
@@ -70,36 +78,58 @@ impl Subscriptions {
             return Err(Refusal::Limit { limit: Limit::SubscriptionsPerClient, allowed: allowed as u64 });
         }
         let pattern = Pattern::parse(&subscribe.pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-        // Reserved topics carry messages between nodes. `>` does not match them either.
-        if sinew_topic::is_reserved(pattern.as_str()) {
-            return Err(Refusal::Reserved);
-        }
         let number = subscribe.subscription;
         let spec = SubscriptionSpec {
-            number,
-            pattern,
             group: subscribe.group.map(Arc::from),
             policy: subscribe.policy,
             buffer: subscribe.buffer as usize,
             last: subscribe.last,
             window: subscribe.window,
+            every: interval(number, every_ms)?,
+            ..SubscriptionSpec::new(number, pattern)
         };
         let confirm = || self.outgoing.control(&Control::Subscribed { subscription: number });
         let client = (&*self.origin, position);
-        self.context.pubsub.resume(spec, client, &self.state, now, confirm).map_err(|error| match error {
-            SubscribeError::Limit { limit, allowed } => Refusal::Limit { limit, allowed: allowed as u64 },
-        })
+        Ok(self.context.pubsub.resume(spec, client, &self.state, now, confirm)?)
+    }
+
+    /// Changes an interval. A refusal ends the subscription, so that the change can't go unnoticed.
+    pub(super) fn set_every(&mut self, number: u32, every_ms: u32) {
+        // The lock keeps a newer session from taking the subscription over meanwhile.
+        let set = |every| match self.client.subscriptions.lock().get(&number) {
+            Some(subscription) => Ok(self.context.pubsub.set_every(subscription, every)?),
+            None => Ok(()),
+        };
+        if let Err(refusal) = interval(number, every_ms).and_then(set) {
+            self.remove(number, Some(refusal));
+        }
+    }
+
+    /// Ends the subscriptions that the access list no longer allows.
+    pub(super) fn recheck(&mut self) {
+        let denied = self.active.iter().filter_map(|(number, active)| Some((*number, active.recheck().err()?)));
+        for (number, denied) in denied.collect::<Vec<_>>() {
+            self.remove(number, Some(denied.into()));
+        }
     }
 
     /// An unknown number is confirmed too: the node's refusal may have crossed this request on the link.
     pub(super) fn unsubscribe(&mut self, number: u32) {
+        self.remove(number, None);
+    }
+
+    fn remove(&mut self, number: u32, refusal: Option<Refusal>) {
         if let Some(subscription) = self.active.remove(&number) {
             if let Some(subscription) = self.client.subscriptions.lock().remove(&number) {
-                self.context.pubsub.unsubscribe(&subscription);
+                match refusal {
+                    // The application may still take what has arrived, so that must not go to another group member.
+                    Some(_) => self.context.pubsub.end(&subscription),
+                    None => self.context.pubsub.unsubscribe(&subscription),
+                }
             }
             self.in_groups -= usize::from(subscription.group().is_some());
         }
-        self.outgoing.control(&Control::Unsubscribed { subscription: number, refusal: None });
+        self.outgoing.control(&Control::Unsubscribed { subscription: number, refusal });
     }
 
     /// Ends all subscriptions, or suspends them if the client may come back and ask what it has missed.
@@ -118,4 +148,8 @@ impl Subscriptions {
             }
         }
     }
+}
+
+fn interval(number: u32, millis: u32) -> Result<Interval, Refusal> {
+    Interval::from_millis(millis).map_err(|error| Refusal::Subscription(number, error.to_string()))
 }

@@ -3,6 +3,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
+use sinew_access::Permit;
 use sinew_connection::{Next, WriteBatch};
 use sinew_core::Budget;
 use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Run, Submission, Subscription, SubscriptionSpec, Wants};
@@ -32,7 +33,7 @@ pub(crate) enum Seen {
 
 impl Client {
     pub(crate) fn new(node: &Node, instance: u64) -> Self {
-        let state = ClientState::new(Features::default());
+        let state = ClientState::new(Features::default(), Permit::unrestricted());
         let origin = Arc::new(Origin { peer: node.peer(), instance });
         let publisher = node.hub.publisher(origin, Arc::clone(&state));
         Self {
@@ -59,6 +60,8 @@ impl Client {
             buffer: 0,
             last: false,
             window: 4 << 20,
+            no_local: false,
+            every: sinew_core::Interval::ZERO,
         };
         adjust(&mut spec);
         let subscription = self.hub.subscribe(spec, &self.state, Instant::now(), || {}).expect("is admitted");

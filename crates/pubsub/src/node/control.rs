@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use sinew_wire::{Limit, MeshControl, Refusal};
 
 use super::Remote;
-use crate::confirm::{Outcome, PendingAck, Permit, Reply, ResultSink};
+use crate::confirm::{Outcome, PendingAck, Reply, ResultSink, ResultSlot};
 use crate::run::Origin;
 use crate::subscriber::wake_all;
 
@@ -61,8 +61,8 @@ impl Remote {
 
     /// The reply address for a run from that node. `None` if too many of its results are pending.
     pub(crate) fn open_result(self: &Arc<Self>, token: u64) -> Option<Reply> {
-        let permit = Permit::take(&self.open_results, self.shared.forwarding.max_open_results)?;
-        Some(Reply::Node { node: Arc::<Self>::clone(self), token, _permit: permit })
+        let slot = ResultSlot::take(&self.open_results, self.shared.forwarding.max_open_results)?;
+        Some(Reply::Node { node: Arc::<Self>::clone(self), token, _slot: slot })
     }
 
     pub(crate) fn count_unattributed(&self, messages: u64) {

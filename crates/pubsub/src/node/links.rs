@@ -31,7 +31,9 @@ impl Remote {
             return outgoing;
         }
         state.missed.set_features(features);
-        if !state.in_flight.can_have_received(received) || state.in_flight.acknowledge(received).is_err() {
+        state.requested.is_supported = features.contains(Features::EVERY);
+        let restarted = !state.in_flight.can_have_received(received) || state.in_flight.acknowledge(received).is_err();
+        if restarted {
             self.reset_after_restart(&mut state, received);
         } else if state.in_flight.has_gaps() {
             self.resume_after_absence(&mut state, received);
@@ -41,6 +43,9 @@ impl Remote {
         state.link = Some(CurrentLink { outgoing: Arc::clone(&outgoing), features, window });
         state.backlog.scheduled = false;
         self.after_push(state);
+        if restarted {
+            self.reset_throttles();
+        }
         outgoing
     }
 
@@ -68,6 +73,7 @@ impl Remote {
             }
         }
         state.controls.clear();
+        state.requested.resend();
         wake_all(state.release_all());
     }
 

@@ -28,11 +28,18 @@ impl Subscription {
     /// Stops sending. Returns the messages that can fail over: those that the client has certainly not taken, and
     /// unconfirmed ones of level acked, which allows repeats.
     pub(crate) fn close(&self, cause: CloseCause) -> Vec<Slice> {
+        if let Some(throttle) = self.throttle.get() {
+            throttle.clear();
+        }
         let mut state = self.state.lock();
         state.backlog.closed = true;
         let mut left = Vec::new();
         if let Some(mut untaken) = state.untaken.take() {
             self.take_back(&mut state, &mut untaken, cause, &mut left);
+        }
+        if let Some((queue, feed)) = self.feed.as_ref().filter(|_| self.group().is_some() && cause == CloseCause::Ended)
+        {
+            left.append(&mut queue.take_back(feed));
         }
         left.extend(state.queue.drain().map(Slice::requeued));
         self.after_pop(state);
@@ -119,8 +126,9 @@ impl Subscription {
     }
 
     /// Whether its client supports resuming. Group members are never suspended, because their messages fail over.
+    /// Neither is a subscription with an interval, which would keep its sources awake.
     pub(crate) fn can_be_suspended(&self) -> bool {
-        self.spec.group.is_none() && self.client.features.contains(Features::RESUMES)
+        self.spec.group.is_none() && self.every().is_zero() && self.client.features.contains(Features::RESUMES)
     }
 
     /// Closes it and starts counting the messages that it misses.

@@ -7,23 +7,7 @@ use sinew_observe::DropReason;
 
 use super::Subscription;
 use crate::run::Slice;
-
-/// How far a subscriber is behind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lagging {
-    /// Messages queued.
-    pub queued: usize,
-    /// Messages that may be queued.
-    pub capacity: usize,
-    /// Entry bytes queued.
-    pub queued_bytes: usize,
-    /// Entry bytes that may be queued, unless memory is short.
-    pub capacity_bytes: usize,
-    /// Messages missed since it subscribed.
-    pub missed: u64,
-    /// When the last message was missed.
-    pub last_missed: Option<Instant>,
-}
+use crate::subscriber::Lagging;
 
 impl Subscription {
     /// Messages queued now.
@@ -40,14 +24,7 @@ impl Subscription {
     /// How far it is behind now.
     pub fn lagging(&self) -> Lagging {
         let state = self.state.lock();
-        Lagging {
-            queued: state.queue.messages(),
-            capacity: state.queue.limits().messages,
-            queued_bytes: state.queue.bytes(),
-            capacity_bytes: self.shared.config.max_queue_bytes,
-            missed: state.missed.total,
-            last_missed: state.missed.last,
-        }
+        Lagging::of(&state.queue, self.shared.config.max_queue_bytes, &state.missed)
     }
 
     /// Moves up to about `max_bytes` into `out`, without using credit. Returns the number of messages missed since the

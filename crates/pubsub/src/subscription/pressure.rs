@@ -17,6 +17,9 @@ impl Subscription {
         if state.backlog.closed {
             return Some(share);
         }
+        if let Some((queue, feed)) = &self.feed {
+            return queue.fill(share, feed);
+        }
         let rest = if self.spec.policy == Policy::Latest {
             self.push_locked(&mut state, share);
             None
@@ -30,7 +33,9 @@ impl Subscription {
     /// Notifies `waiter` as soon as there is room for the share.
     pub(crate) fn await_room(&self, share: &Slice, waiter: &Arc<Notify>) {
         let mut state = self.state.lock();
-        if self.load.get() < Load::FULL && state.queue.fits(share) {
+        if let Some((queue, feed)) = self.feed.as_ref().filter(|_| self.load.get() < Load::FULL) {
+            queue.await_room(share, feed, waiter);
+        } else if self.load.get() < Load::FULL && state.queue.fits(share) {
             drop(state);
             waiter.notify_one();
         } else {
@@ -44,6 +49,9 @@ impl Subscription {
         let mut state = self.state.lock();
         if slice.is_acked() {
             self.miss_locked(&mut state, &slice, DropReason::BlockTimeout);
+        } else if let Some((queue, feed)) = &self.feed {
+            queue.start_lagging();
+            queue.push(slice, feed);
         } else {
             state.backlog.lagging = true;
             self.push_locked(&mut state, slice);

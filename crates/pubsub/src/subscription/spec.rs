@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sinew_core::Interval;
 use sinew_topic::Pattern;
 use sinew_wire::Policy;
 
@@ -22,4 +23,48 @@ pub struct SubscriptionSpec {
     pub last: bool,
     /// Entry bytes that may be sent before credit returns.
     pub window: u64,
+    /// Leave out the messages that the same client publishes.
+    pub no_local: bool,
+    /// The initial interval between two messages of a topic.
+    pub every: Interval,
+}
+
+impl SubscriptionSpec {
+    /// A direct subscription to every new message, with the node's limits.
+    pub const fn new(number: u32, pattern: Pattern) -> Self {
+        Self {
+            number,
+            pattern,
+            group: None,
+            policy: Policy::DropOldest,
+            buffer: 0,
+            last: false,
+            window: u64::MAX,
+            no_local: false,
+            every: Interval::ZERO,
+        }
+    }
+
+    /// Whether it can have this interval. Queue groups and the other policies promise more than the newest message.
+    pub(crate) const fn allows(&self, every: Interval) -> bool {
+        every.is_zero() || (self.group.is_none() && matches!(self.policy, Policy::DropOldest | Policy::Latest))
+    }
+
+    /// `shares_queue` is false for clients of Sinew's own protocol, for which `_INBOX.` has no special meaning.
+    pub(crate) fn kind(&self, shares_queue: bool) -> Kind<'_> {
+        let pattern = self.pattern.as_str();
+        let inbox = sinew_topic::inbox(pattern).filter(|_| shares_queue && self.group.is_none()).map(Kind::Inbox);
+        inbox.or_else(|| pattern.strip_prefix(sinew_topic::DEMAND_PREFIX).map(Kind::Demand)).unwrap_or(Kind::Topics)
+    }
+}
+
+/// What a subscription receives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind<'a> {
+    /// Messages from the whole realm.
+    Topics,
+    /// Replies to this inbox. Other nodes are not informed.
+    Inbox(&'a str),
+    /// The demand for this topic.
+    Demand(&'a str),
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use sinew_access::Permit;
 use sinew_connection::{Next, WriteBatch};
 use sinew_core::Budget;
 use sinew_observe::{DropReason, Metrics, Registry};
@@ -48,7 +49,7 @@ impl Service {
     }
 
     pub(crate) fn client_with(&self, instance: u64, features: Features) -> Client {
-        let state = ClientState::new(features);
+        let state = ClientState::new(features, Permit::unrestricted());
         let origin = Arc::new(Origin { peer: PeerId::from_public_key([7; 32]), instance });
         let publisher = self.hub.publisher(origin, Arc::clone(&state));
         Client { hub: self.hub.clone(), budget: Arc::clone(&self.budget), state, publisher, next_seq: 1 }
@@ -109,6 +110,8 @@ impl Client {
             buffer: 0,
             last: false,
             window: 1 << 20,
+            no_local: false,
+            every: sinew_core::Interval::ZERO,
         };
         adjust(&mut spec);
         self.hub.subscribe(spec, &self.state, Instant::now(), || {}).expect("is admitted")

@@ -65,9 +65,11 @@ const fn place(control: &Control) -> usize {
         Control::PublishDenied { .. } => 35,
         Control::FindServices { .. } => 36,
         Control::ServicesFound { .. } => 37,
+        Control::SubscribeEvery { .. } => 38,
+        Control::Every { .. } => 39,
     }
 }
-const CONTROLS: usize = 38;
+const CONTROLS: usize = 40;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -287,6 +289,23 @@ fn controls() -> Vec<(Control, &'static str)> {
             "2f000000 01 25000000 09000000 00000000 01000000 0100000000000000 \
              0100000000000000 61 0201 03000000 0000000000000000",
         ),
+        (
+            Control::SubscribeEvery {
+                subscribe: Subscribe {
+                    subscription: 1,
+                    pattern: "a".into(),
+                    group: None,
+                    policy: Policy::DropOldest,
+                    buffer: 2,
+                    last: false,
+                    window: 3,
+                },
+                position: None,
+                every_ms: 500,
+            },
+            "28000000 01 26000000 01000000 0100000000000000 61 00 00000000 02000000 00 0300000000000000 00 f4010000",
+        ),
+        (Control::Every { subscription: 1, every_ms: u32::MAX }, "0c000000 01 27000000 01000000 ffffffff"),
     ]
 }
 

@@ -14,6 +14,7 @@ const fn mesh_place(control: &MeshControl) -> usize {
         MeshControl::Release { .. } => 5,
         MeshControl::Missed { .. } => 6,
         MeshControl::MissedBy { .. } => 7,
+        MeshControl::Every { .. } => 8,
     }
 }
 
@@ -47,6 +48,10 @@ fn mesh_frames() {
             MeshControl::MissedBy { pattern: "a".into(), group: Some("g".into()), messages: 2, known: 3 },
             "27000000 05 07000000 0100000000000000 61 01 0100000000000000 67 0200000000000000 0300000000000000",
         ),
+        (
+            MeshControl::Every { patterns: vec![("a".into(), 500)] },
+            "19000000 05 08000000 0100000000000000 0100000000000000 61 f4010000",
+        ),
     ];
     for (place, (control, golden)) in golden.into_iter().enumerate() {
         assert_eq!(mesh_place(&control), place);
@@ -55,5 +60,5 @@ fn mesh_frames() {
         assert_eq!(hex(&frame), hex(&unhex(golden)), "{control:?}");
         assert_eq!(MeshControl::decode(&frame[HEADER_LEN..]), Ok(control));
     }
-    assert!(MeshControl::decode(&[8, 0, 0, 0]).is_err(), "a variant has no golden bytes");
+    assert!(MeshControl::decode(&[9, 0, 0, 0]).is_err(), "a variant has no golden bytes");
 }

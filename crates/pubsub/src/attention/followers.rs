@@ -1,0 +1,89 @@
+//! The subscriptions to `$demand.TOPIC`. They are in no route, and other nodes don't know of them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use hashbrown::HashSet;
+use parking_lot::Mutex;
+use sinew_core::Advice;
+use sinew_topic::{Pattern, Topic};
+use tokio::sync::Notify;
+
+use crate::subscription::Subscription;
+
+/// With more changed patterns than this, the demand of all topics is recomputed.
+const MAX_CHANGED: usize = 16_384;
+
+/// The node's limit on subscriptions bounds this table.
+#[derive(Debug, Default)]
+pub(crate) struct Followers {
+    /// Sorted, to find the topics under a pattern's literal prefix. Locked before a shard.
+    pub(super) topics: Mutex<BTreeMap<Topic, Followed>>,
+    changes: Mutex<Changes>,
+    pub(super) changed: Arc<Notify>,
+    /// Whether the task that takes the changes was started.
+    pub(super) has_task: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Followed {
+    pub(super) subscriptions: Vec<Arc<Subscription>>,
+    /// The last advice, and its sequence number.
+    pub(super) advice: Option<Advice>,
+    pub(super) seq: u64,
+}
+
+#[derive(Debug, Default)]
+struct Changes {
+    patterns: HashSet<Pattern>,
+    all: bool,
+}
+
+impl Followers {
+    pub(crate) fn remove(&self, topic: &str, subscription: &Subscription) {
+        let mut topics = self.topics.lock();
+        let Some(followed) = topics.get_mut(topic) else { return };
+        followed.subscriptions.retain(|other| other.key != subscription.key);
+        if followed.subscriptions.is_empty() {
+            topics.remove(topic);
+        }
+    }
+
+    /// Notes that the demand for the topics of a pattern may have changed.
+    pub(crate) fn touch(&self, pattern: &Pattern) {
+        if self.has_task.load(Ordering::SeqCst) {
+            let mut changes = self.changes.lock();
+            changes.all |= changes.patterns.len() >= MAX_CHANGED;
+            if !changes.all {
+                changes.patterns.insert(pattern.clone());
+            }
+            self.changed.notify_one();
+        }
+    }
+
+    pub(crate) fn touch_all(&self) {
+        self.changes.lock().all = true;
+        self.changed.notify_one();
+    }
+
+    /// Takes the touched patterns. `None` stands for all topics.
+    pub(super) fn take_changes(&self) -> Vec<Option<Pattern>> {
+        let Changes { patterns, all } = std::mem::take(&mut *self.changes.lock());
+        if all { vec![None] } else { patterns.into_iter().map(Some).collect() }
+    }
+
+    /// The followed topics that a change concerns.
+    pub(super) fn matching(&self, pattern: Option<&Pattern>) -> Vec<Topic> {
+        let prefix = pattern.and_then(|pattern| pattern.as_str().split(['*', '>']).next()).unwrap_or_default();
+        let end = if pattern.is_some_and(Pattern::is_literal) { Bound::Included(prefix) } else { Bound::Unbounded };
+        let topics = self.topics.lock();
+        let candidates = topics.range::<str, _>((Bound::Included(prefix), end)).map(|(topic, _)| topic);
+        candidates
+            .take_while(|topic| topic.as_str().starts_with(prefix))
+            .filter(|topic| pattern.is_none_or(|pattern| pattern.matches(topic.as_str())))
+            .cloned()
+            .collect()
+    }
+}

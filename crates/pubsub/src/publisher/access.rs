@@ -1,0 +1,95 @@
+//! The permission to publish. A run is checked when it is routed, and again each time that it is retried.
+
+use std::sync::Arc;
+
+use sinew_access::Verb;
+use sinew_observe::DropReason;
+use sinew_topic::Topic;
+use sinew_wire::{Control, Features, Refusal, RefusedRun};
+
+use super::{PendingRun, Publisher, Sender};
+use crate::confirm::{Outcome, ResultSink};
+use crate::reply;
+
+impl Publisher {
+    /// Checks a topic, for a protocol that refuses a message at once. [`Publisher::submit`] does not rely on it.
+    ///
+    /// # Errors
+    /// The topic is reserved, or the access list does not allow it. The second kind is recorded.
+    #[inline]
+    pub fn check(&mut self, topic: &Topic) -> Result<(), Refusal> {
+        if self.is_cleared(topic) { Ok(()) } else { self.authorize(topic, false).map(drop) }
+    }
+
+    /// Whether the topic is known to be allowed, and is no reply address.
+    #[inline]
+    pub(super) fn is_cleared(&self, topic: &Topic) -> bool {
+        match &self.sender {
+            Sender::Client(client) => {
+                (client.permit.is_unrestricted() && !matches!(topic.as_str().as_bytes(), [b'$' | b'_', ..]))
+                    || self.allowed.covers(topic, client.permit.generation())
+            }
+            // The publisher's node has checked the topic, but it may not know of a revocation yet.
+            Sender::Node(_) => !self.hub.shared.access.get().is_some_and(|access| access.is_revoked(self.origin.peer)),
+        }
+    }
+
+    /// Checks a topic that is not cleared. For a reply address, checks and returns the address behind the prefix.
+    #[inline(never)]
+    pub(super) fn authorize(&mut self, topic: &Topic, retain: bool) -> Result<Option<(u64, Topic)>, Refusal> {
+        let Sender::Client(client) = &self.sender else {
+            return Err(Refusal::Denied("the publisher is revoked".to_owned()));
+        };
+        let reply = reply::parse(topic);
+        let name = reply.as_ref().map_or(topic, |(_, address)| address).as_str();
+        if sinew_topic::is_read_only(name) && !self.is_node_itself {
+            return Err(Refusal::Reserved);
+        }
+        // Anybody may answer a request, but not use that to store values.
+        if retain || !sinew_topic::is_inbox(name) {
+            let generation = client.permit.generation();
+            client.permit.check(Verb::Publish, name)?;
+            if reply.is_none() {
+                self.allowed.set(topic, generation);
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Drops a run that is not allowed, and informs its sender.
+    #[cold]
+    pub(super) fn deny(&mut self, work: &PendingRun, reason: Refusal) {
+        let (run, messages) = (&work.run, u64::from(work.run.messages));
+        self.hub.shared.metrics.dropped(DropReason::Denied).inc_by(messages);
+        let client = match &self.sender {
+            Sender::Client(client) => client,
+            Sender::Node(remote) if work.wants.is_some() => {
+                let outcome = Outcome { matched: messages, delivered: 0, dropped: messages, unknown: 0 };
+                return Arc::clone(remote).send_result(work.token, outcome);
+            }
+            Sender::Node(_) => return,
+        };
+        let (understands, generation) = (client.features.contains(Features::ACCESS), client.permit.generation());
+        let is_new = work.wants.is_some() || !self.denied.covers(&run.topic, generation);
+        if understands && is_new && client.queue.is_none() && client.outgoing.has_room() {
+            self.denied.set(&run.topic, generation);
+            client.outgoing.control(&Control::PublishDenied { topic: run.topic.to_string(), reason });
+        }
+        match work.wants.and_then(|wants| self.open_ack(wants, run, work.token, work.deadline)) {
+            Some(ack) if understands => ack.refuse(RefusedRun::Denied),
+            Some(ack) => {
+                ack.begin(messages, 0);
+                ack.dropped(messages);
+            }
+            None => {}
+        }
+    }
+
+    /// Drops the blocked run if its publisher has lost the permission while it waited.
+    pub(super) fn recheck_blocked(&mut self) {
+        let Some(topic) = self.delivery.blocked_slice().map(|slice| slice.run().topic.clone()) else { return };
+        if self.check(&topic).is_err() {
+            self.delivery.miss_blocked(DropReason::Denied);
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Requests and replies: messages with a reply address, and messages to one. See [`crate::reply`].
+
+use std::sync::Arc;
+
+use sinew_topic::Topic;
+
+use super::{Publisher, Sender};
+use crate::reply;
+use crate::route::Route;
+use crate::run::Slice;
+
+impl Publisher {
+    /// Whether a message of this publisher on the topic would have a subscriber anywhere in the realm.
+    pub fn has_subscribers(&mut self, topic: &Topic) -> bool {
+        let route = match reply::parse(topic) {
+            Some((node, address)) => self.reply_route(node, &address).unwrap_or_else(|| self.find_route(&address)),
+            None => self.find_route(topic),
+        };
+        let route = self.without_echo(route);
+        self.last_route.insert(route).matched() > 0
+    }
+
+    /// The route of a reply to another node. `None` if `node` is the tag of this one.
+    pub(super) fn reply_route(&self, node: u64, address: &Topic) -> Option<Arc<Route>> {
+        if self.hub.shared.node.get().is_some_and(|this| reply::node_tag(*this) == node) {
+            return None;
+        }
+        let remote = self.hub.nodes.read().get(&node).cloned();
+        Some(Arc::new(Route::to_node(address.clone(), remote, self.hub.workers.len())))
+    }
+
+    /// Marks the requests whose replies this client waits for. Returns `None` for a client of Sinew's own protocol,
+    /// whose headers are never changed.
+    pub(super) fn mark_requests(&self, slices: &[Slice]) -> Option<Vec<Slice>> {
+        let Sender::Client(client) = &self.sender else { return None };
+        client.queue.as_ref()?;
+        let is_subscribed = |topic: Topic| self.hub.route(&topic).direct.iter().any(|s| Arc::ptr_eq(&s.client, client));
+        let is_own = |address: &str| {
+            sinew_topic::is_inbox(address)
+                || (!address.starts_with(reply::PREFIX) && Topic::parse(address).is_ok_and(is_subscribed))
+        };
+        let parts = slices.iter().flat_map(|slice| slice.split_by(|entry| reply::address(entry).is_some_and(is_own)));
+        Some(parts.map(|(part, is_own)| if is_own { part.into_requests() } else { part }).collect())
+    }
+}

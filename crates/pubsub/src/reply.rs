@@ -1,0 +1,55 @@
+//! Reply addresses that work between nodes.
+//!
+//! A responder answers sooner than its node learns of the requester's subscription. So a request that leaves its node
+//! carries the address `_R.NODE.address`, and a message published there goes straight to that node, as `address`.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use sinew_core::session::REPLY_TO;
+use sinew_core::{Batch, Budget};
+use sinew_topic::{Topic, validate_topic};
+use sinew_wire::entry::{Entries, Entry};
+use sinew_wire::{Headers, PeerId, encode_header};
+
+use crate::run::Slice;
+
+pub(crate) const PREFIX: &str = "_R.";
+
+/// The short form of a node's id in a reply address.
+pub(crate) const fn node_tag(node: PeerId) -> u64 {
+    let [a, b, c, d, e, f, g, h, ..] = *node.public_key();
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
+}
+
+/// Splits `_R.NODE.address` into the node's tag and the address.
+pub(crate) fn parse(topic: &Topic) -> Option<(u64, Topic)> {
+    let (tag, address) = topic.as_str().strip_prefix(PREFIX)?.split_once('.').filter(|(tag, _)| tag.len() == 16)?;
+    Some((u64::from_str_radix(tag, 16).ok()?, Topic::parse(address).ok()?))
+}
+
+/// The reply address of a request.
+pub(crate) fn address<'a>(entry: &Entry<'a>) -> Option<&'a str> {
+    std::str::from_utf8(Headers::decode(entry.headers).ok()?.get(REPLY_TO)?).ok()
+}
+
+/// Copies requests, with this node's prefix before each reply address that has room for it.
+pub(crate) fn with_prefix(requests: &Slice, node: PeerId, max_headers: usize, budget: &Arc<Budget>) -> Slice {
+    let mut address = format!("{PREFIX}{:016x}.", node_tag(node));
+    let prefix_len = address.len();
+    let mut entries = BytesMut::with_capacity(requests.bytes() + requests.messages() * prefix_len);
+    let mut headers = BytesMut::new();
+    for (_, entry) in Entries::new(requests.block()) {
+        address.truncate(prefix_len);
+        address.push_str(self::address(&entry).unwrap_or_default());
+        headers.clear();
+        let copy = |(key, value)| {
+            encode_header(key, if key == REPLY_TO { address.as_bytes() } else { value }, &mut headers).is_ok()
+        };
+        let copied = Headers::decode(entry.headers).unwrap_or_default().iter().all(copy);
+        let fits = headers.len() <= max_headers.min(entry.headers.len() + prefix_len);
+        let is_valid = copied && fits && validate_topic(&address).is_ok();
+        Entry { headers: if is_valid { &headers } else { entry.headers }, ..entry }.encode(&mut entries);
+    }
+    requests.with_entries(entries.freeze(), budget)
+}

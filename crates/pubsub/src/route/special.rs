@@ -1,0 +1,49 @@
+//! Routes that belong to one publisher and are not cached: without its own subscriptions, or to a single node.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sinew_topic::Topic;
+
+use super::{Interested, Matched, Route};
+use crate::client::ClientState;
+use crate::node::Remote;
+use crate::reach::NodeInterest;
+use crate::subscription::Subscription;
+
+impl Route {
+    /// The route for the messages of `client`, if it differs because of subscriptions with `no_local`.
+    #[inline]
+    pub(crate) fn without_echo(&self, client: &Arc<ClientState>) -> Option<Arc<Self>> {
+        self.rebuild_without(self.with_echo.as_ref()?, client)
+    }
+
+    #[cold]
+    fn rebuild_without(&self, matched: &Matched, client: &Arc<ClientState>) -> Option<Arc<Self>> {
+        let is_echo = |local: &Arc<Subscription>| local.spec.no_local && Arc::ptr_eq(&local.client, client);
+        let mut matched = matched.local.iter().any(is_echo).then(|| matched.clone())?;
+        matched.local.retain(|local| !is_echo(local));
+        let (shard, workers, counts) = (Arc::clone(&self.shard), self.starts.len() - 1, Arc::clone(&self.counts));
+        let route = Self::new(self.topic.clone(), shard, matched, workers, counts);
+        // A publisher that alternates between topics gets a new route each time, and must not always start with the
+        // same member.
+        let turn = self.counts.published.load(Ordering::Relaxed) as usize;
+        route.groups.iter().for_each(|group| group.set_turn(turn));
+        Some(Arc::new(Self { generation: self.generation, with_echo: None, ..route }))
+    }
+
+    /// The route of a reply to the node of its requester, or to nobody if that node is unknown. It is never current.
+    pub(crate) fn to_node(topic: Topic, remote: Option<Arc<Remote>>, workers: usize) -> Self {
+        let interest = Arc::new(NodeInterest { direct: 1, ..NodeInterest::default() });
+        let node = remote.map(|remote| Interested { remote, pattern: topic.clone().into(), interest });
+        let matched = Matched { local: Vec::new(), remote: node.into_iter().collect() };
+        Self { generation: u64::MAX, ..Self::new(topic, Arc::default(), matched, workers, Arc::default()) }
+    }
+
+    /// The direct subscriptions of one client, and one of its members in each queue group.
+    pub(crate) fn of_client<'a>(&'a self, client: &'a Arc<ClientState>) -> impl Iterator<Item = &'a Arc<Subscription>> {
+        let is_own = move |subscription: &&Arc<Subscription>| Arc::ptr_eq(&subscription.client, client);
+        let members = self.groups.iter().filter_map(move |group| group.members.iter().find(is_own));
+        self.direct.iter().filter(is_own).chain(members)
+    }
+}

@@ -1,0 +1,116 @@
+//! The queue of a client that does not speak Sinew's own protocol.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use sinew_access::Permit;
+use sinew_core::{Batch, Limits};
+use sinew_wire::Features;
+
+use crate::client::ClientState;
+use crate::hub::PubSub;
+use crate::run::{Run, Slice};
+use crate::shared_queue::SharedQueue;
+use crate::shared_queue::item::Queued;
+use crate::subscriber::Lagging;
+use crate::subscription::Subscription;
+use crate::trace::trace_delivery;
+
+/// The one queue of a NATS, MQTT or HTTP client, or of a component of the node. Its owner pops it; there is no credit.
+///
+/// The messages of all its subscriptions keep their common order, and a message that several of them match is queued
+/// once. Unsubscribing leaves the queued messages in place.
+///
+/// End its subscriptions before dropping it. The shares of queue groups that are still queued then go to other members.
+#[derive(Debug)]
+pub struct SessionQueue {
+    pubsub: PubSub,
+    client: Arc<ClientState>,
+    queue: Arc<SharedQueue>,
+}
+
+impl PubSub {
+    /// Creates a queue. Pass its [`SessionQueue::client`] to [`PubSub::subscribe`] and [`PubSub::publisher`].
+    pub fn session_queue(&self, permit: Permit, limits: Limits) -> SessionQueue {
+        let key = self.0.next_queue.fetch_add(1, Ordering::Relaxed);
+        let queue = Arc::new(SharedQueue::new(key, limits, Arc::clone(&self.0.shared)));
+        let client = ClientState::with_queue(Features::ACCESS, permit, Some(Arc::clone(&queue)));
+        SessionQueue { pubsub: self.clone(), client, queue }
+    }
+}
+
+impl SessionQueue {
+    /// The client that owns the queue.
+    pub const fn client(&self) -> &Arc<ClientState> {
+        &self.client
+    }
+
+    /// Waits for new items, after [`SessionQueue::pop`] has returned `None`. May return early. Cancel safe.
+    pub async fn ready(&self) {
+        self.queue.ready.notified().await;
+    }
+
+    /// Takes the next item, with at most `max_messages` and about `max_bytes`. Results and gaps come first.
+    pub fn pop(&self, max_messages: usize, max_bytes: usize, now: Instant) -> Option<Queued> {
+        let mut item = self.queue.pop(Limits { messages: max_messages, bytes: max_bytes }, &self.client.permit, now)?;
+        if let Queued::Messages { slice, confirm, .. } = &mut item {
+            *confirm = self.client.token_for(slice, now);
+            let (metrics, messages) = (&self.pubsub.0.shared.metrics, slice.messages() as u64);
+            metrics.delivered.inc_by(messages);
+            metrics.deliver_seconds.observe(now.saturating_duration_since(slice.run().received), messages);
+            if slice.run().any_headers {
+                trace_delivery(slice, &metrics.spans);
+            }
+        }
+        Some(item)
+    }
+
+    /// Delivers a run to this client's matching subscriptions and to nobody else. Returns whether there are any.
+    pub fn deliver_own(&self, run: Run) -> bool {
+        let route = self.pubsub.0.route(&run.topic);
+        let slice = Slice::whole(Arc::new(run));
+        let mut own = route.of_client(&self.client).peekable();
+        let is_subscribed = own.peek().is_some();
+        own.for_each(|subscription| subscription.push([slice.clone()]));
+        is_subscribed
+    }
+
+    /// Returns popped messages of an ended subscription. They go to another member of its queue group, if there is
+    /// one, and otherwise count as dropped. `confirm` is the token that they came with.
+    pub fn give_back(&self, ended: &Subscription, slice: Slice, confirm: Option<u64>) {
+        if let Some(token) = confirm {
+            self.client.recall(token, slice.messages() as u64);
+        }
+        self.pubsub.0.reassign(ended.group(), slice.requeued());
+    }
+
+    /// Changes the limits. Any excess stays queued until the next message arrives.
+    pub fn set_limits(&self, limits: Limits) {
+        self.queue.set_limits(limits);
+    }
+
+    /// Whether a full queue blocks publishers that want a report, as policy `block` does. Off by default.
+    pub fn block_reported(&self, on: bool) {
+        self.queue.block_reported(on);
+    }
+
+    /// Whether no message or answer is queued.
+    pub fn is_empty(&self) -> bool {
+        self.lagging().queued == 0 && self.queue.answers() == 0
+    }
+
+    /// How far the client is behind, over all its subscriptions.
+    pub fn lagging(&self) -> Lagging {
+        self.queue.lagging()
+    }
+}
+
+impl Drop for SessionQueue {
+    fn drop(&mut self) {
+        for item in self.queue.close() {
+            self.pubsub.0.reassign(item.feed.group.as_ref(), item.slice.requeued());
+        }
+        self.client.abandon();
+    }
+}

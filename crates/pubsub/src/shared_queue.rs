@@ -1,0 +1,304 @@
+//! One queue that several subscriptions feed, with the answers to its client in their place.
+
+pub(crate) mod item;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
+use sinew_access::{Permit, Verb};
+use sinew_core::{Batch, Limits, Policy, Queue};
+use sinew_observe::DropReason;
+use sinew_wire::PublishResult;
+use tokio::sync::Notify;
+
+use crate::confirm::SessionResults;
+use crate::run::Slice;
+use crate::shared_queue::item::{Feed, Gaps, Item, Queued};
+use crate::subscriber::{Backlog, Lagging, Load, Shared, wake_all};
+use crate::verdict::LastVerdict;
+
+/// When it is full, it drops its oldest messages, of whichever subscription. It never drops answers.
+#[derive(Debug)]
+pub(crate) struct SharedQueue {
+    /// Unique on this node. It selects one delivery worker for all of the queue's subscriptions.
+    pub(crate) key: u64,
+    pub(crate) load: Load,
+    /// Notified when the queue is no longer empty.
+    pub(crate) ready: Notify,
+    shared: Arc<Shared>,
+    state: Mutex<State>,
+    /// Has its own lock, because a result may be settled under the lock of this or any other queue.
+    results: Mutex<VecDeque<PublishResult>>,
+}
+
+#[derive(Debug)]
+struct State {
+    queue: Queue<Item>,
+    max_bytes: usize,
+    last_serial: u64,
+    /// The serial of the item before each barrier, and its token.
+    barriers: VecDeque<(u64, u64)>,
+    gaps: Gaps,
+    /// `scheduled` means that the reader will pop again without being woken.
+    backlog: Backlog,
+    blocks_reported: bool,
+    allowed: LastVerdict,
+}
+
+impl SharedQueue {
+    pub(crate) fn new(key: u64, limits: Limits, shared: Arc<Shared>) -> Self {
+        let state = State {
+            queue: Queue::new(limits, Policy::DropOldest),
+            max_bytes: limits.bytes,
+            last_serial: 0,
+            barriers: VecDeque::new(),
+            gaps: Gaps::default(),
+            backlog: Backlog::default(),
+            blocks_reported: false,
+            allowed: LastVerdict::default(),
+        };
+        Self {
+            key,
+            load: Load::default(),
+            ready: Notify::new(),
+            shared,
+            state: Mutex::new(state),
+            results: Mutex::default(),
+        }
+    }
+
+    /// Queues a slice without waiting.
+    pub(crate) fn push(&self, slice: Slice, feed: &Arc<Feed>) {
+        let mut state = self.state.lock();
+        self.push_locked(&mut state, slice, feed);
+        self.after_push(state);
+    }
+
+    /// Queues a slice. If it `waits` for room, returns the part that does not fit and notifies `waiter` later.
+    pub(crate) fn offer(&self, slice: Slice, feed: &Arc<Feed>, waits: bool, waiter: &Arc<Notify>) -> Option<Slice> {
+        let mut state = self.state.lock();
+        let waits = waits || (state.blocks_reported && slice.run().ack.is_some());
+        let mut rest = None;
+        if waits && !state.backlog.lagging && !state.backlog.closed {
+            rest = self.fill_locked(&mut state, slice, feed).inspect(|_| state.backlog.waiters.add(waiter));
+        } else {
+            self.push_locked(&mut state, slice, feed);
+        }
+        self.after_push(state);
+        rest
+    }
+
+    /// Queues as much as fits, and returns the rest.
+    pub(crate) fn fill(&self, slice: Slice, feed: &Arc<Feed>) -> Option<Slice> {
+        let mut state = self.state.lock();
+        let rest = if state.backlog.closed { Some(slice) } else { self.fill_locked(&mut state, slice, feed) };
+        self.after_push(state);
+        rest
+    }
+
+    /// Notifies `waiter` as soon as there is room for the share.
+    pub(crate) fn await_room(&self, share: &Slice, feed: &Arc<Feed>, waiter: &Arc<Notify>) {
+        let mut state = self.state.lock();
+        let item = state.item(share.clone(), feed, &self.shared);
+        match self.load.get() < Load::FULL && state.queue.fits(&item) {
+            true => waiter.notify_one(),
+            false => state.backlog.waiters.add(waiter),
+        }
+    }
+
+    /// Stops blocking publishers until the queue has been emptied once.
+    pub(crate) fn start_lagging(&self) {
+        self.state.lock().backlog.lagging = true;
+    }
+
+    fn fill_locked(&self, state: &mut State, slice: Slice, feed: &Arc<Feed>) -> Option<Slice> {
+        let (ack, messages) = (slice.reported().cloned(), slice.messages());
+        let item = state.item(slice, feed, &self.shared);
+        let rest = state.queue.push_or_return(item).err().map(|rest| rest.slice);
+        if let Some(ack) = ack {
+            ack.delivered((messages - rest.as_ref().map_or(0, Batch::messages)) as u64);
+        }
+        rest
+    }
+
+    fn push_locked(&self, state: &mut State, slice: Slice, feed: &Arc<Feed>) {
+        if state.backlog.closed {
+            return self.shared.drop_slice(&slice, 1, DropReason::SubscriberGone);
+        }
+        let (ack, messages, mut refused) = (slice.reported().cloned(), slice.messages() as u64, 0);
+        let item = state.item(slice, feed, &self.shared);
+        let State { queue, gaps, last_serial, .. } = state;
+        let rest = queue.push(item, |gone, _| {
+            refused += if gone.serial == *last_serial { gone.messages() as u64 } else { 0 };
+            self.drop_queued(gaps, gone, DropReason::QueueFull);
+        });
+        debug_assert!(rest.is_ok(), "only Policy::Block returns a rest");
+        if let Some(ack) = ack {
+            ack.delivered(messages - refused);
+            ack.dropped(refused);
+        }
+    }
+
+    fn drop_queued(&self, gaps: &mut Gaps, item: Item, reason: DropReason) {
+        gaps.add(&item.feed, item.messages() as u64);
+        self.shared.drop_slice(&item.slice.requeued(), 1, reason);
+    }
+
+    /// Reports messages that were dropped before they reached the queue.
+    pub(crate) fn missed(&self, feed: &Feed, messages: u64) {
+        let mut state = self.state.lock();
+        state.gaps.add(feed, messages);
+        self.after_push(state);
+    }
+
+    pub(crate) fn barrier(&self, token: u64) {
+        let mut state = self.state.lock();
+        let after = state.last_serial;
+        state.barriers.push_back((after, token));
+        self.after_push(state);
+    }
+
+    /// Takes the next item. The caller sets the confirmation token.
+    pub(crate) fn pop(&self, max: Limits, permit: &Permit, now: Instant) -> Option<Queued> {
+        if let Some(result) = self.results.lock().pop_front() {
+            return Some(Queued::Published(result));
+        }
+        let mut state = self.state.lock();
+        let queued = state.queue.messages();
+        let item = self.next(&mut state, max, permit, now);
+        state.backlog.scheduled = item.is_some();
+        if state.queue.messages() < queued {
+            self.after_pop(state);
+        }
+        item
+    }
+
+    fn next(&self, state: &mut State, max: Limits, permit: &Permit, now: Instant) -> Option<Queued> {
+        loop {
+            if let Some((subscription, missed)) = state.gaps.unreported.pop_first() {
+                return Some(Queued::Gap { subscription, missed });
+            }
+            let front = state.queue.iter().next();
+            if state.barriers.front().is_some_and(|(after, _)| front.is_none_or(|item| item.serial > *after)) {
+                return state.barriers.pop_front().map(|(_, token)| Queued::Barrier(token));
+            }
+            let front = &front.filter(|_| max.messages > 0)?.slice;
+            let bytes = match front.messages() > max.messages {
+                true => max.bytes.min(sinew_wire::entry::prefix_len(front.block(), max.messages)),
+                false => max.bytes,
+            };
+            let item = state.queue.pop(bytes)?;
+            if !state.may_receive(&item, permit) {
+                self.shared.drop_slice(&item.slice.requeued(), 1, DropReason::Denied);
+            } else if item.slice.is_expired(now) {
+                self.drop_queued(&mut state.gaps, item, DropReason::Expired);
+            } else {
+                let subscriptions = Arc::clone(&item.feed.numbers);
+                return Some(Queued::Messages { slice: item.slice, subscriptions, confirm: None });
+            }
+        }
+    }
+
+    /// Refuses further messages, and returns the queued ones.
+    pub(crate) fn close(&self) -> impl Iterator<Item = Item> + use<> {
+        let mut state = self.state.lock();
+        state.backlog.closed = true;
+        let left = state.queue.drain();
+        self.after_pop(state);
+        left
+    }
+
+    /// Removes the queued shares of a member of a queue group.
+    pub(crate) fn take_back(&self, feed: &Arc<Feed>) -> Vec<Slice> {
+        let mut state = self.state.lock();
+        let (limits, mut left) = (state.queue.limits(), Vec::new());
+        state.queue.set_limits(Limits { messages: usize::MAX, bytes: usize::MAX });
+        for item in state.queue.drain() {
+            match Arc::ptr_eq(&item.feed, feed) {
+                true => left.push(item.slice.requeued()),
+                false => _ = state.queue.push_or_return(item),
+            }
+        }
+        state.queue.set_limits(limits);
+        self.after_pop(state);
+        left
+    }
+
+    pub(crate) fn set_limits(&self, limits: Limits) {
+        let mut state = self.state.lock();
+        state.queue.set_limits(limits);
+        state.max_bytes = limits.bytes;
+        self.after_pop(state);
+    }
+
+    pub(crate) fn block_reported(&self, on: bool) {
+        let mut state = self.state.lock();
+        state.blocks_reported = on;
+        self.after_pop(state);
+    }
+
+    /// Barriers and results that wait to be taken.
+    pub(crate) fn answers(&self) -> usize {
+        let results = self.results.lock().len();
+        results + self.state.lock().barriers.len()
+    }
+
+    pub(crate) fn lagging(&self) -> Lagging {
+        let state = self.state.lock();
+        Lagging::of(&state.queue, state.max_bytes, &state.gaps.all)
+    }
+
+    fn after_push(&self, mut state: MutexGuard<'_, State>) {
+        self.update_accounting(&mut state);
+        let was_scheduled = std::mem::replace(&mut state.backlog.scheduled, true);
+        drop(state);
+        if !was_scheduled {
+            self.ready.notify_one();
+        }
+    }
+
+    fn after_pop(&self, mut state: MutexGuard<'_, State>) {
+        state.backlog.lagging &= !state.queue.is_empty();
+        self.update_accounting(&mut state);
+        let waiters = state.backlog.waiters.take();
+        drop(state);
+        wake_all(waiters);
+    }
+
+    fn update_accounting(&self, state: &mut State) {
+        state.backlog.charge(state.queue.memory(), &self.shared.budget);
+        let is_full = state.backlog.closed || !state.queue.has_room();
+        self.load.set(if is_full { Load::FULL } else { state.queue.bytes() as u64 });
+    }
+}
+
+impl SessionResults for SharedQueue {
+    fn push_result(&self, result: PublishResult) {
+        self.results.lock().push_back(result);
+        self.ready.notify_one();
+    }
+}
+
+impl State {
+    /// Numbers an arriving slice, and adapts the byte limit to the free memory.
+    fn item(&mut self, slice: Slice, feed: &Arc<Feed>, shared: &Shared) -> Item {
+        self.queue.set_byte_limit(shared.byte_limit(self.max_bytes, slice.bytes()));
+        self.last_serial += 1;
+        Item { slice, feed: Arc::clone(feed), serial: self.last_serial }
+    }
+
+    /// The permissions may have changed since the item was routed.
+    fn may_receive(&mut self, item: &Item, permit: &Permit) -> bool {
+        let (topic, generation) = (&item.slice.run().topic, permit.generation());
+        if permit.is_unrestricted() || !item.feed.is_checked || self.allowed.covers(topic, generation) {
+            return true;
+        }
+        let allowed = permit.may(Verb::Subscribe, topic.as_str());
+        if allowed {
+            self.allowed.set(topic, generation);
+        }
+        allowed
+    }
+}

@@ -1,0 +1,61 @@
+//! The permission to subscribe. It is checked when a subscription starts, when a route is built, and once more when a
+//! message leaves the queue, because the list may have changed meanwhile.
+
+use std::sync::atomic::Ordering;
+
+use sinew_access::{Denied, Verb};
+use sinew_topic::Topic;
+
+use super::{State, Subscription};
+use crate::client::ClientState;
+use crate::subscription::spec::{Kind, SubscriptionSpec};
+
+/// Checks a new or open subscription, and records a refusal.
+pub(crate) fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(), Denied> {
+    let permit = &client.permit;
+    match spec.kind(client.queue.is_some()) {
+        Kind::Topics => permit.check_subscription(&spec.pattern, spec.group.is_some()),
+        Kind::Inbox(_) => Ok(()),
+        Kind::Demand(_) if permit.may(Verb::Subscribe, spec.pattern.as_str()) => Ok(()),
+        Kind::Demand(topic) => permit.check(Verb::Publish, topic),
+    }
+}
+
+impl Subscription {
+    /// Checks the subscription again after its client's permissions have changed.
+    ///
+    /// # Errors
+    /// It is no longer allowed, and the refusal is recorded. The caller must [end](crate::PubSub::end) it.
+    pub fn recheck(&self) -> Result<(), Denied> {
+        check(&self.spec, &self.client)
+    }
+
+    /// Whether the client may receive a topic that the pattern matches.
+    #[inline]
+    pub(crate) fn may_receive(&self, topic: &Topic) -> bool {
+        self.client.permit.is_unrestricted() || self.is_allowed(topic)
+    }
+
+    fn is_allowed(&self, topic: &Topic) -> bool {
+        let permit = &self.client.permit;
+        if self.kind() != Kind::Topics || permit.may(Verb::Subscribe, topic.as_str()) {
+            return true;
+        }
+        // A deny within a wide pattern may hide any number of topics, so only the first is recorded.
+        let generation = permit.generation();
+        if self.refused_generation.swap(generation, Ordering::Relaxed) != generation {
+            let _recorded = permit.check(Verb::Subscribe, topic.as_str());
+        }
+        false
+    }
+
+    /// Whether queued messages must be checked one by one.
+    #[inline]
+    pub(super) fn needs_filter(&self, state: &mut State) -> bool {
+        let generation = self.client.permit.generation();
+        if state.filter.0 != generation {
+            state.filter = (generation, self.client.permit.needs_filter(self.pattern()));
+        }
+        state.filter.1
+    }
+}
