@@ -76,6 +76,12 @@ impl Access {
         }
     }
 
+    /// Whether a login as `user` needs a password hash, which can take a tenth of a second.
+    pub fn has_password(&self, user: &str) -> bool {
+        let entry = self.signed().and_then(|signed| signed.list().by_user(user));
+        matches!(entry, Some(Entry::Client(_, client)) if matches!(client.credential, Credential::Password(_)))
+    }
+
     /// The proof that `key` is revoked, if it is.
     pub fn prove_revoked(&self, key: PeerId) -> Option<LineProof> {
         let listed = self.signed().and_then(|signed| signed.prove(signed.list().get(&format!("revoked.{key}"))?.0));

@@ -55,11 +55,14 @@ pub enum Refused {
     /// This node has left the realm.
     #[error("this node has left the realm")]
     Left,
+    /// The [filter](crate::RecordFilter) does not admit the record's node.
+    #[error("a record of a node that is not admitted")]
+    NotAdmitted,
 }
 
 impl Refused {
     /// Number of reasons.
-    pub const REASONS: usize = 14;
+    pub const REASONS: usize = 15;
 
     /// The names of all reasons, in the order of [`Self::index`].
     pub const NAMES: [&'static str; Self::REASONS] = [
@@ -77,6 +80,7 @@ impl Refused {
         "unsolicited",
         "busy",
         "left",
+        "not_admitted",
     ];
 
     /// Position of the reason among all, for counters.
@@ -96,6 +100,7 @@ impl Refused {
             Self::Unsolicited => 11,
             Self::Busy => 12,
             Self::Left => 13,
+            Self::NotAdmitted => 14,
         }
     }
 

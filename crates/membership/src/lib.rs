@@ -40,6 +40,6 @@ pub use counters::Counters;
 pub use error::{Refused, TooMany};
 pub use membership::{Member, Membership};
 pub use output::{DownReason, Event, Output};
-pub use record::{MAX_ADDRESS, MAX_ADDRESSES, MAX_LIFETIME, MAX_RECORD, MAX_REGION, NodeInfo, Record};
+pub use record::{MAX_ADDRESS, MAX_ADDRESSES, MAX_LIFETIME, MAX_RECORD, MAX_REGION, NodeInfo, Record, RecordFilter};
 pub use state::{Interest, Key, MAX_GROUPS, ServiceSummary, Value};
 pub use wire::{MAX_MESSAGE, MAX_REQUEST};

@@ -86,4 +86,6 @@ pub enum DownReason {
     Left,
     /// It has restarted. [`Event::Up`] follows.
     Restarted,
+    /// The [filter](crate::RecordFilter) no longer admits it.
+    Expelled,
 }

@@ -56,6 +56,12 @@ pub struct NodeInfo {
     pub features: u64,
 }
 
+/// Decides which nodes may be members.
+pub trait RecordFilter: Send + Sync {
+    /// Called for each new record, after its signature has been verified.
+    fn admits(&self, info: &NodeInfo) -> bool;
+}
+
 /// A record that its node has signed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {

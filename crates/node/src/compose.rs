@@ -7,7 +7,7 @@ use sinew_link::LinkConfig;
 use sinew_overlay::{OverlayConfig, Reserve};
 use sinew_peers::MeshConfig;
 use sinew_peers::pool::PoolConfig;
-use sinew_peers::{GatewayConfig, most_pending};
+use sinew_peers::{AccessControl, GatewayConfig, most_pending};
 use sinew_pubsub::{ForwardConfig, PubSubConfig, RunLimits};
 use sinew_services::calls::{CacheConfig, CallsConfig};
 use sinew_services::find::{DiscoveryConfig, Limits};
@@ -73,10 +73,16 @@ fn message(config: &Settings) -> EntryLimits {
     EntryLimits { payload: bytes(config.limits.max_message_bytes), headers: bytes(config.limits.max_header_bytes) }
 }
 
-pub(crate) fn gateway(config: &Settings, node: PeerId, admin: Option<SocketAddr>) -> GatewayConfig {
+pub(crate) fn gateway(
+    config: &Settings,
+    node: PeerId,
+    admin: Option<SocketAddr>,
+    access: &AccessControl,
+) -> GatewayConfig {
     let limits = &config.limits;
     GatewayConfig {
         node,
+        access: access.clone(),
         realm: config.realm.clone(),
         max_clients: limits.max_clients,
         max_subscriptions_per_client: limits.max_subscriptions_per_client,

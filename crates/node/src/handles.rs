@@ -4,7 +4,7 @@ use std::time::Instant;
 use sinew_core::Budget;
 use sinew_link::Address;
 use sinew_observe::{Health, Metrics, Queues, UsageMeter, Viewers};
-use sinew_peers::Gateway;
+use sinew_peers::{AccessStatus, Gateway};
 use sinew_pubsub::PubSub;
 use sinew_wire::PeerId;
 
@@ -27,6 +27,7 @@ pub(crate) struct Handles {
     pub(crate) health: Health,
     pub(crate) queues: Queues,
     pub(crate) pubsub: PubSub,
+    pub(crate) access: AccessStatus,
     pub(crate) gateway: Gateway,
     pub(crate) realm: Realm,
     pub(crate) budget: Arc<Budget>,

@@ -29,6 +29,8 @@
 
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod access;
 mod advertise;
 mod cgroup;
 mod compose;

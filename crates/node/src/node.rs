@@ -10,7 +10,7 @@ use sinew_observe::{
     Admin, AdminConfig, Allowance, Check, Health, Jam, Metrics, Queues, Readings, Registry, Scope, UsageMeter, Viewers,
     register_node_info, wall_clock_ms,
 };
-use sinew_peers::{Gateway, PeerInfo, Services};
+use sinew_peers::{AccessService, Gateway, PeerInfo, Services};
 use sinew_pubsub::PubSub;
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use crate::access::AccessSetup;
 use crate::drain::{DrainBudget, Step};
 use crate::handles::Handles;
 use crate::health::{HealthMonitor, Tasks};
@@ -25,7 +26,7 @@ use crate::live::{Live, LiveProbe};
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
 use crate::realm::Realm;
-use crate::storage::{Storage, StorageError};
+use crate::storage::Storage;
 use crate::{Config, Settings, StartError, compose, format_size, memory, processors, views};
 
 /// Time reserved at the end of a drain for goodbyes to other nodes.
@@ -49,6 +50,7 @@ pub struct Node {
     live: Live,
     #[cfg(feature = "otlp")]
     traces: Option<Otlp>,
+    _access: AccessService,
     _monitor: HealthMonitor,
     _storage: Storage,
 }
@@ -82,7 +84,7 @@ impl Node {
     async fn assemble(config: Settings) -> Result<Self, StartError> {
         config.validate()?;
         log_memory(&config);
-        let storage = open_storage(config.clone()).await?;
+        let (storage, (access, config)) = open_storage(config).await?;
         let peer = storage.identity.peer_id();
 
         let mut registry = Registry::default();
@@ -103,7 +105,8 @@ impl Node {
         let forward = compose::forward(&config);
         let pubsub = PubSub::start_with(compose::pubsub(&config), forward, Arc::clone(&budget), metrics.clone());
         pubsub.set_node(peer);
-        let realm = Realm::start(&config, &storage.identity, &addresses, &pubsub, (&budget, &metrics)).await?;
+        let realm =
+            Realm::start(&config, &storage.identity, &addresses, &pubsub, &access.control, (&budget, &metrics)).await?;
         let services = Services {
             pubsub: pubsub.clone(),
             discovery: realm.discovery.clone(),
@@ -111,7 +114,8 @@ impl Node {
             mesh: realm.others.as_ref().map(|others| others.mesh.clone()),
         };
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
-        let gateway = Gateway::new(compose::gateway(&config, peer, admin_address), services, metrics.clone());
+        let gateway =
+            Gateway::new(compose::gateway(&config, peer, admin_address, &access.control), services, metrics.clone());
         let queues = Queues::new(&mut registry);
         let mut tasks = Tasks::default();
         tasks.add(&health, "delivery workers", pubsub.pulses().to_vec());
@@ -119,6 +123,7 @@ impl Node {
         let readings = Readings::new(&mut registry);
         let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
         usage.export(&mut registry);
+        let access = access.start(&config, &storage.identity, &gateway, (&health, &readings)).await;
         for listener in listeners {
             tasks.serve(&health, &gateway, listener);
         }
@@ -136,6 +141,7 @@ impl Node {
             health: health.clone(),
             queues,
             pubsub,
+            access: access.status(),
             gateway,
             realm,
             budget,
@@ -155,6 +161,7 @@ impl Node {
             }
             None => None,
         };
+        access.catch_up().await;
         serving.pass();
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         Ok(Self {
@@ -167,6 +174,7 @@ impl Node {
             live,
             #[cfg(feature = "otlp")]
             traces,
+            _access: access,
             _monitor: monitor,
             _storage: storage,
         })
@@ -180,6 +188,17 @@ impl Node {
     /// The node's name: [`Settings::name`], or else the host name.
     pub fn name(&self) -> &str {
         &self.handles.name
+    }
+
+    /// The realm that the node serves: that of its invite, or else [`Config::realm`].
+    pub fn realm_name(&self) -> &str {
+        &self.handles.realm_name
+    }
+
+    /// `none` unless the node has joined a realm with an access list, `waiting` until it has that list, and then `open`
+    /// or `enforced`.
+    pub fn access_state(&self) -> &'static str {
+        self.handles.access.mode()
     }
 
     /// Where clients connect, with the real ports.
@@ -305,8 +324,8 @@ fn log_memory(config: &Config) {
     }
 }
 
-async fn open_storage(config: Settings) -> Result<Storage, StorageError> {
-    match tokio::task::spawn_blocking(move || Storage::open(&config)).await {
+async fn open_storage(config: Settings) -> Result<(Storage, (AccessSetup, Settings)), StartError> {
+    match tokio::task::spawn_blocking(move || Ok((Storage::open(&config)?, AccessSetup::read(&config)?))).await {
         Ok(opened) => opened,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }

@@ -8,7 +8,7 @@ use sinew_core::Budget;
 use sinew_link::{Address, Dialer, Identity};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
-use sinew_peers::{Mesh, MeshParts, NodeInfo, Signer};
+use sinew_peers::{AccessControl, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
@@ -42,6 +42,7 @@ impl Realm {
         identity: &Identity,
         clients: &[Address],
         pubsub: &PubSub,
+        access: &AccessControl,
         (budget, metrics): (&Arc<Budget>, &Metrics),
     ) -> Result<Self, OverlayError> {
         let peer = identity.peer_id();
@@ -54,7 +55,7 @@ impl Realm {
             let (discovery, _changes) = Discovery::start(discovery, peer, None, None, metrics.clone());
             return Ok(Self { calls: call(&discovery), discovery, others: None });
         }
-        let Started { overlay, events, asks } = start_overlay(config, identity).await?;
+        let Started { overlay, events, asks } = start_overlay(config, identity, access).await?;
         let (discovery, changes) =
             Discovery::start(discovery, peer, Some(overlay.clone()), Some(asks), metrics.clone());
         let calls = call(&discovery);
@@ -71,7 +72,7 @@ impl Realm {
             features: Features::OURS.0,
         };
         let mesh = Mesh::start(MeshParts {
-            config: compose::mesh(config),
+            config: MeshConfig { access: access.clone(), ..compose::mesh(config) },
             info,
             client_addresses: Box::new(client_addresses),
             signer: Box::new(Key(identity.clone())),
@@ -108,8 +109,13 @@ impl Realm {
 }
 
 /// An embedded node without a configured mesh port falls back to a free port if the default is taken.
-async fn start_overlay(config: &Settings, identity: &Identity) -> Result<Started, OverlayError> {
+async fn start_overlay(
+    config: &Settings,
+    identity: &Identity,
+    access: &AccessControl,
+) -> Result<Started, OverlayError> {
     let mut overlay = compose::overlay(config);
+    overlay.filter = Some(access.peer_filter());
     let usual = (Ipv4Addr::LOCALHOST, MESH_PORT);
     let is_free = || UdpSocket::bind(usual).is_ok() && TcpListener::bind(usual).is_ok();
     if config.mesh.listen.is_none() && config.is_in_memory() && !is_free() {

@@ -41,6 +41,9 @@ pub enum StorageError {
     /// The identity can't be read or made.
     #[error("identity: {0}")]
     Identity(IdentityError),
+    /// The join file is missing or unusable.
+    #[error("{0}")]
+    Access(io::Error),
 }
 
 impl From<IdentityError> for StorageError {
@@ -114,7 +117,7 @@ fn load_or_create(path: &Path) -> io::Result<String> {
     Ok(token)
 }
 
-fn claim(dir: &Path) -> Result<File, StorageError> {
+pub(crate) fn claim(dir: &Path) -> Result<File, StorageError> {
     let failed = |source| StorageError::Directory { path: dir.to_owned(), source };
     make_private(dir).map_err(failed)?;
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(dir.join(LOCK_NAME)).map_err(failed)?;
@@ -126,7 +129,7 @@ fn claim(dir: &Path) -> Result<File, StorageError> {
 }
 
 /// Creates the directory with mode 0700. An existing directory keeps the mode that the operator chose.
-fn make_private(dir: &Path) -> io::Result<()> {
+pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
     if fs::metadata(dir).is_ok_and(|found| found.is_dir()) {
         return Ok(());
     }

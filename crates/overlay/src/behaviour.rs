@@ -127,7 +127,7 @@ impl Behaviour {
         let mdns = mdns.map_err(|source| OverlayError::Setup { what: "multicast DNS", source })?;
         let autonat = autonat::v2::client::Config::default().with_probe_interval(Duration::from_secs(2));
         Ok(Self {
-            gate: gate::Behaviour::new(book, Arc::clone(counters)),
+            gate: gate::Behaviour::new(book, Arc::clone(counters), config.filter.clone()),
             limits: connection_limits::Behaviour::new(limits(config.max_connections)),
             identify: identify::Behaviour::new(
                 identify::Config::new(names.version.clone(), public)

@@ -1,6 +1,15 @@
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_link::LinkConfig;
+use sinew_wire::PeerId;
+
+/// Decides which peers may have a connection, whichever side dials. A refused peer reaches no protocol.
+pub trait PeerFilter: fmt::Debug + Send + Sync {
+    /// Must not block.
+    fn admits(&self, peer: PeerId) -> bool;
+}
 
 /// When a node reserves a relayed address at the relays of its realm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -50,6 +59,8 @@ pub struct OverlayConfig {
     pub agent: String,
     /// Limits of links over the overlay.
     pub link: LinkConfig,
+    /// Restricts the peers. Default none.
+    pub filter: Option<Arc<dyn PeerFilter>>,
 }
 
 impl Default for OverlayConfig {
@@ -68,6 +79,7 @@ impl Default for OverlayConfig {
             provider_interval: Duration::from_secs(6 * 60),
             agent: concat!("sinew/", env!("CARGO_PKG_VERSION")).into(),
             link: LinkConfig::default(),
+            filter: None,
         }
     }
 }

@@ -18,6 +18,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 use crate::book::AddressBook;
+use crate::config::PeerFilter;
 use crate::peer_id;
 use crate::status::AtomicCounters;
 
@@ -33,6 +34,8 @@ pub(crate) enum DenyReason {
     Kind,
     #[error("its key is not an Ed25519 key")]
     Key,
+    #[error("the access list does not admit that node")]
+    Filtered,
     #[error("no connection to it is needed")]
     Needless,
 }
@@ -45,14 +48,15 @@ impl DenyReason {
     }
 }
 
-/// Denies peers without an Ed25519 key and, for a while, peers of other realms. Adds the entries of the address book to
-/// the dials of every protocol.
+/// Denies peers without an Ed25519 key, those that the filter refuses and, for a while, peers of other realms. Adds the
+/// entries of the address book to the dials of every protocol.
 ///
 /// The DHT may dial only while one of our queries is running. Otherwise it would crawl the realm whenever a node joins
 /// and connect all nodes to each other at once. Existing connections fill its routing table instead.
 pub(crate) struct Behaviour {
     book: Arc<Mutex<AddressBook>>,
     counters: Arc<AtomicCounters>,
+    filter: Option<Arc<dyn PeerFilter>>,
     foreign: LruCache<PeerId, (Instant, DenyReason)>,
     /// The dial that the overlay task is about to start.
     expected: Option<ConnectionId>,
@@ -61,9 +65,13 @@ pub(crate) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(crate) fn new(book: Arc<Mutex<AddressBook>>, counters: Arc<AtomicCounters>) -> Self {
+    pub(crate) fn new(
+        book: Arc<Mutex<AddressBook>>,
+        counters: Arc<AtomicCounters>,
+        filter: Option<Arc<dyn PeerFilter>>,
+    ) -> Self {
         let foreign = LruCache::new(const { NonZeroUsize::new(REMEMBERED).unwrap() });
-        Self { book, counters, foreign, expected: None, querying: false }
+        Self { book, counters, filter, foreign, expected: None, querying: false }
     }
 
     pub(crate) const fn expect(&mut self, dial: ConnectionId) {
@@ -93,7 +101,11 @@ impl Behaviour {
             self.counters.refused_key.fetch_add(1, Ordering::Relaxed);
             return Err(ConnectionDenied::new(DenyReason::Key));
         }
-        Ok(())
+        if self.is_filtered(peer) { Err(ConnectionDenied::new(DenyReason::Filtered)) } else { Ok(()) }
+    }
+
+    pub(crate) fn is_filtered(&self, peer: &PeerId) -> bool {
+        self.filter.as_ref().zip(peer_id::from_libp2p(peer)).is_some_and(|(filter, peer)| !filter.admits(peer))
     }
 }
 

@@ -234,6 +234,11 @@ impl Overlay {
         let _busy = self.commands.try_send(Command::Doubt { peer, gone: true });
     }
 
+    /// Closes the connections to the peers that [`OverlayConfig::filter`] no longer admits.
+    pub async fn apply_filter(&self) {
+        let _ended = self.commands.send(Command::ApplyFilter).await;
+    }
+
     /// Closes all connections and listeners, and returns when the task has ended. Messages that wait for connected peers
     /// still go out, for half a second at most; everything else that is under way fails.
     pub async fn shutdown(self) {

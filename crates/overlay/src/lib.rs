@@ -38,7 +38,7 @@ mod streams;
 mod swarm;
 mod task;
 
-pub use config::{OverlayConfig, Reserve};
+pub use config::{OverlayConfig, PeerFilter, Reserve};
 pub use error::{DhtError, OverlayError, RequestError, SendError};
 pub use event::{Ask, Event, Purpose};
 pub use handle::{Overlay, Started};

@@ -1,12 +1,18 @@
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_access::Login;
 use sinew_link::Listener;
 use sinew_observe::{Metrics, Pulse};
+use tokio_util::sync::CancellationToken;
 
 use crate::accept;
+use crate::access::control::origin_of_socket;
+use crate::access::denials::now;
 use crate::client::config::GatewayConfig;
 use crate::client::context::{Context, Services};
+use crate::client::entry::{ClientEntry, LoginError, NewClient};
 use crate::client::table::ClientInfo;
 
 /// Accepts links, serves clients and drains them. Clones share one gateway.
@@ -25,6 +31,49 @@ impl Gateway {
     pub fn serve(&self, listener: Listener) -> (tokio::task::JoinHandle<()>, Pulse) {
         let pulse = Pulse::new();
         (self.0.tasks.spawn(accept::accept(listener, Arc::clone(&self.0), pulse.beats())), pulse)
+    }
+
+    /// Admits a client of another protocol, and enters it in the client table. Cancel safe.
+    pub async fn login(&self, client: NewClient, login: Login<'_>) -> Result<ClientEntry, LoginError> {
+        ClientEntry::login(&self.0, client, login).await
+    }
+
+    /// Whether logins are checked against an access list.
+    pub fn has_access_list(&self) -> bool {
+        !self.0.config.access.shared.load().is_unrestricted()
+    }
+
+    /// Whether a client of another protocol would be refused without a login.
+    pub fn login_required(&self, remote: SocketAddr, encrypted: bool) -> bool {
+        self.0.config.access.shared.load().admit(&Login::Anonymous, origin_of_socket(remote, encrypted), now()).is_err()
+    }
+
+    /// Makes pub/sub, calls and all sessions act on the current list and permits.
+    pub(crate) fn access_changed(&self) {
+        self.0.pubsub.access_changed(self.0.config.access.shared());
+        self.0.calls.access_changed(self.0.config.access.shared());
+        self.0.monitor.wake_all();
+    }
+
+    /// Limits and timeouts.
+    pub fn config(&self) -> &GatewayConfig {
+        &self.0.config
+    }
+
+    /// The parts of the node that serve clients.
+    pub fn services(&self) -> Services {
+        let Context { pubsub, discovery, calls, mesh, .. } = &*self.0;
+        Services { pubsub: pubsub.clone(), discovery: discovery.clone(), calls: calls.clone(), mesh: mesh.clone() }
+    }
+
+    /// The node's metrics.
+    pub fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
+    /// A token that is cancelled when the drain starts.
+    pub fn draining(&self) -> CancellationToken {
+        self.0.draining.child_token()
     }
 
     /// Clients connected now.

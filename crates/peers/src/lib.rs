@@ -8,6 +8,7 @@
 //! ```
 //!
 //! * `accept` runs the handshake of each new link and admits its peer.
+//! * `access` holds the access list, exchanges it with other nodes, and applies it to open connections.
 //! * `client` and `node` handle the frames of the two roles. Both run on [`sinew_connection::Connection`].
 //! * `realm` runs the membership protocol over the overlay. It publishes this node's subscriptions and services, and
 //!   passes those of the other members to pub/sub and discovery.
@@ -19,6 +20,7 @@
 #![warn(missing_docs)]
 
 mod accept;
+mod access;
 mod client;
 mod gateway;
 mod mesh;
@@ -26,13 +28,23 @@ mod node;
 pub mod pool;
 mod realm;
 
-pub use accept::limiter::most_pending;
+pub use accept::limiter::{HandshakeLimiter, HandshakePermit, Queued, most_pending};
+pub use access::admission::Admission;
+pub use access::client::AccessClient;
+pub use access::contact::invite_addresses;
+pub use access::control::AccessControl;
+pub use access::service::{AccessService, AccessStatus};
+pub use access::state::AccessParts;
+pub use access::store::{AccessStore, KnownNode, StoredAccess};
 pub use client::config::GatewayConfig;
 pub use client::context::Services;
+pub use client::entry::{ClientEntry, ClientEvent, LoginError, NewClient};
 pub use client::table::{ClientInfo, SlowSubscription};
 pub use gateway::Gateway;
 pub use mesh::{Mesh, MeshParts};
+pub use node::channel::ChannelError;
 pub use realm::config::MeshConfig;
 pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, Path, PeerInfo, PoolInfo, Settled};
+pub use realm::tags::Tagged;
 pub use sinew_membership::{NodeInfo, Signer};

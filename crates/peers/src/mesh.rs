@@ -4,26 +4,27 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use sinew_connection::Greeting;
+use sinew_connection::{Channel, Greeting};
 use sinew_link::Dialer;
-use sinew_membership::{Membership, NodeInfo, Refused, Signer};
+use sinew_membership::{Membership, NodeInfo, Record, Refused, Signer};
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_overlay::{Event, Overlay};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::{Discovery, LocalChanges};
-use sinew_wire::Hello;
-use tokio::sync::{mpsc, oneshot};
+use sinew_wire::{Features, Hello, PeerId};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::node::accept;
+use crate::node::channel::{self, ChannelError};
 use crate::pool::handle::Pool;
 use crate::realm::config::{LEAVE_TIME, MeshConfig};
 use crate::realm::context::Context;
 use crate::realm::counters::{counted, held};
 use crate::realm::driver::{ClientAddresses, Command, Driver};
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
-use crate::realm::name;
+use crate::realm::tags::{self, Tagged};
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
 const COMMANDS: usize = 1_024;
@@ -76,12 +77,13 @@ impl Mesh {
     /// Starts the tasks of the mesh, which run until [`Mesh::drain`] or [`Mesh::stop`]. Needs a tokio runtime.
     pub fn start(parts: MeshParts) -> Self {
         let MeshParts { config, mut info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
-        info.data = name::append(info.data, &config.name);
+        info.data = tags::append(info.data, &tags::initial(&config.name));
         let (pool, requests) = Pool::new();
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let context = Arc::new(Context::new(config, &info, pool, overlay, dialer, calls, metrics));
         let (membership_config, seed) = (context.config.membership.clone(), context.config.seed);
-        let membership = Membership::new(membership_config, info, signer, seed, Instant::now());
+        let mut membership = Membership::new(membership_config, info, signer, seed, Instant::now());
+        membership.set_filter(context.config.access.nodes.clone());
         let services = (parts.pubsub, parts.discovery, parts.changes);
         let driver = Driver::new(Arc::clone(&context), membership, services, parts.client_addresses);
         context.tasks.spawn(driver.run(events, receiver));
@@ -103,6 +105,70 @@ impl Mesh {
     /// and not against `max_clients`, and it outlives the gateway's drain.
     pub fn accept(&self, greeting: Greeting, hello: Hello) -> JoinHandle<()> {
         self.context.tasks.spawn(accept::serve(Arc::clone(&self.context), greeting, hello))
+    }
+
+    /// Opens a channel to a member, on a link of its own. The channel fails when the member goes down or is expelled.
+    pub async fn open_channel(&self, peer: PeerId, name: &str) -> Result<Channel, ChannelError> {
+        channel::open(&self.context, peer, name).await
+    }
+
+    /// Sets the handler for the channels called `name` that members open. It must not block, and bounds their number.
+    pub fn on_channel(&self, name: &'static str, handler: impl Fn(Channel) + Send + Sync + 'static) {
+        self.context.channels.0.write().insert(name, Arc::new(handler));
+    }
+
+    /// Sets or removes a tag in this node's record. `key=value` may have 256 bytes, and no control characters.
+    pub fn set_tag(&self, key: &'static str, value: Option<String>) {
+        self.context.tags.send_modify(|tags| match value {
+            Some(value) => _ = tags.insert(key, value),
+            None => _ = tags.remove(key),
+        });
+    }
+
+    /// The live and failed members that have this tag, sorted by id.
+    pub fn tagged(&self, key: &str) -> Vec<Tagged> {
+        let (live, failed) = (self.records(), self.context.failed.load());
+        let records = live.iter().map(|record| (record, true)).chain(failed.iter().map(|(record, _)| (record, false)));
+        let tagged = records.filter_map(|(record, up)| {
+            let (value, name) = (tags::get(&record.info, key)?.to_owned(), tags::name(&record.info).map(str::to_owned));
+            Some(Tagged { peer: record.peer(), name, value, up })
+        });
+        let mut tagged: Vec<_> = tagged.collect();
+        // The sort is stable, so a member that has just returned keeps its live entry.
+        tagged.sort_by_key(|member| member.peer);
+        tagged.dedup_by_key(|member| member.peer);
+        tagged
+    }
+
+    /// The live members that have these features.
+    pub fn members_with(&self, features: Features) -> Vec<PeerId> {
+        let records = self.records().into_iter();
+        records.filter(|record| Features(record.info.features).contains(features)).map(|record| record.peer()).collect()
+    }
+
+    /// Signals whenever a member comes up, goes down, or changes its addresses or tags.
+    pub fn members_changed(&self) -> watch::Receiver<()> {
+        self.context.members.watchers.subscribe()
+    }
+
+    /// The records of the live members.
+    pub(crate) fn records(&self) -> Vec<Arc<Record>> {
+        self.context.members.list().iter().map(|member| member.record.load_full()).collect()
+    }
+
+    pub(crate) fn overlay(&self) -> &Overlay {
+        &self.context.overlay
+    }
+
+    /// Connects to a node that has just been admitted.
+    pub(crate) async fn introduce(&self, peer: PeerId) {
+        let _stopped = self.commands.send(Command::Introduce(peer)).await;
+    }
+
+    /// Removes the members and overlay connections that the access list no longer admits.
+    pub(crate) async fn apply_filters(&self) {
+        let _stopped = self.commands.send(Command::ApplyFilter).await;
+        self.context.overlay.apply_filter().await;
     }
 
     /// Waits until all members that are up now know of every subscription made before, at most for `deadline`.
@@ -134,7 +200,7 @@ impl Mesh {
                 let record = member.record.load();
                 let stats = member.remote.stats();
                 let overlay = overlay.get(&member.peer);
-                let (name, info) = name::split(&record.info);
+                let (name, info) = tags::split(&record.info);
                 PeerInfo {
                     name,
                     info,
@@ -164,7 +230,7 @@ impl Mesh {
         let failed = self.context.failed.load();
         // It may have come back since.
         let lost = failed.iter().filter(|(record, _)| self.context.members.get(&record.info.peer).is_none());
-        let lost = lost.map(|(record, since)| (name::split(&record.info), *since));
+        let lost = lost.map(|(record, since)| (tags::split(&record.info), *since));
         let mut lost: Vec<_> = lost.map(|((name, info), since)| LostPeer { name, info, since }).collect();
         lost.sort_unstable_by_key(|peer| peer.info.peer);
         lost
@@ -243,6 +309,8 @@ impl Mesh {
     /// Stops at once, without a goodbye. The other members detect it as a failure.
     pub async fn stop(&self) {
         self.context.stop.cancel();
+        // A handler may hold a clone of the mesh.
+        self.context.channels.0.write().clear();
         self.context.tasks.close();
         self.context.tasks.wait().await;
     }

@@ -80,6 +80,9 @@ impl Membership {
             self.room_for_another(from == peer, now)?;
         }
         let record = Arc::new(self.check(unchecked)?);
+        if self.filter.as_ref().is_some_and(|filter| !filter.admits(&record.info)) {
+            return Err(Refused::NotAdmitted);
+        }
         self.accept(from, record, now);
         Ok(())
     }

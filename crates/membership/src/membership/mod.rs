@@ -17,6 +17,7 @@ mod tick;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -30,7 +31,10 @@ use self::pending::{Join, PendingRequest, Rumours, Schedule, Settle};
 use self::table::MemberTable;
 use crate::detector::Detector;
 use crate::wire::{self, Blob, Holds, Message};
-use crate::{Counters, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Output, Refused, Signer, TooMany, Value};
+use crate::{
+    Counters, DownReason, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Output, RecordFilter, Refused, Signer,
+    TooMany, Value,
+};
 
 /// One node's view of its realm. See the [crate] documentation.
 ///
@@ -39,6 +43,7 @@ use crate::{Counters, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Outpu
 pub struct Membership {
     config: MembershipConfig,
     signer: Box<dyn Signer + Send>,
+    filter: Option<Arc<dyn RecordFilter>>,
     own: LocalNode,
     table: MemberTable,
     detector: Detector,
@@ -78,6 +83,7 @@ impl Membership {
             schedule: Schedule::new(&config, now),
             config,
             signer,
+            filter: None,
             own,
             table,
             detector,
@@ -94,6 +100,22 @@ impl Membership {
             held_entries: 0,
             counters: Counters { signed: 1, ..Counters::default() },
         }
+    }
+
+    /// From now on, refuses the records that `filter` does not admit.
+    pub fn set_filter(&mut self, filter: Arc<dyn RecordFilter>) {
+        self.filter = Some(filter);
+    }
+
+    /// Forgets the members, live or not, that the filter no longer admits.
+    pub fn apply_filter(&mut self, now: Instant) {
+        let Some(filter) = self.filter.as_ref().filter(|_| !self.own.left) else { return };
+        let refused = self.table.iter().filter(|member| !member.record.left && !filter.admits(&member.record.info));
+        for id in refused.map(Member::identity).collect::<Vec<_>>() {
+            self.set_down(id.peer, DownReason::Expelled, now);
+            self.forget(id, now);
+        }
+        self.finish(now);
     }
 
     /// Reports that the overlay has connected to a node of the realm. Call it for each new connection.
@@ -255,7 +277,7 @@ impl Membership {
     }
 
     /// This node's own newest record.
-    pub fn record(&self) -> &std::sync::Arc<crate::Record> {
+    pub fn record(&self) -> &Arc<crate::Record> {
         self.own.record()
     }
 

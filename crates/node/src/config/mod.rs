@@ -3,6 +3,7 @@
 mod declare;
 mod effective;
 mod error;
+pub(crate) mod joined;
 mod keys;
 mod kinds;
 mod load;

@@ -8,7 +8,7 @@ impl Settings {
     /// Like [`Config::nth`]. The node also gets a numbered name: `host-1`, `host-2`.
     pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
         let name = name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1));
-        Ok(Self { config: self.config.nth(index)?, name: Some(name), ..self.clone() })
+        Ok(Self { config: self.config.nth(index)?, name: Some(name), join_file: self.join_path(), ..self.clone() })
     }
 }
 

@@ -85,6 +85,9 @@ declare! {
     pub struct Settings {
         /// Name of the node in the dashboard, command output, logs and metrics. If unset, the host name.
         name: Option<String> = None, NAME;
+        /// File with an invite to a realm, as `sinew realm new --dir` writes it. If unset, the invite that `sinew realm
+        /// join` has stored in the data directory. A node with an invite listens on all interfaces by default.
+        join_file: Option<PathBuf> = None, PATH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
     }
@@ -102,7 +105,7 @@ declare! {
     pub struct Config {
         /// Where clients connect: `quic://HOST:PORT`, `tls://HOST:PORT`, `unix:///PATH`. If unset, QUIC and TLS on
         /// loopback, and a Unix socket in the data directory.
-        listen: Option<Vec<Address>> = None, LISTENERS, effective |c: &Settings| Some(c.listeners());
+        listen: Option<Vec<Address>> = None, LISTENERS, effective |c: &Settings| Some(c.with_joined_defaults().listeners());
         /// Directory for the identity and the client socket, created with mode 0700. An embedded node without one
         /// stores nothing and gets a new identity at every start.
         data_dir: Option<PathBuf> = None, PATH;
@@ -115,7 +118,8 @@ declare! {
         admin_token: Option<Secret> = None, TOKEN;
         /// The realm that the node serves.
         realm: String = "default".to_owned(), REALM;
-        /// Admit anyone who names the realm. Required for listeners that other hosts can reach.
+        /// Admit anyone who names the realm. Required for listeners that other hosts can reach, unless the node has
+        /// joined a realm with an access list. A list takes precedence.
         open: bool = false, SWITCH;
         /// Shards of the pub/sub state; 0 for one per core.
         shards: usize = 0, COUNT in ..=MAX_TASKS;
@@ -130,7 +134,7 @@ declare! {
         /// Where other nodes find this one. If unset, QUIC and TCP on loopback. `off`, or an empty list, makes a
         /// standalone node.
         listen: Option<Vec<String>> = None, MESH_LISTENERS, alias "mesh",
-            effective |c: &Settings| Some(c.mesh.listeners());
+            effective |c: &Settings| Some(c.with_joined_defaults().mesh.listeners());
         /// Nodes to contact first, retried indefinitely. A `/dns4/NAME/...` is resolved at each attempt.
         bootstrap: Vec<String> = Vec::new(), MULTIADDRESSES, alias "bootstrap";
         /// Find nodes on the local network by multicast DNS. No effect if all mesh listeners are on loopback.

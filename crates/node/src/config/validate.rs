@@ -35,7 +35,7 @@ impl Settings {
         for (i, address) in listeners.iter().enumerate() {
             let again = listeners[..i].contains(address) && !has_any_port(address);
             ensure(!again, "listen", || format!("{address} is there twice"))?;
-            ensure(self.open || address.is_loopback(), "listen", || {
+            ensure(self.may_be_public() || address.is_loopback(), "listen", || {
                 beyond_loopback(&address.to_string(), &self.realm)
             })?;
             if let Address::Unix(path) = address {
@@ -47,10 +47,12 @@ impl Settings {
             }
         }
         for address in &self.mesh.listeners() {
-            ensure(self.open || Mesh::is_loopback(address), "mesh.listen", || beyond_loopback(address, &self.realm))?;
+            ensure(self.may_be_public() || Mesh::is_loopback(address), "mesh.listen", || {
+                beyond_loopback(address, &self.realm)
+            })?;
         }
         let admin = self.admin.filter(|admin| !admin.ip().is_loopback());
-        ensure(self.open || admin.is_none(), "admin", || {
+        ensure(self.may_be_public() || admin.is_none(), "admin", || {
             beyond_loopback(&admin.map(|a| a.to_string()).unwrap_or_default(), &self.realm)
         })
     }
@@ -88,8 +90,8 @@ impl Settings {
 fn beyond_loopback(address: &str, realm: &str) -> String {
     format!(
         "{address} can be reached from other hosts, and realm {realm:?} has no key that would tell its members from \
-         strangers. Listen on 127.0.0.1, [::1] or a Unix socket, or start with --open (SINEW_OPEN=true, open = true) \
-         to admit anyone who names the realm"
+         strangers. Join a realm with an access list (sinew realm new, sinew realm join), listen on 127.0.0.1, [::1] \
+         or a Unix socket, or start with --open (SINEW_OPEN=true, open = true) to admit anyone who names the realm"
     )
 }
 

@@ -129,6 +129,14 @@ impl Task {
         }
     }
 
+    pub(super) fn apply_filter(&mut self) {
+        let refused = self.swarm.connected_peers().filter(|peer| self.swarm.behaviour().gate.is_filtered(peer));
+        for peer in refused.copied().collect::<Vec<_>>() {
+            self.forget_route(&peer);
+            let _was_connected = self.swarm.disconnect_peer_id(peer);
+        }
+    }
+
     pub(super) fn dial_nearby(&mut self, libp2p_id: Libp2pId, now: Instant) {
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
         if libp2p_id != self.libp2p_id && !self.swarm.is_connected(&libp2p_id) && self.backoff.may_dial(&peer, now) {

@@ -130,6 +130,7 @@ impl Task {
             Command::Provide { key, reply } => self.provide(key, reply, now),
             Command::Providers { key, deadline, reply } => self.providers(key, deadline, reply),
             Command::OpenLink { peer, reply } => self.open_link(peer, reply, now),
+            Command::ApplyFilter => self.apply_filter(),
             Command::Doubt { peer, gone } => self.doubt(peer, gone, now),
             Command::Shutdown { .. } => unreachable!("handled by the event loop"),
         }

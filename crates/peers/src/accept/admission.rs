@@ -7,7 +7,7 @@ use crate::client::config::GatewayConfig;
 pub(crate) enum Admitted {
     /// A client, and the welcome to send to it.
     Client(Welcome),
-    /// Another node. The mesh still checks that it is a member.
+    /// Another node, or a request for a channel. The mesh still checks that the peer is a member.
     Node,
 }
 

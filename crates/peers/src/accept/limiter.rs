@@ -19,8 +19,9 @@ pub const fn most_pending(max_pending_handshakes: usize) -> usize {
     max_pending_handshakes.saturating_mul(1 + WAITING)
 }
 
+/// Bounds one listener's running and waiting handshakes.
 #[derive(Debug)]
-pub(crate) struct HandshakeLimiter {
+pub struct HandshakeLimiter {
     handshakes: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
     limit: usize,
@@ -43,7 +44,7 @@ impl Share {
 
 /// A connection's place in the queue.
 #[derive(Debug)]
-pub(crate) struct Queued {
+pub struct Queued {
     limiter: Arc<HandshakeLimiter>,
     share: Option<Arc<Share>>,
     _waiting: [Option<OwnedSemaphorePermit>; 2],
@@ -51,13 +52,14 @@ pub(crate) struct Queued {
 
 /// The permit to run a handshake.
 #[derive(Debug)]
-pub(crate) struct HandshakePermit {
+pub struct HandshakePermit {
     _share: Option<Arc<Share>>,
     _handshakes: [Option<OwnedSemaphorePermit>; 2],
 }
 
 impl HandshakeLimiter {
-    pub(crate) fn new(limit: usize) -> Arc<Self> {
+    /// Allows `limit` handshakes at once.
+    pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             handshakes: permits(limit),
             waiting: permits(limit.saturating_mul(WAITING)),
@@ -67,7 +69,7 @@ impl HandshakeLimiter {
     }
 
     /// Returns `None` if the queue, or this address's half of it, is full.
-    pub(crate) fn enqueue(self: &Arc<Self>, from: Option<IpAddr>) -> Option<Queued> {
+    pub fn enqueue(self: &Arc<Self>, from: Option<IpAddr>) -> Option<Queued> {
         let share = from.map(|address| self.share(address));
         let own = match &share {
             Some(share) => Some(Arc::clone(&share.waiting).try_acquire_owned().ok()?),
@@ -95,7 +97,7 @@ impl HandshakeLimiter {
 
 impl Queued {
     /// Waits for a permit. Dropping the future leaves the queue.
-    pub(crate) async fn acquire(self) -> HandshakePermit {
+    pub async fn acquire(self) -> HandshakePermit {
         let own = match &self.share {
             Some(share) => Arc::clone(&share.handshakes).acquire_owned().await.ok(),
             None => None,

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod limiter;
+pub(crate) mod login;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,24 +10,19 @@ use std::time::{Duration, Instant};
 use sinew_connection::{End, Greeting};
 use sinew_link::{Incoming, LinkError, Listener};
 use sinew_observe::{Beats, CloseReason};
-use sinew_wire::{Hello, Limit, Refusal};
+use sinew_wire::{Hello, Limit, Refusal, Role};
 use tokio::time::{timeout, timeout_at};
 use tracing::{debug, warn};
 
 use self::admission::{Admitted, admit};
-use self::limiter::{HandshakeLimiter, Queued};
+use self::limiter::{HandshakeLimiter, HandshakePermit, Queued};
+use crate::access::message::CHANNEL as ACCESS_CHANNEL;
 use crate::client::context::Context;
 use crate::client::session;
-use crate::client::table::{Client, ClientSlot};
+use crate::client::table::ClientSlot;
 
 /// Pause after a failed accept (no file descriptors left, say), so that a lasting error does not burn a core.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// How long a client waits at a full node that has found dead clients. Their pings have to time out first.
-const DEAD_CLIENT_WAIT: Duration = Duration::from_millis(2_600);
-
-/// How long it waits otherwise. A client that has just left needs a moment to free its slot.
-const SLOT_WAIT: Duration = Duration::from_millis(100);
 
 /// How often the log says that connections are refused.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
@@ -77,22 +73,33 @@ async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>) {
         () = context.draining.cancelled() => return,
         greeted = Box::pin(greet(*incoming, queued, &context)) => greeted,
     };
-    let Some((greeting, hello)) = greeted else { return };
+    let Some((mut greeting, hello, permit)) = greeted else { return };
+    let mut permit = Some(permit);
     let session = context.clients.next_session();
     let refusal = match (admit(&hello, session, &context.config), &context.mesh) {
-        (Ok(Admitted::Client(welcome)), _) => match slot(Client::new(session, &greeting, hello), &context).await {
-            Some(slot) => return session::run(greeting, welcome, slot, context).await,
-            None => Refusal::Limit { limit: Limit::Clients, allowed: context.config.max_clients as u64 },
-        },
+        (Ok(Admitted::Client(welcome)), _) => {
+            match Box::pin(enter(&mut greeting, hello, session, permit.take(), &context)).await {
+                Ok(slot) => return session::run(greeting, welcome, slot, context).await,
+                Err(refusal) => refusal,
+            }
+        }
+        (Ok(Admitted::Node), _) if hello.role == Role::Channel && hello.name == ACCESS_CHANNEL => {
+            return context.config.access.accept(greeting);
+        }
         (Ok(Admitted::Node), Some(mesh)) => return drop(mesh.accept(*greeting, hello)),
         (Ok(Admitted::Node), None) => Refusal::Denied("this node has no mesh".to_owned()),
         (Err(refusal), _) => refusal,
     };
+    drop(permit);
     Box::pin(refuse(*greeting, refusal, &context)).await;
 }
 
 /// Runs the transport's handshake and reads the hello. On failure it counts the cause and returns `None`.
-async fn greet(incoming: Incoming, queued: Queued, context: &Context) -> Option<(Box<Greeting>, Hello)> {
+async fn greet(
+    incoming: Incoming,
+    queued: Queued,
+    context: &Context,
+) -> Option<(Box<Greeting>, Hello, HandshakePermit)> {
     let (limit, remote) = (context.config.handshake_timeout, incoming.remote().to_owned());
     let failed = |error: LinkError| {
         context.metrics.handshakes_failed.inc();
@@ -112,27 +119,37 @@ async fn greet(incoming: Incoming, queued: Queued, context: &Context) -> Option<
     let link = timeout_at(deadline, incoming.establish()).await.map_err(timed_out).ok()?.map_err(failed).ok()?;
     let mut greeting = Box::new(Greeting::new(link, limit));
     let hello = timeout_at(deadline, greeting.read_hello()).await;
+    let end = match hello.unwrap_or(Err(End::Silent(limit))) {
+        Ok(hello) => return Some((greeting, hello, permit)),
+        Err(end) => end,
+    };
     drop(permit);
-    match hello {
-        Ok(Ok(hello)) => return Some((greeting, hello)),
-        Ok(Err(End::Broken(error))) => failed(error),
-        Err(_) | Ok(Err(End::Silent(_))) => {
+    match end {
+        End::Broken(error) => failed(error),
+        End::Silent(_) => {
             let refusal = Refusal::Limit { limit: Limit::HandshakeTime, allowed: limit.as_millis() as u64 };
             refuse(*greeting, refusal, context).await;
         }
-        Ok(Err(end)) => refuse(*greeting, end.goodbye(), context).await,
+        end => refuse(*greeting, end.goodbye(), context).await,
     }
     None
 }
 
-/// Takes one of the `max_clients` slots. A full node first looks for clients that died unnoticed.
-async fn slot(client: Arc<Client>, context: &Context) -> Option<ClientSlot> {
-    if let Some(slot) = context.clients.take(&client) {
-        return Some(slot);
-    }
-    let _waiting = context.clients.may_wait()?;
-    let limit = if context.monitor.find_dead().await { DEAD_CLIENT_WAIT } else { SLOT_WAIT };
-    context.clients.wait(&client, limit).await
+/// Logs a client in and takes its slot.
+async fn enter(
+    greeting: &mut Greeting,
+    hello: Hello,
+    session: u64,
+    handshake: Option<HandshakePermit>,
+    context: &Context,
+) -> Result<ClientSlot, Refusal> {
+    let login = login::login(&context.config.access, greeting, hello, session);
+    let client = context.draining.run_until_cancelled(login).await.ok_or(Refusal::Draining)??;
+    drop(handshake);
+    context
+        .slot(client)
+        .await
+        .ok_or(Refusal::Limit { limit: Limit::Clients, allowed: context.config.max_clients as u64 })
 }
 
 async fn refuse(greeting: Greeting, reason: Refusal, context: &Context) {

@@ -4,6 +4,8 @@ use std::time::Duration;
 use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
 
+use crate::access::control::AccessControl;
+
 /// Limits and timeouts for listeners and clients.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
@@ -11,6 +13,8 @@ pub struct GatewayConfig {
     pub node: PeerId,
     /// The realm it serves.
     pub realm: String,
+    /// Admits the clients.
+    pub access: AccessControl,
     /// Clients connected at once.
     pub max_clients: usize,
     /// Subscriptions of one client.
@@ -46,6 +50,7 @@ impl GatewayConfig {
         Self {
             node,
             realm: "default".to_owned(),
+            access: AccessControl::unrestricted(),
             max_clients: 10_000,
             max_subscriptions_per_client: 1_000,
             message: EntryLimits::default(),

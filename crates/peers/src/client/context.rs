@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use sinew_observe::Metrics;
 use sinew_pubsub::{PubSub, RunLimits};
@@ -10,8 +11,14 @@ use tokio_util::task::TaskTracker;
 
 use crate::client::config::GatewayConfig;
 use crate::client::monitor::Monitor;
-use crate::client::table::ClientTable;
+use crate::client::table::{Client, ClientSlot, ClientTable};
 use crate::mesh::Mesh;
+
+/// How long a client waits at a full node that has found dead clients. Their pings have to time out first.
+const DEAD_CLIENT_WAIT: Duration = Duration::from_millis(2_600);
+
+/// How long it waits otherwise. A client that has just left needs a moment to free its slot.
+const SLOT_WAIT: Duration = Duration::from_millis(100);
 
 /// The parts of a node that serve its clients.
 #[derive(Debug, Clone)]
@@ -61,6 +68,16 @@ impl Context {
             abort: CancellationToken::new(),
             config,
         })
+    }
+
+    /// Takes one of the `max_clients` slots. A full node first looks for clients that died unnoticed.
+    pub(crate) async fn slot(&self, client: Arc<Client>) -> Option<ClientSlot> {
+        if let Some(slot) = self.clients.take(&client) {
+            return Some(slot);
+        }
+        let _waiting = self.clients.may_wait()?;
+        let limit = if self.monitor.find_dead().await { DEAD_CLIENT_WAIT } else { SLOT_WAIT };
+        self.clients.wait(&client, limit).await
     }
 
     /// Returns the refusal, after counting it if it names a limit.

@@ -2,6 +2,7 @@
 
 pub(crate) mod config;
 pub(crate) mod context;
+pub(crate) mod entry;
 mod idle;
 mod liveness;
 mod monitor;

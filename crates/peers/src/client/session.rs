@@ -68,7 +68,7 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
     let (client, metrics) = (&slot.client, &context.metrics);
     metrics.links_opened.inc();
     metrics.clients.inc();
-    info!(session = client.session, peer = %client.peer.short(), name = %client.name, remote = %client.remote, "client connected");
+    info!(session = client.session, peer = %client.peer.short(), name = %client.name, remote = %client.endpoint.remote, "client connected");
 
     let (mut session, mut connection) = Session::start(*greeting, welcome, client, &context);
     let Err(end) = session.serve(&mut connection).await;

@@ -1,5 +1,6 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -7,13 +8,13 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::Permit;
-use sinew_connection::Greeting;
-use sinew_link::Transport;
 use sinew_pubsub::{Lagging, Subscription};
 use sinew_topic::Pattern;
-use sinew_wire::{Hello, PeerId};
+use sinew_wire::PeerId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
+
+use crate::access::admission::Admission;
 
 /// Locks of the table. Sessions take one only when they start and end, so a few are enough.
 const STRIPES: usize = 16;
@@ -43,34 +44,49 @@ pub(crate) struct Client {
     /// Tells apart the clients that share an identity.
     pub(crate) instance: u64,
     pub(crate) name: String,
-    pub(crate) transport: Transport,
-    pub(crate) remote: String,
+    pub(crate) endpoint: Endpoint,
     pub(crate) since: Instant,
     /// By the client's subscription number. The session that removes one from this map ends it, while holding the lock.
     pub(crate) subscriptions: Mutex<HashMap<u32, Arc<Subscription>>>,
-    permit: Permit,
+    pub(crate) admission: Admission,
+    pub(crate) listing: Listing,
+}
+
+/// How a client is connected.
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) protocol: &'static str,
+    pub(crate) transport: &'static str,
+    pub(crate) remote: String,
+}
+
+type CompleteInfo = Box<dyn Fn(&mut ClientInfo) + Send + Sync>;
+
+/// Completes the row of a client whose subscriptions are not in the table.
+#[derive(Default)]
+pub(crate) struct Listing(pub(crate) Mutex<Option<CompleteInfo>>);
+
+impl fmt::Debug for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Listing")
+    }
 }
 
 impl Client {
-    pub(crate) fn new(session: u64, greeting: &Greeting, hello: Hello) -> Arc<Self> {
-        let (peer, transport, remote) = (greeting.peer, greeting.transport, greeting.remote.clone());
-        let Hello { instance, name, .. } = hello;
-        let (since, subscriptions) = (Instant::now(), Mutex::default());
-        Arc::new(Self {
-            session,
-            peer,
-            instance,
-            name,
-            transport,
-            remote,
-            since,
-            subscriptions,
-            permit: Permit::unrestricted(),
-        })
+    pub(crate) fn new(
+        session: u64,
+        peer: PeerId,
+        instance: u64,
+        name: String,
+        endpoint: Endpoint,
+        admission: Admission,
+    ) -> Arc<Self> {
+        let (since, subscriptions, listing) = (Instant::now(), Mutex::default(), Listing::default());
+        Arc::new(Self { session, peer, instance, name, endpoint, since, subscriptions, admission, listing })
     }
 
-    pub(crate) const fn permit(&self) -> &Permit {
-        &self.permit
+    pub(crate) fn permit(&self) -> &Permit {
+        self.admission.permit()
     }
 }
 
@@ -84,7 +100,11 @@ pub struct ClientInfo {
     /// Name the client gave itself; may be empty.
     pub name: String,
     /// What the link runs over.
-    pub transport: Transport,
+    pub transport: &'static str,
+    /// `sinew`, `nats`, `mqtt` or `http`.
+    pub protocol: &'static str,
+    /// The name of its line, certificate or role in the access list.
+    pub access_name: Option<String>,
     /// Where it comes from.
     pub remote: String,
     /// Since when, on the monotonic clock.
@@ -134,24 +154,31 @@ impl ClientInfo {
         slow.sort_by(SlowSubscription::furthest_first);
         slow.truncate(Self::MAX_SLOW);
         let busiest = subscriptions.iter().map(|one| (one.pattern(), one.matched())).max_by_key(|(_, count)| *count);
-        Self {
+        let mut info = Self {
             session: client.session,
             peer: client.peer,
             name: client.name.clone(),
-            transport: client.transport,
-            remote: client.remote.clone(),
+            transport: client.endpoint.transport,
+            protocol: client.endpoint.protocol,
+            access_name: client.permit().permissions().name().map(ToString::to_string),
+            remote: client.endpoint.remote.clone(),
             since: client.since,
             subscriptions: subscriptions.len(),
             queued,
             missed,
             slow,
             busiest: busiest.map(|(pattern, count)| (pattern.clone(), count)),
+        };
+        if let Some(complete) = &*client.listing.0.lock() {
+            complete(&mut info);
         }
+        info
     }
 }
 
 impl SlowSubscription {
-    fn of(pattern: &Pattern, lagging: Lagging, now: Instant) -> Option<Self> {
+    /// The row for a subscription, if it is slow.
+    pub fn of(pattern: &Pattern, lagging: Lagging, now: Instant) -> Option<Self> {
         let Lagging { queued, capacity, queued_bytes, capacity_bytes, missed, last_missed } = lagging;
         let is_recent = last_missed.is_some_and(|at| now.saturating_duration_since(at) <= RECENT);
         let is_full = queued >= capacity.div_ceil(2) || queued_bytes >= capacity_bytes.div_ceil(2);

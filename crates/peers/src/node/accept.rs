@@ -8,6 +8,7 @@ use sinew_link::Link;
 use sinew_wire::{Hello, PeerId, Refusal, Role};
 use tracing::debug;
 
+use crate::node::channel;
 use crate::node::session::{self, Opened};
 use crate::pool::handle::Admission;
 use crate::realm::context::Context;
@@ -31,6 +32,9 @@ pub(crate) async fn greet(context: Arc<Context>, link: Link) {
 
 /// Serves a link whose hello has been read, or refuses it.
 pub(crate) async fn serve(context: Arc<Context>, greeting: Greeting, hello: Hello) {
+    if hello.role == Role::Channel {
+        return Box::pin(channel::accept(&context, greeting, hello)).await;
+    }
     let (peer, info) = (greeting.peer, context.link_info(&greeting, false));
     match admit(&context, peer, info, &hello).await {
         Ok((member, admission)) => {

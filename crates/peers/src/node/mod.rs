@@ -1,5 +1,6 @@
 //! A connection to another node of the realm. Start with `session`.
 
 pub(crate) mod accept;
+pub(crate) mod channel;
 pub(crate) mod greet;
 pub(crate) mod session;

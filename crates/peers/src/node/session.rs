@@ -26,7 +26,7 @@ use crate::realm::config::LEAVE_TIME;
 use crate::realm::context::Context;
 use crate::realm::inbound::InboundGuard;
 use crate::realm::member::Member;
-use crate::realm::name;
+use crate::realm::tags;
 
 /// The longest time between two liveness checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -72,7 +72,7 @@ pub(crate) async fn run(context: &Context, opened: Opened) {
             end
         }
     };
-    info!(peer = %member.peer.short(), name = name::of(&member.record.load().info), path = %info.path, %end, lasted = ?info.since.elapsed(), "link to a node ended");
+    info!(peer = %member.peer.short(), name = tags::name(&member.record.load().info), path = %info.path, %end, lasted = ?info.since.elapsed(), "link to a node ended");
     context.pool.ended(member.peer, link, count(context, &end, &close)).await;
     if let Some(guard) = guard {
         guard.deliver_blocked(&context.stop).await;

@@ -21,7 +21,7 @@ const CUT_SHORT: u32 = 2;
 
 /// What a dial is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(crate) enum Goal {
     /// There is no link: any will do.
     Any,
     /// Replace a link over this path.
@@ -61,7 +61,7 @@ pub(super) async fn run(
 
 /// Tries the addresses in the member's record, and after a delay the overlay as well. Returns the first link, or all
 /// errors.
-async fn connect(context: &Context, member: &Member, goal: Goal) -> Result<Link, String> {
+pub(crate) async fn connect(context: &Context, member: &Member, goal: Goal) -> Result<Link, String> {
     let config = &context.config;
     let mut addresses = addresses(&member.record.load().info.data);
     if goal == Goal::Any && member.cut_short.load(Ordering::Relaxed) >= CUT_SHORT {
@@ -114,7 +114,7 @@ async fn connect(context: &Context, member: &Member, goal: Goal) -> Result<Link,
 }
 
 /// The addresses to dial, QUIC before TLS. Unix sockets are skipped, since the member may be on another host.
-fn addresses(texts: &[String]) -> Vec<Address> {
+pub(crate) fn addresses(texts: &[String]) -> Vec<Address> {
     let parsed = texts.iter().take(MAX_ADDRESSES).filter_map(|text| text.parse().ok());
     let (mut quic, other): (Vec<Address>, Vec<Address>) = parsed.partition(is_quic);
     quic.extend(other.into_iter().filter(|address| matches!(address, Address::Tls { .. })));

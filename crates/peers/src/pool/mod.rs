@@ -5,7 +5,7 @@
 
 mod backoff;
 mod config;
-mod dial;
+pub(crate) mod dial;
 pub(crate) mod handle;
 mod rules;
 mod table;

@@ -3,6 +3,7 @@ use std::time::Duration;
 use sinew_membership::MembershipConfig;
 use sinew_wire::Features;
 
+use crate::access::control::AccessControl;
 use crate::pool::PoolConfig;
 
 /// How long a leaving node waits for the overlay to send its leave announcement, before it closes its links.
@@ -15,6 +16,8 @@ pub struct MeshConfig {
     pub realm: String,
     /// The node's name for people, published in its record. May be empty.
     pub name: String,
+    /// Admits the other nodes.
+    pub access: AccessControl,
     /// Limits and times of the membership.
     pub membership: MembershipConfig,
     /// How many links there may be, and how long an idle one stays.
@@ -62,6 +65,7 @@ impl MeshConfig {
         Self {
             membership: MembershipConfig::new(realm.clone()),
             realm,
+            access: AccessControl::unrestricted(),
             name: String::new(),
             pool: PoolConfig::default(),
             features: Features::OURS,

@@ -1,16 +1,19 @@
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use sinew_connection::Greeting;
+use hashbrown::HashMap;
+use parking_lot::RwLock;
+use sinew_connection::{Channel, Greeting};
 use sinew_link::Dialer;
 use sinew_membership::{NodeInfo, Record};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::Overlay;
 use sinew_services::calls::Calls;
 use sinew_wire::PeerId;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,6 +23,25 @@ use crate::realm::config::MeshConfig;
 use crate::realm::counters::MeshCounters;
 use crate::realm::info::{LinkInfo, Path};
 use crate::realm::members::Members;
+use crate::realm::tags::{self, Tags};
+
+type ChannelHandler = Arc<dyn Fn(Channel) + Send + Sync>;
+
+/// The handlers of incoming channels, by name.
+#[derive(Default)]
+pub(crate) struct ChannelHandlers(pub(crate) RwLock<HashMap<&'static str, ChannelHandler>>);
+
+impl ChannelHandlers {
+    pub(crate) fn get(&self, name: &str) -> Option<ChannelHandler> {
+        self.0.read().get(name).cloned()
+    }
+}
+
+impl fmt::Debug for ChannelHandlers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.read().keys()).finish()
+    }
+}
 
 /// What the tasks of the mesh share.
 #[derive(Debug)]
@@ -30,6 +52,9 @@ pub(crate) struct Context {
     /// See [`Context::epoch`].
     epoch: AtomicU64,
     pub(crate) members: Members,
+    /// The tags for this node's record.
+    pub(crate) tags: watch::Sender<Tags>,
+    pub(crate) channels: ChannelHandlers,
     pub(crate) pool: Pool,
     pub(crate) overlay: Overlay,
     pub(crate) dialer: Dialer,
@@ -69,6 +94,8 @@ impl Context {
             peer: info.peer,
             epoch: AtomicU64::new(info.epoch),
             members: Members::default(),
+            tags: watch::Sender::new(tags::initial(&config.name)),
+            channels: ChannelHandlers::default(),
             pool,
             overlay,
             dialer,

@@ -20,11 +20,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
+use crate::access::message::OVERLAY_PREFIX;
 use crate::node::accept;
 use crate::realm::context::Context;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
-use crate::realm::name;
+use crate::realm::tags;
 
 /// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;
@@ -40,6 +41,10 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) enum Command {
     /// Wait until all members know what we published.
     Settle { answer: oneshot::Sender<Settled> },
+    /// Exchange records with a node that has just been admitted.
+    Introduce(PeerId),
+    /// Remove the members that the access list no longer admits.
+    ApplyFilter,
     /// Leave the realm. Answered when the announcements are queued.
     Leave { done: oneshot::Sender<()> },
 }
@@ -99,6 +104,7 @@ impl Driver {
     ) {
         let pubsub = self.pubsub.clone();
         let stop = self.context.stop.clone();
+        let mut own_tags = self.context.tags.subscribe();
         self.set_addresses();
         let mut overlay_ended = false;
         let mut beats = self.context.driver_pulse.beats();
@@ -125,6 +131,7 @@ impl Driver {
                     None => break,
                 },
                 () = pubsub.interest().changed() => self.take_interest(CHANGES),
+                Ok(()) = own_tags.changed() => self.set_addresses(),
                 () = self.changes.changed() => self.take_services(CHANGES),
                 Some(response) = self.requests.join_next(), if !self.requests.is_empty() => {
                     if let Ok(response) = response {
@@ -161,6 +168,9 @@ impl Driver {
             }
             // Only the membership decides whether a node has failed.
             overlay::Event::Disconnected { .. } => {}
+            overlay::Event::Message { from, body } if body.starts_with(OVERLAY_PREFIX) => {
+                self.context.config.access.receive(from, body.slice(OVERLAY_PREFIX.len()..));
+            }
             overlay::Event::Message { from, body } => {
                 if let Err(refused) = self.membership.handle_message(from, &body, now) {
                     self.context.counters.messages_refused.inc();
@@ -202,6 +212,8 @@ impl Driver {
                 self.settles.insert(self.next_settle, answer);
                 self.membership.settle(self.next_settle, now);
             }
+            Command::Introduce(peer) => self.membership.introduce(peer, now),
+            Command::ApplyFilter => self.membership.apply_filter(now),
             Command::Leave { done } => {
                 self.membership.leave(now);
                 self.perform();
@@ -211,7 +223,7 @@ impl Driver {
     }
 
     fn set_addresses(&mut self) {
-        let data = name::append((self.data)(&self.mesh), &self.context.config.name);
+        let data = tags::append((self.data)(&self.mesh), &self.context.tags.borrow());
         self.membership.set_addresses(data, self.mesh.clone(), Instant::now());
     }
 
@@ -302,7 +314,7 @@ impl Driver {
 
     fn up(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
-        info!(peer = %peer.short(), name = name::of(&record.info), epoch = record.info.epoch, region = %record.info.region, "a node is up");
+        info!(peer = %peer.short(), name = tags::name(&record.info), epoch = record.info.epoch, region = %record.info.region, "a node is up");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         let remote = self.pubsub.add_remote(peer);
         let inbound = self.pubsub.inbound(&remote);
@@ -318,7 +330,7 @@ impl Driver {
     fn back(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
         let Some(before) = self.away.remove(&peer) else { return self.up(record) };
-        info!(peer = %peer.short(), name = name::of(&record.info), epoch = record.info.epoch, "a node is back");
+        info!(peer = %peer.short(), name = tags::name(&record.info), epoch = record.info.epoch, "a node is back");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         self.pubsub.remote_back(&before.remote);
         self.insert(before.back(record));
@@ -359,7 +371,9 @@ impl Driver {
     /// `reason` is `None` when this node itself stops.
     fn down(&mut self, peer: PeerId, reason: Option<DownReason>) {
         let Some(member) = self.context.members.get(&peer) else { return };
-        info!(peer = %peer.short(), name = name::of(&member.record.load().info), reason = reason.map(tracing::field::debug), "a node is gone");
+        info!(peer = %peer.short(), name = tags::name(&member.record.load().info), reason = reason.map(tracing::field::debug), "a node is gone");
+        // A failed member is listed as failed before it leaves the live ones, so that it is never in neither list.
+        self.snapshot_failed();
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);
         self.context.members.remove(&peer);
@@ -413,9 +427,13 @@ impl Driver {
                 }
                 member.suspect.store(suspect, Ordering::Relaxed);
             }
-            let failed = self.membership.failed().map(|member| (Arc::clone(member.record()), member.since()));
-            self.context.failed.store(Arc::new(failed.collect()));
+            self.snapshot_failed();
         }
+    }
+
+    fn snapshot_failed(&self) {
+        let failed = self.membership.failed().map(|member| (Arc::clone(member.record()), member.since()));
+        self.context.failed.store(Arc::new(failed.collect()));
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::{Mutex, RwLock};
 use sinew_wire::PeerId;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::realm::member::Member;
 
@@ -16,6 +16,8 @@ pub(crate) struct Members {
     changed: Notify,
     pending: Mutex<MemberChanges>,
     has_changes: Notify,
+    /// Signals each change to watchers outside the pool.
+    pub(crate) watchers: watch::Sender<()>,
 }
 
 /// Changes that the pool has not handled yet. At most one per member and kind.
@@ -56,6 +58,7 @@ impl Members {
     /// Notifies the pool that a member has changed.
     pub(crate) fn mark_changed(&self, peer: PeerId) {
         self.pending.lock().changed.insert(peer);
+        self.watchers.send_replace(());
         self.has_changes.notify_one();
     }
 

@@ -8,4 +8,4 @@ pub(crate) mod inbound;
 pub(crate) mod info;
 pub(crate) mod member;
 pub(crate) mod members;
-pub(crate) mod name;
+pub(crate) mod tags;

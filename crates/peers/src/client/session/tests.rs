@@ -60,7 +60,7 @@ async fn a_deadline_passes_also_while_the_client_keeps_talking() {
     let (to_client, from_node) = tokio::io::duplex(64 << 10);
     let config = LinkConfig::default();
     let link = Link::over(peer, Transport::Memory, String::new(), client, to_client, &config);
-    let greeting = Box::new(Greeting::new(link, CLOSE_TIMEOUT));
+    let mut greeting = Box::new(Greeting::new(link, CLOSE_TIMEOUT));
 
     let hello = Hello {
         version: PROTOCOL_VERSION,
@@ -71,7 +71,9 @@ async fn a_deadline_passes_also_while_the_client_keeps_talking() {
         features: Features::default(),
     };
     let Ok(Admitted::Client(welcome)) = admit(&hello, 1, &context.config) else { panic!("is not admitted") };
-    let slot = context.clients.take(&Client::new(1, &greeting, hello)).expect("the only client");
+    let client =
+        crate::accept::login::login(&context.config.access, &mut greeting, hello, 1).await.expect("is admitted");
+    let slot = context.clients.take(&client).expect("the only client");
     tokio::spawn(run(greeting, welcome, slot, context));
 
     let link = Link::over(peer, Transport::Memory, String::new(), from_node, tokio::io::sink(), &config);

@@ -1,0 +1,54 @@
+//! Joins and leaves a realm. All functions block on the disk.
+
+use std::path::Path;
+use std::{fs, io};
+
+use sinew_access::{JoinFile, Realm};
+
+use super::disk::{self, HISTORY, LIST, SIGNATURE, STATE, at, if_found, invalid};
+use crate::config::joined::JOIN_NAME;
+use crate::storage::{StorageError, claim, make_private};
+
+/// Stores an invite in a data directory. A node that is running there picks it up.
+pub fn join(data_dir: &Path, file: &JoinFile) -> io::Result<()> {
+    make_private(data_dir).map_err(at(data_dir))?;
+    // A damaged join file is simply replaced.
+    if let Ok(Some(realm)) = joined(data_dir)
+        && realm != *file.invite.realm()
+    {
+        return Err(invalid(
+            data_dir,
+            format!("the node belongs to another realm ({realm}); first run: sinew realm leave"),
+        ));
+    }
+    disk::replace(&data_dir.join(JOIN_NAME), &file.reveal())
+}
+
+/// The realm that the node in a data directory has joined.
+pub fn joined(data_dir: &Path) -> io::Result<Option<Realm>> {
+    let path = data_dir.join(JOIN_NAME);
+    disk::read(&path)?.map(|text| Ok(parse(&path, &text)?.invite.realm().clone())).transpose()
+}
+
+/// Removes the invite and the lists, but not the audit log. Returns whether there were any.
+///
+/// Fails while a node is running there, which would otherwise stay reachable without a list.
+pub fn leave(data_dir: &Path) -> io::Result<bool> {
+    if !data_dir.try_exists().map_err(at(data_dir))? {
+        return Ok(false);
+    }
+    let _lock = claim(data_dir).map_err(|error| match error {
+        StorageError::Directory { source, .. } => at(data_dir)(source),
+        _ => invalid(data_dir, "a node is running there; stop it first: sinew drain"),
+    })?;
+    let mut removed = if_found(fs::remove_dir_all(data_dir.join(HISTORY))).map_err(at(data_dir))?.is_some();
+    for path in [SIGNATURE, LIST, STATE, JOIN_NAME].map(|name| data_dir.join(name)) {
+        if_found(fs::remove_file(disk::staged(&path))).map_err(at(&path))?;
+        removed |= if_found(fs::remove_file(&path)).map_err(at(&path))?.is_some();
+    }
+    Ok(removed)
+}
+
+pub(super) fn parse(path: &Path, text: &str) -> io::Result<JoinFile> {
+    text.parse().map_err(|error| invalid(path, format!("{error}, or run: sinew realm join INVITE")))
+}

@@ -1,0 +1,12 @@
+//! Access control: joining and leaving a realm, and the files in the data directory. `docs/access-format.md` describes
+//! the files.
+
+mod disk;
+mod history;
+mod membership;
+mod setup;
+mod state_file;
+mod store;
+
+pub use membership::{join, joined, leave};
+pub(crate) use setup::AccessSetup;

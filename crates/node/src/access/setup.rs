@@ -1,0 +1,83 @@
+//! Prepares access control before the listeners open, and starts it once the gateway exists.
+
+use std::io;
+use std::sync::Arc;
+
+use sinew_access::JoinFile;
+use sinew_link::{Dialer, Identity};
+use sinew_observe::{Health, Readings, Scope};
+use sinew_peers::{AccessControl, AccessParts, AccessService, AccessStore, Gateway};
+
+use super::disk::{SIGNATURE, invalid};
+use super::store::FileStore;
+use crate::storage::StorageError;
+use crate::{Config, Invalid, Settings, StartError, compose};
+
+#[derive(Debug)]
+pub(crate) struct AccessSetup {
+    pub(crate) control: AccessControl,
+    store: FileStore,
+    join_file: Option<JoinFile>,
+}
+
+impl AccessSetup {
+    /// Reads the join file. Returns the settings with the realm and the default listeners that follow from it.
+    pub(crate) fn read(settings: &Settings) -> Result<(Self, Settings), StartError> {
+        let (store, mut settings) = (FileStore::new(settings), settings.with_joined_defaults());
+        let Some(file) = store.changed_join_file().map_err(StorageError::Access)? else {
+            ensure_not_joined(&settings).map_err(StorageError::Access)?;
+            // The join file that allowed public listeners may have been removed since the first validation.
+            settings.validate()?;
+            return Ok((Self { control: AccessControl::unrestricted(), store, join_file: None }, settings));
+        };
+        let (joined, configured) = (file.invite.realm().name(), &settings.realm);
+        if configured != joined && *configured != Config::default().realm {
+            let problem =
+                format!("is {configured:?}, but the node has joined {joined:?}: unset it, or run sinew realm leave");
+            return Err(Invalid { key: "realm", problem }.into());
+        }
+        settings.realm = joined.to_owned();
+        Ok((Self { control: AccessControl::closed(), store, join_file: Some(file) }, settings))
+    }
+
+    pub(crate) async fn start(
+        self,
+        settings: &Settings,
+        identity: &Identity,
+        gateway: &Gateway,
+        (health, readings): (&Health, &Readings),
+    ) -> AccessService {
+        let parts = AccessParts {
+            name: settings.node_name(),
+            started_open: settings.open,
+            // The host of each multiaddress, which is contacted at the default client port.
+            contacts: settings
+                .mesh
+                .bootstrap
+                .iter()
+                .filter_map(|address| Some(address.split('/').nth(2)?.to_owned()))
+                .collect(),
+            gateway: gateway.clone(),
+            dialer: Dialer::new(identity.clone(), compose::link(settings)),
+            store: Arc::new(self.store),
+        };
+        let service = AccessService::start(parts, self.join_file).await;
+        let status = service.status();
+        status.export(readings);
+        health.probe("access", Scope::Ready, move || status.problem().map_or(Ok(()), Err));
+        service
+    }
+}
+
+/// A node whose join file is lost must not start without access control.
+fn ensure_not_joined(settings: &Settings) -> io::Result<()> {
+    if let Some(path) = settings.join_path() {
+        return Err(invalid(&path, "the join file is missing or not accessible; sinew realm new --dir creates one"));
+    }
+    match settings.data_dir.as_ref().filter(|dir| dir.join(SIGNATURE).exists()) {
+        Some(dir) => {
+            Err(invalid(dir, "has an access list but no invite: run sinew realm join INVITE, or sinew realm leave"))
+        }
+        None => Ok(()),
+    }
+}

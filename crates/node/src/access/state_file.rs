@@ -1,0 +1,56 @@
+//! `access.state`: what a node knows beyond its list.
+
+use std::io;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use sinew_access::{Certificate, Version};
+use sinew_peers::{KnownNode, StoredAccess};
+
+use super::disk::{self, invalid};
+
+const FORMAT: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct StateFile {
+    format: u32,
+    signer: u32,
+    version: u64,
+    carried: Vec<String>,
+    nodes: Vec<NodeRow>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct NodeRow {
+    key: String,
+    name: String,
+    certificate: Option<Certificate>,
+    addresses: Vec<String>,
+}
+
+/// Reads everything but the list. A missing file is an empty state.
+pub(super) fn read(path: &Path) -> io::Result<StoredAccess> {
+    let Some(text) = disk::read(path)? else { return Ok(StoredAccess::default()) };
+    let StateFile { format, signer, version, carried, nodes } =
+        serde_json::from_str(&text).map_err(|error| invalid(path, error))?;
+    if format != FORMAT {
+        return Err(invalid(path, format!("has format {format}, which needs a newer version of Sinew")));
+    }
+    let nodes = nodes.into_iter().map(|NodeRow { key, name, certificate, addresses }| {
+        Ok(KnownNode { key: key.parse().map_err(|error| invalid(path, error))?, name, certificate, addresses })
+    });
+    let (version, nodes) = (Version { signer, list: version }, nodes.collect::<io::Result<_>>()?);
+    Ok(StoredAccess { version, carried, nodes, ..StoredAccess::default() })
+}
+
+pub(super) fn write(path: &Path, version: Version, carried: Vec<String>, nodes: &[KnownNode]) -> io::Result<()> {
+    let row = |KnownNode { key, name, certificate, addresses }| NodeRow {
+        key: key.to_string(),
+        name,
+        certificate,
+        addresses,
+    };
+    let nodes = nodes.iter().cloned().map(row).collect();
+    let file = StateFile { format: FORMAT, signer: version.signer, version: version.list, carried, nodes };
+    disk::replace(path, &(serde_json::to_string_pretty(&file)? + "\n"))
+}

@@ -1,0 +1,112 @@
+//! Keeps the access list in the data directory.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use std::{fs, io};
+
+use parking_lot::Mutex;
+use sinew_access::{Access, Head, JoinFile, MAX_CARRIED, Realm, SignedList};
+use sinew_peers::{AccessStore, KnownNode, StoredAccess};
+
+use super::disk::{self, LIST, SIGNATURE, STATE, at, invalid};
+use super::{history, membership, state_file};
+use crate::Settings;
+use crate::config::joined::JOIN_NAME;
+
+/// Without a data directory it stores nothing.
+#[derive(Debug)]
+pub(super) struct FileStore {
+    dir: Option<PathBuf>,
+    join_path: Option<PathBuf>,
+    /// The modification time and size of the join file when it was last read.
+    last_read: Mutex<Option<(Option<SystemTime>, u64)>>,
+}
+
+impl FileStore {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let dir = settings.data_dir.clone();
+        let join_path = settings.join_file.clone().or_else(|| Some(dir.as_ref()?.join(JOIN_NAME)));
+        Self { dir, join_path, last_read: Mutex::default() }
+    }
+}
+
+impl AccessStore for FileStore {
+    fn changed_join_file(&self) -> io::Result<Option<JoinFile>> {
+        let Some(path) = &self.join_path else { return Ok(None) };
+        let stamp = fs::metadata(path).ok().map(|found| (found.modified().ok(), found.len()));
+        if stamp.is_none() || *self.last_read.lock() == stamp {
+            return Ok(None);
+        }
+        let file = membership::parse(path, &fs::read_to_string(path).map_err(at(path))?)?;
+        // With a copy, the node stays in the realm even if it is later started without the setting.
+        if let Some(dir) = self.dir.as_ref().filter(|dir| dir.join(JOIN_NAME) != *path) {
+            membership::join(dir, &file)?;
+        }
+        *self.last_read.lock() = stamp;
+        Ok(Some(file))
+    }
+
+    fn load(&self, realm: &Realm) -> StoredAccess {
+        let Some(dir) = &self.dir else { return StoredAccess::default() };
+        let damaged = |error: io::Error| StoredAccess { damage: Some(error.to_string()), ..StoredAccess::default() };
+        let mut stored = state_file::read(&dir.join(STATE)).unwrap_or_else(damaged);
+        match read_list(dir) {
+            Ok(list) => stored.list = list,
+            Err(error) => stored.damage = Some(error.to_string()),
+        }
+        if let Some(head) = stored.list.as_ref().and_then(|(head, _)| Head::verify(realm, head).ok()) {
+            stored.version = stored.version.max(head.version());
+        }
+        stored
+    }
+
+    fn save(&self, access: &Access, previous: Option<&SignedList>, nodes: &[KnownNode]) -> io::Result<()> {
+        let (Some(dir), Some(signed)) = (&self.dir, access.signed()) else { return Ok(()) };
+        let (state, carried) = (dir.join(STATE), access.carried().map(ToString::to_string).collect::<Vec<_>>());
+        // New proofs are written before the list and old ones removed after it, so that a crash loses no revocation.
+        if !carried.is_empty() {
+            let old = state_file::read(&state).unwrap_or_default();
+            let both = carried.iter().chain(old.carried.iter().filter(|proof| !carried.contains(proof)));
+            state_file::write(&state, old.version, both.take(MAX_CARRIED).cloned().collect(), nodes)?;
+        }
+        write_list(dir, signed)?;
+        state_file::write(&state, signed.head().version(), carried, nodes)?;
+        history::add(dir, signed, previous)
+    }
+
+    fn history(&self) -> Vec<String> {
+        self.dir.as_deref().map(history::heads).unwrap_or_default()
+    }
+
+    fn stored_list(&self, head: &str) -> Option<String> {
+        history::list(self.dir.as_ref()?, head)
+    }
+
+    fn log(&self) -> io::Result<String> {
+        history::log(
+            self.dir.as_ref().ok_or_else(|| io::Error::other("this node has no data directory and keeps no log"))?,
+        )
+    }
+}
+
+fn write_list(dir: &Path, signed: &SignedList) -> io::Result<()> {
+    let files = [(dir.join(LIST), signed.list().to_string()), (dir.join(SIGNATURE), signed.head().to_string())];
+    if files.iter().all(|(path, text)| disk::has_content(path, text)) {
+        return Ok(());
+    }
+    files.iter().try_for_each(|(path, text)| disk::stage(path, text))?;
+    files.iter().try_for_each(|(path, _)| disk::commit(path))
+}
+
+fn read_list(dir: &Path) -> io::Result<Option<(String, String)>> {
+    let (list, signature) = (dir.join(LIST), dir.join(SIGNATURE));
+    // The node crashed between the two renames of `write_list`.
+    if disk::staged(&signature).exists() && !disk::staged(&list).exists() {
+        disk::commit(&signature)?;
+    }
+    match (disk::read(&signature)?, disk::read(&list)?) {
+        (Some(_), None) => Err(invalid(&list, "is missing")),
+        (None, Some(_)) => Err(invalid(&signature, "is missing")),
+        (head, text) => Ok(head.zip(text)),
+    }
+}

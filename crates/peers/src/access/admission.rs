@@ -1,0 +1,163 @@
+//! The admitted clients of all protocols, whose permits follow the list.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use sinew_access::report::Closing;
+use sinew_access::{Login, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
+use sinew_wire::PeerId;
+use tokio::sync::Notify;
+
+use super::denials::{CONNECT, ClientSink, Denial, Denials, Source, now};
+
+/// A client's admission. Its permit follows the access list until the last clone is dropped.
+#[derive(Debug, Clone)]
+pub struct Admission(Arc<Registration>);
+
+impl Admission {
+    /// What the client may do.
+    pub fn permit(&self) -> &Permit {
+        &self.0.client.permit
+    }
+
+    /// Why the client is no longer admitted, if so.
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.permit().permissions().refusal()
+    }
+
+    /// Waits until the permit's generation differs from `seen`. Cancel safe.
+    pub async fn changed(&self, seen: u64) {
+        loop {
+            // Created before the check, so that a change in between is not missed.
+            let changed = self.0.client.changed.notified();
+            if self.permit().generation() != seen {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Registration {
+    id: u64,
+    client: Arc<Admitted>,
+    table: Arc<Admissions>,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.table.clients.lock().remove(&self.id);
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Admitted {
+    pub(crate) permit: Permit,
+    pub(crate) changed: Notify,
+    source: Arc<Source>,
+    /// Keeps the result for an older list from overwriting that for a newer one.
+    updating: Mutex<()>,
+}
+
+/// Bounded by the connections and kept sessions that hold an [`Admission`].
+#[derive(Debug)]
+pub(crate) struct Admissions {
+    access: SharedAccess,
+    denials: Arc<Denials>,
+    clients: Mutex<HashMap<u64, Arc<Admitted>>>,
+    last_id: AtomicU64,
+    /// No permissions expire before this Unix time.
+    next_expiry: AtomicU64,
+}
+
+impl Admissions {
+    pub(crate) fn new(access: SharedAccess, denials: Arc<Denials>) -> Arc<Self> {
+        Arc::new(Self { access, denials, clients: Mutex::default(), last_id: 0.into(), next_expiry: u64::MAX.into() })
+    }
+
+    /// The one place where a client of any listener is admitted.
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        login: &Login<'_>,
+        origin: Origin,
+        source: Source,
+    ) -> Result<Admission, Refusal> {
+        let generation = self.access.generation();
+        let permissions = self.access.load().admit(login, origin, now()).inspect_err(|refusal| {
+            let key = if let Login::Key(key, _) = login { Some(*key) } else { None };
+            self.record(key, &source, None, *refusal);
+        })?;
+        let source = Arc::new(source);
+        let sink = ClientSink(Arc::clone(&self.denials), Arc::clone(&source));
+        let permit = Permit::new(Arc::clone(&permissions), Some(Box::new(sink)));
+        let client = Arc::new(Admitted { permit, changed: Notify::new(), source, updating: Mutex::default() });
+        let id = self.last_id.fetch_add(1, Relaxed);
+        self.clients.lock().insert(id, Arc::clone(&client));
+        self.note(&client, &permissions);
+        // A change that was applied before the insertion has missed this client.
+        if self.access.generation() != generation {
+            self.readmit(&client);
+        }
+        Ok(Admission(Arc::new(Registration { id, client, table: Arc::clone(self) })))
+    }
+
+    /// Whether some client's permissions may have expired.
+    pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
+        self.next_expiry.load(Relaxed) <= now.unix()
+    }
+
+    /// Admits all clients again, and returns those whose permissions have changed.
+    pub(crate) fn readmit_all(&self) -> Vec<Arc<Admitted>> {
+        self.next_expiry.store(u64::MAX, Relaxed);
+        self.list().into_iter().filter(|client| self.readmit(client)).collect()
+    }
+
+    /// The clients that a list would disconnect.
+    pub(crate) fn refused_by(&self, preview: &Preview) -> Vec<Closing> {
+        let closing = |client: Arc<Admitted>| {
+            let permissions = client.permit.permissions();
+            let reason = preview.refuses_client(&permissions, now())?.to_string();
+            let (key, name) = (permissions.id(), permissions.name().map(ToString::to_string));
+            Some(Closing { key, name, address: client.source.address.clone(), node: false, reason })
+        };
+        self.list().into_iter().filter_map(closing).collect()
+    }
+
+    fn list(&self) -> Vec<Arc<Admitted>> {
+        self.clients.lock().values().cloned().collect()
+    }
+
+    fn readmit(&self, client: &Admitted) -> bool {
+        let _updating = client.updating.lock();
+        let before = client.permit.permissions();
+        let after = self.access.load().readmit(&before, now());
+        if after.is_equivalent(&before) {
+            self.note_expiry(&after);
+            return false;
+        }
+        self.note(client, &after);
+        client.permit.replace(after);
+        true
+    }
+
+    /// Notes the expiry of new permissions, and the refusal that they carry, if any.
+    fn note(&self, client: &Admitted, permissions: &Arc<Permissions>) {
+        self.note_expiry(permissions);
+        if let Some(refusal) = permissions.tolerated() {
+            self.record(permissions.id(), &client.source, Some(permissions), refusal);
+        }
+    }
+
+    fn note_expiry(&self, permissions: &Permissions) {
+        self.next_expiry.fetch_min(permissions.expires().map_or(u64::MAX, Timestamp::unix), Relaxed);
+    }
+
+    fn record(&self, key: Option<PeerId>, source: &Source, permissions: Option<&Arc<Permissions>>, refusal: Refusal) {
+        let enforced = permissions.is_none_or(|permissions| permissions.refusal().is_some());
+        let reason = refusal.to_string();
+        self.denials.record(Denial { key, source, permissions, action: CONNECT, subject: "", reason, enforced });
+    }
+}

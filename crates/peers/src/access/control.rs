@@ -1,0 +1,113 @@
+//! The handle that listeners, the overlay and the membership consult.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sinew_access::{Access, Origin, Refusal, SharedAccess};
+use sinew_connection::Greeting;
+use sinew_link::Transport;
+use sinew_observe::Counter;
+use sinew_overlay::PeerFilter;
+use sinew_wire::{Control, PeerId};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::admission::Admissions;
+use super::denials::Denials;
+use super::nodes::NodeGate;
+
+/// Admits the clients and nodes of one node. Clones share their state. An [`AccessService`](crate::AccessService)
+/// supplies the list.
+#[derive(Debug, Clone)]
+pub struct AccessControl {
+    pub(crate) shared: SharedAccess,
+    pub(crate) denials: Arc<Denials>,
+    pub(crate) clients: Arc<Admissions>,
+    pub(crate) nodes: Arc<NodeGate>,
+    /// This node's [`Control::NodeProof`], or why the list does not admit this node.
+    pub(crate) proof: Arc<Mutex<Result<Control, Refusal>>>,
+    /// Cancelled once a starting node has asked others for a newer list. Clients wait for it.
+    pub(crate) started: CancellationToken,
+    pub(crate) inbox: Arc<OnceLock<Inbox>>,
+    /// Links and messages that were dropped because the service was busy. Their senders retry.
+    pub(crate) dropped: Counter,
+}
+
+/// The queues of the service.
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    pub(crate) links: mpsc::Sender<Box<Greeting>>,
+    pub(crate) messages: mpsc::Sender<(PeerId, Bytes)>,
+}
+
+impl AccessControl {
+    /// For a node that has not joined a realm with a list. It admits everybody.
+    pub fn unrestricted() -> Self {
+        let control = Self::new(Access::unrestricted());
+        control.started.cancel();
+        control
+    }
+
+    /// For a node that has joined. It admits nobody until it has a list.
+    pub fn closed() -> Self {
+        Self::new(Access::closed())
+    }
+
+    fn new(access: Access) -> Self {
+        let (shared, denials) = (SharedAccess::new(access), Arc::<Denials>::default());
+        Self {
+            clients: Admissions::new(shared.clone(), Arc::clone(&denials)),
+            nodes: NodeGate::new(shared.clone(), Arc::clone(&denials)),
+            proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
+            started: CancellationToken::new(),
+            inbox: Arc::default(),
+            dropped: Counter::default(),
+            shared,
+            denials,
+        }
+    }
+
+    /// The current list.
+    pub const fn shared(&self) -> &SharedAccess {
+        &self.shared
+    }
+
+    /// The filter for the overlay's connections.
+    pub fn peer_filter(&self) -> Arc<dyn PeerFilter> {
+        self.nodes.clone()
+    }
+
+    /// Passes on a link that has requested the access channel.
+    pub(crate) fn accept(&self, greeting: Box<Greeting>) {
+        if self.inbox.get().is_none_or(|inbox| inbox.links.try_send(greeting).is_err()) {
+            self.dropped.inc();
+        }
+    }
+
+    /// Passes on a message that came over the overlay.
+    pub(crate) fn receive(&self, from: PeerId, message: Bytes) {
+        if self.nodes.is_listed(from)
+            && self.inbox.get().is_some_and(|inbox| inbox.messages.try_send((from, message)).is_err())
+        {
+            self.dropped.inc();
+        }
+    }
+}
+
+pub(crate) fn origin_of_link(greeting: &Greeting) -> Origin {
+    match (greeting.transport, greeting.remote.parse()) {
+        (Transport::Unix | Transport::Memory, _) => Origin::Owner,
+        (Transport::Quic | Transport::Tls, Ok(remote)) => origin_of_socket(remote, true),
+        _ => Origin::Encrypted,
+    }
+}
+
+pub(crate) const fn origin_of_socket(remote: SocketAddr, encrypted: bool) -> Origin {
+    match (remote.ip().to_canonical().is_loopback(), encrypted) {
+        (true, _) => Origin::Loopback,
+        (false, true) => Origin::Encrypted,
+        (false, false) => Origin::Plaintext,
+    }
+}

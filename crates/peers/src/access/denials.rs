@@ -1,0 +1,189 @@
+//! The table of refusals behind `sinew acl denied`.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use lru::LruCache;
+use parking_lot::Mutex;
+use sinew_access::report::DeniedRow;
+use sinew_access::{Access, Decision, DenialSink, Permissions, Timestamp, Verb};
+use sinew_observe::wall_clock_ms;
+use sinew_topic::Pattern;
+use sinew_wire::PeerId;
+use tracing::info;
+
+/// Rows of the table. When it is full, the row that was least recently updated is dropped and counted.
+const MAX_ROWS: usize = 1_024;
+
+/// The actions besides the verbs: a client connects, a node joins.
+pub(crate) const CONNECT: &str = "connect";
+pub(crate) const JOIN: &str = "join";
+
+/// The wall clock, for the dates in the list.
+pub(crate) fn now() -> Timestamp {
+    Timestamp::from_unix(wall_clock_ms() / 1_000)
+}
+
+/// Where a peer is connected from.
+#[derive(Debug)]
+pub(crate) struct Source {
+    pub(crate) protocol: &'static str,
+    pub(crate) address: String,
+}
+
+/// One refusal.
+pub(crate) struct Denial<'a> {
+    pub(crate) key: Option<PeerId>,
+    pub(crate) source: &'a Source,
+    /// Present if the peer is an admitted client.
+    pub(crate) permissions: Option<&'a Arc<Permissions>>,
+    pub(crate) action: &'static str,
+    pub(crate) subject: &'a str,
+    pub(crate) reason: String,
+    pub(crate) enforced: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Peer {
+    Key(PeerId),
+    /// A client without a valid login, by protocol and IP address.
+    Host(&'static str, String),
+}
+
+#[derive(Debug)]
+struct Row {
+    shown: DeniedRow,
+    permissions: Option<Arc<Permissions>>,
+}
+
+#[derive(Debug)]
+struct Table {
+    /// By peer, action and subject.
+    rows: LruCache<(Peer, &'static str, String), Row>,
+    /// By action, and by whether the refusal was enforced.
+    totals: HashMap<(&'static str, bool), u64>,
+    evicted: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Denials(Mutex<Table>);
+
+impl Default for Denials {
+    fn default() -> Self {
+        let rows = LruCache::new(const { NonZeroUsize::new(MAX_ROWS).unwrap() });
+        Self(Mutex::new(Table { rows, totals: HashMap::new(), evicted: 0 }))
+    }
+}
+
+impl Denials {
+    pub(crate) fn record(&self, denial: Denial<'_>) {
+        let Denial { key, source: Source { protocol, address }, permissions, action, subject, reason, enforced } =
+            denial;
+        let host = || Peer::Host(protocol, address.rsplit_once(':').map_or(address.as_str(), |(ip, _)| ip).to_owned());
+        let id = (key.map_or_else(host, Peer::Key), action, subject.to_owned());
+        let (name, last) = (permissions.and_then(|permissions| permissions.name()).map(ToString::to_string), now());
+        let mut table = self.0.lock();
+        *table.totals.entry((action, enforced)).or_default() += 1;
+        let (count, first) = table.rows.pop(&id).map_or((1, last), |row| (row.shown.count + 1, row.shown.first));
+        if count == 1 {
+            info!(peer = key.map(|key| key.short()), name, address, action, subject, reason, enforced, "access denied");
+        }
+        let [address, protocol, action, subject] = [address.as_str(), protocol, action, subject].map(str::to_owned);
+        let shown = DeniedRow { key, name, address, protocol, action, subject, reason, enforced, count, first, last };
+        if table.rows.push(id, Row { shown, permissions: permissions.cloned() }).is_some() {
+            table.evicted += 1;
+        }
+    }
+
+    /// Removes the row of a node that has been admitted after all.
+    pub(crate) fn remove_node(&self, key: PeerId) {
+        self.0.lock().rows.pop(&(Peer::Key(key), JOIN, String::new()));
+    }
+
+    /// Removes the rows that a new list allows, so that the table shows what is still missing.
+    pub(crate) fn remove_allowed(&self, access: &Access) {
+        // Copied, because a new admission may have to hash a password.
+        let rows: Vec<_> = self.0.lock().rows.iter().map(|(id, row)| (id.clone(), row.permissions.clone())).collect();
+        for (id, permissions) in rows {
+            let allowed = match (&id, permissions) {
+                ((_, action, subject), Some(before)) => allows(&access.readmit(&before, now()), action, subject),
+                ((Peer::Key(key), ..), None) => access.signed().is_some_and(|list| list.list().by_key(*key).is_some()),
+                _ => false,
+            };
+            if allowed {
+                self.0.lock().rows.pop(&id);
+            }
+        }
+    }
+
+    /// The rows, most recent first.
+    pub(crate) fn rows(&self) -> Vec<DeniedRow> {
+        self.0.lock().rows.iter().map(|(_, row)| row.shown.clone()).collect()
+    }
+
+    pub(crate) fn evicted(&self) -> u64 {
+        self.0.lock().evicted
+    }
+
+    /// The number of refusals for each action.
+    pub(crate) fn totals(&self, enforced: bool) -> Vec<([String; 1], u64)> {
+        let table = self.0.lock();
+        let total =
+            |action: &'static str| ([action.to_owned()], table.totals.get(&(action, enforced)).map_or(0, |n| *n));
+        Verb::ALL.map(Verb::as_str).into_iter().chain([CONNECT, JOIN]).map(total).collect()
+    }
+}
+
+fn allows(permissions: &Permissions, action: &str, subject: &str) -> bool {
+    match (action.parse(), Pattern::parse(subject)) {
+        (Ok(Verb::Subscribe), Ok(pattern)) => !permissions.check_subscription(&pattern, false).reason.is_refusal(),
+        (Ok(verb), _) => !permissions.check(verb, subject).reason.is_refusal(),
+        (Err(_), _) => permissions.tolerated().is_none(),
+    }
+}
+
+/// Enters one client's refusals into the table.
+#[derive(Debug)]
+pub(crate) struct ClientSink(pub(crate) Arc<Denials>, pub(crate) Arc<Source>);
+
+impl DenialSink for ClientSink {
+    fn record(&self, permissions: &Arc<Permissions>, verb: Verb, subject: &str, decision: Decision<'_>) {
+        self.0.record(Denial {
+            key: permissions.id(),
+            source: &self.1,
+            permissions: Some(permissions),
+            action: verb.as_str(),
+            subject,
+            reason: decision.reason.to_string(),
+            enforced: !decision.allowed,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeats_share_a_row_and_a_full_table_counts_what_it_drops() {
+        let denials = Denials::default();
+        for n in 0..2 * (MAX_ROWS + 3) {
+            let (source, subject) =
+                (&Source { protocol: "nats", address: format!("10.0.0.1:{n}") }, &(n / 2).to_string());
+            let reason = String::new();
+            denials.record(Denial {
+                key: None,
+                source,
+                permissions: None,
+                action: "call",
+                subject,
+                reason,
+                enforced: true,
+            });
+        }
+        let rows = denials.rows();
+        assert_eq!((rows.len(), denials.evicted(), rows[MAX_ROWS - 1].subject.as_str()), (MAX_ROWS, 3, "3"));
+        assert!(rows.iter().all(|row| row.count == 2));
+    }
+}

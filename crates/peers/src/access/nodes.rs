@@ -1,0 +1,164 @@
+//! Decides which nodes may connect to the overlay and become members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sinew_access::{Access, Entry, MAX_NODES, NodeAdmission, Refusal, SharedAccess};
+use sinew_membership::{NodeInfo, RecordFilter};
+use sinew_observe::Counter;
+use sinew_overlay::PeerFilter;
+use sinew_wire::{Features, PeerId};
+
+use super::denials::{Denial, Denials, JOIN, Source, now};
+use super::store::KnownNode;
+use crate::realm::tags;
+
+/// The record's tag for the node's certificate.
+pub(crate) const CERTIFICATE_TAG: &str = "cert";
+
+/// The record's tag for the recovery key of the realm whose list the node enforces.
+pub(crate) const REALM_TAG: &str = "realm";
+
+/// When the table is full, the node that was seen longest ago is dropped.
+const MAX_KNOWN: usize = 2 * MAX_NODES;
+
+/// How long an absent node with a lasting invite is remembered. Later it has to show its certificate again.
+const REMEMBERED: Duration = Duration::from_secs(900);
+
+#[derive(Debug)]
+pub(crate) struct NodeGate {
+    access: SharedAccess,
+    denials: Arc<Denials>,
+    /// Nodes that the current list admits, and when each was last seen.
+    known: Mutex<BTreeMap<PeerId, (KnownNode, Instant)>>,
+    /// Overlay connections and dials that were refused.
+    pub(crate) refused: Counter,
+}
+
+impl NodeGate {
+    pub(crate) fn new(access: SharedAccess, denials: Arc<Denials>) -> Arc<Self> {
+        Arc::new(Self { access, denials, known: Mutex::default(), refused: Counter::default() })
+    }
+
+    /// Admits a node by its line or certificate, as if the list were not open, and remembers it.
+    pub(crate) fn admit(&self, mut node: KnownNode) -> Result<(), Refusal> {
+        // The list is read under the lock, so that `readmit_all` cannot miss this node.
+        let mut known = self.known.lock();
+        let before = known.get(&node.key).map(|(before, _)| before);
+        if before.is_none_or(|before| before.certificate != node.certificate) {
+            let issuer = |node: &KnownNode| node.certificate.as_ref().map(|certificate| certificate.issuer);
+            check(&self.access.load(), &node, before.is_some_and(|before| issuer(before) == issuer(&node)))?;
+        }
+        if let Some(before) = before.filter(|_| node.addresses.is_empty()) {
+            node.addresses.clone_from(&before.addresses);
+        }
+        known.insert(node.key, (node, Instant::now()));
+        if known.len() > MAX_KNOWN
+            && let Some(oldest) = known.values().min_by_key(|(_, seen)| *seen).map(|(node, _)| node.key)
+        {
+            known.remove(&oldest);
+        }
+        Ok(())
+    }
+
+    /// Whether a line or a known certificate admits the node. Only such nodes may read the list.
+    pub(crate) fn is_listed(&self, key: PeerId) -> bool {
+        match self.access.load().admit_node(key, None, false, now()) {
+            Ok(NodeAdmission::Line(_)) => true,
+            Ok(NodeAdmission::Unrestricted) | Err(Refusal::NoList | Refusal::Revoked) => false,
+            _ => self.known.lock().contains_key(&key),
+        }
+    }
+
+    /// Takes the stored nodes. They are checked when a list is applied.
+    pub(crate) fn restore(&self, nodes: Vec<KnownNode>) {
+        self.known.lock().extend(nodes.into_iter().take(MAX_KNOWN).map(|node| (node.key, (node, Instant::now()))));
+    }
+
+    /// Removes and returns the nodes that the list no longer admits.
+    pub(crate) fn readmit_all(&self) -> Vec<KnownNode> {
+        let (mut refused, access) = (self.known(), self.access.load());
+        refused.retain(|node| access.signed().is_some() && check(&access, node, true).is_err());
+        let mut known = self.known.lock();
+        refused.iter().for_each(|node| _ = known.remove(&node.key));
+        refused
+    }
+
+    /// Forgets the nodes with a lasting invite that have not been members for a while.
+    pub(crate) fn forget_absent(&self, is_member: impl Fn(PeerId) -> bool) {
+        self.known.lock().retain(|key, (node, seen)| {
+            if is_member(*key) {
+                *seen = Instant::now();
+            }
+            seen.elapsed() < REMEMBERED || !self.is_transient(node)
+        });
+    }
+
+    /// Whether the node has no line and will get none, because its invite does not expire.
+    pub(crate) fn is_transient(&self, node: &KnownNode) -> bool {
+        let access = self.access.load();
+        let entry = |key| access.signed()?.list().by_key(key).map(|(_, entry)| entry);
+        let invite = node.certificate.as_ref().and_then(|certificate| entry(certificate.issuer));
+        entry(node.key).is_none() && matches!(invite, Some(Entry::Invite(.., None)))
+    }
+
+    /// Sorted by key.
+    pub(crate) fn known(&self) -> Vec<KnownNode> {
+        self.known.lock().values().map(|(node, _)| node.clone()).collect()
+    }
+
+    pub(crate) fn record(&self, key: PeerId, address: String, refusal: Refusal, enforced: bool) {
+        let (source, key, reason) = (&Source { protocol: "sinew", address }, Some(key), refusal.to_string());
+        self.denials.record(Denial { key, source, permissions: None, action: JOIN, subject: "", reason, enforced });
+    }
+}
+
+fn check(access: &Access, node: &KnownNode, known: bool) -> Result<(), Refusal> {
+    match access.admit_node(node.key, node.certificate.as_ref(), known, now())? {
+        NodeAdmission::Line(_) => Ok(()),
+        NodeAdmission::Tolerated(refusal) => Err(refusal),
+        NodeAdmission::Unrestricted => Err(Refusal::NoList),
+    }
+}
+
+/// What a record says about its node.
+pub(crate) fn describe(info: &NodeInfo) -> KnownNode {
+    let (name, rest) = tags::split(info);
+    let certificate = tags::get(info, CERTIFICATE_TAG).and_then(|text| text.parse().ok());
+    KnownNode { key: info.peer, name: name.unwrap_or_default(), certificate, addresses: rest.data }
+}
+
+impl PeerFilter for NodeGate {
+    fn admits(&self, peer: PeerId) -> bool {
+        let admitted = self.access.load().admit_node(peer, None, false, now()).is_ok() || self.is_listed(peer);
+        if !admitted {
+            self.refused.inc();
+        }
+        admitted
+    }
+}
+
+impl RecordFilter for NodeGate {
+    fn admits(&self, info: &NodeInfo) -> bool {
+        let access = self.access.load();
+        let Some(signed) = access.signed() else { return access.is_unrestricted() };
+        // A node that was downgraded or has left the realm still has its line, but would admit any client.
+        let enforces = Features(info.features).contains(Features::ACCESS)
+            && tags::get(info, REALM_TAG).and_then(|root| root.parse().ok()) == Some(signed.head().realm().root());
+        let node = describe(info);
+        let address = node.addresses.first().cloned().unwrap_or_default();
+        let refusal = match self.admit(node) {
+            Ok(()) if enforces => {
+                self.denials.remove_node(info.peer);
+                return true;
+            }
+            Ok(()) => Refusal::NotEnforcing,
+            Err(refusal) => refusal,
+        };
+        let tolerated = refusal != Refusal::Revoked && access.is_open(now());
+        self.record(info.peer, address, refusal, !tolerated);
+        tolerated
+    }
+}

@@ -1,0 +1,126 @@
+//! Collects the reports of all nodes for the operator.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::future::join_all;
+use hashbrown::HashSet;
+use serde::de::DeserializeOwned;
+use sinew_access::FIELDS;
+use sinew_access::report::{AccessError, Closing, NodeReport, NodeState};
+use sinew_membership::NodeInfo;
+use sinew_wire::{Features, PeerId};
+use tokio::time::timeout;
+
+use super::denials::now;
+use super::message::{Detail, Request, failed};
+use super::nodes::{REALM_TAG, describe};
+use super::state::{State, blocking};
+use super::store::KnownNode;
+use crate::realm::tags;
+
+/// How long a member has to answer, and how long if a whole list has to be transferred.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
+const LONG_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Rows of refusals in one answer. Each node gets an equal share, and the rest counts as evicted.
+const MAX_ROWS: usize = 32_768;
+
+pub(super) async fn collect(state: &Arc<State>, detail: Detail, all: bool) -> Result<Vec<NodeReport>, AccessError> {
+    let (shared, wanted) = (Arc::clone(state), detail.clone());
+    let mut reports = vec![blocking(move || own(&shared, &wanted)).await??];
+    let Some(mesh) = state.mesh.as_ref().filter(|_| all) else { return Ok(reports) };
+    let limit = if matches!(detail, Detail::DryRun(_)) { LONG_TIMEOUT } else { SHORT_TIMEOUT };
+    let (request, records) = (Request::Report { detail, all: false }, mesh.records());
+    reports.extend(join_all(records.iter().map(|record| of_member(state, &record.info, &request, limit))).await);
+
+    let present: HashSet<_> = reports.iter().map(|report| report.key).collect();
+    let lost: HashSet<_> = mesh.lost_peers().iter().map(|peer| peer.info.peer).collect();
+    let mut absent = state.control.nodes.known();
+    absent.retain(|node| {
+        !present.contains(&node.key) && (lost.contains(&node.key) || !state.control.nodes.is_transient(node))
+    });
+    reports.extend(absent.into_iter().map(|node| empty(node, NodeState::Down)));
+    let share = MAX_ROWS / reports.len();
+    for report in &mut reports {
+        report.denied_evicted += report.denied.len().saturating_sub(share) as u64;
+        report.denied.truncate(share);
+    }
+    Ok(reports)
+}
+
+fn own(state: &State, detail: &Detail) -> Result<NodeReport, AccessError> {
+    // Waits for a change that is being applied, so that `closed` belongs to `head`.
+    let applying = state.spread.blocking_lock();
+    let (access, closed) = (state.access(), state.closed.load(Relaxed));
+    drop(applying);
+    let certificate = Some(state.joined()?.certificate.clone());
+    let mut report = NodeReport::new(state.node, state.parts.name.clone(), certificate, NodeState::Answered);
+    (report.joined, report.started_open, report.clock, report.closed) = (true, state.parts.started_open, now(), closed);
+    report.head = access.signed().map(|signed| signed.head().to_string());
+    report.fields = FIELDS.iter().map(ToString::to_string).collect();
+    report.problem =
+        state.problem().or_else(|| state.problems.lock().contact.clone().filter(|_| report.head.is_none()));
+    report.denied_evicted = state.control.denials.evicted();
+    match detail {
+        Detail::None => {}
+        Detail::Denied => report.denied = state.control.denials.rows(),
+        Detail::History => report.history = state.parts.store.history(),
+        Detail::DryRun(list) => {
+            let preview = list.parse().and_then(|list| access.preview(&list)).map_err(failed)?;
+            report.would_close = state.control.clients.refused_by(&preview);
+            if let Some(refusal) = preview.refuses_node(state.node, report.certificate.as_ref(), now()) {
+                let (key, name, reason) = (Some(state.node), Some(report.name.clone()), refusal.to_string());
+                report.would_close.push(Closing { key, name, address: String::new(), node: true, reason });
+            }
+        }
+    }
+    Ok(report)
+}
+
+async fn of_member(state: &State, info: &NodeInfo, request: &Request, limit: Duration) -> NodeReport {
+    let mut node = describe(info);
+    // The operator turns certificates into lines, so only those that this node has accepted are passed on.
+    let is_listed = state.control.nodes.is_listed(node.key);
+    node.certificate = node.certificate.filter(|certificate| is_listed && certificate.key == info.peer);
+    if !Features(info.features).contains(Features::ACCESS) {
+        return empty(node, NodeState::Outdated);
+    }
+    if !is_listed || tags::get(info, REALM_TAG).is_none() {
+        let mut report = empty(node, NodeState::Answered);
+        report.clock = now();
+        return report;
+    }
+    let Some([mut report]) = ask::<[NodeReport; 1]>(state, node.key, request, limit).await else {
+        return empty(node, NodeState::Silent);
+    };
+    (report.key, report.name, report.certificate) = (node.key, node.name, node.certificate);
+    report
+}
+
+fn empty(node: KnownNode, state: NodeState) -> NodeReport {
+    NodeReport::new(node.key, node.name, node.certificate, state)
+}
+
+/// Finds a stored list. One that lost after a partition is stored only on the nodes of that side.
+pub(super) async fn stored(state: &Arc<State>, head: String, all: bool) -> Result<Option<String>, AccessError> {
+    let (store, wanted) = (Arc::clone(&state.parts.store), head.clone());
+    let local = blocking(move || store.stored_list(&wanted)).await?;
+    if local.is_some() || !all {
+        return Ok(local);
+    }
+    let mut holders = collect(state, Detail::History, true).await?;
+    holders.retain(|report| report.history.contains(&head));
+    let request = Request::Stored { head, all: false };
+    for holder in holders {
+        if let Some(Some(list)) = ask(state, holder.key, &request, LONG_TIMEOUT).await {
+            return Ok(Some(list));
+        }
+    }
+    Ok(None)
+}
+
+async fn ask<T: DeserializeOwned>(state: &State, member: PeerId, request: &Request, limit: Duration) -> Option<T> {
+    timeout(limit, async { state.connect(member).await?.ask(request).await }).await.ok()?.ok()
+}

@@ -1,0 +1,146 @@
+//! Answers requests on the access channel.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use sinew_access::report::AccessError;
+use sinew_access::{Head, MAX_LIST_BYTES, Origin, Refusal};
+use sinew_connection::{Channel, Greeting};
+use sinew_wire::PeerId;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::control::origin_of_link;
+use super::message::{Introduction, JoinAnswer, Request, TRANSFER_TIMEOUT, encode, failed};
+use super::report;
+use super::state::{State, blocking};
+
+/// Open channels of trusted peers, and as many of others. Further ones are closed and counted.
+const MAX_CHANNELS: usize = 256;
+
+/// What a peer gets that is neither the operator nor a node: the size of a request, the time for it, and their number.
+const UNTRUSTED_BYTES: usize = 16 << 10;
+const UNTRUSTED_TIMEOUT: Duration = Duration::from_secs(5);
+const UNTRUSTED_REQUESTS: usize = 16;
+
+/// Room for a full list with its revocations, and for JSON's escapes.
+const TRUSTED_BYTES: usize = 3 * MAX_LIST_BYTES;
+
+/// How long the answer to an offer waits for the disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(state: Arc<State>, mut links: mpsc::Receiver<Box<Greeting>>) {
+    let mut channels = [JoinSet::new(), JoinSet::new()];
+    while let Some(greeting) = links.recv().await {
+        let (peer, origin, address) = (greeting.peer, origin_of_link(&greeting), greeting.remote.clone());
+        let session = Session { state: Arc::clone(&state), peer, origin, address };
+        let channels = &mut channels[usize::from(session.is_trusted())];
+        while channels.try_join_next().is_some() {}
+        if channels.len() < MAX_CHANNELS {
+            channels.spawn(session.serve(greeting));
+        } else {
+            state.control.dropped.inc();
+        }
+    }
+}
+
+struct Session {
+    state: Arc<State>,
+    peer: PeerId,
+    origin: Origin,
+    address: String,
+}
+
+impl Session {
+    async fn serve(self, greeting: Box<Greeting>) -> Option<()> {
+        let mut channel = Channel::accept(*greeting, CancellationToken::new()).await.ok()?;
+        let mut untrusted_requests = 0..UNTRUSTED_REQUESTS;
+        loop {
+            let (bytes, limit) = if self.is_trusted() {
+                (TRUSTED_BYTES, TRANSFER_TIMEOUT)
+            } else {
+                untrusted_requests.next().map(|_| (UNTRUSTED_BYTES, UNTRUSTED_TIMEOUT))?
+            };
+            let request = timeout(limit, channel.receiver.recv(bytes)).await.ok()?.ok()?;
+            let answer = self.answer(&request, &mut channel).await.unwrap_or_else(|error| encode(&Err::<(), _>(error)));
+            timeout(TRANSFER_TIMEOUT, channel.sender.send(answer)).await.ok()?.ok()?;
+        }
+    }
+
+    /// Checked for each request, since the realm key may be replaced or the node expelled while the channel is open.
+    fn is_trusted(&self) -> bool {
+        self.origin == Origin::Owner
+            || self.state.joined().is_ok_and(|joined| joined.realm.root() == self.peer)
+            || self.state.access().signed().is_some_and(|signed| signed.head().signer() == self.peer)
+            || self.state.control.nodes.is_listed(self.peer)
+    }
+
+    async fn answer(&self, request: &[u8], channel: &mut Channel) -> Result<Bytes, AccessError> {
+        let state = &self.state;
+        state.joined()?;
+        match serde_json::from_slice(request).map_err(|_| failed("the node does not know this request: upgrade it"))? {
+            // A signature authorizes these three.
+            Request::Join(introduction) => reply(self.join(introduction).await),
+            Request::Offer(head) => reply(self.offer(head, channel).await),
+            Request::Revoked(proof) => reply(state.update(move |spread| spread.restore(&[&proof])).await),
+            _ if !self.is_trusted() => {
+                self.require_list()?;
+                let text = "this is not the current realm key; if that is lost: sinew realm recover";
+                Err(AccessError::Denied(text.to_owned()))
+            }
+            Request::Sync(request) => reply(self.sync(request).await),
+            Request::Report { detail, all } => reply(report::collect(state, detail, all).await),
+            Request::Stored { head, all } => reply(report::stored(state, head, all).await),
+            Request::Log => {
+                let store = Arc::clone(&state.parts.store);
+                reply(blocking(move || store.log()).await?.map_err(failed))
+            }
+        }
+    }
+
+    fn require_list(&self) -> Result<(), AccessError> {
+        self.state.access().signed().map(drop).ok_or(AccessError::NoList)
+    }
+
+    async fn sync(&self, request: String) -> Result<String, AccessError> {
+        self.require_list()?;
+        let peer = self.peer;
+        self.state.update(move |spread| spread.receive(peer, &request)).await?.ok_or_else(|| failed("not a request"))
+    }
+
+    async fn join(&self, Introduction { certificate, mesh, sync }: Introduction) -> Result<JoinAnswer, AccessError> {
+        self.require_list()?;
+        if let Err(refusal) = self.state.admit_node(self.peer, certificate.clone(), &mesh) {
+            self.state.control.nodes.record(self.peer, self.address.clone(), refusal, true);
+            let proof = self.state.prove_revoked(self.peer, Some(&certificate)).filter(|_| refusal == Refusal::Revoked);
+            return proof.map(JoinAnswer::Revoked).ok_or_else(|| AccessError::Denied(refusal.to_string()));
+        }
+        Ok(JoinAnswer::Admitted(Box::new(self.state.introduction(self.sync(sync).await?)?)))
+    }
+
+    /// The signature is checked first, so that a stranger cannot make the node buffer a list.
+    async fn offer(&self, head: String, channel: &mut Channel) -> Result<bool, AccessError> {
+        let version = Head::verify(&self.state.joined()?.realm, &head).map_err(failed)?.version();
+        let is_newer = self.state.access().signed().is_none_or(|current| version > current.head().version());
+        if !is_newer && !self.is_trusted() {
+            return Ok(false);
+        }
+        let transfer = async {
+            channel.sender.send(encode(&Ok::<_, AccessError>(true))).await?;
+            channel.receiver.recv(2 * MAX_LIST_BYTES).await
+        };
+        let list = timeout(TRANSFER_TIMEOUT, transfer).await.map_err(failed)?.map_err(failed)?;
+        let is_current = self.state.update(move |spread| spread.offer(&head, &String::from_utf8_lossy(&list))).await?;
+        let (generation, mut saved) = (self.state.control.shared.generation(), self.state.saved.subscribe());
+        let _slow_disk = timeout(SAVE_TIMEOUT, saved.wait_for(|saved| *saved >= generation)).await;
+        Ok(is_current)
+    }
+}
+
+fn reply(result: Result<impl Serialize, AccessError>) -> Result<Bytes, AccessError> {
+    result.map(|value| encode(&Ok::<_, AccessError>(value)))
+}

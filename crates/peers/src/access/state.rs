@@ -1,0 +1,286 @@
+//! The node's copy of the list, and what happens when it changes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+use sinew_access::report::AccessError;
+use sinew_access::{Access, Certificate, JoinFile, Name, NodeAdmission, Realm, Refusal, Spread};
+use sinew_link::Dialer;
+use sinew_observe::Counter;
+use sinew_wire::{Control, PeerId};
+use tokio::sync::{Notify, watch};
+use tracing::{info, warn};
+
+use super::client::AccessClient;
+use super::control::AccessControl;
+use super::denials::now;
+use super::message::{CHANNEL, Introduction, failed};
+use super::nodes::{CERTIFICATE_TAG, REALM_TAG};
+use super::store::{AccessStore, KnownNode};
+use crate::gateway::Gateway;
+use crate::mesh::Mesh;
+
+/// The parts of a node that its [`AccessService`](crate::AccessService) needs.
+#[derive(Debug)]
+pub struct AccessParts {
+    /// The node's name.
+    pub name: String,
+    /// Whether the node was started with `--open`.
+    pub started_open: bool,
+    /// Hosts to contact in addition to those in the invite.
+    pub contacts: Vec<String>,
+    /// Provides the [`AccessControl`], the clients and the mesh.
+    pub gateway: Gateway,
+    /// Dials with the node's identity.
+    pub dialer: Dialer,
+    /// Where the list is kept.
+    pub store: Arc<dyn AccessStore>,
+}
+
+/// What the node has derived from its invite.
+#[derive(Debug)]
+pub(super) struct Joined {
+    pub(super) realm: Realm,
+    pub(super) certificate: Certificate,
+    pub(super) addresses: Vec<String>,
+}
+
+/// The latest failure of each kind, for the health check.
+#[derive(Debug, Default)]
+pub(super) struct Problems {
+    pub(super) join: Option<String>,
+    pub(super) load: Option<String>,
+    pub(super) save: Option<String>,
+    pub(super) contact: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) parts: AccessParts,
+    pub(super) node: PeerId,
+    pub(super) control: AccessControl,
+    pub(super) mesh: Option<Mesh>,
+    pub(super) joined: ArcSwapOption<Joined>,
+    /// Held while a change is verified and applied, so that changes take effect in order.
+    pub(super) spread: Arc<tokio::sync::Mutex<Option<Spread>>>,
+    /// Signals that `spread` may have messages to send.
+    pub(super) poll_due: Notify,
+    /// Signals that a change has been applied to clients and to the table of nodes.
+    pub(super) applied: watch::Sender<()>,
+    /// The generation of the last state that the node has tried to store.
+    pub(super) saved: watch::Sender<u64>,
+    /// Nodes that were just shut out, and may not know it yet.
+    pub(super) expelled: Mutex<Vec<KnownNode>>,
+    pub(super) problems: Mutex<Problems>,
+    /// Clients that were disconnected under the current list, and under all lists.
+    pub(super) closed: AtomicU64,
+    pub(super) closed_total: Counter,
+}
+
+/// Runs work that may take long: disk access, or verifying and applying a large list.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, AccessError> {
+    tokio::task::spawn_blocking(work).await.map_err(failed)
+}
+
+impl State {
+    pub(super) fn new(parts: AccessParts) -> Arc<Self> {
+        Arc::new(Self {
+            node: parts.dialer.peer_id(),
+            control: parts.gateway.config().access.clone(),
+            mesh: parts.gateway.services().mesh,
+            joined: ArcSwapOption::empty(),
+            spread: Arc::default(),
+            poll_due: Notify::new(),
+            applied: watch::Sender::default(),
+            saved: watch::Sender::default(),
+            expelled: Mutex::default(),
+            problems: Mutex::default(),
+            closed: AtomicU64::new(0),
+            closed_total: Counter::default(),
+            parts,
+        })
+    }
+
+    pub(super) fn access(&self) -> Arc<Access> {
+        self.control.shared.load()
+    }
+
+    pub(super) fn joined(&self) -> Result<Arc<Joined>, AccessError> {
+        self.joined.load_full().ok_or(AccessError::NotJoined)
+    }
+
+    /// Takes an invite, the first one or a replacement. Blocks.
+    pub(super) fn join(&self, file: JoinFile) -> Result<(), String> {
+        let (realm, serves) = (file.invite.realm().clone(), &self.parts.gateway.config().realm);
+        if realm.name() != serves || self.joined().is_ok_and(|joined| joined.realm != realm) {
+            return Err(format!(
+                "the invite is for realm {}, but the running node serves another: restart it",
+                realm.name()
+            ));
+        }
+        let certificate = file.invite.certify(label(&self.parts.name), self.node, None);
+        self.set_tag(CERTIFICATE_TAG, certificate.to_string());
+        let mut spread = self.spread.blocking_lock();
+        let spread = spread.get_or_insert_with(|| self.restore(&file));
+        // After damage, the list in the join file may lack revocations that this node knew.
+        if let Some((head, list)) = file.list.as_ref().filter(|_| self.problems.lock().load.is_none()) {
+            spread.offer(head, list).map_err(|error| error.to_string())?;
+        }
+        self.joined.store(Some(Arc::new(Joined { realm, certificate, addresses: file.invite.addresses().to_vec() })));
+        self.apply(spread.access());
+        Ok(())
+    }
+
+    fn restore(&self, JoinFile { invite, .. }: &JoinFile) -> Spread {
+        let stored = self.parts.store.load(invite.realm());
+        let mut spread = Spread::new(self.node, invite.realm().clone(), stored.version.max(invite.version()));
+        self.control.nodes.restore(stored.nodes);
+        let carried = spread.restore(&stored.carried.iter().map(String::as_str).collect::<Vec<_>>());
+        let damage = stored.damage.or_else(|| {
+            let restored =
+                carried.and_then(|()| stored.list.map(|(head, list)| spread.offer(&head, &list)).transpose());
+            restored.err().map(|error| error.to_string())
+        });
+        if let Some(damage) = &damage {
+            warn!(damage, "the stored access list is unusable: nobody is admitted until a valid list arrives");
+        }
+        self.problems.lock().load = damage;
+        spread
+    }
+
+    /// Runs `change`, and applies the list if that has changed it. Once started, this completes even if cancelled.
+    pub(super) async fn update<T: Send + 'static>(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut Spread) -> Result<T, sinew_access::Error> + Send + 'static,
+    ) -> Result<T, AccessError> {
+        let (state, mut spread) = (Arc::clone(self), Arc::clone(&self.spread).lock_owned().await);
+        blocking(move || {
+            let spread = spread.as_mut().ok_or(AccessError::NotJoined)?;
+            let generation = spread.generation();
+            let result = change(spread);
+            if spread.generation() != generation {
+                state.apply(spread.access());
+            }
+            state.poll_due.notify_one();
+            result.map_err(failed)
+        })
+        .await?
+    }
+
+    /// The message that asks another node for everything this one lacks.
+    pub(super) async fn request(&self) -> Result<String, AccessError> {
+        self.spread.lock().await.as_ref().map(Spread::request).ok_or(AccessError::NotJoined)
+    }
+
+    fn apply(&self, access: &Access) {
+        // Until its first list arrives, a node stays as it is: closed if it joined before it started.
+        let (Some(signed), Ok(joined)) = (access.signed(), self.joined()) else { return };
+        let proof = self.prove(access, &joined.certificate);
+        let is_expelled = proof == Err(Refusal::Revoked);
+        if let Err(refusal) = &proof {
+            warn!(%refusal, "the access list does not admit this node");
+        }
+        *self.control.proof.lock() = proof;
+        self.control.shared.replace(if is_expelled { access.clone().expelled() } else { access.clone() });
+        self.set_tag(REALM_TAG, joined.realm.root().to_string());
+        self.problems.lock().load = None;
+        self.closed.store(0, Relaxed);
+        self.readmit();
+        self.control.denials.remove_allowed(access);
+        let (version, note, closed) = (signed.list().version(), signed.head().note(), self.closed.load(Relaxed));
+        info!(version, by = note.author, action = note.action, closed, "access list applied");
+    }
+
+    /// Admits all nodes and clients again. Blocks.
+    pub(super) fn readmit(&self) {
+        let expelled = self.control.nodes.readmit_all();
+        self.expelled.lock().extend(expelled);
+        let changed = self.control.clients.readmit_all();
+        let closed = changed.iter().filter(|client| client.permit.permissions().refusal().is_some()).count() as u64;
+        self.closed.fetch_add(closed, Relaxed);
+        self.closed_total.inc_by(closed);
+        self.parts.gateway.access_changed();
+        changed.iter().for_each(|client| client.changed.notify_waiters());
+        self.applied.send_replace(());
+    }
+
+    fn prove(&self, access: &Access, certificate: &Certificate) -> Result<Control, Refusal> {
+        let signed = access.signed().ok_or(Refusal::NoList)?;
+        let proof = match access.admit_node(self.node, Some(certificate), true, now())? {
+            NodeAdmission::Line(line) => signed.prove(line),
+            NodeAdmission::Tolerated(refusal) => return Err(refusal),
+            NodeAdmission::Unrestricted => None,
+        };
+        let certificate = signed.list().by_key(self.node).is_none().then(|| certificate.to_string());
+        Ok(Control::NodeProof { proof: proof.ok_or(Refusal::NoList)?.to_string(), certificate })
+    }
+
+    fn set_tag(&self, key: &'static str, value: String) {
+        if let Some(mesh) = &self.mesh {
+            mesh.set_tag(key, Some(value));
+        }
+    }
+
+    /// Why the node is not ready, if access control is the cause.
+    pub(super) fn problem(&self) -> Option<String> {
+        let (access, problems) = (self.access(), self.problems.lock());
+        // A node that joins while it runs keeps serving until its first list arrives.
+        if access.is_unrestricted() || problems.join.is_some() {
+            return problems.join.clone();
+        }
+        if access.signed().is_none() {
+            let causes: String =
+                problems.load.iter().chain(&problems.contact).map(|cause| format!("; {cause}")).collect();
+            return Some(format!("{}{causes}", Refusal::NoList));
+        }
+        match &*self.control.proof.lock() {
+            Err(Refusal::Revoked) => {
+                Some("this node was expelled; to return, it needs a new data directory and invite".into())
+            }
+            Err(refusal) if !access.is_open(now()) => {
+                Some(format!("the access list does not admit this node: {refusal}"))
+            }
+            _ => problems.save.clone(),
+        }
+    }
+
+    /// The live members that enforce a list.
+    pub(super) fn members(&self) -> Vec<PeerId> {
+        let tagged = self.mesh.iter().flat_map(|mesh| mesh.tagged(REALM_TAG));
+        tagged.filter(|member| member.up).map(|member| member.peer).collect()
+    }
+
+    /// Opens the access channel to a member.
+    pub(super) async fn connect(&self, member: PeerId) -> Result<AccessClient, AccessError> {
+        let mesh = self.mesh.as_ref().ok_or_else(|| failed("this node has no mesh"))?;
+        mesh.open_channel(member, CHANNEL).await.map(AccessClient).map_err(failed)
+    }
+
+    pub(super) fn introduction(&self, sync: String) -> Result<Introduction, AccessError> {
+        let mesh = self.mesh.iter().flat_map(|mesh| mesh.overlay().listen_addresses()).collect();
+        Ok(Introduction { certificate: self.joined()?.certificate.clone(), mesh, sync })
+    }
+
+    /// Admits a node that has introduced itself, so that the overlay can connect to it.
+    pub(super) fn admit_node(&self, key: PeerId, certificate: Certificate, mesh: &[String]) -> Result<(), Refusal> {
+        let name = certificate.name.to_string();
+        self.control.nodes.admit(KnownNode { key, name, certificate: Some(certificate), addresses: Vec::new() })?;
+        self.mesh.iter().for_each(|own| own.overlay().add_addresses(key, mesh));
+        Ok(())
+    }
+
+    /// The proof that a node's key or invite is revoked.
+    pub(super) fn prove_revoked(&self, key: PeerId, certificate: Option<&Certificate>) -> Option<String> {
+        let access = self.access();
+        access.prove_revoked(key).or_else(|| access.prove_revoked(certificate?.issuer)).map(|proof| proof.to_string())
+    }
+}
+
+/// A node's name, reduced to what a certificate allows.
+fn label(name: &str) -> Name {
+    let allowed = name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
+    let label: String = allowed.take(Name::MAX_BYTES).collect();
+    label.parse().or_else(|_| "node".parse()).expect("\"node\" is a valid name")
+}

@@ -1,0 +1,192 @@
+//! Logs in NATS, MQTT and HTTP clients, and gives them their place in the client table.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use sinew_access::{Login, Permit, Refusal};
+use sinew_observe::CloseReason;
+use sinew_wire::{Limit, MAX_NAME, PeerId};
+use tokio::sync::Semaphore;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+use tracing::{debug, info};
+
+use crate::access::admission::Admission;
+use crate::access::control::origin_of_socket;
+use crate::access::denials::Source;
+use crate::client::context::Context;
+use crate::client::table::{Client, ClientInfo, ClientSlot, Endpoint};
+
+/// Passwords that are hashed at once, so that wrong logins cannot occupy every core.
+static HASHING: Semaphore = Semaphore::const_new(2);
+
+/// A client of another protocol that is logging in.
+#[derive(Debug, Clone)]
+pub struct NewClient {
+    /// `nats`, `mqtt` or `http`.
+    pub protocol: &'static str,
+    /// For display: `tcp`, `tls`, `ws` or `wss`.
+    pub transport: &'static str,
+    /// The source address of its connection.
+    pub remote: SocketAddr,
+    /// Whether the connection uses TLS.
+    pub encrypted: bool,
+    /// The name that it gives itself. It is shortened, and control characters are removed.
+    pub name: String,
+}
+
+/// Why a login failed. The failure has been counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    /// The access list refuses the client.
+    #[error("{0}")]
+    Access(Refusal),
+    /// The node already has this many clients.
+    #[error("limit max_clients reached: at most {0}")]
+    Full(usize),
+    /// The node is draining.
+    #[error("the node is shutting down")]
+    Draining,
+}
+
+/// What a session has to act on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientEvent {
+    /// The permissions have changed. Check the subscriptions again.
+    Permissions,
+    /// The client is no longer admitted. Close its connection.
+    Refused(Refusal),
+    /// The node is draining. Deliver the queued messages, then close. Reported once.
+    Drain,
+    /// The drain has timed out. Close at once.
+    Abort,
+}
+
+/// A connected client of another protocol. It counts against `max_clients`, and a drain waits until it is dropped.
+#[derive(Debug)]
+pub struct ClientEntry {
+    context: Arc<Context>,
+    slot: ClientSlot,
+    generation: u64,
+    draining: bool,
+    close: (CloseReason, String),
+    _task: TaskTrackerToken,
+}
+
+impl ClientEntry {
+    pub(crate) async fn login(context: &Arc<Context>, new: NewClient, login: Login<'_>) -> Result<Self, LoginError> {
+        let (task, metrics) = (context.tasks.token(), &context.metrics);
+        let entered = context.draining.run_until_cancelled(enter(context, &new, login)).await;
+        let slot = entered.unwrap_or(Err(LoginError::Draining)).inspect_err(|error| {
+            debug!(protocol = new.protocol, remote = %new.remote, %error, "refused");
+            metrics.handshakes_failed.inc();
+        })?;
+        metrics.links_opened.inc();
+        metrics.clients.inc();
+        let close = (CloseReason::Lost, "the connection ended".to_owned());
+        let entry = Self { context: Arc::clone(context), slot, generation: 1, draining: false, close, _task: task };
+        entry.log("client connected", None);
+        Ok(entry)
+    }
+
+    /// The number of the session on this node.
+    pub fn session(&self) -> u64 {
+        self.slot.client.session
+    }
+
+    /// The id to publish under: that of the login, or a random one.
+    pub fn peer(&self) -> PeerId {
+        self.slot.client.peer
+    }
+
+    /// Tells apart the connections that share a login.
+    pub fn instance(&self) -> u64 {
+        self.slot.client.instance
+    }
+
+    /// What the client may do.
+    pub fn permit(&self) -> &Permit {
+        self.slot.client.permit()
+    }
+
+    /// Keeps the permit current after the entry is dropped.
+    pub fn admission(&self) -> Admission {
+        self.slot.client.admission.clone()
+    }
+
+    /// Waits for the next event. Cancel safe.
+    pub async fn changed(&mut self) -> ClientEvent {
+        let admission = &self.slot.client.admission;
+        tokio::select! {
+            biased;
+            () = admission.changed(self.generation) => {
+                self.generation = admission.permit().generation();
+                admission.refusal().map_or(ClientEvent::Permissions, ClientEvent::Refused)
+            }
+            () = self.context.abort.cancelled(), if self.draining => ClientEvent::Abort,
+            () = self.context.draining.cancelled(), if !self.draining => {
+                self.draining = true;
+                ClientEvent::Drain
+            }
+        }
+    }
+
+    /// Sets the function that adds the client's subscriptions and queue to its row in listings.
+    pub fn on_listing(&self, complete: impl Fn(&mut ClientInfo) + Send + Sync + 'static) {
+        *self.slot.client.listing.0.lock() = Some(Box::new(complete));
+    }
+
+    /// Sets the reason that is counted and logged when the entry is dropped.
+    pub fn set_close_reason(&mut self, reason: CloseReason, text: String) {
+        self.close = (reason, text);
+    }
+
+    fn log(&self, event: &str, reason: Option<&str>) {
+        let Client { session, name, endpoint: Endpoint { protocol, remote, .. }, .. } = &*self.slot.client;
+        // An HTTP client may log in for every request.
+        if *protocol == "http" {
+            debug!(session, protocol, remote, reason, "{event}");
+        } else {
+            info!(session, protocol, name, remote, reason, "{event}");
+        }
+    }
+}
+
+impl Drop for ClientEntry {
+    fn drop(&mut self) {
+        self.context.metrics.clients.dec();
+        self.context.metrics.link_closed(self.close.0).inc();
+        self.log("client gone", Some(&self.close.1));
+    }
+}
+
+async fn enter(context: &Context, new: &NewClient, login: Login<'_>) -> Result<ClientSlot, LoginError> {
+    let admission = admit(context, new, login).await?;
+    let peer = admission.permit().permissions().id().unwrap_or_else(|| PeerId::from_public_key(rand::random()));
+    let start = new.name.char_indices().take_while(|(at, c)| at + c.len_utf8() <= MAX_NAME);
+    let name = start.map(|(_, c)| c).filter(|c| !c.is_control()).collect();
+    let endpoint = Endpoint { protocol: new.protocol, transport: new.transport, remote: new.remote.to_string() };
+    let client = Client::new(context.clients.next_session(), peer, rand::random(), name, endpoint, admission);
+    context.slot(client).await.ok_or_else(|| {
+        context.metrics.limit_refused(Limit::Clients).inc();
+        LoginError::Full(context.config.max_clients)
+    })
+}
+
+async fn admit(context: &Context, new: &NewClient, login: Login<'_>) -> Result<Admission, LoginError> {
+    let (access, origin) = (&context.config.access, origin_of_socket(new.remote, new.encrypted));
+    let source = Source { protocol: new.protocol, address: new.remote.to_string() };
+    access.started.cancelled().await;
+    let admitted = match login {
+        Login::Secret { name, secret } if access.shared.load().has_password(name) => {
+            let (clients, name, secret) = (Arc::clone(&access.clients), name.to_owned(), secret.to_owned());
+            let permit = HASHING.acquire().await;
+            let hashing = tokio::task::spawn_blocking(move || {
+                let _permit = permit;
+                clients.admit(&Login::Secret { name: &name, secret: &secret }, origin, source)
+            });
+            hashing.await.map_err(|_| LoginError::Draining)?
+        }
+        _ => access.clients.admit(&login, origin, source),
+    };
+    admitted.map_err(LoginError::Access)
+}

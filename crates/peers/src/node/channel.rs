@@ -1,0 +1,56 @@
+//! Channels between members: links outside the pool, each for one named purpose.
+
+use sinew_connection::{Channel, End, Greeting};
+use sinew_wire::{Features, Hello, PeerId, Refusal};
+use tokio::time::timeout;
+
+use crate::access::message::CHANNEL as ACCESS_CHANNEL;
+use crate::pool::dial::{Goal, connect};
+use crate::realm::context::Context;
+
+/// Why a channel could not be opened.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ChannelError {
+    /// The node is not a live member.
+    #[error("the node is not a member of the realm")]
+    NotMember,
+    /// The node has no handler for this channel, or no channels at all.
+    #[error("the node does not support this: upgrade it")]
+    Unsupported,
+    /// The dial or the greeting failed.
+    #[error("the node cannot be reached: {0}")]
+    Unreachable(String),
+}
+
+pub(crate) async fn open(context: &Context, peer: PeerId, name: &str) -> Result<Channel, ChannelError> {
+    let (member, config) = (context.members.get(&peer).ok_or(ChannelError::NotMember)?, &context.config);
+    if !Features(member.record.load().info.features).contains(Features::CHANNELS) {
+        return Err(ChannelError::Unsupported);
+    }
+    let link = timeout(config.dial_timeout, Box::pin(connect(context, &member, Goal::Any))).await;
+    let link = link.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(ChannelError::Unreachable)?;
+    let greeting = Greeting::new(link, config.handshake_timeout);
+    Channel::open(greeting, &config.realm, name, member.gone.child_token()).await.map_err(|end| match end {
+        End::Goodbye(Refusal::Unavailable(_)) => ChannelError::Unsupported,
+        end => ChannelError::Unreachable(end.to_string()),
+    })
+}
+
+/// Passes a link that requests a channel to its handler, or refuses it.
+pub(crate) async fn accept(context: &Context, greeting: Greeting, hello: Hello) {
+    let handler = context.channels.get(&hello.name);
+    let refusal = match (hello.admitted_to(&context.config.realm), context.members.get(&greeting.peer), handler) {
+        (Err(refusal), ..) => refusal,
+        _ if hello.name == ACCESS_CHANNEL => return context.config.access.accept(Box::new(greeting)),
+        (_, None, _) => Refusal::Denied("not a member of the realm".to_owned()),
+        (_, _, None) => Refusal::Unavailable(format!("there is no channel {:?}", hello.name)),
+        (_, Some(member), Some(handler)) => {
+            if let Ok(channel) = Channel::accept(greeting, member.gone.child_token()).await {
+                handler(channel);
+            }
+            return;
+        }
+    };
+    context.counters.hellos_refused.inc();
+    greeting.refuse(refusal).await;
+}
