@@ -105,6 +105,8 @@ mod manual {
     struct Readme;
     #[doc = include_str!("../../../docs/sdk.md")]
     struct Guide;
+    #[doc = include_str!("../../../docs/search.md")]
+    struct Search;
     #[doc = include_str!("../../../docs/tutorial.md")]
     struct Tutorial;
 }
@@ -162,7 +164,7 @@ pub use client::Client;
 pub use config::Reconnect;
 pub use draft::Draft;
 pub use error::{
-    AnnounceError, AppError, CallError, ConnectError, Error, Executed, FlushError, ListError, LookupError,
+    AnnounceError, AppError, CallError, ConnectError, Error, Executed, FindError, FlushError, ListError, LookupError,
     PublishError, SendError, SettleError, SubscribeError, WatchError,
 };
 pub use events::{Connection, ConnectionEvent, DisconnectReason, Events};
@@ -171,7 +173,7 @@ pub use publisher::Publisher;
 pub use received::{Message, MessageRef, Run, RunIntoIter, RunIter};
 pub use report::Report;
 pub use serve::{IntoResponse, ItemSender, Items, Request, Response, ServeBuilder, Serving};
-pub use services::{Announcement, Service, ServiceEvent, ServiceWatch, Services, Settled};
+pub use services::{Announcement, Found, FoundService, Service, ServiceEvent, ServiceWatch, Services, Settled};
 pub use subscribe::SubscriptionBuilder;
 pub use subscription::{Event, RunEvent, Subscription};
 

@@ -27,6 +27,7 @@ impl Shared {
             // The new writer checks for frames as soon as it starts, so it needs no wake-up.
             state.writer_waits = false;
             state.max_frame = self.config.frame_limits.run;
+            state.features = welcome.features;
             state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);
             let window = state.link_window();
             let mut resuming = 0;

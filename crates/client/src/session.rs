@@ -402,7 +402,9 @@ impl FrameHandler {
                 self.shared.on_lease_ended(lease, refusal);
                 self.leases_touched = true;
             }
-            Control::LookupResult { request, .. } | Control::ServicePage { request, .. } => {
+            Control::LookupResult { request, .. }
+            | Control::ServicePage { request, .. }
+            | Control::ServicesFound { request, .. } => {
                 self.shared.on_answer(request.into(), control);
             }
             Control::Settled { nonce, .. } => self.shared.on_answer(nonce, control),

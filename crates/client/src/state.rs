@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_core::SendWindow;
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::{Control, PeerId, encode_control};
+use sinew_wire::{Control, Features, PeerId, encode_control};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, Semaphore, broadcast, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -100,6 +100,8 @@ pub(crate) struct State {
     pub(crate) limits: EntryLimits,
     /// Largest frame that the node may send, in bytes.
     pub(crate) max_frame: usize,
+    /// The features of the current link.
+    pub(crate) features: Features,
     /// The node's identity, if it supports resuming subscriptions.
     pub(crate) resumes: Option<PeerId>,
     /// The number of blocked senders.

@@ -135,6 +135,9 @@ pub(crate) struct Serve {
     /// Calls that run at once; the others wait at the node
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub(crate) concurrency: u32,
+    /// One sentence that says what it does, for `sinew find`; at most 256 bytes
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) about: Option<String>,
     /// Metadata that lookups return; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) metadata: Vec<(String, String)>,
@@ -171,6 +174,9 @@ pub(crate) enum Svc {
         /// Lease: the service expires if it is not renewed within this time
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
         ttl: Duration,
+        /// One sentence that says what it does, for `sinew find`; at most 256 bytes
+        #[arg(long, value_name = "TEXT")]
+        about: Option<String>,
         /// Metadata that lookups return; may be repeated
         #[arg(long, value_name = "K=V", value_parser = parse_pair)]
         metadata: Vec<(String, String)>,

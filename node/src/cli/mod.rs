@@ -4,6 +4,7 @@ mod bench;
 mod calls;
 mod common;
 mod context;
+mod find;
 mod messages;
 mod node;
 mod operate;
@@ -18,6 +19,7 @@ pub(crate) use self::bench::{Bench, BenchCall, BenchPublish, BenchServe, BenchSu
 pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
 pub(crate) use self::common::{AdminFlags, Common, Token};
 pub(crate) use self::context::ContextCommand;
+pub(crate) use self::find::Find;
 pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
@@ -98,6 +100,8 @@ pub(crate) enum Command {
     /// Find and announce services
     #[command(subcommand)]
     Svc(Svc),
+    /// Search services by the words of their names and descriptions
+    Find(Find),
     /// Ask a node whether it is ready: exit code 0 or 1
     Healthcheck(AdminFlags),
     /// Check a node as a Nagios plugin: exit code 0, 1, 2 or 3

@@ -26,6 +26,7 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Sub(_)
         | Command::Call(_)
         | Command::Serve(_)
+        | Command::Find(_)
         | Command::Svc(_)
         | Command::Bench(_) => &mut AdminFlags::default(),
         Command::Peers(admin)

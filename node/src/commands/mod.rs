@@ -11,6 +11,7 @@ mod connect;
 mod context;
 mod doctor;
 mod drain;
+mod find;
 mod healthcheck;
 mod hints;
 mod key;
@@ -71,6 +72,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Peers(peers) => block_on(peers::run(peers, common, output)),
         Command::Topics(topics) => block_on(topics::run(topics, common, output)),
         Command::Top(top) => block_on(top::run(top, common, output)),
+        Command::Find(find) => block_on(find::run(find, common, output)),
         Command::Svc(command) => block_on(services::run(command, common, output)),
         Command::Clients(clients) => block_on(clients::run(clients, common, output)),
         Command::Context(command) => context::run(command, &common, output),

@@ -21,9 +21,9 @@ pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow:
         let code = match command {
             Svc::Ls => list(&client, &common, output).await?,
             Svc::Get { name } => get(&client, &name, &common, output).await?,
-            Svc::Announce { name, ttl, metadata } => {
+            Svc::Announce { name, ttl, about, metadata } => {
                 let services = name.into_iter().map(|name| {
-                    let service = Service::new(name).ttl(ttl);
+                    let service = about.iter().fold(Service::new(name).ttl(ttl), Service::about);
                     metadata.iter().fold(service, |service, (key, value)| service.metadata(key, value))
                 });
                 announce(&client, services, ttl, &common, output).await?

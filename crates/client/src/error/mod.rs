@@ -9,7 +9,7 @@ use sinew_topic::NameError;
 
 pub use calls::{AppError, CallError, Executed, SendError};
 pub use messages::{ConnectError, FlushError, PublishError, SubscribeError};
-pub use services::{AnnounceError, ListError, LookupError, SettleError, WatchError};
+pub use services::{AnnounceError, FindError, ListError, LookupError, SettleError, WatchError};
 
 /// Implements `From<cause>` for an error type.
 ///
@@ -61,6 +61,9 @@ pub enum Error {
     /// A lookup failed.
     #[error(transparent)]
     Lookup(#[from] LookupError),
+    /// A search failed.
+    #[error(transparent)]
+    Find(#[from] FindError),
     /// Services can't be listed.
     #[error(transparent)]
     List(#[from] ListError),

@@ -49,6 +49,24 @@ pub enum LookupError {
     Closed,
 }
 
+/// Why a search failed. A search without matches is not an error.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FindError {
+    /// The question is longer than 512 bytes.
+    #[error("{0}")]
+    Question(DecodeError),
+    /// The node did not answer in time, or the client was disconnected until the deadline.
+    #[error("the node did not answer the search within {0:?}")]
+    TimedOut(Duration),
+    /// The node refused the search. [`Refusal::Limit`] names the limit.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// The client was closed, or has given up on connecting.
+    #[error("the client is closed")]
+    Closed,
+}
+
 /// Why services cannot be listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

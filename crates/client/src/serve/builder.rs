@@ -76,6 +76,12 @@ impl ServeBuilder {
         self
     }
 
+    /// Says in one sentence what the procedure does. See [`Service::about`].
+    pub fn about(mut self, sentence: impl AsRef<str>) -> Self {
+        self.service = self.service.about(sentence);
+        self
+    }
+
     /// Marks the procedure as safe to execute twice, so that nodes retry a call even if it may have been executed.
     pub const fn idempotent(mut self) -> Self {
         self.procedure.idempotent = true;

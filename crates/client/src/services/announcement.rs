@@ -2,8 +2,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_search::{ABOUT, MAX_ABOUT};
 use sinew_topic::validate_topic;
-use sinew_wire::Announce;
+use sinew_wire::{Announce, DecodeError};
 
 use crate::client::Client;
 use crate::error::services::AnnounceError;
@@ -25,12 +26,13 @@ pub struct Service {
     pub(crate) name: String,
     ttl: Duration,
     metadata: Vec<(String, String)>,
+    about: Option<String>,
 }
 
 impl Service {
     /// The name must be a topic that does not start with `$`.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), ttl: Duration::ZERO, metadata: Vec::new() }
+        Self { name: name.into(), ttl: Duration::ZERO, metadata: Vec::new(), about: None }
     }
 
     /// How long the node keeps the lease without a renewal, in whole milliseconds. By default a node grants 1 min and
@@ -49,10 +51,27 @@ impl Service {
         self
     }
 
-    pub(crate) fn check(self) -> Result<Announce, AnnounceError> {
+    /// Says in one sentence what the service does, so that [`Client::find`] finds it. At most 256 bytes. Line breaks
+    /// become spaces. The sentence is stored as the metadata key `about`.
+    pub fn about(mut self, sentence: impl AsRef<str>) -> Self {
+        self.about =
+            Some(sentence.as_ref().trim_start_matches('\u{feff}').split_whitespace().collect::<Vec<_>>().join(" "));
+        self
+    }
+
+    pub(crate) fn check(mut self) -> Result<Announce, AnnounceError> {
         validate_topic(&self.name)?;
         if sinew_topic::is_reserved(&self.name) {
             return Err(AnnounceError::Reserved);
+        }
+        if let Some(about) = self.about {
+            if about.len() > MAX_ABOUT {
+                let too_long =
+                    DecodeError::TooLong { field: "the description (about)", actual: about.len(), allowed: MAX_ABOUT };
+                return Err(AnnounceError::Metadata(too_long));
+            }
+            self.metadata.retain(|(key, _)| key != ABOUT);
+            self.metadata.push((ABOUT.to_owned(), about));
         }
         let ttl_ms = match u64::try_from(self.ttl.as_millis()) {
             // Round up, because 0 selects the default.

@@ -1,6 +1,7 @@
-//! Services: announce, look up, list, watch.
+//! Services: announce, look up, list, watch, search.
 
 pub(crate) mod announcement;
+pub(crate) mod find;
 pub(crate) mod lease;
 pub(crate) mod listing;
 pub(crate) mod lookup;
@@ -11,6 +12,7 @@ pub(crate) mod watch;
 pub(crate) mod watch_queue;
 
 pub use announcement::{Announcement, Service};
+pub use find::{Found, FoundService};
 pub use listing::Services;
 pub use settle::Settled;
 pub use watch::{ServiceEvent, ServiceWatch};

@@ -73,6 +73,9 @@ async fn begin(mut builder: ServeBuilder, serve: &Serve, workers: Option<Workers
     for (key, value) in &serve.metadata {
         builder = builder.metadata(key, value);
     }
+    if let Some(about) = &serve.about {
+        builder = builder.about(about);
+    }
     if serve.idempotent {
         builder = builder.idempotent();
     }

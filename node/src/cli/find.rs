@@ -1,0 +1,29 @@
+//! Flags of `find`.
+
+use std::time::Duration;
+
+use clap::Args;
+use sinew_node::parse_duration;
+
+const HELP: &str = "\
+Matches by words, not by meaning: if nothing fits, try other words. Services get their description from --about. \
+Exit codes: 4 nothing fits, 3 nothing fits and a part of the realm did not answer.
+
+Examples:
+  sinew serve parcels.label --exec ./label.sh --about 'Prints the shipping label of a parcel'
+  sinew find print a label for my parcel
+  sinew find --json --limit 1 label parcel";
+
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Find {
+    /// What the service should do; at most 512 bytes
+    #[arg(required = true)]
+    pub(crate) words: Vec<String>,
+    /// Print at most this many services, up to 20
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=20))]
+    pub(crate) limit: u8,
+    /// How long other nodes may take to answer, up to 10s
+    #[arg(long, env = "SINEW_FIND_WAIT", value_name = "TIME", default_value = "200ms", value_parser = parse_duration)]
+    pub(crate) wait: Duration,
+}
