@@ -87,6 +87,12 @@ pub trait Session {
     /// Confirms the messages that came with this [`Messages::confirm`] token.
     fn confirm(&mut self, token: u64);
 
+    /// Declines the last `messages` of the item being written, because their subscription has ended. In a queue group
+    /// they go to another member. Do not also confirm the item.
+    fn decline(&mut self, messages: usize) {
+        self.count_dropped(messages as u64);
+    }
+
     /// Counts messages that the codec could not pass on to its client.
     fn count_dropped(&mut self, messages: u64);
 }
@@ -140,6 +146,10 @@ pub enum Item<'a> {
 /// Every method appends to `output`, which is written before anything that is still queued. An error closes the
 /// connection after `output` is written. [`Refusal::Closed`] stands for a client's orderly goodbye.
 pub trait Codec {
+    /// Whether the client gets one copy of a message for each matching subscription. If so, every [`Messages`] names a
+    /// single subscription, which keeps the output bounded.
+    const COPY_PER_SUBSCRIPTION: bool = false;
+
     /// Handles the complete operations at the start of `input`, and returns their length. The rest is passed again
     /// with more input, so the codec must refuse an oversized operation as soon as its size is known.
     fn read(
@@ -164,8 +174,8 @@ pub trait Codec {
     /// Sends keep-alives and applies timeouts. May be called early.
     fn tick(&mut self, output: &mut BytesMut, now: Instant) -> Result<(), Refusal>;
 
-    /// Tells the client that the node has begun to drain, if the protocol can.
-    fn announce_drain(&mut self, _output: &mut BytesMut) {}
+    /// Schedules a notice that the node has begun to drain, if the protocol has one. May be called repeatedly.
+    fn announce_drain(&mut self) {}
 
     /// Encodes the goodbye when the node closes the connection, for example to drain. Not called after an error of
     /// the codec itself.

@@ -42,6 +42,7 @@ mod quic;
 #[cfg(unix)]
 mod quic_socket;
 mod reader;
+mod server_tls;
 mod signs;
 mod socket;
 mod tcp;
@@ -66,5 +67,6 @@ pub use link::Link;
 pub use listener::{Incoming, Listener};
 pub use probe::Probe;
 pub use reader::{Fill, LinkReader};
+pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;
 pub use writer::LinkWriter;

@@ -1,1 +1,25 @@
-//! The NATS client protocol, without I/O.
+//! The server side of the core NATS client protocol, without I/O.
+//!
+//! A connection starts with the node's [`Info`] and the client's [`Connect`]. From then on a [`NatsCodec`] translates
+//! between the client's operations and its [session](sinew_core::session). `docs/nats.md` lists what differs from
+//! nats-server.
+
+#![warn(missing_docs)]
+
+mod codec;
+mod encode;
+mod error;
+mod fuzzing;
+mod handshake;
+mod headers;
+mod parse;
+mod subscriptions;
+#[cfg(test)]
+mod tests;
+
+pub use codec::NatsCodec;
+pub use error::{Violation, write_goodbye};
+#[doc(hidden)]
+pub use fuzzing::fuzz;
+pub use handshake::{Connect, Info};
+pub use headers::{SERVICE_ERROR, SERVICE_ERROR_CODE, SUBJECT, header_text};

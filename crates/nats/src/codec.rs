@@ -1,0 +1,218 @@
+//! The state of one NATS connection.
+
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use sinew_core::session::{Codec, Item, Publish, Session};
+use sinew_wire::Refusal;
+
+use crate::error::{Violation, refuse_publish, write_error, write_goodbye};
+use crate::handshake::{Connect, Info, Options};
+use crate::headers;
+use crate::parse::{self, Body, Operation, PublishLine};
+use crate::subscriptions::Subscriptions;
+
+/// A client gets a `PING` after this long without input. Clients send their own only every two minutes.
+const PING_AFTER: Duration = Duration::from_secs(30);
+
+/// Pings that a client may leave unanswered.
+const MAX_PINGS: u32 = 2;
+
+/// The time from the first `PONG` to the first update. nats.py needs that `PONG` in a WebSocket frame of its own.
+const UPDATE_DELAY: Duration = Duration::from_millis(20);
+
+/// The token of the barrier that answers a `PING`. Smaller tokens are subscription numbers.
+const PONG: u64 = u64::MAX;
+
+/// The [`Codec`] of a NATS client. Its input includes the `CONNECT` line.
+#[derive(Debug)]
+pub struct NatsCodec {
+    info: Info,
+    /// The client has not seen the current `info`.
+    info_changed: bool,
+    /// From when a further `INFO` may be sent. Before the first `PONG` it would break the client's handshake.
+    updates_from: Option<Instant>,
+    options: Options,
+    subscriptions: Subscriptions,
+    /// The headers of the current `HPUB`, in Sinew's encoding.
+    headers: BytesMut,
+    next_ping: Instant,
+    unanswered_pings: u32,
+}
+
+impl NatsCodec {
+    /// Creates the codec of a client that has received `info`.
+    pub fn new(info: Info, now: Instant) -> Self {
+        Self {
+            info,
+            info_changed: false,
+            updates_from: None,
+            options: Connect::default().options(),
+            subscriptions: Subscriptions::default(),
+            headers: BytesMut::new(),
+            next_ping: now + PING_AFTER,
+            unanswered_pings: 0,
+        }
+    }
+
+    /// Schedules an `INFO` if the addresses that the client can fail over to have changed.
+    pub fn set_connect_urls(&mut self, urls: Vec<String>) {
+        self.info_changed |= self.info.connect_urls != urls;
+        self.info.connect_urls = urls;
+    }
+
+    /// Returns the input that is left.
+    fn handle<'a>(
+        &mut self,
+        mut input: &'a [u8],
+        session: &mut impl Session,
+        output: &mut BytesMut,
+        now: Instant,
+    ) -> Result<&'a [u8], Violation> {
+        while let Some(line) = parse::line(input)? {
+            let operation = parse::operation(line)?;
+            let Operation::Publish(publish) = operation else {
+                self.control(operation, session, output, now)?;
+                input = &input[line.len()..];
+                continue;
+            };
+            if publish.total > self.info.max_payload {
+                return Err(Violation::LargePayload(self.info.max_payload));
+            }
+            // A busy publisher often repeats its line, and comparing it is cheaper than parsing it.
+            while let Some(after) = input.strip_prefix(line) {
+                let Some(body) = publish.body(after)? else { return Ok(input) };
+                self.publish(&publish, &body, session, output, now);
+                input = body.rest;
+            }
+        }
+        Ok(input)
+    }
+
+    fn control(
+        &mut self,
+        operation: Operation<'_>,
+        session: &mut impl Session,
+        output: &mut BytesMut,
+        now: Instant,
+    ) -> Result<(), Violation> {
+        match operation {
+            Operation::Connect(json) => {
+                self.options = Connect::parse(json)?.options();
+                self.acknowledge(output);
+            }
+            Operation::Subscribe(line) => {
+                if self.subscriptions.start(line, !self.options.echo, session, output, now) {
+                    self.acknowledge(output);
+                }
+            }
+            Operation::Unsubscribe { sid, max } => {
+                self.subscriptions.limit(sid, max, session, now);
+                self.acknowledge(output);
+            }
+            Operation::Ping => session.barrier(PONG, now),
+            Operation::Publish(_) | Operation::Nothing => {}
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn publish(
+        &mut self,
+        line: &PublishLine<'_>,
+        body: &Body<'_>,
+        session: &mut impl Session,
+        output: &mut BytesMut,
+        now: Instant,
+    ) {
+        self.headers.clear();
+        if !body.headers.is_empty()
+            && let Err(problem) = headers::decode(body.headers, &mut self.headers)
+        {
+            return refuse_publish(line.subject, problem, output);
+        }
+        let Ok(reply) = line.reply.map(std::str::from_utf8).transpose() else {
+            return refuse_publish(line.subject, "the reply subject is not UTF-8", output);
+        };
+        let (topic, headers, payload) = (line.subject, &*self.headers, body.payload);
+        match session.publish(Publish { topic, reply, headers, payload, ..Publish::default() }, now) {
+            Err(Refusal::InvalidName(_)) if self.options.pedantic => write_error("Invalid Publish Subject", output),
+            // As on nats-server, an invalid subject matches no subscription.
+            Ok(_) | Err(Refusal::InvalidName(_)) => self.acknowledge(output),
+            // The session answers with 503. That is how clients find out that there is no JetStream.
+            Err(Refusal::Reserved) if reply.is_some() => self.acknowledge(output),
+            Err(refusal) => refuse_publish(topic, refusal, output),
+        }
+    }
+
+    #[inline]
+    fn acknowledge(&self, output: &mut BytesMut) {
+        if self.options.verbose {
+            output.extend_from_slice(b"+OK\r\n");
+        }
+    }
+
+    fn update_due(&self) -> Option<Instant> {
+        self.updates_from.filter(|_| self.info_changed && self.options.updates)
+    }
+}
+
+impl Codec for NatsCodec {
+    const COPY_PER_SUBSCRIPTION: bool = true;
+
+    fn read(
+        &mut self,
+        input: &[u8],
+        session: &mut impl Session,
+        output: &mut BytesMut,
+        now: Instant,
+    ) -> Result<usize, Refusal> {
+        (self.next_ping, self.unanswered_pings) = (now + PING_AFTER, 0);
+        let rest = self.handle(input, session, output, now).map_err(|violation| violation.report(output))?;
+        Ok(input.len() - rest.len())
+    }
+
+    fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant) {
+        match item {
+            Item::Messages(messages) => self.subscriptions.write(&messages, self.options.headers, session, output, now),
+            Item::Gap { subscription, missed } => self.subscriptions.missed(subscription, missed),
+            Item::Barrier(PONG) => {
+                output.extend_from_slice(b"PONG\r\n");
+                self.updates_from.get_or_insert(now + UPDATE_DELAY);
+            }
+            Item::Barrier(number) => self.subscriptions.forget(number as u32),
+            Item::Ended { subscription, reason } => self.subscriptions.revoke(subscription, reason, output),
+            Item::Published(_) => {}
+        }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.update_due().unwrap_or(self.next_ping))
+    }
+
+    fn tick(&mut self, output: &mut BytesMut, now: Instant) -> Result<(), Refusal> {
+        if self.update_due().is_some_and(|at| at <= now) {
+            self.info_changed = false;
+            self.info.write(output);
+        }
+        if now < self.next_ping {
+            return Ok(());
+        }
+        if self.unanswered_pings == MAX_PINGS {
+            let reason = Refusal::Idle((PING_AFTER * (MAX_PINGS + 1)).as_millis() as u64);
+            write_goodbye(&reason, output);
+            return Err(reason);
+        }
+        (self.next_ping, self.unanswered_pings) = (now + PING_AFTER, self.unanswered_pings + 1);
+        output.extend_from_slice(b"PING\r\n");
+        Ok(())
+    }
+
+    fn announce_drain(&mut self) {
+        self.info_changed |= !std::mem::replace(&mut self.info.ldm, true);
+    }
+
+    fn close(&mut self, reason: &Refusal, output: &mut BytesMut) {
+        write_goodbye(reason, output);
+    }
+}

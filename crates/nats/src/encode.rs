@@ -1,0 +1,83 @@
+//! Writes `MSG` and `HMSG`.
+
+use bytes::BytesMut;
+use sinew_wire::Headers;
+use sinew_wire::entry::Entry;
+
+use crate::headers;
+
+/// Where messages go.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) subject: &'a str,
+    pub(crate) sid: &'a [u8],
+    /// Whether the client can read `HMSG`.
+    pub(crate) headers: bool,
+}
+
+/// Holds the buffers that are reused between messages.
+#[derive(Debug, Default)]
+pub(crate) struct Encoder {
+    line: BytesMut,
+    block: BytesMut,
+}
+
+impl Encoder {
+    /// Writes messages. The first one reports `missed`.
+    pub(crate) fn write<'a>(
+        &mut self,
+        to: Target<'_>,
+        entries: impl Iterator<Item = Entry<'a>>,
+        mut missed: u64,
+        output: &mut BytesMut,
+    ) {
+        // The payload length that `self.line` was built for. Messages of equal length share their line.
+        let mut line_for = None;
+        for Entry { headers, payload, .. } in entries {
+            if headers.is_empty() && missed == 0 {
+                if line_for.replace(payload.len()) != Some(payload.len()) {
+                    self.line.clear();
+                    write_line(to, None, 0, payload.len(), &mut self.line);
+                }
+                output.extend_from_slice(&self.line);
+            } else {
+                let headers = Headers::decode(headers).unwrap_or_default();
+                let reply = headers::encode(headers, std::mem::take(&mut missed), &mut self.block);
+                let block: &[u8] = if to.headers { &self.block } else { &[] };
+                write_line(to, reply, block.len(), payload.len(), output);
+                output.extend_from_slice(block);
+            }
+            output.extend_from_slice(payload);
+            output.extend_from_slice(b"\r\n");
+        }
+    }
+}
+
+fn write_line(to: Target<'_>, reply: Option<&str>, headers: usize, payload: usize, output: &mut BytesMut) {
+    output.extend_from_slice(if headers > 0 { b"HMSG " } else { b"MSG " });
+    output.extend_from_slice(to.subject.as_bytes());
+    output.extend_from_slice(b" ");
+    output.extend_from_slice(to.sid);
+    if let Some(reply) = reply {
+        output.extend_from_slice(b" ");
+        output.extend_from_slice(reply.as_bytes());
+    }
+    if headers > 0 {
+        write_size(headers, output);
+    }
+    write_size(headers + payload, output);
+    output.extend_from_slice(b"\r\n");
+}
+
+/// Writes a space and a number, without the overhead of `fmt`.
+fn write_size(mut size: usize, output: &mut BytesMut) {
+    let mut text = [b' '; 21];
+    let mut space = text.len() - 1;
+    loop {
+        text[space] = b'0' + (size % 10) as u8;
+        (size, space) = (size / 10, space - 1);
+        if size == 0 {
+            return output.extend_from_slice(&text[space..]);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Translates between NATS header blocks and Sinew's headers.
+//!
+//! Sinew and MQTT allow any bytes in a header. A line break that reached a NATS client would let the publisher write
+//! protocol lines, so everything is checked on the way out.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::BytesMut;
+use sinew_core::session::{CORRELATION_ID, MISSED, MQTT_FIELDS, REPLY_TO, STATUS};
+use sinew_topic::validate_topic;
+use sinew_wire::{Headers, encode_header};
+
+/// The header with the text of a service's error.
+pub const SERVICE_ERROR: &str = "Nats-Service-Error";
+/// The header with the code of a service's error.
+pub const SERVICE_ERROR_CODE: &str = "Nats-Service-Error-Code";
+/// The header that names the subject of a request without responders.
+pub const SUBJECT: &str = "Nats-Subject";
+
+const VERSION: &[u8] = b"NATS/1.0";
+
+/// Appends the headers of an `HPUB` in Sinew's encoding. The error is for the client.
+pub(crate) fn decode(block: &[u8], out: &mut BytesMut) -> Result<(), String> {
+    let block = block.strip_prefix(VERSION).ok_or("the headers do not start with NATS/1.0")?;
+    let mut lines = block.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let mut add = |key: &str, value: &[u8]| encode_header(key, value, out).map_err(|error| error.to_string());
+    if let Some(status) = lines.next().filter(|status| !status.is_empty()) {
+        add(STATUS, status)?;
+    }
+    for line in lines.filter(|line| !line.is_empty()) {
+        let colon = memchr::memchr(b':', line).ok_or("a header line has no colon")?;
+        let key = std::str::from_utf8(line[..colon].trim_ascii()).map_err(|_| "a header key is not UTF-8")?;
+        add(key, line[colon + 1..].trim_ascii())?;
+    }
+    Ok(())
+}
+
+/// Replaces `block` with the NATS form of `headers`, or with nothing if none is visible. Returns the reply subject.
+pub(crate) fn encode<'a>(headers: Headers<'a>, missed: u64, block: &mut BytesMut) -> Option<&'a str> {
+    block.clear();
+    block.extend_from_slice(VERSION);
+    if let Some(status) = headers.get(STATUS).filter(|status| is_status(status)) {
+        block.extend_from_slice(b" ");
+        block.extend_from_slice(one_line(status).as_bytes());
+    }
+    block.extend_from_slice(b"\r\n");
+    let mut reply = None;
+    for (key, value) in headers {
+        if reply.is_none() && key.eq_ignore_ascii_case(REPLY_TO) {
+            reply = std::str::from_utf8(value).ok().filter(|subject| validate_topic(subject).is_ok());
+            // In another spelling it may be the application's own header, which must stay.
+            if reply.is_some() && key == REPLY_TO {
+                continue;
+            }
+        }
+        if let Some(text) = header_text(key, value) {
+            [key, ": ", &text, "\r\n"].iter().for_each(|part| block.extend_from_slice(part.as_bytes()));
+        }
+    }
+    if missed > 0 {
+        write!(block, "{MISSED}: {missed}\r\n").expect("the buffer grows");
+    }
+    if block.len() == VERSION.len() + 2 {
+        block.clear();
+    } else {
+        block.extend_from_slice(b"\r\n");
+    }
+    reply
+}
+
+/// A header's value for a protocol of text lines, such as NATS or HTTP. Returns `None` for a header that is left out.
+pub fn header_text<'a>(key: &str, value: &'a [u8]) -> Option<Cow<'a, str>> {
+    if !key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':') || MQTT_FIELDS.contains(&key) {
+        return None;
+    }
+    let text = one_line(value);
+    let is_binary_id = matches!(text, Cow::Owned(_)) && key.eq_ignore_ascii_case(CORRELATION_ID);
+    Some(if is_binary_id { STANDARD.encode(value).into() } else { text })
+}
+
+/// Replaces control characters with spaces. Also repairs UTF-8, because async-nats disconnects on anything else.
+fn one_line(value: &[u8]) -> Cow<'_, str> {
+    let text = String::from_utf8_lossy(value);
+    let is_unsafe = |character: char| character.is_control() && character != '\t';
+    if text.contains(is_unsafe) { text.replace(is_unsafe, " ").into() } else { text }
+}
+
+/// Three digits and an optional description. Clients fail on other status lines.
+fn is_status(value: &[u8]) -> bool {
+    matches!(value, [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9', rest @ ..] if matches!(rest, [] | [b' ', ..]))
+}
