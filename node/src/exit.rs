@@ -125,7 +125,11 @@ const fn publish_code(error: &PublishError) -> Code {
 
 const fn subscribe_code(error: &SubscribeError) -> Code {
     match error {
-        SubscribeError::Pattern(_) | SubscribeError::Group(_) => Code::Usage,
+        SubscribeError::Pattern(_)
+        | SubscribeError::Group(_)
+        | SubscribeError::Interval(_)
+        | SubscribeError::NeedsEveryMessage
+        | SubscribeError::Refused(Refusal::InvalidName(_)) => Code::Usage,
         SubscribeError::Refused(Refusal::Denied(_) | Refusal::Reserved) => Code::Denied,
         SubscribeError::Closed => Code::CannotConnect,
         _ => Code::Failure,

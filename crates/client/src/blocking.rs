@@ -214,6 +214,11 @@ impl Subscription {
         })
     }
 
+    /// Changes the interval. See [`crate::Subscription::set_every`].
+    pub fn set_every(&self, every: Duration) -> Result<(), SubscribeError> {
+        self.inner.set_every(every)
+    }
+
     /// Unsubscribes gracefully. See [`crate::Subscription::stop`].
     pub fn stop(&mut self) -> Result<(), SubscribeError> {
         self.client.wait(self.inner.stop())

@@ -48,6 +48,11 @@ impl Clock {
         }
     }
 
+    /// Runs a task in the runtime of the client until the handle is dropped.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+        AbortOnDropHandle::new(self.runtime.spawn(task))
+    }
+
     /// Whether this is called in the runtime of the client.
     pub(crate) fn is_current(&self) -> bool {
         Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id())
@@ -56,8 +61,7 @@ impl Clock {
     /// Sleeps in a spawned task, because a timer polled from outside panics if the runtime shuts down. Returns `false`
     /// if it did shut down.
     async fn sleep_elsewhere(&self, until: Instant) -> bool {
-        let sleeping = self.runtime.spawn(async move { tokio::time::sleep_until(until).await });
-        AbortOnDropHandle::new(sleeping).await.is_ok()
+        self.spawn(async move { tokio::time::sleep_until(until).await }).await.is_ok()
     }
 }
 

@@ -1,9 +1,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_core::{Overrun, ReceiveWindow};
+use sinew_core::{Interval, Overrun, ReceiveWindow};
 use sinew_topic::{NameError, Pattern, Topic};
 use sinew_wire::{Control, PeerId, Policy, Subscribe};
 use tokio::sync::oneshot;
@@ -21,6 +22,16 @@ pub(crate) struct SubscribeOptions {
     pub(crate) buffer: u32,
     pub(crate) last: bool,
     pub(crate) window: u64,
+}
+
+impl SubscribeOptions {
+    /// Checks an interval for a subscription with these options.
+    pub(crate) fn interval(&self, every: Duration) -> Result<Interval, SubscribeError> {
+        if !every.is_zero() && (self.group.is_some() || matches!(self.policy, Policy::Block | Policy::DropNewest)) {
+            return Err(SubscribeError::NeedsEveryMessage);
+        }
+        every.try_into().map_err(|_| SubscribeError::Interval(every))
+    }
 }
 
 /// An entry in a subscription's queue.
@@ -70,6 +81,7 @@ pub(crate) struct Inbox {
 #[derive(Debug)]
 struct InboxState {
     standing: Standing<SubscribeError>,
+    every: Interval,
     link: u64,
     window: ReceiveWindow,
     /// [`LinkWindow::resumes`].
@@ -98,6 +110,7 @@ impl Inbox {
     ) -> Self {
         let state = InboxState {
             standing: Standing::new(answer),
+            every: Interval::ZERO,
             link: 0,
             window: ReceiveWindow::new(0, 0),
             resumes: None,
@@ -119,10 +132,21 @@ impl Inbox {
         let pattern = pattern.as_str().to_owned();
         let subscribe = Subscribe { subscription: self.number, pattern, group, policy, buffer, last, window };
         let state = self.state.lock();
-        match (state.standing.phase, state.known_at) {
-            (Phase::Resuming, Some(_)) => Control::Resume { subscribe, position: state.position },
-            _ => Control::Subscribe(subscribe),
+        let resumes = state.standing.phase == Phase::Resuming && state.known_at.is_some();
+        match (resumes.then_some(state.position), state.every.millis()) {
+            (None, 0) => Control::Subscribe(subscribe),
+            (Some(position), 0) => Control::Resume { subscribe, position },
+            (position, every_ms) => Control::SubscribeEvery { subscribe, position, every_ms },
         }
+    }
+
+    pub(crate) fn every(&self) -> Interval {
+        self.state.lock().every
+    }
+
+    /// Returns the previous interval.
+    pub(crate) fn set_every(&self, every: Interval) -> Interval {
+        std::mem::replace(&mut self.state.lock().every, every)
     }
 
     /// Resets the window for a new link. If more than one window is still queued, the oldest runs become a `Lagged`

@@ -107,6 +107,8 @@ mod manual {
     struct Guide;
     #[doc = include_str!("../../../docs/search.md")]
     struct Search;
+    #[doc = include_str!("../../../docs/attention.md")]
+    struct Attention;
     #[doc = include_str!("../../../docs/tutorial.md")]
     struct Tutorial;
 }
@@ -124,6 +126,7 @@ macro_rules! debug_fields {
     };
 }
 
+mod attention;
 mod backoff;
 pub mod blocking;
 mod builder;
@@ -132,6 +135,7 @@ mod client;
 mod clock;
 mod compress;
 mod config;
+mod demand;
 mod dial;
 mod draft;
 mod error;
@@ -158,10 +162,12 @@ mod state;
 mod subscribe;
 mod subscription;
 
+pub use attention::Attention;
 pub use builder::Builder;
 pub use calls::{Answers, CallBuilder, CallSender, Exchange, Gathered, GatheredAnswer, Reply};
 pub use client::Client;
 pub use config::Reconnect;
+pub use demand::Demand;
 pub use draft::Draft;
 pub use error::{
     AnnounceError, AppError, CallError, ConnectError, Error, Executed, FindError, FlushError, ListError, LookupError,

@@ -9,13 +9,14 @@ use sinew_wire::{Control, Features, Goodbye, Refusal, Welcome};
 
 use crate::error::messages::SubscribeError;
 use crate::error::services::{AnnounceError, WatchError};
-use crate::events::Connection;
+use crate::events::{Connection, ConnectionEvent};
 use crate::standing::Phase;
 use crate::state::{LinkPhase, Shared};
 
 impl Shared {
     /// Switches to a new link: resends the standing requests and wakes blocked senders. Returns the link's number.
     pub(crate) fn attach(&self, connection: Connection, welcome: &Welcome) -> u64 {
+        let mut unsupported = Vec::new();
         let number = self.with(|state| {
             state.link += 1;
             state.limits = EntryLimits { payload: connection.max_message_bytes, headers: connection.max_header_bytes };
@@ -29,6 +30,9 @@ impl Shared {
             state.max_frame = self.config.frame_limits.run;
             state.features = welcome.features;
             state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);
+            if !welcome.features.contains(Features::EVERY) {
+                unsupported.extend(state.inboxes.extract_if(|_, inbox| !inbox.every().is_zero()));
+            }
             let window = state.link_window();
             let mut resuming = 0;
             for inbox in state.inboxes.values() {
@@ -51,6 +55,12 @@ impl Shared {
             }
             state.link
         });
+        for (_, inbox) in unsupported {
+            if inbox.end(SubscribeError::Unsupported) != Phase::Asked {
+                let reason = Refusal::Unavailable(SubscribeError::Unsupported.to_string());
+                self.emit(ConnectionEvent::SubscriptionLost { pattern: inbox.options.pattern.clone(), reason });
+            }
+        }
         // Another node may allow more than the last one did.
         self.call_slots.allow(usize::MAX);
         self.wake_senders();

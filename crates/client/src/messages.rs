@@ -10,7 +10,7 @@ use crate::subscription::{Event, Subscription};
 
 /// A [`Stream`] of a subscription's messages, without the gap events. Created by [`Subscription::messages`].
 pub struct Messages {
-    subscription: Subscription,
+    pub(crate) subscription: Subscription,
     missed: u64,
 }
 

@@ -264,7 +264,7 @@ impl State {
 /// Whether applications may publish to this topic.
 fn check_topic(topic: &str) -> Result<(), PublishError> {
     validate_topic(topic)?;
-    if sinew_topic::is_reserved(topic) {
+    if sinew_topic::is_read_only(topic) {
         return Err(PublishError::Reserved);
     }
     Ok(())

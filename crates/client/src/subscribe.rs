@@ -1,9 +1,10 @@
 //! Creates subscriptions, and handles the node's answers to them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use sinew_topic::Pattern;
-use sinew_wire::{Policy, Refusal, check_group};
+use sinew_wire::{Features, Policy, Refusal, check_group};
 use tokio::sync::oneshot;
 
 use crate::client::Client;
@@ -29,7 +30,7 @@ impl Client {
         self.subscription(pattern).subscribe().await
     }
 
-    /// Returns a builder for a subscription with a queue group, a policy, a buffer, last values or a window.
+    /// Returns a builder for a subscription with a queue group, an interval, a policy or other options.
     pub fn subscription(&self, pattern: impl AsRef<str>) -> SubscriptionBuilder {
         SubscriptionBuilder {
             client: self.clone(),
@@ -39,6 +40,7 @@ impl Client {
             buffer: 0,
             last: false,
             window: DEFAULT_WINDOW,
+            every: Duration::ZERO,
         }
     }
 }
@@ -54,6 +56,7 @@ pub struct SubscriptionBuilder {
     buffer: u32,
     last: bool,
     window: u64,
+    every: Duration,
 }
 
 impl SubscriptionBuilder {
@@ -69,6 +72,18 @@ impl SubscriptionBuilder {
     #[doc(alias = "backpressure", alias = "slow_consumer")]
     pub const fn policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
+        self
+    }
+
+    /// Receives at most one message per topic and `key` header in this time: the first at once, then the newest
+    /// whenever the interval is over. Skipped messages cause no [`Event::Lagged`](crate::Event::Lagged), and messages of
+    /// level acked always arrive.
+    ///
+    /// From 10 ms to 5 min. Zero, the default, is every message, and [`Duration::MAX`] is a pause. It can't be combined
+    /// with a queue group, [`Policy::Block`] or [`Policy::DropNewest`]. [`Subscription::set_every`] changes it.
+    #[doc(alias = "throttle", alias = "rate_limit", alias = "downsample", alias = "conflate")]
+    pub const fn every(mut self, interval: Duration) -> Self {
+        self.every = interval;
         self
     }
 
@@ -99,7 +114,7 @@ impl SubscriptionBuilder {
     /// Waits while the client is disconnected. Cancel safe.
     ///
     /// # Errors
-    /// The pattern or group is invalid, or the node refused (the error names the limit).
+    /// The pattern, group or interval is invalid, or the node refused (the error names the limit).
     pub async fn subscribe(self) -> Result<Subscription, SubscribeError> {
         if let Some(group) = &self.group {
             check_group(group).map_err(SubscribeError::Group)?;
@@ -112,16 +127,21 @@ impl SubscriptionBuilder {
             last: self.last,
             window: self.window.clamp(1, MAX_WINDOW),
         };
+        let every = options.interval(self.every)?;
         let (answer, answered) = oneshot::channel();
         let register = |state: &mut State| {
+            if !every.is_zero() && !state.features.contains(Features::EVERY) {
+                return Err(SubscribeError::Unsupported);
+            }
             let number = next_number(&mut state.last_subscription, |number| state.inboxes.contains_key(number));
             let inbox = Arc::new(Inbox::new(number, options, answer));
+            inbox.set_every(every);
             inbox.begin_link(state.link_window());
             state.inboxes.insert(number, Arc::clone(&inbox));
             state.batch.control(&inbox.request());
-            inbox
+            Ok(inbox)
         };
-        let inbox = self.client.shared().when_room(register).await.ok_or(SubscribeError::Closed)?;
+        let inbox = self.client.shared().when_room(register).await.unwrap_or(Err(SubscribeError::Closed))?;
         // Created before the wait, so that cancellation unsubscribes.
         let subscription = Subscription::new(self.client, inbox);
         answered.await.unwrap_or(Err(SubscribeError::Closed))?;

@@ -65,7 +65,7 @@ pub enum RunEvent {
 /// Dropping it unsubscribes, and the unread messages of a [queue group](crate::SubscriptionBuilder::queue_group) member
 /// go to the other members. [`Client::close`] does not hand them over, so drop members first or read them to the end.
 pub struct Subscription {
-    inbox: Arc<Inbox>,
+    pub(crate) inbox: Arc<Inbox>,
     client: Client,
     /// Items moved out of the inbox in bulk, so that its lock is taken once per batch.
     local: VecDeque<InboxItem>,

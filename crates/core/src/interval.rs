@@ -19,6 +19,8 @@ impl Interval {
     pub const ZERO: Self = Self(0);
     /// No messages. It compares as longer than every other interval.
     pub const PAUSED: Self = Self(u32::MAX);
+    /// The longest interval that is not a pause.
+    pub const LONGEST: Self = Self(300_000);
     /// The shortest interval between two updates of a topic's demand.
     pub const DEMAND: Self = Self(100);
 

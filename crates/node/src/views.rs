@@ -264,6 +264,8 @@ fn topics(handles: &Handles) -> Value {
             "matched_here": topic.local,
             "published": topic.published,
             "unheard": topic.unheard,
+            "every_ms": topic.every_ms,
+            "thinned": topic.thinned,
         })
     };
     topics.into_iter().map(row).collect()

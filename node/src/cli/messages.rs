@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use sinew_core::Interval;
 use sinew_node::parse_duration;
 
 use super::values::{parse_count, parse_header, parse_pattern, parse_rate, parse_short_header, parse_topic};
@@ -18,6 +19,7 @@ Examples:
   date | sinew pub clock -                           payload from standard input
   sinew pub images.cam1 --file frame.jpg -H type:image/jpeg
   tail -f app.log | sinew pub logs.app --lines       one message per line
+  read-ecg | sinew pub sensors.7.ecg --on-demand     only as many lines as subscribers want
   sinew pub orders.new '{\"id\":7}' --level acked --id order-7 --json
   sinew pub config.limit 80 --retain                 subscribers that come later get it too, with --last
   sinew pub config.limit --clear                     delete the retained value
@@ -39,6 +41,9 @@ pub(crate) struct Publish {
     // Scripts that set SINEW_LINES for `call` must not change `pub`.
     #[arg(long, env = "SINEW_PUB_LINES", conflicts_with_all = ["count", "clear"])]
     pub(crate) lines: bool,
+    /// Like --lines, but publish only the newest line, as often as subscribers want it, and none while nobody listens
+    #[arg(long, conflicts_with_all = ["count", "clear", "rate", "require_subscribers"])]
+    pub(crate) on_demand: bool,
     /// How many times to publish it
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count)]
     pub(crate) count: u64,
@@ -83,6 +88,7 @@ Placeholders of --format: {{topic}}, {{payload}}, {{header:KEY}}, {{size}}, {{se
 Examples:
   sinew sub 'sensors.*.temp'
   sinew sub 'sensors.>' 'alarms.>' --json
+  sinew sub 'sensors.>' --every 1s                   the newest message of each topic, once a second
   sinew sub orders.new --queue workers               each message goes to one of the workers
   sinew sub 'config.>' --last --for 1s               the retained values
   sinew sub 'sensors.>' --format topic | grep kitchen
@@ -97,6 +103,9 @@ pub(crate) struct Subscribe {
     /// Queue group: each message goes to one member
     #[arg(long, value_name = "GROUP")]
     pub(crate) queue: Option<String>,
+    /// At most one message per topic in this time, the newest: 10ms to 5m
+    #[arg(long, value_name = "TIME")]
+    pub(crate) every: Option<Interval>,
     /// Stop after N messages; exit code 3 if they do not arrive within --timeout or --for
     #[arg(long, value_name = "N", value_parser = parse_count)]
     pub(crate) count: Option<u64>,

@@ -16,6 +16,7 @@ mod healthcheck;
 mod hints;
 mod key;
 mod lines;
+mod on_demand;
 mod payload;
 mod peers;
 mod publish;

@@ -17,7 +17,7 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, few_retries, report_events, within};
-use super::{hints, lines, payload};
+use super::{hints, lines, on_demand, payload};
 use crate::cli::{Common, Level, Publish};
 use crate::exit::{Code, code_of, failure};
 use crate::output::Output;
@@ -36,6 +36,7 @@ const CATCH_UP: Duration = Duration::from_millis(10);
 type Payloads = BoxStream<'static, io::Result<Bytes>>;
 
 pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) -> anyhow::Result<Code> {
+    publish.lines |= publish.on_demand;
     check(&publish, &common)?;
     publish.retain |= publish.clear;
     if let Some(hint) = hints::of_levels(&publish.topic) {
@@ -64,6 +65,7 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     };
     let wants_report = output.is_json() || job.publish.level == Level::Acked || job.publish.require_subscribers;
     let work = async {
+        let payloads = job.wanted(&client, payloads, output).await?;
         let code = if wants_report {
             job.report(&client, payloads, output).await?
         } else {
@@ -130,7 +132,11 @@ async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads>
 /// Rejects contradictory flags before anything is sent.
 fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
     if publish.lines && publish.payload.as_ref().is_some_and(|payload| payload != "-") {
-        return Err(failure(Code::Usage, "--lines reads standard input or --file: leave out the payload"));
+        let flag = if publish.on_demand { "--on-demand" } else { "--lines" };
+        return Err(failure(Code::Usage, format!("{flag} reads standard input or --file: leave out the payload")));
+    }
+    if publish.on_demand && publish.template && publish.topic.contains("{{") {
+        return Err(failure(Code::Usage, "--on-demand follows one topic: remove the placeholders from it"));
     }
     if publish.retain && !publish.clear && !publish.lines && publish.payload.is_none() && publish.file.is_none() {
         let words = "--retain without a payload: name it, write - to read it from standard input, or delete the topic's \
@@ -175,6 +181,18 @@ struct Job {
 }
 
 impl Job {
+    /// With `--on-demand`, only the payloads that subscribers want.
+    async fn wanted(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Payloads> {
+        if !self.publish.on_demand {
+            return Ok(payloads);
+        }
+        let demand = within(self.timeout, "read the demand", client.publisher(&self.publish.topic)?.demand()).await?;
+        if !demand.is_wanted() {
+            output.hint("nobody listens: lines are skipped until somebody subscribes");
+        }
+        Ok(on_demand::newest(payloads, demand))
+    }
+
     /// Publishes and prints the delivery counts, including those before a failure.
     async fn report(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Code> {
         let mut total = Report::default();

@@ -170,6 +170,15 @@ pub enum SubscribeError {
     /// The application called [`Subscription::stop`](crate::Subscription::stop).
     #[error("the subscription was stopped")]
     Stopped,
+    /// The [interval](crate::SubscriptionBuilder::every) is out of range.
+    #[error("invalid interval {0:?}: use zero, 10 ms to 5 min, or Duration::MAX to pause")]
+    Interval(Duration),
+    /// An interval was combined with options that need every message.
+    #[error("an interval cannot be combined with a queue group or the policies block and drop-newest")]
+    NeedsEveryMessage,
+    /// The node is of a version without intervals and demand.
+    #[error("the node supports neither intervals nor demand: upgrade it")]
+    Unsupported,
 }
 
 /// Why a flush could not confirm that all published messages reached the node.

@@ -150,6 +150,9 @@ async fn begin(client: &Client, pattern: &str, subscribe: &Subscribe) -> Result<
     if let Some(messages) = subscribe.buffer {
         builder = builder.buffer(messages);
     }
+    if let Some(every) = subscribe.every {
+        builder = builder.every(every.duration());
+    }
     if subscribe.last {
         builder = builder.last_values();
     }
