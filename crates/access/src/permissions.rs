@@ -2,12 +2,11 @@
 
 use std::fmt;
 
-use sinew_topic::{Pattern, validate_topic};
+use sinew_topic::{Pattern, covers, overlaps, validate_topic};
 use sinew_wire::PeerId;
 
 use crate::claim::Claim;
 use crate::login::Origin;
-use crate::pattern::{covers, overlaps};
 use crate::refusal::Refusal;
 use crate::rules::{Effect, Rule, Verb};
 use crate::text::{Name, Timestamp};

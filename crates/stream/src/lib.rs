@@ -1,1 +1,33 @@
 //! The state of durable streams, consumers and buckets.
+//!
+//! Every replica applies the same batches of [`Item`]s to a [`State`], with the time that each batch carries, and so
+//! reaches the same state. Conditions, limits, retention, leases and redelivery are all decided here.
+//!
+//! The state holds no payloads. It maps sequence numbers to [`Location`]s in the log, with one entry per run.
+//!
+//! This crate uses no sockets, files or clock. No result depends on the order of a hash table.
+
+#![warn(missing_docs)]
+
+mod append;
+mod apply;
+mod clients;
+mod consumer;
+mod expire;
+mod ids;
+mod index;
+mod item;
+mod manage;
+mod read;
+mod snapshot;
+mod state;
+mod stream;
+mod work;
+
+pub use apply::{Effects, Outcome};
+pub use index::{Location, Piece};
+pub use item::{ClientId, FormatError, Item};
+pub use read::Selection;
+pub use state::State;
+pub use stream::parse_patterns;
+pub use work::Supply;

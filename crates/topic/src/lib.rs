@@ -45,6 +45,7 @@ mod check;
 mod error;
 mod name;
 mod pattern;
+mod relation;
 mod special;
 #[cfg(test)]
 mod testing;
@@ -54,6 +55,7 @@ pub use check::validate_topic;
 pub use error::NameError;
 pub use name::{Topic, is_reserved};
 pub use pattern::Pattern;
+pub use relation::{covers, overlaps};
 pub use special::{DEMAND_PREFIX, inbox, is_inbox, is_internal, is_read_only};
 pub use trie::PatternTrie;
 

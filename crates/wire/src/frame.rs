@@ -22,6 +22,8 @@ pub enum FrameKind {
     Mesh = 5,
     /// A part of a remote call: [`crate::call`].
     Call = 6,
+    /// A request to durable streams, or its response: [`crate::stream`].
+    Stream = 7,
 }
 
 impl TryFrom<u8> for FrameKind {
@@ -35,6 +37,7 @@ impl TryFrom<u8> for FrameKind {
             4 => Ok(Self::Forward),
             5 => Ok(Self::Mesh),
             6 => Ok(Self::Call),
+            7 => Ok(Self::Stream),
             other => Err(DecodeError::UnknownKind(other)),
         }
     }

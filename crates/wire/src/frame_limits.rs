@@ -39,6 +39,7 @@ impl FrameLimits {
             FrameKind::Control | FrameKind::Mesh => self.control,
             FrameKind::Publish | FrameKind::Deliver => self.run,
             FrameKind::Call => self.call,
+            FrameKind::Stream => self.run.saturating_add(crate::stream::MAX_REQUEST_HEAD),
             FrameKind::Forward => self.run.saturating_add(forward::FIXED_LEN + forward::MAX_GROUPS_LEN),
         }
     }

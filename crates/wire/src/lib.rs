@@ -46,6 +46,7 @@ mod procedure;
 pub mod publish;
 mod refusal;
 mod service;
+pub mod stream;
 mod trace;
 
 pub use control::{Control, Features, Goodbye, Hello, Policy, PublishResult, RefusedRun, Role, Subscribe, Welcome};

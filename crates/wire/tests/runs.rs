@@ -84,7 +84,7 @@ proptest! {
                 header.encode(&mut encoded);
                 prop_assert_eq!(&encoded[..], bytes);
             }
-            Err(DecodeError::UnknownKind(kind)) => prop_assert!(kind == bytes[4] && !(1..=6).contains(&kind)),
+            Err(DecodeError::UnknownKind(kind)) => prop_assert!(kind == bytes[4] && !(1..=7).contains(&kind)),
             Err(error) => {
                 let kind = FrameKind::try_from(bytes[4]).expect("was known");
                 let allowed = limits.of(kind) as u64;
@@ -210,7 +210,7 @@ fn oversize_is_refused_on_the_header() {
             assert_eq!(header(len), Err(refused));
         }
     }
-    for kind in [0, 7, 0xff] {
+    for kind in [0, 0x7f, 0xff] {
         assert_eq!(FrameHeader::decode([0, 0, 0, 0, kind], &limits), Err(DecodeError::UnknownKind(kind)));
     }
 }

@@ -387,6 +387,7 @@ impl Handler for Session {
             FrameKind::Publish => Ok(self.publish(frame.body, now)?),
             FrameKind::Control => self.control(Control::decode(frame.body)?, now),
             FrameKind::Call => Ok(self.endpoint.frame(frame.body, now)?),
+            FrameKind::Stream => Err(End::violation("this node has no streams")),
             FrameKind::Deliver => Err(End::violation("a client does not send deliver frames")),
             FrameKind::Forward | FrameKind::Mesh => Err(End::violation("a client does not send frames between nodes")),
         }

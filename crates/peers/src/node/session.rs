@@ -350,7 +350,7 @@ impl Handler for Session<'_> {
                 Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),
                 _ => return Err(End::violation("a frame that nodes don't send each other")),
             },
-            FrameKind::Publish | FrameKind::Deliver => {
+            FrameKind::Publish | FrameKind::Deliver | FrameKind::Stream => {
                 return Err(End::violation("a node neither publishes nor delivers to another"));
             }
         }

@@ -3,7 +3,8 @@
 //! Both ignore the length limits of topics. At those limits `covers` can be wrongly false and `overlaps` wrongly true,
 //! which refuses too much but never allows too much.
 
-use sinew_topic::{Pattern, is_reserved};
+use crate::name::is_reserved;
+use crate::pattern::Pattern;
 
 /// Whether `outer` matches every topic that `inner` matches.
 pub fn covers(outer: &Pattern, inner: &Pattern) -> bool {

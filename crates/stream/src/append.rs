@@ -1,0 +1,117 @@
+//! Stores messages, after checking ids, conditions and limits.
+
+use std::sync::Arc;
+
+use sinew_wire::entry::Entries;
+use sinew_wire::stream::{Append, Appended, Label, Rejection, StreamKind, StreamLimit, WhenFull};
+use sinew_wire::{MAX_RUN_MESSAGES, PeerId};
+
+use crate::consumer::millis;
+use crate::index::{Location, Span};
+use crate::state::State;
+use crate::stream::Stream;
+
+/// A deleted key keeps its marker and its history for this long.
+pub(crate) const MARKER_TTL_MS: u64 = 3_600_000;
+
+/// The entries of an item, validated by the node that proposed it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Block<'a> {
+    pub(crate) entries: &'a [u8],
+    pub(crate) at: Location,
+}
+
+impl State {
+    pub(crate) fn append(
+        &mut self,
+        append: Append,
+        publisher: PeerId,
+        block: Block<'_>,
+    ) -> Result<Appended, Rejection> {
+        let Append { topic, messages, any_id, if_revision, ttl_ms, delay_ms, delete } = append;
+        let stream = self.storing(&topic)?;
+        if !(1..=MAX_RUN_MESSAGES).contains(&(messages as usize)) {
+            return Err(Rejection::Invalid(format!("a run cannot have {messages} messages")));
+        }
+        if (delete && stream.config.kind != StreamKind::Bucket)
+            || (if_revision.is_some() && stream.config.keep_last.is_none())
+        {
+            return Err(Rejection::Invalid(format!("{} is not a bucket", stream.config.name)));
+        }
+        // The common case takes one step and one index entry for the whole run, without reading its entries.
+        let (id, as_run) = (stream.id, !any_id && stream.config.kind == StreamKind::Stream);
+        let ttl_ms = if delete { MARKER_TTL_MS } else { ttl_ms };
+        let label = self.common.intern(Label { topic, publisher, ttl_ms, delay_ms, deleted: delete, source: None });
+        if as_run {
+            match self.append_span(id, Span::whole(block.at, messages), &label, if_revision, &[]) {
+                Err(Rejection::Full(_)) => {}
+                result => return result,
+            }
+        }
+        let mut total: Option<Appended> = None;
+        for (offset, entry) in Entries::new(block.entries) {
+            let at = Location { offset: block.at.offset + offset as u32, len: entry.encoded_len() as u32, ..block.at };
+            match (self.append_span(id, Span::whole(at, 1), &label, if_revision, entry.id), &mut total) {
+                (first, None) => total = Some(first?),
+                (Ok(_), Some(total)) => total.messages += 1,
+                (Err(_), Some(_)) => break,
+            }
+        }
+        total.ok_or_else(|| Rejection::Invalid("the run has no entries".to_owned()))
+    }
+
+    fn append_span(
+        &mut self,
+        stream_id: u64,
+        span: Span,
+        label: &Arc<Label>,
+        if_revision: Option<u64>,
+        id: &[u8],
+    ) -> Result<Appended, Rejection> {
+        if !id.is_empty() {
+            if let Some(first_seq) = self.ids.get(stream_id, id) {
+                return Ok(Appended { first_seq, messages: 1, duplicate: true, ..Appended::default() });
+            }
+            self.admit(StreamLimit::Ids)?;
+        }
+        let stream = &self.streams[&stream_id];
+        if let Some(expected) = if_revision {
+            let current = stream.current(&label.topic).map_or(0, |run| run.last);
+            if current != expected {
+                return Err(Rejection::WrongRevision { expected, current });
+            }
+        }
+        // Deleting a value must work at the limits, because that is how to get below them.
+        if !(label.deleted && stream.current(&label.topic).is_some()) {
+            self.check_room(stream, &label.topic, span)?;
+        }
+        let (stream, common) = self.edit(stream_id);
+        let first_seq = stream.store(span, label, common);
+        if !id.is_empty() {
+            let expires = common.now.saturating_add(millis(stream.config.dedup));
+            self.ids.insert(expires, stream_id, first_seq, id);
+        }
+        Ok(Appended { first_seq, messages: span.messages, ..Appended::default() })
+    }
+
+    fn check_room(&self, stream: &Stream, topic: &str, span: Span) -> Result<(), Rejection> {
+        let (config, key) = (&stream.config, stream.keys.get(topic));
+        if config.keep_last.is_some() && key.is_none() {
+            self.admit(StreamLimit::Keys)?;
+        }
+        self.admit(StreamLimit::Runs)?;
+        let (mut messages, mut bytes) = (0, span.bytes());
+        if config.full == WhenFull::Refuse {
+            messages += stream.index.messages + u64::from(span.messages);
+            bytes += stream.index.bytes;
+            let at_limit = key.filter(|key| Some(key.messages) == config.keep_last);
+            if let Some(replaced) = at_limit.and_then(|key| stream.index.get(key.runs[0])) {
+                messages -= 1;
+                bytes -= Span { messages: 1, ..replaced.span }.bytes();
+            }
+        }
+        let fits =
+            config.keep_count.is_none_or(|max| messages <= max) && config.keep_bytes.is_none_or(|max| bytes <= max);
+        if fits { Ok(()) } else { Err(Rejection::Full(config.name.clone())) }
+    }
+}

@@ -1,0 +1,111 @@
+//! Applies a batch of the log.
+
+use std::time::Duration;
+
+use sinew_wire::PeerId;
+use sinew_wire::stream::{Operation, Rejection, Response};
+
+use crate::append::Block;
+use crate::index::Location;
+use crate::item::{FormatError, Item, take_record};
+use crate::read::Selection;
+use crate::state::State;
+
+/// What a batch has done.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// The ticket and the outcome of each item, in order.
+    pub outcomes: Vec<(u64, Outcome)>,
+    /// The ids of the streams whose messages, consumers or settings may have changed.
+    pub changed: Vec<u64>,
+    /// Whether [`State::patterns`] may have changed.
+    pub topics_changed: bool,
+    /// The number of messages stored.
+    pub stored: u64,
+}
+
+/// The result of one item.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The response for the client.
+    Response(Response),
+    /// The messages that a pull has leased.
+    Leased(Selection),
+}
+
+impl State {
+    /// Applies the batch with index `batch`, whose `content` is a sequence of encoded [`Item`]s.
+    ///
+    /// # Errors
+    /// An item cannot be decoded. The state must not be used after that.
+    pub fn apply(&mut self, batch: u64, time_ms: u64, content: &[u8]) -> Result<Effects, FormatError> {
+        self.common.now = self.common.now.max(time_ms);
+        self.expire();
+        let (mut rest, mut outcomes) = (content, Vec::new());
+        while !rest.is_empty() {
+            let (ticket, item, entries) = sinew_wire::stream::decode(take_record(&mut rest)?)?;
+            let offset = (content.len() - rest.len() - entries.len()) as u32;
+            let block = Block { entries, at: Location { batch, offset, len: entries.len() as u32 } };
+            outcomes.push((ticket, self.apply_item(item, block)));
+        }
+        Ok(Effects { outcomes, ..self.finish_batch() })
+    }
+
+    pub(crate) fn finish_batch(&mut self) -> Effects {
+        self.reschedule();
+        Effects {
+            outcomes: Vec::new(),
+            changed: std::mem::take(&mut self.changed).into_iter().collect(),
+            topics_changed: std::mem::take(&mut self.topics_changed),
+            stored: std::mem::take(&mut self.common.stored),
+        }
+    }
+
+    fn apply_item(&mut self, item: Item, block: Block<'_>) -> Outcome {
+        Outcome::Response(match item {
+            Item::Write { client, session, sequence, operation } => {
+                self.clients.intercept(&client, sequence).unwrap_or_else(|| {
+                    let mut response = self.execute(operation, client.peer, block);
+                    if let Response::Appended(appended) = &mut response {
+                        appended.session = session;
+                    }
+                    self.clients.record(client, sequence, response.clone(), self.common.now);
+                    response
+                })
+            }
+            Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
+            Item::Pull(pull) => match self.pull(&pull) {
+                Ok(selection) => return Outcome::Leased(selection),
+                Err(rejection) => Response::Rejected(rejection),
+            },
+            Item::Closed(client) => {
+                self.clients.close(client, self.common.now);
+                Response::Done
+            }
+        })
+    }
+
+    fn execute(&mut self, operation: Operation, peer: PeerId, block: Block<'_>) -> Response {
+        let result = match operation {
+            Operation::Append(append) => {
+                return self.append(append, peer, block).map_or_else(Response::Rejected, Response::Appended);
+            }
+            Operation::Create(config) => self.create(config),
+            Operation::Update(config) => self.update(config),
+            Operation::Remove(name) => self.remove(&name),
+            Operation::Consume { ack_wait: Some(wait), .. } if wait < Duration::from_millis(100) => {
+                Err(Rejection::Invalid("ack-wait must be at least 100 ms".to_owned()))
+            }
+            Operation::Consume { max_deliveries: Some(0), .. } => {
+                Err(Rejection::Invalid("max-deliveries must be at least 1".to_owned()))
+            }
+            Operation::Consume { consumer, filtered, start, ack_wait, max_deliveries } => self
+                .add_consumer(&consumer, filtered, start)
+                .and_then(|()| self.tune_consumer(&consumer, ack_wait, max_deliveries)),
+            Operation::RemoveConsumer { stream, name } => self.remove_consumer(&stream, &name),
+            Operation::Ack { consumer, worker, verdict, ranges } => self.ack(&consumer, worker, verdict, &ranges),
+            Operation::Release { consumer, worker, failed } => self.release(&consumer, worker, failed),
+        };
+        result.map_or_else(Response::Rejected, |()| Response::Done)
+    }
+}

@@ -1,0 +1,79 @@
+//! Remembers the responses to each client's writes, so that a repeated write is not executed again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use sinew_wire::stream::{Rejection, Response, Sequence, StreamLimit};
+
+use crate::item::ClientId;
+
+/// A client is forgotten this long after its last write. The SDK stops repeating a write after half of it.
+const KEEP_MS: u64 = 3_600_000;
+
+/// A closed client is kept this long, because a copy of a write may still be on its way through another node.
+const KEEP_CLOSED_MS: u64 = 60_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Clients {
+    pub(crate) known: BTreeMap<ClientId, Client>,
+    by_expiry: BTreeSet<(u64, ClientId)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Client {
+    pub(crate) expires: u64,
+    /// By the number of the write, ascending. The last write's response is always kept.
+    pub(crate) responses: VecDeque<(u64, Response)>,
+}
+
+impl Clients {
+    /// The response to a write that must not be executed, because it is a repeat, out of order or over a limit.
+    pub(crate) fn intercept(&self, id: &ClientId, sequence: Sequence) -> Option<Response> {
+        let none = VecDeque::new();
+        let responses = self.known.get(id).map_or(&none, |client| &client.responses);
+        let last = responses.back().map_or(0, |(number, _)| *number);
+        if sequence.number <= last {
+            return Some(match responses.binary_search_by_key(&sequence.number, |(number, _)| *number) {
+                Ok(at) => responses[at].1.clone(),
+                Err(_) => Response::NotExecuted(Rejection::Conflict("a later write was executed first".to_owned())),
+            });
+        }
+        if sequence.previous > last {
+            return Some(Response::unavailable("an earlier write has not been executed"));
+        }
+        let open = responses.len() - responses.partition_point(|(number, _)| *number < sequence.oldest);
+        let admitted =
+            if last == 0 { StreamLimit::Clients.admit(self.known.len()) } else { StreamLimit::OpenWrites.admit(open) };
+        admitted.err().map(Response::NotExecuted)
+    }
+
+    pub(crate) fn record(&mut self, id: ClientId, sequence: Sequence, response: Response, now: u64) {
+        let responses = &mut self.keep_until(id, now.saturating_add(KEEP_MS)).responses;
+        responses.drain(..responses.partition_point(|(number, _)| *number < sequence.oldest));
+        responses.push_back((sequence.number, response));
+    }
+
+    pub(crate) fn close(&mut self, id: ClientId, now: u64) {
+        if self.known.contains_key(&id) {
+            self.keep_until(id, now.saturating_add(KEEP_CLOSED_MS));
+        }
+    }
+
+    pub(crate) fn keep_until(&mut self, id: ClientId, expires: u64) -> &mut Client {
+        let client = self.known.entry(id).or_default();
+        if client.expires != expires {
+            self.by_expiry.remove(&(client.expires, id));
+            self.by_expiry.insert((expires, id));
+            client.expires = expires;
+        }
+        client
+    }
+
+    pub(crate) fn expire(&mut self, now: u64) {
+        while let Some(&(expires, id)) = self.by_expiry.first()
+            && expires <= now
+        {
+            self.by_expiry.pop_first();
+            self.known.remove(&id);
+        }
+    }
+}

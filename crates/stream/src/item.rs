@@ -1,0 +1,84 @@
+//! The items that a batch of the log consists of.
+//!
+//! ```text
+//! len u32 | log u8 = 0 | ticket u64 | head_len u32 | head | entries
+//! ```
+
+use bytes::{BufMut, BytesMut};
+use serde::{Deserialize, Serialize};
+use sinew_wire::stream::{Operation, Pull, Sequence};
+use sinew_wire::{DecodeError, PeerId};
+
+/// One client object, across its reconnects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClientId {
+    /// The authenticated peer.
+    pub peer: PeerId,
+    /// See [`sinew_wire::Hello::instance`].
+    pub instance: u64,
+}
+
+/// The head of an item. This is a stored format: add variants at the end, and never change one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Item {
+    /// A client's write, executed once.
+    Write {
+        /// The client.
+        client: ClientId,
+        /// A random number that identifies the connection that carried this copy.
+        session: u64,
+        /// Its position among the client's writes.
+        sequence: Sequence,
+        /// The change.
+        operation: Operation,
+    },
+    /// A change that a node makes for this client and never repeats, such as storing a plain publish.
+    Unnumbered(PeerId, Operation),
+    /// Leases messages to a worker.
+    Pull(Pull),
+    /// The client has closed, so its responses need not be kept for long.
+    Closed(ClientId),
+}
+
+impl Item {
+    /// Appends the item to `out`. Its outcome will carry `ticket`.
+    pub fn encode(&self, ticket: u64, entries: &[u8], out: &mut BytesMut) {
+        put_record(out, |out| sinew_wire::stream::encode(ticket, self, entries, out));
+    }
+}
+
+/// Why a batch or a snapshot cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FormatError {
+    /// The snapshot was written by a later release.
+    #[error("the state of the streams has format version {0}: use the release that wrote it")]
+    Version(u8),
+    /// A record is malformed, or of an unknown kind.
+    #[error("a record of the streams is damaged, or was written by a later release: {0}")]
+    Record(String),
+}
+
+impl From<DecodeError> for FormatError {
+    fn from(error: DecodeError) -> Self {
+        Self::Record(error.to_string())
+    }
+}
+
+/// Appends what `write` produces, after its length.
+pub(crate) fn put_record(out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
+    let start = out.len();
+    out.put_u32_le(0);
+    write(out);
+    let len = (out.len() - start - 4) as u32;
+    out[start..start + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+/// Removes the first record from `bytes`.
+pub(crate) fn take_record<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+    let split =
+        bytes.split_first_chunk().and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize));
+    let (record, rest) = split.ok_or(DecodeError::Truncated("record"))?;
+    *bytes = rest;
+    Ok(record)
+}

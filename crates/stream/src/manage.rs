@@ -1,0 +1,120 @@
+//! Creates, changes and removes streams.
+
+use std::time::Duration;
+
+use hashbrown::HashSet;
+use sinew_topic::{Pattern, is_reserved, overlaps};
+use sinew_wire::stream::{
+    ConsumerConfig, DEAD_LETTERS, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit, check_name,
+};
+
+use crate::consumer::{Consumer, Progress, millis};
+use crate::state::State;
+use crate::stream::{Stream, parse_patterns};
+
+impl State {
+    pub(crate) fn create(&mut self, config: StreamConfig) -> Result<(), Rejection> {
+        if let Ok(Stream { config: existing, .. }) = self.named(&config.name) {
+            let conflict = format!("the {} {} already exists, with other settings", existing.kind, existing.name);
+            return if *existing == config { Ok(()) } else { Err(Rejection::Conflict(conflict)) };
+        }
+        self.admit(StreamLimit::Streams)?;
+        let (patterns, kind) = (self.check(&config)?, config.kind);
+        let id = self.add(config, patterns);
+        if kind == StreamKind::Queue {
+            let progress = Progress { next: 1, ..Progress::default() };
+            let consumer = Consumer::new(ConsumerConfig::new(QUEUE_CONSUMER), Vec::new(), progress);
+            self.edit(id).0.consumers.insert(QUEUE_CONSUMER.to_owned(), consumer);
+            self.dead_letters();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn update(&mut self, config: StreamConfig) -> Result<(), Rejection> {
+        let stream = self.named(&config.name)?;
+        if stream.config.kind != config.kind {
+            return Err(Rejection::Conflict(format!(
+                "{} is a {}, not a {}",
+                config.name, stream.config.kind, config.kind
+            )));
+        }
+        let patterns = self.check(&config)?;
+        if config.keep_last.is_some() && stream.config.keep_last.is_none() {
+            let topics: HashSet<_> = stream.index.from(0).map(|run| &run.label.topic).collect();
+            StreamLimit::Keys.admit((self.common.keys + topics.len()).saturating_sub(1))?;
+        }
+        let mut stream = Stream { config, patterns, ..self.detach(stream.id) };
+        stream.apply_retention(&mut self.common);
+        self.attach(stream);
+        Ok(())
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Result<(), Rejection> {
+        let stream = self.detach(self.named(name)?.id);
+        self.common.keys -= stream.keys.len();
+        self.common.runs -= stream.index.runs;
+        Ok(())
+    }
+
+    /// The id of the stream of dead letters. It is created if necessary, even at the limit of streams.
+    pub(crate) fn dead_letters(&mut self) -> u64 {
+        self.names.get(DEAD_LETTERS).copied().unwrap_or_else(|| {
+            let config = dead_letter_config();
+            let patterns = parse_patterns(&config.topics).expect("the pattern is a valid constant");
+            self.add(config, patterns)
+        })
+    }
+
+    fn add(&mut self, config: StreamConfig, patterns: Vec<Pattern>) -> u64 {
+        self.last_id += 1;
+        self.attach(Stream::new(self.last_id, config, patterns));
+        self.last_id
+    }
+
+    fn check(&self, config: &StreamConfig) -> Result<Vec<Pattern>, Rejection> {
+        check_name(&config.name)?;
+        check_settings(config).map_err(|problem| Rejection::Invalid(format!("{}: {problem}", config.name)))?;
+        let patterns = parse_patterns(&config.topics)?;
+        for (at, pattern) in patterns.iter().enumerate() {
+            let others = self.streams.values().filter(|other| other.config.name != config.name);
+            let others = others.map(|other| (&other.config.name, &other.patterns[..]));
+            for (name, taken) in others.chain([(&config.name, &patterns[..at])]) {
+                if let Some(taken) = taken.iter().find(|taken| overlaps(taken, pattern)) {
+                    return Err(Rejection::Conflict(format!(
+                        "{pattern} overlaps {taken} of the stream {name}: a topic can be stored only once"
+                    )));
+                }
+            }
+        }
+        Ok(patterns)
+    }
+}
+
+fn dead_letter_config() -> StreamConfig {
+    let mut config = StreamConfig::new(DEAD_LETTERS, ["$dead.>"]);
+    config.keep = Some(Duration::from_secs(30 * 24 * 3600));
+    config.keep_count = Some(1_000_000);
+    config
+}
+
+fn check_settings(config: &StreamConfig) -> Result<(), &'static str> {
+    let fixed = match config.kind {
+        _ if config.name == DEAD_LETTERS => Some(dead_letter_config()),
+        StreamKind::Bucket => Some(StreamConfig::bucket(&config.name)),
+        StreamKind::Queue => Some(StreamConfig::queue(&config.name)),
+        _ => None,
+    };
+    match fixed {
+        Some(fixed) if (&fixed.topics, fixed.kind) != (&config.topics, config.kind) => {
+            Err("the topics of buckets, queues and dead letters cannot be chosen")
+        }
+        None if config.topics.iter().any(|topic| is_reserved(topic)) => Err("topics that start with $ are reserved"),
+        _ if [config.keep.map(millis), config.keep_bytes, config.keep_count, config.keep_last].contains(&Some(0)) => {
+            Err("a retention limit of 0 would keep nothing")
+        }
+        _ if config.kind == StreamKind::Bucket && config.keep_last.is_none() => Err("a bucket needs keep-last"),
+        _ if config.kind == StreamKind::Queue && config.keep_last.is_some() => Err("a queue cannot have keep-last"),
+        _ if config.log != 0 => Err("there is only log 0"),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,136 @@
+//! Answers the requests that change nothing.
+
+use std::ops::Bound;
+
+use sinew_topic::overlaps;
+use sinew_wire::stream::{ConsumerInfo, Fetch, List, PAGE_BYTES, Page, Rejection, Response, Start, StreamInfo};
+
+use crate::consumer::Consumer;
+use crate::index::{Piece, Run};
+use crate::state::State;
+use crate::stream::{Stream, parse_patterns};
+
+/// The runs that one fetch looks at. Bounds the time for which a selective filter delays the next batch.
+const MAX_SCAN: usize = 16_384;
+
+/// A response whose messages still have to be read from the log.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// The messages.
+    pub pieces: Vec<Piece>,
+    /// The response, without runs.
+    pub page: Page,
+}
+
+impl State {
+    /// All streams, sorted by name.
+    pub fn streams(&self) -> impl Iterator<Item = StreamInfo> {
+        self.names.values().map(|id| self.streams[id].info())
+    }
+
+    /// The consumers of a stream, sorted by name.
+    pub fn consumers(&self, stream: &str) -> impl Iterator<Item = ConsumerInfo> + use<'_> {
+        self.named(stream).into_iter().flat_map(|stream| stream.consumers.values().map(Consumer::info))
+    }
+
+    /// One page of the streams.
+    pub fn list(&self, list: &List) -> Result<Response, Rejection> {
+        if let Some(name) = &list.name {
+            return Ok(Response::Streams(vec![self.named(name)?.info()], None));
+        }
+        let wanted = if list.pattern.is_some() { parse_patterns(list.pattern.as_slice())? } else { Vec::new() };
+        let streams = self.names.range::<str, _>(after(&list.after)).map(|(_, id)| &self.streams[id]);
+        let streams = streams.filter(|stream| wanted.iter().all(|a| stream.patterns.iter().any(|b| overlaps(a, b))));
+        let (streams, more) = page_of(streams.map(Stream::info), |info| (&info.config.name, &info.config.topics));
+        Ok(Response::Streams(streams, more))
+    }
+
+    /// One page of a stream's consumers.
+    pub fn list_consumers(&self, stream: &str, last: &str) -> Result<Response, Rejection> {
+        let stream = self.named(stream)?;
+        let consumers = stream.consumers.range::<str, _>(after(last)).map(|(_, consumer)| consumer.info());
+        let (consumers, more) = page_of(consumers, |info| (&info.config.name, &info.config.filter));
+        Ok(Response::Consumers(Box::new(stream.info()), consumers, more))
+    }
+
+    /// Selects the current value of a key, if it has one.
+    pub fn get(&self, topic: &str) -> Result<Selection, Rejection> {
+        let value =
+            self.storing(topic)?.current(topic).map(|run| Piece { run: run.part(run.last, run.last), deliveries: 0 });
+        Ok(Selection { pieces: value.into_iter().collect(), page: Page::default() })
+    }
+
+    /// Selects a reader's next page. With `recent` it includes live messages that were just replaced or acknowledged.
+    /// Those are not in [`State::live`], so the log may have deleted their bytes.
+    pub fn fetch(&self, fetch: &Fetch, recent: bool) -> Result<Selection, Rejection> {
+        let mut page = Page { next: fetch.from.max(1), at_end: true, ..Page::default() };
+        if fetch.stream_id > self.last_id {
+            // This replica has not applied the stream's creation yet.
+            return Ok(Selection { pieces: Vec::new(), page });
+        }
+        let stream = self.with_id(fetch.stream_id, &fetch.stream)?;
+        let filter = if fetch.filtered { Some(parse_patterns(&fetch.topics)?) } else { None };
+        let first_live = fetch.live_after.saturating_add(1);
+        if fetch.since_ms > 0 {
+            page.next = page.next.max(stream.seq_of(Start::TimeMs(fetch.since_ms)).min(first_live));
+        }
+        let recent = self
+            .common
+            .recent
+            .range((stream.id, page.next.max(first_live))..=(stream.id, u64::MAX))
+            .take_while(|_| recent);
+        let mut runs = merged(stream.index.from(page.next), recent.map(|(_, run)| run));
+        let (mut pieces, mut bytes) = (Vec::new(), 0);
+        for _ in 0..MAX_SCAN {
+            let run = runs.next();
+            let first = run.map_or(stream.last_seq + 1, Run::first).max(page.next);
+            let missed = missed_between(page.next, first, stream.trimmed + 1, first_live);
+            if !pieces.is_empty() && (missed > 0 || bytes + run.map_or(0, Run::response_bytes) > PAGE_BYTES) {
+                break;
+            }
+            page.missed += missed;
+            page.next = run.map_or(first, |run| run.last + 1);
+            let Some(run) = run else { break };
+            let matches =
+                filter.as_ref().is_none_or(|filter| filter.iter().any(|pattern| pattern.matches(&run.label.topic)));
+            let outdated = fetch.current_only && run.last < first_live && !stream.is_current(run);
+            if matches && !outdated && run.time >= fetch.since_ms {
+                bytes += run.response_bytes();
+                pieces.push(Piece { run: run.part(first, run.last), deliveries: 0 });
+            }
+        }
+        page.at_end = page.next > stream.last_seq;
+        Ok(Selection { pieces, page })
+    }
+}
+
+/// How many messages of the gap `from..to` a reader has missed. Gaps between `first_kept` and `first_live` are
+/// replaced values and finished jobs from before the reader started, which it does not expect.
+fn missed_between(from: u64, to: u64, first_kept: u64, first_live: u64) -> u64 {
+    to - from - to.min(first_live).saturating_sub(from.max(first_kept))
+}
+
+fn merged<'a>(a: impl Iterator<Item = &'a Run>, b: impl Iterator<Item = &'a Run>) -> impl Iterator<Item = &'a Run> {
+    let (mut a, mut b) = (a.peekable(), b.peekable());
+    std::iter::from_fn(move || a.next_if(|a| b.peek().is_none_or(|b| a.last < b.last)).or_else(|| b.next()))
+}
+
+const fn after(name: &str) -> (Bound<&str>, Bound<&str>) {
+    (Bound::Excluded(name), Bound::Unbounded)
+}
+
+/// Takes the rows that fit into a response, and the last one's name if more may follow. `texts` gives a row's name and
+/// patterns.
+fn page_of<T>(rows: impl Iterator<Item = T>, texts: fn(&T) -> (&String, &[String])) -> (Vec<T>, Option<String>) {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for row in rows {
+        let (name, patterns) = texts(&row);
+        bytes += 256 + patterns.iter().map(|pattern| pattern.len() + 8).sum::<usize>();
+        let more = (bytes > PAGE_BYTES).then(|| name.clone());
+        page.push(row);
+        if more.is_some() {
+            return (page, more);
+        }
+    }
+    (page, None)
+}

@@ -1,0 +1,192 @@
+//! The operations of workers: joining a consumer, pulling and acknowledging.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sinew_topic::{covers, overlaps};
+use sinew_wire::stream::{
+    ConsumerRef, Label, Page, Pull, Rejection, Start, StreamKind, StreamLimit, Verdict, check_name,
+};
+
+use crate::consumer::{Consumer, Phase, Progress, millis};
+use crate::read::Selection;
+use crate::state::State;
+use crate::stream::parse_patterns;
+
+/// What a pull would get now. The leader adds a pull to the log only if it would get something.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Supply {
+    /// The pull was executed before, and gets the same messages again.
+    Repeat,
+    /// The worker holds as many messages as it may.
+    WorkerFull,
+    /// The consumer has at most this many messages for all of its workers.
+    Messages(u64),
+}
+
+impl State {
+    /// What `pull` would get now.
+    pub fn supply(&self, pull: &Pull) -> Result<Supply, Rejection> {
+        let consumer = self.consumer(&pull.consumer)?;
+        Ok(if consumer.held_by(pull.worker).any(|(_, number)| number == pull.number) {
+            Supply::Repeat
+        } else if consumer.room_of(pull.worker) == 0 {
+            Supply::WorkerFull
+        } else {
+            Supply::Messages(consumer.available())
+        })
+    }
+
+    /// Creates a consumer unless it exists.
+    pub(crate) fn add_consumer(&mut self, named: &ConsumerRef, filtered: bool, start: Start) -> Result<(), Rejection> {
+        check_name(&named.name)?;
+        let stream = self.with_id(named.stream_id, &named.stream)?;
+        if stream.consumers.contains_key(&named.name) {
+            return Ok(());
+        }
+        if stream.config.kind == StreamKind::Queue {
+            return Err(Rejection::Invalid(format!("{} is a queue, which has only one consumer", named.stream)));
+        }
+        StreamLimit::Consumers.admit(stream.consumers.len())?;
+        let filter = parse_patterns(&named.topics)?;
+        if let Some(stray) = filter.iter().find(|wanted| !stream.patterns.iter().any(|stored| overlaps(stored, wanted)))
+        {
+            return Err(Rejection::Invalid(format!("{} stores nothing that matches {stray}", named.stream)));
+        }
+        if !filtered && named.topics != stream.config.topics {
+            return Err(Rejection::Conflict(format!("the topics of {} have changed", named.stream)));
+        }
+        let next = stream.seq_of(start);
+        let filter = if filtered { filter } else { Vec::new() };
+        let mut consumer = Consumer::new(named.config(filtered), filter, Progress { next, ..Progress::default() });
+        stream.index.from(next).for_each(|run| consumer.on_stored(run));
+        self.edit(named.stream_id).0.consumers.insert(named.name.clone(), consumer);
+        self.dead_letters();
+        Ok(())
+    }
+
+    pub(crate) fn tune_consumer(
+        &mut self,
+        named: &ConsumerRef,
+        ack_wait: Option<Duration>,
+        max_deliveries: Option<u32>,
+    ) -> Result<(), Rejection> {
+        let config = &mut self.consumer_mut(named)?.config;
+        config.ack_wait = ack_wait.unwrap_or(config.ack_wait);
+        config.max_deliveries = max_deliveries.unwrap_or(config.max_deliveries);
+        Ok(())
+    }
+
+    pub(crate) fn remove_consumer(&mut self, stream: &str, name: &str) -> Result<(), Rejection> {
+        let (stream, _) = self.edit(self.named(stream)?.id);
+        if stream.config.kind == StreamKind::Queue {
+            return Err(Rejection::Invalid("the consumer of a queue can only be removed with the queue".to_owned()));
+        }
+        stream.consumers.remove(name).map(drop).ok_or_else(|| Rejection::NoSuchConsumer(name.to_owned()))
+    }
+
+    pub(crate) fn pull(&mut self, pull: &Pull) -> Result<Selection, Rejection> {
+        let page = Page { ack_wait_ms: millis(self.consumer(&pull.consumer)?.config.ack_wait), ..Page::default() };
+        let (stream, common) = self.edit(pull.consumer.stream_id);
+        let consumer = stream.consumers.get_mut(&pull.consumer.name).expect("was looked up above");
+        Ok(Selection { pieces: consumer.pull(pull, &stream.index, common.now), page })
+    }
+
+    pub(crate) fn ack(
+        &mut self,
+        named: &ConsumerRef,
+        from: u64,
+        verdict: Verdict,
+        ranges: &[(u64, u64)],
+    ) -> Result<(), Rejection> {
+        let now = self.common.now;
+        let consumer = self.consumer_mut(named)?;
+        let (mut done, mut dead) = (Vec::new(), Vec::new());
+        for &(first, last) in ranges {
+            for (seq, open) in consumer.open_in(first, last) {
+                // A final verdict counts even after the lease has ended. The others must not disturb the next worker.
+                match (verdict, open.phase) {
+                    _ if open.deliveries == 0 => {}
+                    (Verdict::Done, _) => {
+                        consumer.close(seq);
+                        done.push(seq);
+                    }
+                    (Verdict::Dead, _) => consumer.give_up(seq, &mut dead),
+                    (Verdict::Retry(delay), Phase::Leased { worker, .. }) if worker == from => {
+                        consumer.fail(seq, delay, now, &mut dead);
+                    }
+                    (Verdict::Progress, Phase::Leased { worker, pull, .. }) if worker == from => {
+                        consumer.lease(seq, open.deliveries, worker, pull, now);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        self.delete_jobs(named.stream_id, &done);
+        self.move_to_dead_letters(named.stream_id, &named.name, &dead);
+        Ok(())
+    }
+
+    pub(crate) fn release(&mut self, named: &ConsumerRef, worker: u64, failed: bool) -> Result<(), Rejection> {
+        let now = self.common.now;
+        let consumer = self.consumer_mut(named)?;
+        let mut dead = Vec::new();
+        for (seq, _) in consumer.held_by(worker).collect::<Vec<_>>() {
+            if failed {
+                consumer.fail(seq, None, now, &mut dead);
+            } else {
+                consumer.set(seq, consumer.open[&seq].deliveries.saturating_sub(1), Phase::Ready);
+            }
+        }
+        self.move_to_dead_letters(named.stream_id, &named.name, &dead);
+        Ok(())
+    }
+
+    /// A dead letter refers to the bytes of the original, so nothing is copied.
+    pub(crate) fn move_to_dead_letters(&mut self, stream_id: u64, consumer: &str, seqs: &[u64]) {
+        for &seq in seqs {
+            let stream = &self.streams[&stream_id];
+            // A dead letter that fails again stays where it is. Moving it would deliver it forever.
+            let Some(run) = stream.index.get(seq).filter(|run| run.label.source.is_none()) else { continue };
+            let span = run.part(seq, seq).span;
+            let topic = format!("$dead.{}.{consumer}", stream.config.name);
+            let source = Some(Box::new((run.label.topic.clone(), seq)));
+            let label = Arc::new(Label { topic, source, ttl_ms: 0, delay_ms: 0, ..*run.label });
+            let dead_letters = self.dead_letters();
+            let (dead_letters, common) = self.edit(dead_letters);
+            dead_letters.store(span, &label, common);
+        }
+        self.delete_jobs(stream_id, seqs);
+    }
+
+    fn delete_jobs(&mut self, stream_id: u64, seqs: &[u64]) {
+        let (stream, common) = self.edit(stream_id);
+        if stream.config.kind == StreamKind::Queue {
+            // In a queue, each message is a run of its own.
+            seqs.iter().for_each(|seq| stream.retire(*seq, 1, common));
+        }
+    }
+
+    /// Finds a consumer, and checks that the client's permissions were checked for all topics that it receives.
+    fn consumer(&self, named: &ConsumerRef) -> Result<&Consumer, Rejection> {
+        let stream = self.with_id(named.stream_id, &named.stream)?;
+        let consumer =
+            stream.consumers.get(&named.name).ok_or_else(|| Rejection::NoSuchConsumer(named.name.clone()))?;
+        let topics = if consumer.config.filter.is_empty() { &stream.config.topics } else { &consumer.config.filter };
+        if *topics != named.topics {
+            let checked = parse_patterns(&named.topics)?;
+            if !parse_patterns(topics)?.iter().all(|topic| checked.iter().any(|outer| covers(outer, topic))) {
+                let (name, topics) = (&named.name, topics.join(" "));
+                return Err(Rejection::Conflict(format!(
+                    "the consumer {name} receives {topics}: use that filter, or another name"
+                )));
+            }
+        }
+        Ok(consumer)
+    }
+
+    fn consumer_mut(&mut self, named: &ConsumerRef) -> Result<&mut Consumer, Rejection> {
+        self.consumer(named)?;
+        Ok(self.edit(named.stream_id).0.consumers.get_mut(&named.name).expect("was looked up above"))
+    }
+}

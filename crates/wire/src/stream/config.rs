@@ -1,0 +1,147 @@
+//! The settings of streams and consumers.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::Rejection;
+
+/// The stream that holds the messages on `$dead.STREAM.CONSUMER`. It is created with the first consumer.
+pub const DEAD_LETTERS: &str = "dead-letters";
+
+/// The name of a queue's only consumer.
+pub const QUEUE_CONSUMER: &str = "workers";
+
+/// Checks the name of a stream or a consumer, which must be usable as one token of a topic.
+pub fn check_name(name: &str) -> Result<(), Rejection> {
+    if (1..=64).contains(&name.len()) && name.chars().all(|c| c.is_alphanumeric() || c == '-' || c == '_') {
+        return Ok(());
+    }
+    let name: String = name.chars().take(80).collect();
+    Err(Rejection::Invalid(format!("invalid name {name:?}: use letters, digits, '-' and '_', at most 64 bytes")))
+}
+
+/// What a stream is used as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum StreamKind {
+    /// The messages on some topics.
+    Stream,
+    /// A key-value bucket on `$kv.NAME.>`.
+    Bucket,
+    /// A work queue on `$queue.NAME.>`, which deletes acknowledged messages.
+    Queue,
+}
+
+impl fmt::Display for StreamKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Stream => "stream",
+            Self::Bucket => "bucket",
+            Self::Queue => "queue",
+        })
+    }
+}
+
+/// What a stream does at its limit of messages or bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum WhenFull {
+    /// Remove the oldest messages.
+    DropOldest,
+    /// Refuse new messages.
+    Refuse,
+}
+
+/// The settings of a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StreamConfig {
+    /// Unique among the streams, buckets and queues of the realm.
+    pub name: String,
+    /// Cannot be changed later.
+    pub kind: StreamKind,
+    /// 1 to 16 patterns. No topic may match two patterns, in this or any other stream.
+    pub topics: Vec<String>,
+    /// Messages older than this are removed.
+    pub keep: Option<Duration>,
+    /// The limit on bytes: payloads, headers, ids, and 8 per message.
+    pub keep_bytes: Option<u64>,
+    /// The limit on messages.
+    pub keep_count: Option<u64>,
+    /// Messages kept per topic. In a bucket, the length of a key's history.
+    pub keep_last: Option<u64>,
+    /// What happens at `keep_bytes` or `keep_count`.
+    pub full: WhenFull,
+    /// How long message ids are remembered. Default 2 min.
+    pub dedup: Duration,
+    /// The log that holds the stream. Always 0.
+    pub log: u8,
+}
+
+impl StreamConfig {
+    /// A stream that keeps all messages on `topics`.
+    pub fn new(name: impl Into<String>, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self {
+            name: name.into(),
+            kind: StreamKind::Stream,
+            topics: topics.into_iter().map(Into::into).collect(),
+            keep: None,
+            keep_bytes: None,
+            keep_count: None,
+            keep_last: None,
+            full: WhenFull::DropOldest,
+            dedup: Duration::from_secs(120),
+            log: 0,
+        }
+    }
+
+    /// A bucket that keeps the last value of each key.
+    pub fn bucket(name: &str) -> Self {
+        let stream = Self::new(name, [format!("$kv.{name}.>")]);
+        Self { kind: StreamKind::Bucket, keep_last: Some(1), full: WhenFull::Refuse, ..stream }
+    }
+
+    /// A queue without a size limit.
+    pub fn queue(name: &str) -> Self {
+        Self { kind: StreamKind::Queue, full: WhenFull::Refuse, ..Self::new(name, [format!("$queue.{name}.>")]) }
+    }
+}
+
+/// Where a reader or a new consumer starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Start {
+    /// At the oldest message that is still stored.
+    First,
+    /// At the next message that will be stored.
+    New,
+    /// At this sequence number.
+    Seq(u64),
+    /// At the first message stored at or after this time, in milliseconds since 1970.
+    TimeMs(u64),
+}
+
+/// The settings of a consumer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ConsumerConfig {
+    /// Unique within its stream.
+    pub name: String,
+    /// The patterns that it receives. Empty for the whole stream.
+    pub filter: Vec<String>,
+    /// How long a worker may hold a message without acknowledging it. Default 30 s.
+    pub ack_wait: Duration,
+    /// After this many failed deliveries a message becomes a dead letter. Default 20.
+    pub max_deliveries: u32,
+}
+
+impl ConsumerConfig {
+    /// A consumer of the whole stream, with the defaults.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), filter: Vec::new(), ack_wait: Duration::from_secs(30), max_deliveries: 20 }
+    }
+}

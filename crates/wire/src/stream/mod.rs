@@ -1,0 +1,64 @@
+//! Requests to durable streams, and their responses.
+//!
+//! ```text
+//! log u8 = 0 | id u64 | head_len u32 | head | entries
+//! ```
+//!
+//! The head is a [`Request`] or a [`Response`], encoded by [`codec`]. Each request gets one response with its id.
+//! Readers and workers poll, so an open request is their credit for one response.
+//!
+//! Most of these types are also stored in the log. Never change their fields, and add variants only at the end.
+
+mod config;
+mod error;
+mod request;
+mod response;
+
+use bytes::{BufMut, BytesMut};
+pub use config::{ConsumerConfig, DEAD_LETTERS, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull, check_name};
+pub use error::{Rejection, StreamLimit};
+pub use request::{Append, ConsumerRef, Fetch, List, Operation, Pull, Request, Sequence, Verdict};
+pub use response::{Appended, ConsumerInfo, Label, Page, Response, StoredRun, StreamInfo};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cursor::Cursor;
+use crate::{DecodeError, FrameHeader, FrameKind, HEADER_LEN, codec};
+
+/// Largest head of a request, in bytes.
+pub const MAX_REQUEST_HEAD: usize = 64 << 10;
+
+/// The size at which a response is full, in bytes. A single message may be larger.
+pub const PAGE_BYTES: usize = 256 << 10;
+
+/// Appends a whole stream frame to `out`.
+pub fn encode_frame(id: u64, head: &impl Serialize, entries: &[u8], out: &mut BytesMut) {
+    let start = out.len();
+    FrameHeader { kind: FrameKind::Stream, len: 0 }.encode(out);
+    encode(id, head, entries, out);
+    let len = (out.len() - start - HEADER_LEN) as u32;
+    out[start..start + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+/// Appends the body of a stream frame to `out`.
+pub fn encode(id: u64, head: &impl Serialize, entries: &[u8], out: &mut BytesMut) {
+    let head_len = codec::encoded_len(head);
+    out.reserve(13 + head_len + entries.len());
+    out.put_u8(0);
+    out.put_u64_le(id);
+    out.put_u32_le(head_len as u32);
+    codec::encode_into(head, out);
+    out.put_slice(entries);
+}
+
+/// Splits the body of a stream frame into id, head and entries. The caller must validate the entries.
+pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<(u64, T, &[u8]), DecodeError> {
+    let mut cursor = Cursor::new(body, "stream frame");
+    if cursor.u8()? != 0 {
+        return Err(DecodeError::invalid("log number", "is not 0"));
+    }
+    let id = cursor.u64()?;
+    let head_len = cursor.u32()? as usize;
+    let head = codec::decode(cursor.bytes(head_len, "stream frame")?)?;
+    Ok((id, head, cursor.rest()))
+}

@@ -1,0 +1,214 @@
+//! What a client asks of the streams.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::config::{ConsumerConfig, Start, StreamConfig};
+
+/// The head of a frame from a client to its node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Changes the state, once and in order however often it is sent.
+    Write(Sequence, Operation),
+    /// Reads messages in order.
+    Fetch(Fetch),
+    /// Leases messages of a consumer to a worker. Waits up to 10 s for some.
+    Pull(Pull),
+    /// Reads the current value of a key.
+    Get {
+        /// The key's topic.
+        topic: String,
+        /// Any replica may answer, without asking the leader.
+        stale: bool,
+    },
+    /// Lists streams.
+    List(List),
+    /// Lists the consumers of a stream, one page at a time.
+    Consumers {
+        /// The stream's name.
+        stream: String,
+        /// The last name of the previous page, or empty.
+        after: String,
+    },
+    /// Creates the log if there is none, and adds replicas.
+    Prepare {
+        /// The stream that is about to be created or changed.
+        stream: String,
+        /// The least number of replicas; 0 for no change.
+        replicas: u8,
+        /// Unreachable nodes that are known to have no log.
+        without: Vec<String>,
+    },
+    /// A request of `sinew store`, in place of the entries.
+    Store,
+}
+
+/// The position of a write among those of its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequence {
+    /// Increases with each write, from 1.
+    pub number: u64,
+    /// The unanswered write before this one, which must be executed first; 0 for none.
+    pub previous: u64,
+    /// The oldest unanswered write. The log forgets the responses to earlier ones.
+    pub oldest: u64,
+}
+
+/// A change of the state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Operation {
+    /// Stores the entries of the frame.
+    Append(Append),
+    /// Creates a stream. Succeeds if it exists with the same settings.
+    Create(StreamConfig),
+    /// Replaces the settings of a stream.
+    Update(StreamConfig),
+    /// Removes a stream with its messages and consumers.
+    Remove(String),
+    /// Creates a consumer unless it exists, and applies the given settings.
+    Consume {
+        /// The consumer.
+        consumer: ConsumerRef,
+        /// Whether it receives only [`ConsumerRef::topics`], and not the whole stream.
+        filtered: bool,
+        /// Where a new consumer starts.
+        start: Start,
+        /// See [`ConsumerConfig::ack_wait`].
+        ack_wait: Option<Duration>,
+        /// See [`ConsumerConfig::max_deliveries`].
+        max_deliveries: Option<u32>,
+    },
+    /// Removes a consumer.
+    RemoveConsumer {
+        /// The stream's name.
+        stream: String,
+        /// The consumer's name.
+        name: String,
+    },
+    /// Reports the outcome of delivered messages.
+    Ack {
+        /// Their consumer.
+        consumer: ConsumerRef,
+        /// The worker that received them.
+        worker: u64,
+        /// The outcome.
+        verdict: Verdict,
+        /// Inclusive ranges of sequence numbers.
+        ranges: Vec<(u64, u64)>,
+    },
+    /// Ends a worker, so that others get its unacknowledged messages.
+    Release {
+        /// Its consumer.
+        consumer: ConsumerRef,
+        /// The worker.
+        worker: u64,
+        /// Whether these deliveries count as failed. They do not if the application never saw them.
+        failed: bool,
+    },
+}
+
+/// Describes a run of messages to store.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Append {
+    /// Their topic, which selects the stream.
+    pub topic: String,
+    /// The number of entries.
+    pub messages: u32,
+    /// Whether any entry has an id. A client sends such a message in a run of its own.
+    pub any_id: bool,
+    /// Stores only if this is the topic's last sequence number; 0 if it must have no value.
+    pub if_revision: Option<u64>,
+    /// Removes the messages after this many milliseconds; 0 for never.
+    pub ttl_ms: u64,
+    /// Consumers get the messages only after this many milliseconds.
+    pub delay_ms: u64,
+    /// The message marks its key as deleted.
+    pub delete: bool,
+}
+
+/// Names a consumer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerRef {
+    /// The stream's name.
+    pub stream: String,
+    /// The stream's id, so that a late acknowledgement cannot reach a new stream of the same name.
+    pub stream_id: u64,
+    /// The consumer's name.
+    pub name: String,
+    /// Its filter, or else the topics of the stream. The client's node checks permissions against these, and the
+    /// leader checks that they are true.
+    pub topics: Vec<String>,
+}
+
+impl ConsumerRef {
+    /// The default settings for this consumer.
+    pub fn config(&self, filtered: bool) -> ConsumerConfig {
+        ConsumerConfig {
+            filter: if filtered { self.topics.clone() } else { Vec::new() },
+            ..ConsumerConfig::new(&self.name)
+        }
+    }
+}
+
+/// What a worker reports about a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// It was processed.
+    Done,
+    /// Deliver it again after this many milliseconds, or after the usual backoff.
+    Retry(Option<u64>),
+    /// It is still being processed: restart its timeout.
+    Progress,
+    /// It can never be processed: make it a dead letter.
+    Dead,
+}
+
+/// Asks for the next messages of a consumer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pull {
+    /// The consumer.
+    pub consumer: ConsumerRef,
+    /// A random number that identifies the worker.
+    pub worker: u64,
+    /// Increases with each pull of the worker. A repeated pull gets the same messages.
+    pub number: u64,
+    /// The most messages to return.
+    pub max: u32,
+}
+
+/// Asks for the next page of a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetch {
+    /// The stream's name.
+    pub stream: String,
+    /// The stream's id.
+    pub stream_id: u64,
+    /// The patterns that the client must be allowed to subscribe to.
+    pub topics: Vec<String>,
+    /// Whether to return only messages that match `topics`.
+    pub filtered: bool,
+    /// The first sequence number to return.
+    pub from: u64,
+    /// Skips messages stored before this time, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// The stream's last sequence number when the reader started. Later messages are *live*.
+    pub live_after: u64,
+    /// Of the messages that are not live, returns only the current value of each key.
+    pub current_only: bool,
+    /// Waits up to 10 s if there is no message yet.
+    pub wait: bool,
+}
+
+/// Asks for a page of the streams, sorted by name.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct List {
+    /// Only the stream of this name.
+    pub name: Option<String>,
+    /// Only streams that store a topic that matches this pattern.
+    pub pattern: Option<String>,
+    /// The last name of the previous page, or empty.
+    pub after: String,
+    /// Any replica may answer, without asking the leader.
+    pub stale: bool,
+}

@@ -1,0 +1,151 @@
+//! What a node answers to requests for streams.
+
+use serde::{Deserialize, Serialize};
+
+use super::config::{ConsumerConfig, StreamConfig};
+use super::error::Rejection;
+use crate::PeerId;
+
+/// The head of a frame from a node to its client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Response {
+    /// The request was executed.
+    Done,
+    /// The log has rejected the request. A repeated write gets the same response.
+    Rejected(Rejection),
+    /// This copy of the request was not executed. An earlier copy of a write may have been.
+    NotExecuted(Rejection),
+    /// The leader was lost. The request may or may not be executed: send it again.
+    Interrupted,
+    /// Messages were stored.
+    Appended(Appended),
+    /// Stored messages. Their entries follow the head.
+    Page(Page),
+    /// Streams, and the name to continue after if there are more.
+    Streams(Vec<StreamInfo>, Option<String>),
+    /// A stream, some of its consumers, and the name to continue after if there are more.
+    Consumers(Box<StreamInfo>, Vec<ConsumerInfo>, Option<String>),
+    /// The names of the nodes with a replica.
+    Replicas(Vec<String>),
+}
+
+impl Response {
+    /// The response to a request that may succeed later.
+    pub fn unavailable(reason: impl Into<String>) -> Self {
+        Self::NotExecuted(Rejection::Unavailable(reason.into()))
+    }
+}
+
+/// The result of storing a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Appended {
+    /// The sequence number of the first message.
+    pub first_seq: u64,
+    /// How many messages were stored. The stream was full for the rest.
+    pub messages: u32,
+    /// The message's id was known. `first_seq` is that of the original.
+    pub duplicate: bool,
+    /// The session that sent the stored copy. Only it passes the run to live subscribers.
+    pub session: u64,
+    /// The number of voting replicas.
+    pub voters: u8,
+}
+
+/// What the messages of a stored run have in common.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Label {
+    /// Their topic.
+    pub topic: String,
+    /// Their publisher.
+    pub publisher: PeerId,
+    /// They expire this many milliseconds after they were stored; 0 for never.
+    pub ttl_ms: u64,
+    /// Consumers get them this many milliseconds after they were stored.
+    pub delay_ms: u64,
+    /// The key was deleted or has expired.
+    pub deleted: bool,
+    /// The original topic and sequence number of a dead letter.
+    pub source: Option<Box<(String, u64)>>,
+}
+
+/// Describes consecutive messages in a [`Page`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredRun {
+    /// Topic, publisher and options.
+    pub label: Label,
+    /// The sequence number of the first message.
+    pub first_seq: u64,
+    /// When they were stored, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// How often a consumer has delivered them, including this time; 0 for readers.
+    pub deliveries: u32,
+    /// The size of their entries.
+    pub bytes: u32,
+}
+
+/// Stored messages, and a reader's position after them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Page {
+    /// The runs, in the order of their entries.
+    pub runs: Vec<StoredRun>,
+    /// Messages before the first run that were removed before the reader got them.
+    pub missed: u64,
+    /// The sequence number to continue from.
+    pub next: u64,
+    /// The replica has no later message.
+    pub at_end: bool,
+    /// For workers: the consumer's acknowledgement timeout, in milliseconds.
+    pub ack_wait_ms: u64,
+}
+
+/// A stream's settings and size.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StreamInfo {
+    /// Its settings.
+    pub config: StreamConfig,
+    /// Distinguishes it from earlier streams of the same name.
+    pub id: u64,
+    /// Stored messages, including the markers of deleted keys.
+    pub messages: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The oldest stored message, or `last_seq + 1` if there is none.
+    pub first_seq: u64,
+    /// The last sequence number assigned; 0 in a new stream.
+    pub last_seq: u64,
+    /// The number of consumers.
+    pub consumers: u32,
+}
+
+impl StreamInfo {
+    /// Describes an empty stream.
+    pub const fn new(config: StreamConfig) -> Self {
+        Self { config, id: 0, messages: 0, bytes: 0, first_seq: 1, last_seq: 0, consumers: 0 }
+    }
+}
+
+/// A consumer's settings and progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ConsumerInfo {
+    /// Its settings.
+    pub config: ConsumerConfig,
+    /// All messages that are not acknowledged yet: its lag.
+    pub pending: u64,
+    /// The pending messages that workers hold.
+    pub in_progress: u64,
+    /// The pending messages that wait for a redelivery or the end of their delay.
+    pub retrying: u64,
+    /// Messages that became dead letters.
+    pub dead: u64,
+    /// Messages that retention removed before they were acknowledged.
+    pub missed: u64,
+}
+
+impl ConsumerInfo {
+    /// Describes a consumer without messages.
+    pub const fn new(config: ConsumerConfig) -> Self {
+        Self { config, pending: 0, in_progress: 0, retrying: 0, dead: 0, missed: 0 }
+    }
+}
