@@ -54,6 +54,6 @@ def sub(pattern, *address):
             if ack:
                 link.sendall(control(DELIVER_ACK, pack("<Q", ack)))
 
-if len(sys.argv) < 3 or sys.argv[1] not in ("pub", "sub"):
-    sys.exit(__doc__)
-(pub if sys.argv[1] == "pub" else sub)(*sys.argv[2:])
+if __name__ == "__main__":
+    command = len(sys.argv) >= 3 and {"pub": pub, "sub": sub}.get(sys.argv[1])
+    sys.exit(command(*sys.argv[2:]) if command else __doc__)
