@@ -48,6 +48,7 @@ impl Client {
                 compression: false,
                 connect_timeout: Duration::from_secs(5),
                 close_timeout: Duration::from_secs(5),
+                stream_timeout: Duration::from_secs(10),
                 reconnect: Reconnect::default(),
                 retry_first: false,
                 max_in_flight: 4096,
@@ -127,6 +128,12 @@ impl Builder {
     /// The time limit of [`Client::close`]. Default 5 s.
     pub const fn close_timeout(mut self, limit: Duration) -> Self {
         self.config.close_timeout = limit;
+        self
+    }
+
+    /// How long a request to a stream, a bucket or a queue is repeated before it fails. Default 10 s.
+    pub const fn stream_timeout(mut self, limit: Duration) -> Self {
+        self.config.stream_timeout = limit;
         self
     }
 

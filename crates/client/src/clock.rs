@@ -24,6 +24,11 @@ impl Clock {
         Self { runtime: Handle::current() }
     }
 
+    /// The runtime of the client's tasks.
+    pub(crate) const fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
     /// Like `tokio::time::timeout_at`.
     pub(crate) async fn timeout_at<F: Future>(&self, until: Instant, future: F) -> Result<F::Output, TimedOut> {
         let mut future = pin!(future);

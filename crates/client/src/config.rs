@@ -10,6 +10,7 @@ pub(crate) struct Config {
     pub(crate) compression: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) close_timeout: Duration,
+    pub(crate) stream_timeout: Duration,
     pub(crate) reconnect: Reconnect,
     pub(crate) retry_first: bool,
     pub(crate) max_in_flight: usize,

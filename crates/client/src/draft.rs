@@ -34,10 +34,10 @@ use crate::report::{Report, publish_acked, publish_reported};
 #[must_use = "does nothing until published"]
 #[derive(Clone)]
 pub struct Draft<P = [u8; 0]> {
-    client: Client,
-    topic: Arc<str>,
+    pub(crate) client: Client,
+    pub(crate) topic: Arc<str>,
     checked: bool,
-    options: RunOptions,
+    pub(crate) options: RunOptions,
     id: Vec<u8>,
     headers: BytesMut,
     /// The first invalid option, reported when the message is published.
@@ -193,7 +193,7 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
         publish_acked(self.client.shared(), &self.publication(self.options, &entry), deadline).await
     }
 
-    fn entry(&self) -> Result<Entry<'_>, PublishError> {
+    pub(crate) fn entry(&self) -> Result<Entry<'_>, PublishError> {
         match &self.invalid {
             Some(invalid) => Err(invalid.clone()),
             None => Ok(Entry { id: &self.id, headers: &self.headers, payload: self.payload.as_ref() }),

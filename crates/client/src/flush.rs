@@ -55,6 +55,7 @@ impl Client {
 impl Shared {
     /// Refuses new work from now on, and flushes. A second call fails.
     pub(crate) async fn close(&self) -> Result<(), FlushError> {
+        self.settle_writes().await;
         let ping = self.with(State::begin_close);
         // Blocked senders must see that the client is closed.
         self.wake_senders();

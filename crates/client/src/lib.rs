@@ -33,6 +33,7 @@
 //! | connect | [`connect`] or [`Client::builder`]; the client reconnects automatically and reports it in [`Client::events`] |
 //! | publish | [`Client::publish`]; [`Client::message`] for headers, ids and reports; [`Client::publisher`] for high rates |
 //! | subscribe | [`Client::subscribe`]; [`Client::subscription`] for options; [`Subscription::messages`] to skip gap events |
+//! | store and replay messages, use keys and work queues | the module [`streams`] |
 //! | call | [`Client::call`]; [`Client::calling`] for deadlines, headers, retries and streams |
 //! | serve | [`Client::serve`] |
 //! | announce and find services | [`Client::announce`], [`Client::lookup`], [`Client::services`], [`Client::watch_services`] |
@@ -64,6 +65,7 @@
 //! | [`Client::flush`] | the node has processed everything published before |
 //! | [`Draft::report`] | the message is queued for [`Report::delivered`] subscribers |
 //! | [`Draft::acked`] | [`Report::delivered`] subscribers have read the message at least once (level *acked*) |
+//! | [`Draft::durable`] | a majority of the replicas has synced the message to disk (level *durable*) |
 //! | [`Client::announce`] | the node holds a lease and is informing the other nodes |
 //! | [`Client::call`] | the procedure was executed, and this is its result |
 //! | [`ServeBuilder::handler`] | the node holds a lease, and calls may arrive |
@@ -159,6 +161,7 @@ mod session;
 mod standby;
 mod standing;
 mod state;
+pub mod streams;
 mod subscribe;
 mod subscription;
 

@@ -33,6 +33,7 @@ impl Shared {
             if !welcome.features.contains(Features::EVERY) {
                 unsupported.extend(state.inboxes.extract_if(|_, inbox| !inbox.every().is_zero()));
             }
+            state.streams.attach(welcome.features.contains(Features::STREAMS));
             let window = state.link_window();
             let mut resuming = 0;
             for inbox in state.inboxes.values() {
@@ -88,6 +89,7 @@ impl Shared {
             state.withdrawals.clear();
             state.calls.abandon();
             state.serving.abandon();
+            state.streams.detach();
             state.leases.values().for_each(|lease| lease.end_link());
             let unconfirmed = std::mem::take(&mut state.confirmations).unconfirmed();
             if unconfirmed > 0 {
@@ -132,6 +134,7 @@ impl Shared {
             if state.finish {
                 return;
             }
+            state.batch.frames(|out| state.streams.finish(out));
             if let Some(reason) = reason {
                 state.batch.control(&Control::Goodbye(Goodbye { reason }));
             }
@@ -149,6 +152,7 @@ impl Shared {
             let mut state = self.state.lock();
             state.phase = LinkPhase::Closed;
             state.events = None;
+            state.streams.close();
             let inboxes = std::mem::take(&mut state.inboxes);
             (inboxes, std::mem::take(&mut state.leases), std::mem::take(&mut state.watches))
         };

@@ -270,7 +270,7 @@ fn check_topic(topic: &str) -> Result<(), PublishError> {
     Ok(())
 }
 
-fn check_entry(entry: &Entry<'_>, limits: &EntryLimits) -> Result<(), PublishError> {
+pub(crate) fn check_entry(entry: &Entry<'_>, limits: &EntryLimits) -> Result<(), PublishError> {
     let too_large = |limit, actual, allowed| Err(PublishError::TooLarge { limit, actual, allowed });
     if entry.payload.len() > limits.payload {
         return too_large(Limit::MessageBytes, entry.payload.len(), limits.payload);

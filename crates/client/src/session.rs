@@ -318,7 +318,7 @@ impl Handler for FrameHandler {
             FrameKind::Control => self.control(Control::decode(frame.body)?),
             FrameKind::Publish => Err(End::violation("a node does not send publish frames")),
             FrameKind::Forward | FrameKind::Mesh => Err(End::violation("frames between nodes are not for clients")),
-            FrameKind::Stream => Err(End::violation("a response to no request")),
+            FrameKind::Stream => Ok(self.shared.on_stream_frame(frame.body)?),
             FrameKind::Call => {
                 let frame = CallFrame::decode(frame.body)?;
                 self.shared.on_call_frame(self.link, &frame).map_err(End::violation)

@@ -26,6 +26,7 @@ use crate::results::PendingResults;
 use crate::serve::procedure::ServedTable;
 use crate::services::lease::Lease;
 use crate::services::watch_queue::WatchQueue;
+use crate::streams::table::StreamTable;
 
 /// The size of the batch at which senders block. More would not help: the writer is then busy with a batch of the same
 /// size.
@@ -134,6 +135,7 @@ pub(crate) struct State {
     pub(crate) last_watch: u32,
     pub(crate) calls: CallTable,
     pub(crate) serving: ServedTable,
+    pub(crate) streams: StreamTable,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -273,6 +275,10 @@ impl FrameSource for Shared {
         if !state.urgent.is_empty() {
             chunks.push(state.urgent.split().freeze());
         }
+        if state.streams.due {
+            let State { batch, streams, .. } = &mut *state;
+            batch.frames(|out| streams.send(out));
+        }
         if state.batch.len() > 0 {
             chunks.push(state.batch.take(std::mem::take(spare)));
             state.confirmations.mark();
@@ -314,7 +320,7 @@ impl Drop for WaitingGuard<'_> {
 
 impl State {
     fn has_work(&self) -> bool {
-        self.batch.len() > 0 || !self.urgent.is_empty() || self.finish
+        self.batch.len() > 0 || !self.urgent.is_empty() || self.finish || self.streams.due
     }
 
     /// Whether `link` is the current link and still accepts frames.

@@ -176,10 +176,7 @@ impl State {
         if *topics != named.topics {
             let checked = parse_patterns(&named.topics)?;
             if !parse_patterns(topics)?.iter().all(|topic| checked.iter().any(|outer| covers(outer, topic))) {
-                let (name, topics) = (&named.name, topics.join(" "));
-                return Err(Rejection::Conflict(format!(
-                    "the consumer {name} receives {topics}: use that filter, or another name"
-                )));
+                return Err(Rejection::other_filter(&named.name, topics));
             }
         }
         Ok(consumer)

@@ -82,6 +82,9 @@ pub enum Error {
     /// A message is not the JSON that was expected.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    /// A request to a stream, a bucket or a queue failed.
+    #[error(transparent)]
+    Stream(#[from] crate::streams::error::StreamError),
 }
 
 #[cfg(test)]

@@ -59,6 +59,17 @@ pub enum Rejection {
     Store(String),
 }
 
+impl Rejection {
+    /// A worker asked for other topics than its consumer receives.
+    #[doc(hidden)]
+    pub fn other_filter(consumer: &str, topics: &[String]) -> Self {
+        Self::Conflict(format!(
+            "the consumer {consumer} receives {}: use that filter, or another name",
+            topics.join(" ")
+        ))
+    }
+}
+
 /// The fixed limits of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -31,6 +31,10 @@ pub const MAX_REQUEST_HEAD: usize = 64 << 10;
 /// The size at which a response is full, in bytes. A single message may be larger.
 pub const PAGE_BYTES: usize = 256 << 10;
 
+/// The instance under which live subscribers get durable messages. It keeps the leader from storing them again, so no
+/// client may use it.
+pub const DURABLE_INSTANCE: u64 = u64::from_be_bytes(*b"durable!");
+
 /// Appends a whole stream frame to `out`.
 pub fn encode_frame(id: u64, head: &impl Serialize, entries: &[u8], out: &mut BytesMut) {
     let start = out.len();

@@ -1,0 +1,213 @@
+//! Key-value buckets.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use sinew_topic::validate_topic;
+use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamConfig, StreamKind, check_name};
+
+use super::error::StreamError;
+use super::manage::check_kind;
+use super::message::{StoredMessage, Unread};
+use super::publish::{StoreOptions, long_millis};
+use super::reader::{ReadEvent, Reader, first_fetch};
+use crate::client::Client;
+use crate::publisher::plain_entry;
+
+/// A stream that keeps the last values of each key. A key has the form of a topic, such as `lamp.7`.
+///
+/// All its requests fail if the key is invalid, the client lacks the permission, or the log does not answer in time.
+#[derive(Clone)]
+pub struct Bucket {
+    client: Client,
+    name: String,
+}
+
+/// One revision of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The key, without the bucket's name.
+    pub key: String,
+    /// The value; empty if `deleted`.
+    pub value: Bytes,
+    /// Increases with every change in the bucket.
+    pub revision: u64,
+    /// When it was stored.
+    pub time: SystemTime,
+    /// The key was deleted or has expired. Occurs only in watches and histories.
+    pub deleted: bool,
+}
+
+impl Entry {
+    fn of(message: &StoredMessage) -> Self {
+        Self {
+            key: message.topic().splitn(3, '.').last().unwrap_or_default().to_owned(),
+            value: message.payload().clone(),
+            revision: message.seq(),
+            time: message.time(),
+            deleted: message.is_deletion(),
+        }
+    }
+}
+
+impl Client {
+    /// Opens a bucket, and creates it if it does not exist.
+    ///
+    /// # Errors
+    /// The name is invalid or belongs to a stream or a queue, or the client may not create the bucket.
+    #[doc(alias = "kv")]
+    pub async fn bucket(&self, name: &str) -> Result<Bucket, StreamError> {
+        self.ensure_stream(StreamConfig::bucket(name)).await?;
+        Ok(Bucket::existing(self, name))
+    }
+}
+
+impl Bucket {
+    /// Returns a handle without asking the node. Its requests fail if the bucket does not exist.
+    pub fn existing(client: &Client, name: &str) -> Self {
+        Self { client: client.clone(), name: name.to_owned() }
+    }
+
+    /// The key's value. The result reflects every write that was acknowledged before this call, on any node.
+    pub async fn get(&self, key: &str) -> Result<Option<Entry>, StreamError> {
+        self.read_key(key, false).await
+    }
+
+    /// Like [`Bucket::get`], but possibly outdated. Works while any one replica is running.
+    pub async fn get_stale(&self, key: &str) -> Result<Option<Entry>, StreamError> {
+        self.read_key(key, true).await
+    }
+
+    /// Sets the key's value when the result is awaited, and returns the new revision.
+    pub fn put(&self, key: &str, value: impl AsRef<[u8]>) -> Put {
+        Put {
+            bucket: self.clone(),
+            key: key.to_owned(),
+            value: value.as_ref().to_vec(),
+            options: StoreOptions::default(),
+        }
+    }
+
+    /// Deletes the key when the result is awaited. Its history is kept for another hour.
+    pub fn delete(&self, key: &str) -> Put {
+        Put { options: StoreOptions { delete: true, ..StoreOptions::default() }, ..self.put(key, []) }
+    }
+
+    /// Yields the current values of the keys that match `pattern`, and then every change.
+    pub async fn watch(&self, pattern: &str) -> Result<Watch, StreamError> {
+        self.open(pattern, true, false).await
+    }
+
+    /// The current values of the keys that match `pattern`, sorted by key. `>` matches all keys.
+    #[doc(alias = "keys", alias = "list")]
+    pub async fn entries(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
+        let changes = self.open(pattern, true, true).await?.until_caught_up().await?;
+        let mut latest = BTreeMap::new();
+        latest.extend(changes.into_iter().map(|entry| (entry.key.clone(), entry)));
+        Ok(latest.into_values().filter(|entry| !entry.deleted).collect())
+    }
+
+    /// The stored revisions of a key, oldest first. The bucket's `keep_last` limits their number.
+    pub async fn history(&self, key: &str) -> Result<Vec<Entry>, StreamError> {
+        self.open(key, false, true).await?.until_caught_up().await
+    }
+
+    async fn open(&self, pattern: &str, current_only: bool, finite: bool) -> Result<Watch, StreamError> {
+        let info = self.client.stream_info(&self.name).await?;
+        check_kind(&info, StreamKind::Bucket)?;
+        let fetch = first_fetch(info, vec![format!("$kv.{}.{pattern}", self.name)], Start::First);
+        Reader::open(self.client.clone(), Fetch { current_only, ..fetch }, finite).await.map(Watch)
+    }
+
+    async fn read_key(&self, key: &str, stale: bool) -> Result<Option<Entry>, StreamError> {
+        let answer = self.client.shared().ask(&Request::Get { topic: self.topic(key)?, stale }).await?;
+        Ok(Unread::decode(answer)?.0.pop().as_ref().map(Entry::of))
+    }
+
+    fn topic(&self, key: &str) -> Result<String, Rejection> {
+        check_name(&self.name)?;
+        validate_topic(key).map_err(|error| Rejection::Invalid(format!("invalid key: {error}")))?;
+        Ok(format!("$kv.{}.{key}", self.name))
+    }
+}
+
+/// A change of a key that is not yet stored. Created by [`Bucket::put`] and [`Bucket::delete`].
+#[must_use = "does nothing until awaited"]
+pub struct Put {
+    bucket: Bucket,
+    key: String,
+    value: Vec<u8>,
+    options: StoreOptions,
+}
+
+impl Put {
+    /// Fails with [`Rejection::WrongRevision`] unless the key has this revision. With 0, the key must have no value.
+    #[doc(alias = "compare_and_set", alias = "cas")]
+    pub const fn if_revision(mut self, revision: u64) -> Self {
+        self.options.if_revision = Some(revision);
+        self
+    }
+
+    /// Deletes the key after this time, unless it is written again.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.options.ttl_ms = long_millis(ttl).max(1);
+        self
+    }
+}
+
+impl IntoFuture for Put {
+    type Output = Result<u64, StreamError>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let topic = self.bucket.topic(&self.key)?;
+            let receipt = self.bucket.client.shared().store(&topic, &plain_entry(&self.value), self.options).await?;
+            Ok(receipt.await?.seq)
+        })
+    }
+}
+
+/// What a [`Watch`] yields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WatchEvent {
+    /// A key's value at the start, or a change.
+    Entry(Entry),
+    /// The watch was so far behind that this many changes in the bucket were no longer stored.
+    Lagged(u64),
+    /// All current values have been yielded.
+    CaughtUp,
+}
+
+/// The changes of some keys, in order. Created by [`Bucket::watch`].
+#[derive(Debug)]
+pub struct Watch(Reader);
+
+impl Watch {
+    /// Returns the next event, like [`Reader::next`]. Cancel safe.
+    pub async fn next(&mut self) -> Result<WatchEvent, StreamError> {
+        Ok(match self.0.next().await? {
+            ReadEvent::Message(message) => WatchEvent::Entry(Entry::of(&message)),
+            ReadEvent::Lagged(missed) => WatchEvent::Lagged(missed),
+            ReadEvent::CaughtUp => WatchEvent::CaughtUp,
+        })
+    }
+
+    async fn until_caught_up(mut self) -> Result<Vec<Entry>, StreamError> {
+        let mut entries = Vec::new();
+        loop {
+            match self.next().await? {
+                WatchEvent::Entry(entry) => entries.push(entry),
+                WatchEvent::Lagged(_) => {}
+                WatchEvent::CaughtUp => return Ok(entries),
+            }
+        }
+    }
+}
+
+debug_fields!(Bucket, name);
+debug_fields!(Put, bucket, key);

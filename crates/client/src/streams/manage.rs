@@ -1,0 +1,151 @@
+//! Creates and lists streams.
+
+use std::time::Duration;
+
+use sinew_wire::stream::{
+    ConsumerInfo, List, Operation, Rejection, Request, Response, StreamConfig, StreamInfo, StreamKind, check_name,
+};
+
+use super::error::StreamError;
+use super::writes::NO_ANSWER;
+use crate::client::Client;
+use crate::clock::deadline_in;
+
+/// How long a listing waits for the leader before it asks any replica.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+
+/// The time limit of requests that change the replicas. The node's own limit is shorter.
+const STORE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The replicas that a stream needs. All streams of a realm share them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Replicas {
+    count: u8,
+    without: Vec<String>,
+}
+
+impl Replicas {
+    /// At least 1, 3 or 5 replicas. Missing ones are added as nodes become available.
+    pub const fn at_least(count: u8) -> Self {
+        Self { count, without: Vec::new() }
+    }
+
+    /// Creates the realm's first stream although these nodes do not answer. They must not hold any streams.
+    #[must_use]
+    pub fn without(self, nodes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { without: nodes.into_iter().map(Into::into).collect(), ..self }
+    }
+}
+
+impl Client {
+    /// Creates a stream, a bucket or a queue. Succeeds if it exists with the same settings. Needs the permission
+    /// `manage` for its name.
+    ///
+    /// # Errors
+    /// [`Rejection::Conflict`] if it exists with other settings, or if another stream stores one of its topics.
+    pub async fn create_stream(&self, config: StreamConfig) -> Result<(), StreamError> {
+        self.replicate(&config.name, Replicas::default()).await?;
+        self.shared().execute(Operation::Create(config)).await
+    }
+
+    /// Replaces the settings of a stream. Lower limits remove messages at once.
+    ///
+    /// # Errors
+    /// The stream does not exist, or the settings are invalid.
+    pub async fn update_stream(&self, config: StreamConfig) -> Result<(), StreamError> {
+        self.shared().execute(Operation::Update(config)).await
+    }
+
+    /// Adds replicas for the stream of this name, which need not exist yet. Returns the names of the replicas' nodes.
+    ///
+    /// # Errors
+    /// The client may not manage the stream, or the realm has no streams yet and a node does not answer.
+    pub async fn replicate(&self, stream: &str, replicas: Replicas) -> Result<Vec<String>, StreamError> {
+        check_name(stream)?;
+        let request =
+            Request::Prepare { stream: stream.to_owned(), replicas: replicas.count, without: replicas.without };
+        match self.shared().ask_within(&request, self.shared().config.stream_timeout.max(STORE_TIMEOUT / 4)).await? {
+            (Response::Replicas(nodes), _) => Ok(nodes),
+            _ => Err(StreamError::Protocol),
+        }
+    }
+
+    /// The streams, buckets and queues that this client may use, sorted by name.
+    ///
+    /// # Errors
+    /// No replica answers.
+    pub async fn streams(&self) -> Result<Vec<StreamInfo>, StreamError> {
+        self.list_streams(List::default()).await
+    }
+
+    /// Like [`Client::streams`], but only those that store a topic that matches `pattern`.
+    ///
+    /// # Errors
+    /// The pattern is invalid, or no replica answers.
+    pub async fn streams_for(&self, pattern: &str) -> Result<Vec<StreamInfo>, StreamError> {
+        self.list_streams(List { pattern: Some(pattern.to_owned()), ..List::default() }).await
+    }
+
+    /// Sends one request of `sinew store`. It is never repeated.
+    #[doc(hidden)]
+    pub async fn manage_store(&self, request: Vec<u8>) -> Result<Vec<u8>, StreamError> {
+        let shared = self.shared();
+        match shared.clock.timeout_at(deadline_in(STORE_TIMEOUT), shared.ask_once(&Request::Store, &request)).await {
+            Ok(Ok((Response::Done, response))) => Ok(response.into()),
+            Ok(Err(error)) => Err(error),
+            _ => Err(StreamError::unknown(NO_ANSWER, None)),
+        }
+    }
+
+    pub(super) async fn stream_info(&self, name: &str) -> Result<StreamInfo, StreamError> {
+        let mut found = self.list_streams(List { name: Some(name.to_owned()), ..List::default() }).await?;
+        found.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned()).into())
+    }
+
+    pub(super) async fn list_consumers(&self, stream: &str) -> Result<(StreamInfo, Vec<ConsumerInfo>), StreamError> {
+        let (mut all, mut after) = (Vec::new(), String::new());
+        loop {
+            let (response, _) = self.shared().ask(&Request::Consumers { stream: stream.to_owned(), after }).await?;
+            let Response::Consumers(info, page, more) = response else { return Err(StreamError::Protocol) };
+            all.extend(page);
+            let Some(last) = more else { return Ok((*info, all)) };
+            after = last;
+        }
+    }
+
+    /// Creates a bucket or a queue unless it exists, with whatever settings.
+    pub(super) async fn ensure_stream(&self, config: StreamConfig) -> Result<(), StreamError> {
+        match self.stream_info(&config.name).await {
+            Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => self.create_stream(config).await,
+            found => check_kind(&found?, config.kind),
+        }
+    }
+
+    /// Prefers the leader's state. Without a leader it uses any replica's, so that reading continues.
+    async fn list_streams(&self, mut list: List) -> Result<Vec<StreamInfo>, StreamError> {
+        let (shared, mut all) = (self.shared(), Vec::new());
+        loop {
+            let limit = if list.stale { shared.config.stream_timeout } else { LEADER_WAIT };
+            match shared.ask_within(&Request::List(list.clone()), limit).await {
+                Ok((Response::Streams(page, more), _)) => {
+                    all.extend(page);
+                    let Some(last) = more else { return Ok(all) };
+                    list.after = last;
+                }
+                Ok(_) => return Err(StreamError::Protocol),
+                Err(StreamError::Rejected(Rejection::NoLog)) => return Ok(all),
+                Err(StreamError::Rejected(Rejection::Unavailable(_))) if !list.stale => list.stale = true,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+pub(super) fn check_kind(info: &StreamInfo, wanted: StreamKind) -> Result<(), StreamError> {
+    let StreamConfig { name, kind, .. } = &info.config;
+    if *kind == wanted {
+        Ok(())
+    } else {
+        Err(Rejection::Conflict(format!("{name} is a {kind}, not a {wanted}")).into())
+    }
+}

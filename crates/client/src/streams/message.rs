@@ -1,0 +1,91 @@
+//! Messages that were read from a stream.
+
+use std::collections::VecDeque;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use sinew_topic::Topic;
+use sinew_wire::entry::{self, EntryLimits};
+use sinew_wire::stream::{Page, Response, StoredRun};
+
+use super::error::StreamError;
+use crate::received::{Message, Run, RunData};
+
+/// A message from a stream. It dereferences to a [`Message`], whose `seq` is its sequence number in the stream.
+#[derive(Debug, Clone)]
+pub struct StoredMessage {
+    message: Message,
+    pub(super) run: Arc<StoredRun>,
+}
+
+impl StoredMessage {
+    /// When it was stored, by the log's clock.
+    pub fn time(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.run.time_ms)).unwrap_or(SystemTime::UNIX_EPOCH)
+    }
+
+    /// The original topic and sequence number of a dead letter.
+    pub fn source(&self) -> Option<(&str, u64)> {
+        self.run.label.source.as_deref().map(|(topic, seq)| (topic.as_str(), *seq))
+    }
+
+    /// Whether it marks a key of a bucket as deleted or expired.
+    pub fn is_deletion(&self) -> bool {
+        self.run.label.deleted
+    }
+}
+
+impl Deref for StoredMessage {
+    type Target = Message;
+
+    fn deref(&self) -> &Message {
+        &self.message
+    }
+}
+
+/// The unread messages of a response.
+#[derive(Debug, Default)]
+pub(super) struct Unread(VecDeque<(Run, Arc<StoredRun>)>);
+
+impl Unread {
+    /// Validates a response, and separates its messages from the rest of the page.
+    pub(super) fn decode((response, mut entries): (Response, Bytes)) -> Result<(Self, Page), StreamError> {
+        let Response::Page(mut page) = response else { return Err(StreamError::Protocol) };
+        let runs = page.runs.drain(..).map(|head| Some((take_run(&head, &mut entries)?, Arc::new(head))));
+        Ok((Self(runs.collect::<Option<_>>().ok_or(StreamError::Protocol)?), page))
+    }
+
+    pub(super) fn pop(&mut self) -> Option<StoredMessage> {
+        while let Some((run, head)) = self.0.front_mut() {
+            if let Some(message) = run.take_next() {
+                return Some(StoredMessage { message, run: Arc::clone(head) });
+            }
+            self.0.pop_front();
+        }
+        None
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.iter().map(|(run, _)| run.len()).sum()
+    }
+}
+
+fn take_run(head: &StoredRun, entries: &mut Bytes) -> Option<Run> {
+    // The frame's size was already checked against this client's limits.
+    let limits = EntryLimits { payload: usize::MAX, headers: usize::MAX };
+    let messages = entry::validate(entries.get(..head.bytes as usize)?, &limits).ok()?.messages as u32;
+    head.first_seq.checked_add(messages.into())?;
+    Some(Run::new(Arc::new(RunData {
+        topic: Topic::parse(&head.label.topic).ok()?,
+        publisher: head.label.publisher,
+        instance: 0,
+        first_seq: head.first_seq,
+        retained: false,
+        messages,
+        entries: entries.split_to(head.bytes as usize),
+        ack: 0,
+        link: 0,
+    })))
+}

@@ -1,0 +1,43 @@
+//! Durable streams, key-value buckets and work queues.
+//!
+//! | to | use |
+//! |---|---|
+//! | store a message | [`Draft::durable`](crate::Draft::durable); [`Publisher::send_durable`](crate::Publisher::send_durable) for high rates |
+//! | create, list and change streams | [`Client::create_stream`](crate::Client::create_stream), [`Client::streams`](crate::Client::streams), [`Stream`] |
+//! | replay messages | [`Stream::read`] |
+//! | share messages among workers | [`Stream::consumer`], [`Client::queue`](crate::Client::queue) |
+//! | read and write keys | [`Client::bucket`](crate::Client::bucket) |
+//!
+//! The client repeats each request after a reconnect or a change of leader, until
+//! [`Builder::stream_timeout`](crate::Builder::stream_timeout). Writes are still executed once, and in order. Readers
+//! and workers wait without a time limit.
+//!
+//! A write whose future is dropped may still be executed. All reads are cancel safe.
+
+mod bucket;
+pub(crate) mod error;
+mod manage;
+mod message;
+mod publish;
+mod queue;
+mod reader;
+mod receipt;
+mod requests;
+mod stream;
+pub(crate) mod table;
+mod worker;
+mod writes;
+
+pub use bucket::{Bucket, Entry, Put, Watch, WatchEvent};
+pub use error::{StreamError, UnknownOutcome};
+pub use manage::Replicas;
+pub use message::StoredMessage;
+pub use queue::{Push, Queue};
+pub use reader::{ReadEvent, Reader};
+pub use receipt::{Confirmation, Receipt, Stored};
+pub use sinew_wire::stream::{
+    ConsumerConfig, ConsumerInfo, DEAD_LETTERS, Rejection, Start, StreamConfig, StreamInfo, StreamKind, StreamLimit,
+    WhenFull,
+};
+pub use stream::Stream;
+pub use worker::{Consumer, Delivery, Worker};

@@ -1,0 +1,103 @@
+//! Publishing at level durable.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sinew_topic::validate_topic;
+use sinew_wire::entry::Entry;
+use sinew_wire::publish::Flags;
+use sinew_wire::stream::{Append, Operation, Rejection};
+
+use super::error::StreamError;
+use super::receipt::{Receipt, Stored};
+use crate::draft::Draft;
+use crate::error::messages::PublishError;
+use crate::outgoing::RunOptions;
+use crate::publisher::{Publisher, check_entry, plain_entry};
+use crate::state::Shared;
+
+/// See [`Append`] for the meaning of each field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct StoreOptions {
+    pub(super) if_revision: Option<u64>,
+    pub(super) ttl_ms: u64,
+    pub(super) delay_ms: u64,
+    pub(super) delete: bool,
+}
+
+impl StoreOptions {
+    fn of(options: RunOptions) -> Result<Self, Rejection> {
+        if options.flags != Flags::default() {
+            return Err(Rejection::Invalid("a durable message cannot be retained or require subscribers".to_owned()));
+        }
+        Ok(Self { ttl_ms: options.ttl_ms.into(), ..Self::default() })
+    }
+}
+
+pub(super) fn long_millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
+    /// Stores the message in the stream of its topic, and waits until a majority of the replicas has synced it to disk.
+    /// Live subscribers get it after that. A [time to live](Draft::ttl) also removes it from the stream.
+    ///
+    /// # Errors
+    /// [`Rejection::NoStreamFor`] if no stream stores the topic. After [`StreamError::Unknown`] the message may be
+    /// stored, and after any other error it is not.
+    #[doc(alias = "persistent", alias = "jetstream")]
+    pub async fn durable(self) -> Result<Stored, StreamError> {
+        self.send_durable().await?.await
+    }
+
+    /// Queues the message like [`Publisher::send_durable`], with the same errors.
+    pub async fn send_durable(&self) -> Result<Receipt, StreamError> {
+        self.client.shared().store(&self.topic, &self.entry()?, StoreOptions::of(self.options)?).await
+    }
+}
+
+impl Publisher {
+    /// Queues a message for storing, and returns a future for the result of [`Draft::durable`]. Messages are stored in
+    /// the order of these calls. Keep many receipts open for a high rate.
+    ///
+    /// Waits while 4 MiB or 1,024 runs are unanswered. Cancel safe.
+    ///
+    /// # Errors
+    /// The message is invalid, the client is closed, or there was no room within the timeout.
+    pub async fn send_durable(&self, payload: impl AsRef<[u8]> + Send) -> Result<Receipt, StreamError> {
+        let entry = plain_entry(payload.as_ref());
+        self.client.shared().store(&self.topic, &entry, StoreOptions::of(self.options)?).await
+    }
+}
+
+impl Shared {
+    pub(super) async fn store(
+        self: &Arc<Self>,
+        topic: &str,
+        entry: &Entry<'_>,
+        options: StoreOptions,
+    ) -> Result<Receipt, StreamError> {
+        let (any_id, StoreOptions { if_revision, ttl_ms, delay_ms, delete }) = (!entry.id.is_empty(), options);
+        let is_plain = !any_id && options == StoreOptions::default();
+        {
+            let mut state = self.state.lock();
+            check_entry(entry, &state.limits)?;
+            // Each task that waits for room holds the signals, and must not be overtaken.
+            if is_plain
+                && Arc::strong_count(&state.streams.signals) == 1
+                && let Some(receipt) = state.streams.writes.extend_run(topic, entry)
+            {
+                return Ok(receipt);
+            }
+        }
+        validate_topic(topic).map_err(PublishError::from)?;
+        self.write_when_room(|writes| {
+            is_plain.then(|| writes.extend_run(topic, entry)).flatten().unwrap_or_else(|| {
+                let append =
+                    Append { topic: topic.to_owned(), messages: 1, any_id, if_revision, ttl_ms, delay_ms, delete };
+                writes.push(Operation::Append(append), Some(entry), is_plain, Instant::now())
+            })
+        })
+        .await
+    }
+}

@@ -1,0 +1,92 @@
+//! Work queues.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use sinew_wire::stream::{QUEUE_CONSUMER, StreamConfig};
+
+use super::error::StreamError;
+use super::publish::{StoreOptions, long_millis};
+use super::receipt::{Receipt, Stored};
+use super::worker::{Consumer, Worker};
+use crate::client::Client;
+use crate::draft::Draft;
+
+/// A stream of jobs with one consumer. A job is deleted when a worker acknowledges it.
+#[derive(Clone)]
+pub struct Queue {
+    client: Client,
+    name: String,
+}
+
+impl Client {
+    /// Opens a queue, and creates it if it does not exist.
+    ///
+    /// # Errors
+    /// The name is invalid or belongs to a stream or a bucket, or the client may not create the queue.
+    pub async fn queue(&self, name: &str) -> Result<Queue, StreamError> {
+        self.ensure_stream(StreamConfig::queue(name)).await?;
+        Ok(Queue { client: self.clone(), name: name.to_owned() })
+    }
+}
+
+impl Queue {
+    /// Adds a job when the result is awaited. The errors are those of [`Draft::durable`].
+    pub fn push(&self, payload: impl AsRef<[u8]>) -> Push {
+        // The last token is reserved for priorities.
+        let draft = self.client.message(format!("$queue.{}.5", self.name)).payload(payload.as_ref().to_vec());
+        Push { draft, delay_ms: 0 }
+    }
+
+    /// Starts a worker, like [`Consumer::messages`].
+    pub async fn messages(&self) -> Result<Worker, StreamError> {
+        self.consumer().messages().await
+    }
+
+    /// The queue's consumer, for starting a worker with other settings.
+    pub fn consumer(&self) -> Consumer {
+        self.client.stream(&self.name).consumer(QUEUE_CONSUMER)
+    }
+}
+
+/// A job that is not yet stored. Created by [`Queue::push`].
+#[must_use = "does nothing until awaited"]
+#[derive(Debug)]
+pub struct Push {
+    draft: Draft<Vec<u8>>,
+    delay_ms: u64,
+}
+
+impl Push {
+    /// Workers get the job only after this time.
+    pub fn delay(self, delay: Duration) -> Self {
+        Self { delay_ms: long_millis(delay), ..self }
+    }
+
+    /// A second job with this id is not stored, within the queue's `dedup` time.
+    pub fn id(self, id: impl AsRef<[u8]>) -> Self {
+        Self { draft: self.draft.id(id), ..self }
+    }
+
+    /// Adds a header, like [`Draft::header`].
+    pub fn header(self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Self {
+        Self { draft: self.draft.header(key, value), ..self }
+    }
+
+    /// Queues the job without waiting until it is stored, like [`Draft::send_durable`].
+    pub async fn send(&self) -> Result<Receipt, StreamError> {
+        let options = StoreOptions { delay_ms: self.delay_ms, ..StoreOptions::default() };
+        self.draft.client.shared().store(&self.draft.topic, &self.draft.entry()?, options).await
+    }
+}
+
+impl IntoFuture for Push {
+    type Output = Result<Stored, StreamError>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.send().await?.await })
+    }
+}
+
+debug_fields!(Queue, name);

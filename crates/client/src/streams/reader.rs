@@ -1,0 +1,129 @@
+//! Reads a stream in order.
+
+use sinew_wire::stream::{Fetch, Request, Start, StreamInfo};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::error::StreamError;
+use super::message::{StoredMessage, Unread};
+use super::requests::Answer;
+use crate::client::Client;
+
+/// What a [`Reader`] yields.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum ReadEvent {
+    /// The next message.
+    Message(StoredMessage),
+    /// This many messages of the stream were removed before they were read. Some may not have matched the filter.
+    Lagged(u64),
+    /// The reader has reached the end of the stream for the first time.
+    CaughtUp,
+}
+
+/// Yields the stored messages of a stream and then the new ones, each once and in order, across reconnects.
+///
+/// It holds at most two pages of 256 KiB. The rest stays on the node's disk, so a slow reader delays nobody.
+pub struct Reader {
+    client: Client,
+    fetch: Fetch,
+    /// Whether a replica must answer within the client's timeout.
+    finite: bool,
+    request: Option<AbortOnDropHandle<Answer>>,
+    missed: u64,
+    unread: Unread,
+    phase: Phase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Replaying,
+    /// [`ReadEvent::CaughtUp`] follows the unread messages.
+    LastPage,
+    Live,
+}
+
+/// The first request of a reader.
+pub(super) fn first_fetch(info: StreamInfo, filter: Vec<String>, start: Start) -> Fetch {
+    let (from, since_ms) = match start {
+        Start::First => (info.first_seq, 0),
+        Start::Seq(seq) => (seq, 0),
+        Start::TimeMs(time) => (info.first_seq, time),
+        _ => (info.last_seq.saturating_add(1), 0),
+    };
+    let filtered = !filter.is_empty();
+    Fetch {
+        stream: info.config.name,
+        stream_id: info.id,
+        topics: if filtered { filter } else { info.config.topics },
+        filtered,
+        from,
+        since_ms,
+        live_after: info.last_seq,
+        current_only: false,
+        wait: false,
+    }
+}
+
+impl Reader {
+    /// Fetches the first page, so that a missing permission is reported at once.
+    pub(super) async fn open(client: Client, fetch: Fetch, finite: bool) -> Result<Self, StreamError> {
+        let first = client.shared().ask(&Request::Fetch(fetch.clone())).await;
+        let mut reader = Self {
+            client,
+            fetch,
+            finite,
+            request: None,
+            missed: 0,
+            unread: Unread::default(),
+            phase: Phase::Replaying,
+        };
+        reader.accept(first)?;
+        Ok(reader)
+    }
+
+    /// Returns the next event, and waits if there is none. Cancel safe.
+    ///
+    /// # Errors
+    /// The stream was removed, the client has lost its permission, or the client is closed.
+    pub async fn next(&mut self) -> Result<ReadEvent, StreamError> {
+        loop {
+            if self.missed > 0 {
+                return Ok(ReadEvent::Lagged(std::mem::take(&mut self.missed)));
+            } else if let Some(message) = self.unread.pop() {
+                return Ok(ReadEvent::Message(message));
+            } else if self.phase == Phase::LastPage {
+                self.phase = Phase::Live;
+                return Ok(ReadEvent::CaughtUp);
+            }
+            let answer = self.request().await.unwrap_or(Err(StreamError::Closed));
+            self.request = None;
+            self.accept(answer)?;
+        }
+    }
+
+    /// The stream's last sequence number when the reader was opened.
+    pub const fn last_seq_at_start(&self) -> u64 {
+        self.fetch.live_after
+    }
+
+    fn request(&mut self) -> &mut AbortOnDropHandle<Answer> {
+        self.request.get_or_insert_with(|| self.client.shared().poll(Request::Fetch(self.fetch.clone()), self.finite))
+    }
+
+    fn accept(&mut self, answer: Answer) -> Result<(), StreamError> {
+        let (unread, page) = Unread::decode(answer?)?;
+        (self.unread, self.missed, self.fetch.from) = (unread, page.missed, page.next);
+        // The replica that answers may be behind the one that reported `live_after`.
+        let is_behind = page.next <= self.fetch.live_after;
+        if self.phase == Phase::Replaying && page.at_end && !is_behind {
+            self.phase = Phase::LastPage;
+        }
+        self.fetch.wait = is_behind || self.phase != Phase::Replaying;
+        if !page.at_end {
+            self.request();
+        }
+        Ok(())
+    }
+}
+
+debug_fields!(Reader, fetch);

@@ -1,0 +1,165 @@
+//! Sends stream requests, and repeats them while the log is unavailable.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sinew_wire::DecodeError;
+use sinew_wire::stream::{self, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
+use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::error::StreamError;
+use super::receipt::Receipt;
+use super::writes::{NO_ANSWER, NOT_CONNECTED, Writes, backoff};
+use crate::clock::{deadline_in, wait_for};
+use crate::state::{LinkPhase, Shared, State};
+
+/// How often the timers of open writes are checked.
+const TICK: Duration = Duration::from_millis(10);
+
+/// A response with its entries.
+pub(super) type Answer = Result<(Response, Bytes), StreamError>;
+
+impl Shared {
+    pub(crate) fn on_stream_frame(&self, body: &[u8]) -> Result<(), DecodeError> {
+        let (id, response, entries) = stream::decode(body)?;
+        let entries = Bytes::copy_from_slice(entries);
+        self.with(|state| state.streams.on_response(id, response, entries));
+        Ok(())
+    }
+
+    /// Waits until the application has a result for each write, so that closing loses no acknowledgement.
+    pub(crate) async fn settle_writes(&self) {
+        let signals = Arc::clone(&self.state.lock().streams.signals);
+        wait_for(&signals.ended, || self.state.lock().streams.writes.is_settled().then_some(())).await;
+    }
+
+    /// Sends a request that is safe to repeat, until it is answered or `limit` is over.
+    pub(super) async fn ask_within(&self, request: &Request, limit: Duration) -> Answer {
+        let mut problem = NO_ANSWER.to_owned();
+        let answer = self.clock.timeout_at(deadline_in(limit), self.repeat(request, &mut problem)).await;
+        answer.unwrap_or_else(|_| Err(Rejection::Unavailable(problem).into()))
+    }
+
+    pub(super) async fn ask(&self, request: &Request) -> Answer {
+        self.ask_within(request, self.config.stream_timeout).await
+    }
+
+    /// Repeats a request in a task of its own, so that no response is lost when the caller is cancelled.
+    pub(super) fn poll(self: &Arc<Self>, request: Request, with_timeout: bool) -> AbortOnDropHandle<Answer> {
+        let shared = Arc::clone(self);
+        AbortOnDropHandle::new(self.clock.runtime().spawn(async move {
+            if with_timeout { shared.ask(&request).await } else { shared.repeat(&request, &mut String::new()).await }
+        }))
+    }
+
+    async fn repeat(&self, request: &Request, problem: &mut String) -> Answer {
+        let mut failures = 0_u32;
+        loop {
+            match self.ask_once(request, &[]).await {
+                Err(StreamError::Rejected(Rejection::Unavailable(reason))) => *problem = reason,
+                Ok((Response::Interrupted, _)) => {}
+                answer => return answer,
+            }
+            self.clock.sleep_until(deadline_in(backoff(failures))).await;
+            failures = failures.saturating_add(1);
+        }
+    }
+
+    pub(super) async fn ask_once(&self, request: &Request, entries: &[u8]) -> Answer {
+        check_size(request)?;
+        let (sender, response) = oneshot::channel();
+        self.with(|state| {
+            state.check_streams()?;
+            if state.phase != LinkPhase::Up {
+                return Err(StreamError::from(Rejection::Unavailable(NOT_CONNECTED.to_owned())));
+            }
+            state.streams.last_read += 1;
+            state.streams.reads.insert(state.streams.last_read, sender);
+            state.batch.frames(|out| stream::encode_frame(state.streams.last_read, request, entries, out));
+            Ok(())
+        })?;
+        match response.await {
+            Ok((Response::Rejected(rejection) | Response::NotExecuted(rejection), _)) => Err(rejection.into()),
+            Ok(answer) => Ok(answer),
+            Err(_disconnected) => Ok((Response::Interrupted, Bytes::new())),
+        }
+    }
+
+    /// Executes a write that carries no message.
+    pub(super) async fn execute(self: &Arc<Self>, operation: Operation) -> Result<(), StreamError> {
+        check_size(&operation)?;
+        self.write_when_room(|writes| writes.push(operation, None, false, Instant::now())).await?.await.map(drop)
+    }
+
+    /// Runs `add` when there is room for a write, after all earlier callers. Cancel safe.
+    pub(super) async fn write_when_room(
+        self: &Arc<Self>,
+        add: impl FnOnce(&mut Writes) -> Receipt,
+    ) -> Result<Receipt, StreamError> {
+        let mut add = Some(add);
+        let mut attempt = |state: &mut State| match state.check_streams() {
+            Ok(()) => add.take_if(|_| state.streams.writes.has_room()).map(|add| Ok(self.write(state, add))),
+            Err(error) => Some(Err(error)),
+        };
+        let at_once = self.with(|state| {
+            let nobody_waits = state.streams.signals.turn.try_lock().is_ok();
+            nobody_waits.then(|| attempt(state)).flatten().ok_or_else(|| Arc::clone(&state.streams.signals))
+        });
+        let signals = match at_once {
+            Ok(result) => return result,
+            Err(signals) => signals,
+        };
+        let in_turn = async {
+            let _turn = tokio::task::coop::unconstrained(signals.turn.lock()).await;
+            wait_for(&signals.ended, || self.with(&mut attempt)).await
+        };
+        // Boxed, so that the common path does not carry the timer.
+        let added = Box::pin(self.clock.timeout_at(deadline_in(self.config.stream_timeout), in_turn)).await;
+        added
+            .unwrap_or_else(|_| Err(Rejection::Unavailable("too many earlier writes are unanswered".to_owned()).into()))
+    }
+
+    /// Adds a write without waiting for room.
+    pub(super) fn write(self: &Arc<Self>, state: &mut State, add: impl FnOnce(&mut Writes) -> Receipt) -> Receipt {
+        let receipt = add(&mut state.streams.writes);
+        if state.phase == LinkPhase::Closed && state.connection.is_none() {
+            state.streams.close();
+        } else if !std::mem::replace(&mut state.streams.ticking, true) {
+            self.clock.runtime().spawn(Arc::clone(self).run_write_timers());
+        }
+        state.streams.update_due();
+        receipt
+    }
+
+    async fn run_write_timers(self: Arc<Self>) {
+        let tick = |state: &mut State| {
+            let streams = &mut state.streams;
+            streams.writes.tick(self.config.stream_timeout, Instant::now());
+            streams.update_due();
+            streams.signals.ended.notify_waiters();
+            streams.ticking = !streams.writes.is_empty();
+            streams.ticking
+        };
+        while self.with(tick) {
+            tokio::time::sleep(TICK).await;
+        }
+    }
+}
+
+impl State {
+    fn check_streams(&self) -> Result<(), StreamError> {
+        match self.streams.supported {
+            _ if self.is_closed() => Err(StreamError::Closed),
+            Some(false) => Err(StreamError::Unsupported),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The node would close the connection on a much larger request.
+fn check_size(head: &impl serde::Serialize) -> Result<(), Rejection> {
+    let fits = sinew_wire::codec::encode(head).len() <= MAX_REQUEST_HEAD / 2;
+    if fits { Ok(()) } else { Err(Rejection::Invalid("the names and patterns in the request are too long".to_owned())) }
+}

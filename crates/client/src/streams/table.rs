@@ -1,0 +1,90 @@
+//! The open stream requests of a client.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use hashbrown::HashMap;
+use sinew_wire::stream::{Rejection, Response};
+use tokio::sync::{Notify, oneshot};
+
+use super::writes::{WRITE_ID, Writes};
+
+/// Lets tasks wait for writes to end, without the client's lock.
+#[derive(Debug, Default)]
+pub(super) struct WriteSignals {
+    pub(super) ended: Notify,
+    /// Orders the publishers that wait for room.
+    pub(super) turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct StreamTable {
+    /// The writer has to call [`StreamTable::send`].
+    pub(crate) due: bool,
+    /// Whether the node supports streams; `None` while disconnected.
+    pub(super) supported: Option<bool>,
+    pub(super) writes: Writes,
+    pub(super) signals: Arc<WriteSignals>,
+    /// A task runs the timers of the writes.
+    pub(super) ticking: bool,
+    pub(super) reads: HashMap<u64, oneshot::Sender<(Response, Bytes)>>,
+    pub(super) last_read: u64,
+    /// The log has answered before.
+    log_exists: bool,
+}
+
+impl StreamTable {
+    pub(crate) fn attach(&mut self, supported: bool) {
+        self.supported = Some(supported);
+        self.update_due();
+    }
+
+    pub(crate) fn detach(&mut self) {
+        (self.supported, self.due) = (None, false);
+        self.reads.clear();
+        self.writes.on_disconnect(Instant::now());
+    }
+
+    /// Must follow [`StreamTable::detach`].
+    pub(crate) fn close(&mut self) {
+        self.writes.close();
+        self.signals.ended.notify_waiters();
+    }
+
+    /// Encodes the writes that are due. The writer calls it as late as possible, so that runs grow meanwhile.
+    pub(crate) fn send(&mut self, out: &mut BytesMut) {
+        self.due = false;
+        self.writes.send(out);
+    }
+
+    /// Encodes the last writes before the link's goodbye.
+    pub(crate) fn finish(&mut self, out: &mut BytesMut) {
+        if self.supported.take() == Some(true) {
+            self.writes.seal();
+            self.send(out);
+        }
+    }
+
+    pub(super) fn update_due(&mut self) {
+        self.due = self.supported == Some(true) && self.writes.sendable().is_some();
+    }
+
+    pub(super) fn on_response(&mut self, id: u64, mut response: Response, entries: Bytes) {
+        match response {
+            // A node that has just started may not know the replicas yet.
+            Response::NotExecuted(Rejection::NoLog) if self.log_exists => {
+                response = Response::unavailable("the node knows no replica");
+            }
+            Response::NotExecuted(_) => {}
+            _ => self.log_exists = true,
+        }
+        if id & WRITE_ID != 0 {
+            self.writes.on_response(id & !WRITE_ID, response, Instant::now());
+            self.update_due();
+            self.signals.ended.notify_waiters();
+        } else if let Some(read) = self.reads.remove(&id) {
+            let _cancelled = read.send((response, entries));
+        }
+    }
+}

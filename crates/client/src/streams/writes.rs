@@ -1,0 +1,244 @@
+//! The unanswered writes of a client, and the rules for sending them again.
+//!
+//! Each write names the unanswered one before it, so the log executes them in order. After a failure the client waits
+//! for all outstanding responses, sends the oldest write alone, and sends the rest once that one is answered.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use futures::FutureExt;
+use sinew_wire::entry::Entry;
+use sinew_wire::stream::{
+    Appended, ConsumerRef, Operation, Rejection, Request, Response, Sequence, StreamLimit, Verdict, encode_frame,
+};
+use tokio::sync::oneshot;
+
+use super::error::{StreamError, Ticket};
+use super::receipt::Receipt;
+
+/// Set in the request id of a write. The other bits are its number.
+pub(super) const WRITE_ID: u64 = 1 << 63;
+
+/// Unanswered writes and their bytes. At either limit, publishing waits.
+const MAX_WRITES: usize = StreamLimit::OpenWrites.allowed();
+const MAX_BYTES: usize = 4 << 20;
+
+const RUN_BYTES: usize = 64 << 10;
+const MAX_RANGES: usize = 1_000;
+
+/// With this many writes in flight, the last one is held back until the next response, so that it can grow.
+const BUSY: usize = 16;
+
+/// Half of the time for which the log remembers a client. A much later copy could be executed again.
+const GIVE_UP: Duration = Duration::from_secs(30 * 60);
+
+pub(super) const NO_ANSWER: &str = "no answer in time; a majority of the replicas must be running";
+pub(super) const NOT_CONNECTED: &str = "the client is not connected";
+
+/// The pause before a request is sent again.
+pub(super) fn backoff(failures: u32) -> Duration {
+    Duration::from_millis(5 << failures.min(4))
+}
+
+#[derive(Debug)]
+struct Write {
+    operation: Operation,
+    entries: BytesMut,
+    created: Instant,
+    result: oneshot::Sender<Result<Appended, StreamError>>,
+    in_flight: bool,
+    /// A copy was sent and never answered.
+    uncertain: bool,
+    /// The application has already received [`StreamError::Unknown`].
+    overdue: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    open: BTreeMap<u64, Write>,
+    last_number: u64,
+    /// The ticket of the last write, while more can be added to it.
+    growing: Option<Ticket>,
+    bytes: usize,
+    /// The first number to send.
+    next: u64,
+    in_flight: usize,
+    /// Failed rounds since the last final response.
+    failures: u32,
+    paused_until: Option<Instant>,
+    /// Why the last round failed.
+    problem: Option<String>,
+}
+
+impl Writes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Whether the application has received a result for every write.
+    pub(super) fn is_settled(&self) -> bool {
+        self.open.values().next_back().is_none_or(|write| write.overdue)
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.open.len() < MAX_WRITES && self.bytes < MAX_BYTES
+    }
+
+    pub(super) fn push(
+        &mut self,
+        operation: Operation,
+        entry: Option<&Entry<'_>>,
+        may_grow: bool,
+        now: Instant,
+    ) -> Receipt {
+        let mut entries = BytesMut::new();
+        if let Some(entry) = entry {
+            entry.encode(&mut entries);
+        }
+        let (result, ticket) = oneshot::channel();
+        let ticket = ticket.shared();
+        self.growing = may_grow.then(|| ticket.clone());
+        self.bytes += entries.len();
+        self.last_number += 1;
+        let write =
+            Write { operation, entries, created: now, result, in_flight: false, uncertain: false, overdue: false };
+        self.open.insert(self.last_number, write);
+        Receipt { ticket, position: 0 }
+    }
+
+    /// Adds a message without options to the last write, if that is an unsent run on the same topic.
+    pub(super) fn extend_run(&mut self, topic: &str, entry: &Entry<'_>) -> Option<Receipt> {
+        let (ticket, write) = self.growing.as_ref().zip(self.open.get_mut(&self.last_number))?;
+        let Operation::Append(append) = &mut write.operation else { return None };
+        if append.topic != topic || write.entries.len() + entry.encoded_len() > RUN_BYTES {
+            return None;
+        }
+        entry.encode(&mut write.entries);
+        self.bytes += entry.encoded_len();
+        append.messages += 1;
+        Some(Receipt { ticket: ticket.clone(), position: append.messages - 1 })
+    }
+
+    /// Queues an acknowledgement. It needs no room, because the node limits the messages that a worker holds.
+    pub(super) fn ack(&mut self, consumer: &ConsumerRef, worker: u64, verdict: Verdict, seq: u64) -> Receipt {
+        if let Some((ticket, write)) = self.growing.as_ref().zip(self.open.get_mut(&self.last_number))
+            && let Operation::Ack { worker: its_worker, verdict: its_verdict, ranges, .. } = &mut write.operation
+            && (*its_worker, *its_verdict) == (worker, verdict)
+            && ranges.len() < MAX_RANGES
+        {
+            match ranges.last_mut() {
+                Some((_, last)) if seq.checked_sub(*last).is_some_and(|step| step <= 1) => *last = seq,
+                _ => ranges.push((seq, seq)),
+            }
+            return Receipt { ticket: ticket.clone(), position: 0 };
+        }
+        let ack = Operation::Ack { consumer: consumer.clone(), worker, verdict, ranges: vec![(seq, seq)] };
+        self.push(ack, None, true, Instant::now())
+    }
+
+    /// Keeps the last write from being held back.
+    pub(super) fn seal(&mut self) {
+        self.growing = None;
+    }
+
+    /// The write to send now, if there is one.
+    pub(super) fn sendable(&self) -> Option<Sequence> {
+        let (&oldest, _) = self.open.first_key_value()?;
+        let (&number, _) = self.open.range(self.next..).next()?;
+        let held = self.paused_until.is_some()
+            || (self.failures > 0 && self.in_flight > 0)
+            || number - oldest >= MAX_WRITES as u64
+            || (number == self.last_number && self.growing.is_some() && self.in_flight >= BUSY);
+        let previous = || self.open.range(..number).next_back().map_or(0, |(previous, _)| *previous);
+        (!held).then(|| Sequence { number, previous: previous(), oldest })
+    }
+
+    pub(super) fn send(&mut self, out: &mut BytesMut) {
+        while let Some(sequence) = self.sendable()
+            && let Some(write) = self.open.get_mut(&sequence.number)
+        {
+            let request = Request::Write(sequence, write.operation.clone());
+            encode_frame(WRITE_ID | sequence.number, &request, &write.entries, out);
+            write.in_flight = true;
+            self.in_flight += 1;
+            self.next = sequence.number + 1;
+            if sequence.number == self.last_number {
+                self.seal();
+            }
+        }
+    }
+
+    pub(super) fn on_response(&mut self, number: u64, response: Response, now: Instant) {
+        let Some(write) = self.open.get_mut(&number).filter(|write| write.in_flight) else { return };
+        write.in_flight = false;
+        self.in_flight -= 1;
+        match response {
+            Response::Interrupted => {
+                write.uncertain = true;
+                return self.pause("the leader was lost".to_owned(), now);
+            }
+            Response::NotExecuted(Rejection::Unavailable(problem)) => return self.pause(problem, now),
+            Response::NotExecuted(rejection) => self.abandon(number, rejection.into()),
+            Response::Rejected(rejection) => self.finish(number, Err(rejection.into())),
+            Response::Appended(appended) => self.finish(number, Ok(appended)),
+            _ => self.finish(number, Ok(Appended { messages: 1, ..Appended::default() })),
+        }
+        (self.failures, self.problem) = (0, None);
+    }
+
+    pub(super) fn on_disconnect(&mut self, now: Instant) {
+        self.open.values_mut().for_each(|write| write.uncertain |= std::mem::take(&mut write.in_flight));
+        self.in_flight = 0;
+        self.pause(NOT_CONNECTED.to_owned(), now);
+    }
+
+    /// Fails the writes that are older than `timeout`, and ends a pause that is over.
+    pub(super) fn tick(&mut self, timeout: Duration, now: Instant) {
+        let problem = self.problem.clone().unwrap_or_else(|| NO_ANSWER.to_owned());
+        let mut failed = Vec::new();
+        for (&number, write) in
+            self.open.iter_mut().take_while(|(_, write)| now - write.created >= timeout.min(GIVE_UP))
+        {
+            if !write.in_flight && (!write.uncertain || now - write.created >= GIVE_UP) {
+                failed.push(number);
+            } else if !std::mem::replace(&mut write.overdue, true) {
+                let (result, later) = oneshot::channel();
+                let _ = std::mem::replace(&mut write.result, result)
+                    .send(Err(StreamError::unknown(&problem, Some(later.shared()))));
+            }
+        }
+        failed.into_iter().for_each(|number| self.abandon(number, Rejection::Unavailable(problem.clone()).into()));
+        if self.in_flight == 0 && self.paused_until.take_if(|until| *until <= now).is_some() {
+            self.next = 0;
+        }
+    }
+
+    /// Fails all writes. None may be in flight.
+    pub(super) fn close(&mut self) {
+        while let Some((&number, _)) = self.open.first_key_value() {
+            self.abandon(number, StreamError::Closed);
+        }
+    }
+
+    fn pause(&mut self, problem: String, now: Instant) {
+        if self.paused_until.is_none() {
+            self.paused_until = Some(now + backoff(self.failures));
+            self.failures = self.failures.saturating_add(1);
+            self.problem = Some(problem);
+        }
+    }
+
+    /// Stops sending a write. Its outcome stays unknown if a copy of it may have been executed.
+    fn abandon(&mut self, number: u64, error: StreamError) {
+        let uncertain = self.open.get(&number).is_some_and(|write| write.uncertain);
+        self.finish(number, Err(if uncertain { StreamError::unknown(error.to_string(), None) } else { error }));
+    }
+
+    fn finish(&mut self, number: u64, result: Result<Appended, StreamError>) {
+        if let Some(write) = self.open.remove(&number) {
+            self.bytes -= write.entries.len();
+            let _nobody_waits = write.result.send(result);
+        }
+    }
+}
