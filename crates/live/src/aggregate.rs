@@ -136,6 +136,7 @@ impl Aggregate {
 
     /// Builds the current frame. This advances the event sample, so call it once for all viewers.
     pub fn frame(&mut self, local: &Local, now: Instant, wall_ms: u64) -> Frame {
+        let mut storage = self.nodes.top(|node| node.storage.as_slice(), |it| (it.term, it.leading), 1, now);
         Frame {
             v: FRAME_VERSION,
             time_ms: wall_ms,
@@ -149,6 +150,8 @@ impl Aggregate {
             topics: local.topics.iter().take(MAX_TOPICS).cloned().collect(),
             clients: self.nodes.top(|node| &node.clients, |client| (client.missed, client.queued), MAX_CLIENTS, now),
             unheard: self.nodes.top(|node| &node.unheard, |topic| topic.messages, MAX_TOPICS, now),
+            thinned: self.nodes.top(|node| &node.thinned, |topic| topic.messages, MAX_TOPICS, now),
+            storage: storage.pop().map(|reported| reported.row),
             sample: self.sampler.frame(),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-pub use sinew_wire::live::{Client, Kind, Queue, Totals, Unheard};
+pub use sinew_wire::live::{Client, Consumer, Kind, Queue, Replica, Storage, Stream, Thinned, Totals, Unheard};
 
 /// Version of the frame's layout: [`Frame::v`].
 pub const FRAME_VERSION: u32 = 1;
@@ -55,6 +55,11 @@ pub struct Frame {
     /// Topics without subscribers on all nodes, those with the most messages first: at most [`MAX_TOPICS`].
     #[serde(default)]
     pub unheard: Vec<OnNode<Unheard>>,
+    /// Topics with intervals on all nodes, the most thinned first: at most [`MAX_TOPICS`].
+    #[serde(default)]
+    pub thinned: Vec<OnNode<Thinned>>,
+    /// The realm's streams, as their leader reports them, or else another replica.
+    pub storage: Option<Storage>,
     /// A sample of recent events, newest last. Consecutive frames may overlap.
     pub sample: Vec<Sample>,
 }

@@ -8,7 +8,7 @@ use sinew_live::{Aggregate, Local};
 use sinew_wire::PeerId;
 use sinew_wire::call::Status;
 use sinew_wire::live::{
-    Batch, Client, DELIVER_BUCKETS, Event, Inventory, Kind, LinkState, Outcome, State, Totals, Unheard,
+    Batch, Client, DELIVER_BUCKETS, Event, Inventory, Kind, LinkState, Outcome, State, Storage, Totals, Unheard,
 };
 
 fn peer(n: u8) -> PeerId {
@@ -355,7 +355,7 @@ fn inventories_are_merged_and_bounded_and_a_lost_node_keeps_only_its_name() {
         realm.state(n, state(0), 0);
         let clients = vec![Client { missed: n.into(), ..Client::default() }; 50];
         let unheard = vec![Unheard { topic: format!("t{n}"), messages: n.into() }; 50];
-        realm.aggregate.set_inventory(peer(n), Inventory { clients, unheard });
+        realm.aggregate.set_inventory(peer(n), Inventory { clients, unheard, ..Inventory::default() });
         realm.aggregate.set_name(peer(n), Some("host"));
     }
     let frame = realm.frame(0);
@@ -365,4 +365,17 @@ fn inventories_are_merged_and_bounded_and_a_lost_node_keeps_only_its_name() {
     let frame = realm.frame(1);
     assert_eq!((frame.clients[0].row.missed, &*frame.unheard[0].row.topic), (2, "t2"));
     assert!(frame.nodes.iter().all(|node| node.name.as_deref() == Some("host")));
+}
+
+#[test]
+fn storage_is_shown_as_the_newest_leader_reports_it() {
+    let mut realm = Realm::new();
+    for (n, term, leading) in [(1, 4, true), (2, 5, false), (3, 5, true)] {
+        realm.state(n, state(0), 0);
+        let storage = Some(Storage { term, leading, ..Storage::default() });
+        realm.aggregate.set_inventory(peer(n), Inventory { storage, ..Inventory::default() });
+    }
+    assert_eq!(realm.frame(0).storage.map(|it| (it.term, it.leading)), Some((5, true)));
+    realm.aggregate.gone(peer(3), realm.start);
+    assert_eq!(realm.frame(1).storage.map(|it| (it.term, it.leading)), Some((5, false)));
 }

@@ -23,20 +23,8 @@ async fn find(handles: &Handles, query: &Query) -> Result<Value, RouteError> {
     check_question(&question).map_err(|error| bad(&error.to_string()))?;
     let wait_ms = query.get("wait_ms").map_or(Ok(0), |text| text.parse());
     let wait = Duration::from_millis(wait_ms.map_err(|_| bad("wait_ms must be a whole number of milliseconds"))?);
-    let searchable = handles
-        .realm
-        .others
-        .as_ref()
-        .map(|others| {
-            others
-                .mesh
-                .peers()
-                .iter()
-                .filter(|peer| Features(peer.info.features).contains(Features::FIND))
-                .map(|peer| peer.info.peer)
-                .collect::<Vec<_>>()
-        })
-        .unwrap_or_default();
+    let searchable =
+        handles.realm.others.as_ref().map(|others| others.mesh.members_with(Features::FIND)).unwrap_or_default();
     // The admin API shows all services, as /api/v1/services does.
     let found = handles.realm.discovery.search(&Permit::unrestricted(), &question, &searchable, wait).await;
     let found = found.map_err(|refusal| RouteError::Unavailable(refusal.to_string()))?;

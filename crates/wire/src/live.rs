@@ -10,12 +10,14 @@
 mod bounds;
 mod history;
 mod inventory;
+mod storage;
 mod usage;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::history::{History, Step};
-pub use self::inventory::{Client, Inventory, Unheard};
+pub use self::inventory::{Client, Inventory, Thinned, Unheard};
+pub use self::storage::{Consumer, Replica, Storage, Stream};
 pub use self::usage::Usage;
 
 use self::bounds::{at_most, bounded, clean};

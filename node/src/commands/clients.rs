@@ -16,7 +16,7 @@ pub(super) async fn run(clients: Clients, common: Common, output: Output) -> any
     let mut rows: Vec<_> = view.as_array().into_iter().flatten().filter(|row| !clients.slow || is_slow(row)).collect();
     rows.sort_by_key(|row| number(row, "session"));
     let listing = Listing {
-        head: ["ID", "NAME", "PEER", "VIA", "FROM", "AGE", "SUBS", "QUEUED", "MISSED", "SLOWEST"],
+        head: ["ID", "NAME", "PEER", "ACCESS", "PROTOCOL", "VIA", "FROM", "AGE", "SUBS", "QUEUED", "MISSED", "SLOWEST"],
         nothing: if clients.slow { "every client keeps up" } else { "no client is connected" },
     };
     listing.print(output, rows, |row| *row, |row| cells(row))?;
@@ -35,13 +35,15 @@ fn fullest(row: &Value) -> Option<(&str, f64)> {
     levels.max_by(|a, b| a.1.total_cmp(&b.1))
 }
 
-fn cells(row: &Value) -> [String; 10] {
+fn cells(row: &Value) -> [String; 12] {
     let text = |key: &str| row[key].as_str().filter(|text| !text.is_empty()).unwrap_or("-").to_owned();
     let count = |key| number(row, key).to_string();
     [
         count("session"),
         text("name"),
         short(&text("peer")),
+        text("access_name"),
+        text("protocol"),
         text("transport"),
         text("remote"),
         age(number(row, "connected_seconds")),

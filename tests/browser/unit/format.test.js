@@ -80,7 +80,7 @@ test('sizes, spans, counts, names', () => {
   ]);
   table(count, [[1234567, '1,234,567']]);
   table(short, [
-    ['12D3KooWabcdefghijk', '…fghijk'],
+    ['12D3KooWabcdefghijk', 'defghijk'],
     ['short', 'short'],
   ]);
   assert.equal(share(5, 10), 0.5);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { History, ROWS, SPAN_S } from '../../../crates/observe/dashboard/js/history.js';
+import { History, ROWS, SPAN_S, isolated } from '../../../crates/observe/dashboard/js/history.js';
 
 const frame = (time_ms, rate = 1) => ({
   time_ms,
@@ -64,4 +64,16 @@ test('the recorded past fills the start and gaps, once, and never replaces frame
   assert.deepEqual(history.time, [10, 15, 20, 25, 30, 35]);
   assert.deepEqual(history.delivered, [7, 7, 2, 7, 7, 2]);
   assert.equal(history.windows[60].messages[0], 4);
+});
+
+test('deliveries are averaged over the window, but not across a gap', () => {
+  const history = new History();
+  [500, 1001, 1499, 2000, 9000].forEach((at, i) => {
+    history.add({ ...frame(at), nodes: [{ rates: { delivered: i % 2 ? 8 : 4 } }] });
+  });
+  assert.deepEqual(history.mean('delivered', '1'), [4, 6, 6, 6, null, 4]);
+});
+
+test('only values without a neighbour are drawn as dots', () => {
+  assert.deepEqual(isolated([1, null, 2, 3, null, 0]), [0, 5]);
 });

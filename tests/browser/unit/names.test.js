@@ -7,7 +7,7 @@ test('the id is shown if a name is missing or not unique', () => {
   const nodes = ['edge', 'pi', 'pi', null].map((name, i) => ({ name, node: `12D3KooWabcde${i}` }));
   updateNames(nodes);
   const shown = nodes.map(({ node }) => nameOf(node));
-  assert.deepEqual(shown, ['edge', 'pi …abcde1', 'pi …abcde2', '…abcde3']);
+  assert.deepEqual(shown, ['edge', 'pi oWabcde1', 'pi oWabcde2', 'oWabcde3']);
 });
 
 test('a long name keeps both ends', () => {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `report` | publishes this node's events and state while any node has viewers |
 //! | `state` | takes a snapshot of this node's state |
+//! | `inventory` | lists its clients, notable topics and streams |
 //! | `history` | collects all nodes' last 15 minutes on request |
 //! | `view` | aggregates all nodes' reports into frames while this node has viewers |
 //!
@@ -11,6 +12,7 @@
 //! other nodes report. `docs/paths/observe.md` follows an event through the code.
 
 mod history;
+mod inventory;
 mod report;
 mod state;
 mod view;

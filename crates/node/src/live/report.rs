@@ -126,10 +126,9 @@ impl ReportTask {
         if let Some(topic) = self.inventory.due(&self.handles, now)
             && let Some(mut inventory) = snapshot(&self.handles, Handles::inventory).await
         {
-            // Both lists have their least important entries last.
-            while inventory.clone().encode().len() > self.announcer.max_payload()
-                && (inventory.clients.pop().is_some() | inventory.unheard.pop().is_some())
-            {}
+            while inventory.longest_list() > 0 && inventory.clone().encode().len() > self.announcer.max_payload() {
+                inventory.truncate(inventory.longest_list() - 1);
+            }
             self.send(&topic, b"", &inventory.encode());
         }
         self.ticks = (self.ticks + 1) % TICKS_PER_STATE;

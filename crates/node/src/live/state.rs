@@ -1,8 +1,6 @@
-use std::cmp::Reverse;
-
 use sinew_observe::{Scope, resident_bytes};
 use sinew_peers::{ClientInfo, PeerInfo, SlowSubscription};
-use sinew_wire::live::{Client, Inventory, LinkState, MAX_LIST, MAX_SLOW, Queue, Slow, State, Totals, Unheard};
+use sinew_wire::live::{LinkState, MAX_LIST, MAX_SLOW, Queue, Slow, State, Totals};
 
 use crate::handles::Handles;
 
@@ -35,29 +33,6 @@ impl Handles {
             slow: slow(self.gateway.clients()),
             links: self.links(),
         }
-    }
-
-    /// The node's clients, and its topics without subscribers. Visits every subscription, so call it on a blocking
-    /// thread.
-    pub(super) fn inventory(&self) -> Inventory {
-        let mut clients = self.gateway.clients();
-        clients.sort_unstable_by_key(|client| (Reverse((client.missed, client.queued)), client.session));
-        let clients = clients.into_iter().take(Inventory::MAX_ROWS).map(|client| Client {
-            session: client.session,
-            name: client.name,
-            transport: client.transport.to_string(),
-            remote: client.remote,
-            connected_s: client.since.elapsed().as_secs(),
-            subscriptions: client.subscriptions as u64,
-            queued: client.queued as u64,
-            missed: client.missed,
-        });
-        let mut topics = self.pubsub.topics();
-        topics.retain(|topic| topic.matched == 0 && topic.unheard > 0);
-        topics.sort_unstable_by(|a, b| b.unheard.cmp(&a.unheard).then_with(|| a.topic.cmp(&b.topic)));
-        topics.truncate(Inventory::MAX_ROWS);
-        let unheard = topics.iter().map(|row| Unheard { topic: row.topic.to_string(), messages: row.unheard });
-        Inventory { clients: clients.collect(), unheard: unheard.collect() }
     }
 
     pub(super) fn totals(&self) -> Totals {

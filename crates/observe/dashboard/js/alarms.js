@@ -36,6 +36,7 @@ export function watchAlarms() {
     const rising = (key, total) => rises(key, total, now, seen);
     const alarms = [
       ...(frame.nodes ?? []).flatMap((node) => ofNode(node, rising)),
+      ...ofStorage(frame.storage ?? {}),
       ...ofIntake(frame.intake ?? {}, rising),
     ];
     risen.clear();
@@ -89,6 +90,14 @@ function* shortages({ memory, usage }) {
     yield ['memory', `uses ${bytes(memory)} of its memory limit of ${bytes(memoryLimit)}`];
   }
   if (logLost > 0) yield ['log', `could not write ${count(logLost)} log lines: a full disk, or a stalled reader`];
+}
+
+function* ofStorage({ problem, replicas = [] }) {
+  if (problem) yield { key: 'storage', level: 'critical', text: `Storage: ${problem}` };
+  for (const { node, name, up, full } of replicas) {
+    if (!up) yield { key: `${node} replica`, level: 'warning', text: `The replica on ${name} is down` };
+    else if (full) yield { key: `${node} disk`, level: 'critical', text: `The replica on ${name} has a full disk` };
+  }
 }
 
 function ofIntake(intake, rising) {

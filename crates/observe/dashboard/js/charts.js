@@ -3,7 +3,7 @@
 
 import { byId, el, say } from './dom.js';
 import { latency, rate } from './format.js';
-import { SPAN_S } from './history.js';
+import { SPAN_S, isolated } from './history.js';
 
 /** Chart widths and their tick intervals, in seconds. A chart uses the smallest that fits its data. */
 const SPANS = [
@@ -58,7 +58,7 @@ function makeChart(kind) {
   return {
     draw(history, secs) {
       const columns = history.windows[secs];
-      plot.setData([history.time, ...series.map((one) => columns[one.column] ?? history[one.column])]);
+      plot.setData([history.time, ...series.map((one) => columns[one.column] ?? history.mean(one.column, secs))]);
       if (plot.cursor.idx === null || plot.cursor.idx === undefined) showLatest(plot, legend, format);
     },
     restyle() {
@@ -96,7 +96,7 @@ function options(place, { format, scale, splits, series }, ink, legend) {
         label: one.label,
         dash: one.dash,
         width: 1.5,
-        points: { show: false },
+        points: { show: false, size: 5, fill: () => ink.series[i], filter: (plot, index) => isolated(plot.data[index]) },
         stroke: () => ink.series[i],
       })),
     ],

@@ -69,6 +69,13 @@ export function duration(seconds) {
     .join(' ');
 }
 
+/** The interval at which subscribers want a topic, in milliseconds. */
+export function interval(ms) {
+  if (!known(ms)) return 'nothing';
+  if (ms === 0) return 'every message';
+  return ms < 1000 ? `every ${ms} ms` : `every ${ms / 1000} s`;
+}
+
 /** Time of day with milliseconds, in the browser's zone. */
 export function time(ms) {
   if (!known(ms)) return NONE;
@@ -78,7 +85,7 @@ export function time(ms) {
 /** The end of a node's id, since all ids start alike. */
 export function short(peer) {
   if (!peer) return NONE;
-  return peer.length > 10 ? `…${peer.slice(-6)}` : peer;
+  return peer.length > 10 ? peer.slice(-8) : peer;
 }
 
 /** How full, from 0 to 1. */

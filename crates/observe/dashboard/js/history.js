@@ -5,11 +5,19 @@ export const SPAN_S = 900;
 export const ROWS = 2 * SPAN_S + 40;
 /** Seconds without a frame after which a line is broken. */
 const GAP_S = 3;
+/** Half the time between two frames. */
+const JITTER_S = 0.25;
 
 export const WINDOWS = ['1', '10', '60'];
 
 /** A logarithmic axis can't show zero. */
 const positive = (us) => (Number.isFinite(us) ? Math.max(us, 1) : null);
+
+/** The indices of the values without a neighbour. A line cannot show them. */
+export function isolated(column) {
+  const has = (index) => Number.isFinite(column[index]);
+  return [...column.keys()].filter((index) => has(index) && !has(index - 1) && !has(index + 1));
+}
 
 /** Columns, oldest first: `time` in seconds, and for each window those of the two charts. */
 export class History {
@@ -55,6 +63,22 @@ export class History {
       this.#insert(index, at, point, () => ({ ...point, message_rate: point.published + point.calls }));
     }
     this.#forget(this.time.at(-1) - SPAN_S - 5);
+  }
+
+  /** The moving average of `delivered` or `dropped` over a window. Nodes report these rates per half second. */
+  mean(name, secs) {
+    const column = this[name];
+    let first = 0;
+    return column.map((value, index) => {
+      if (value === null) {
+        first = index + 1;
+        return null;
+      }
+      while (this.time[index] - this.time[first] > secs - JITTER_S) first += 1;
+      let sum = 0;
+      for (let row = first; row <= index; row += 1) sum += column[row];
+      return sum / (index - first + 1);
+    });
   }
 
   #insert(index, at, rates, windowOf) {

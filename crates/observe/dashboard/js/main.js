@@ -7,11 +7,13 @@ import { byId, say } from './dom.js';
 import { makeEvents } from './events.js';
 import { follow } from './feed.js';
 import { makeFigures } from './figures.js';
+import { makeFind } from './find.js';
 import { count } from './format.js';
 import { nameOf, updateNames } from './names.js';
 import { History, WINDOWS } from './history.js';
 import { makeKeys } from './keys.js';
 import { makePanels } from './panels.js';
+import { makeStorage } from './storage.js';
 import { makeTheme } from './theme.js';
 import { makeTopology } from './topology.js';
 
@@ -30,6 +32,7 @@ const history = new History();
 const charts = makeCharts();
 const figures = makeFigures();
 const panels = makePanels();
+const storage = makeStorage();
 const events = makeEvents();
 const detail = makeDetail();
 const alarmsOf = watchAlarms();
@@ -56,6 +59,7 @@ function draw() {
   detail(frame, looked);
   charts.draw(history, secs);
   panels(frame, secs);
+  storage(frame);
   alarmStrip(alarms);
   const critical = alarms.filter((alarm) => alarm.level === 'critical').length;
   document.title = critical > 0 ? `(${critical}) Sinew live view` : 'Sinew live view';
@@ -106,10 +110,12 @@ function choose(secs) {
 
 const nextTheme = makeTheme(() => charts.restyle());
 byId('window').addEventListener('change', repaint);
+makeFind();
 makeKeys({
   ...Object.fromEntries(WINDOWS.map((secs, index) => [String(index + 1), () => choose(secs)])),
   p: events.toggle,
   t: nextTheme,
+  f: () => byId('find').focus(),
   '/': () => byId('filter').focus(),
 });
 follow(take, link);

@@ -1,49 +1,35 @@
 // Defines the tables and the rows that each takes from a frame.
 
 import { queueLevel } from './alarms.js';
+import { node, number, text, wide } from './columns.js';
 import { byId, el, say, set } from './dom.js';
-import { bytes, count, duration, latency, processors, rate, share } from './format.js';
-import { nameOf } from './names.js';
+import { bytes, count, duration, interval, latency, processors, rate, share } from './format.js';
 import { Table } from './tables.js';
-
-const text = (label, pick, more = {}) => ({
-  label,
-  value: pick,
-  text: (row) => String(pick(row) ?? '–'),
-  name: true,
-  title: pick,
-  ...more,
-});
-const number = (label, pick, format = count, more = {}) => ({
-  label,
-  value: pick,
-  text: (row) => format(pick(row)),
-  num: true,
-  ...more,
-});
-const node = (label, pick, more = {}) => ({
-  label,
-  value: (row) => nameOf(pick(row)),
-  text: (row) => nameOf(pick(row)),
-  title: pick,
-  ...more,
-});
-const wide = { wide: true };
 
 const of = (nodes, field) => nodes.flatMap((one) => (one[field] ?? []).map((row) => ({ ...row, of: one })));
 const place = (label, more) => node(label, (row) => row.of.node, more);
 
 /** Creates all tables and returns `show(frame, window)`. */
 export function makePanels() {
-  const panels = [...traffic(), services(), listeners(), unheard(), nodes(), clients(), slow(), queues(), drops()];
+  const panels = [traffic, services, listeners, unheard, thinned, nodes, clients, slow, queues, drops].flatMap((make) =>
+    make(),
+  );
   return (frame, secs) => {
     const window = frame.windows?.[secs] ?? {};
-    for (const [table, rows] of panels) table.update(rows(frame, window));
+    for (const { table, rows } of panels) table.update(rows(frame, window));
+    noteOlderNodes(frame);
   };
 }
 
+/** Nodes of older releases have no name, and report neither their clients nor their topics. */
+function noteOlderNodes(frame) {
+  const older = (frame.nodes ?? []).filter((one) => one.state === 'up' && !one.name).length;
+  const note = older > 0 ? `Without ${older === 1 ? 'one node' : `${older} nodes`} of an older release.` : '';
+  for (const small of document.querySelectorAll('.older')) say(small, note);
+}
+
 function panel(id, options, rows) {
-  return [new Table(byId(id), options), rows];
+  return { table: new Table(byId(id), options), rows };
 }
 
 function traffic() {
@@ -141,19 +127,32 @@ function unheard() {
   return panel('unheard', { name: 'Unheard topics', columns, sort: 2, empty: 'Every topic has a subscriber.' }, rows);
 }
 
+function thinned() {
+  const columns = [
+    text('Topic', (row) => row.topic),
+    node('Node', (row) => row.node),
+    number('Wanted', (row) => row.every_ms ?? Infinity, interval),
+    number('Thinned', (row) => row.messages),
+  ];
+  const rows = (frame) => (frame.thinned ?? []).map((row) => ({ ...row, key: `${row.node} ${row.topic}` }));
+  return panel('thinned', { name: 'Thinned topics', columns, sort: 3, empty: 'No topic is being thinned.' }, rows);
+}
+
 function clients() {
   const columns = [
     text('Client', (row) => row.name || `#${row.session}`),
     text('Address', (row) => row.remote),
     text('Transport', (row) => row.transport, { wide: true, name: false }),
     node('Node', (row) => row.node),
+    text('Protocol', (row) => row.protocol, { name: false }),
+    text('Access name', (row) => row.access_name || null, wide),
     number('Connected', (row) => row.connected_s, duration, wide),
     number('Subscriptions', (row) => row.subscriptions, count, wide),
     number('Queued', (row) => row.queued, count, wide),
     number('Missed', (row) => row.missed),
   ];
   const rows = (frame) => (frame.clients ?? []).map((row) => ({ ...row, key: `${row.node} ${row.session}` }));
-  return panel('client-table', { name: 'Clients', columns, sort: 7, empty: 'No clients.', limit: 100 }, rows);
+  return panel('client-table', { name: 'Clients', columns, sort: 9, empty: 'No clients.', limit: 100 }, rows);
 }
 
 function nodes() {

@@ -39,10 +39,10 @@ export class Table {
     this.#mark();
   }
 
-  /** Shows these rows; each has a `key`. */
-  update(rows) {
+  /** Shows these rows; each has a `key`. `resort` sorts them even under the pointer. */
+  update(rows, { resort = false } = {}) {
     this.last = rows;
-    const ordered = this.#held() ? this.#asBefore(rows) : this.#sorted(rows);
+    const ordered = !resort && this.#held() ? this.#asBefore(rows) : this.#sorted(rows);
     this.order = ordered.map((row) => row.key);
     this.#rows.show(ordered.slice(0, this.limit), (row) => row.key);
     this.scroll.hidden = rows.length === 0;

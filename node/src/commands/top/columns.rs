@@ -121,3 +121,25 @@ pub(super) const EVENTS: [Column; 10] = [
     text("OUTCOME", 0),
     number("LATENCY", 1),
 ];
+
+pub(super) const CONNECTIONS: [Column; 8] = [
+    text("NODE", 0),
+    text("NAME", 0),
+    text("PROTOCOL", 1),
+    text("ACCESS NAME", 1),
+    text("FROM", 3),
+    number("SUBS", 4),
+    number("QUEUED", 2),
+    number("MISSED", 0),
+];
+
+pub(super) const THINNED: [Column; 4] = [text("TOPIC", 0), text("NODE", 1), number("WANTED", 0), number("THINNED", 0)];
+
+pub(super) const STREAMS: [Column; 5] =
+    [text("STREAM", 0), text("KIND", 1), number("MESSAGES", 0), number("SIZE", 0), number("CONSUMERS", 2)];
+
+pub(super) const CONSUMERS: [Column; 5] =
+    [text("STREAM", 0), text("CONSUMER", 0), number("LAG", 0), number("RETRYING", 2), number("DEAD", 1)];
+
+pub(super) const REPLICAS: [Column; 4] =
+    [text("NODE", 0), text("STATE", 0), number("BEHIND", 0), number("DISK LEFT", 0)];

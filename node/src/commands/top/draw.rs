@@ -23,7 +23,7 @@ const ROOM_FOR_CHART: u16 = 18;
 
 const HELP: [&str; 13] = [
     "q         quit",
-    "1 - 7     views; tab and arrows: the next one",
+    "1 - 8     views; tab and arrows: the next one",
     "p, space  pause the display; updates are still collected",
     "s         sort by the next column",
     "r         reverse the order",
@@ -137,7 +137,7 @@ pub(super) fn figures(seen: &Seen, span: Span) -> String {
     )
 }
 
-/// Warnings about lost nodes, nodes that are not ready, and events missing from the figures.
+/// Warnings about lost nodes, nodes that are not ready, storage, and events missing from the figures.
 pub(super) fn warnings(seen: &Seen) -> Vec<String> {
     let labels = Names::new(seen);
     let names = |wanted: &dyn Fn(&sinew_live::frame::Node) -> Option<String>| {
@@ -151,8 +151,13 @@ pub(super) fn warnings(seen: &Seen) -> Vec<String> {
     });
     let dropped = (seen.intake.dropped > 0)
         .then(|| format!("{} events are missing in these figures", count(seen.intake.dropped as f64)));
-    let lines =
-        [lost.map(|names| format!("node lost: {names}")), red.map(|names| format!("not ready: {names}")), dropped];
+    let problem = seen.storage.as_ref().map(|storage| clean(&storage.problem)).filter(|problem| !problem.is_empty());
+    let lines = [
+        lost.map(|names| format!("node lost: {names}")),
+        red.map(|names| format!("not ready: {names}")),
+        problem.map(|problem| format!("storage: {problem}")),
+        dropped,
+    ];
     lines.into_iter().flatten().collect()
 }
 
@@ -308,7 +313,7 @@ mod tests {
         let shown = screen("");
         let lines: Vec<_> = shown.lines().collect();
         assert_eq!(lines[0], "sinew top  live  127.0.0.1:4600  realm default  node node-one");
-        assert_eq!(lines[1], "1Overview 2Nodes 3Topics 4Procedures 5Clients 6Queues 7Events");
+        assert_eq!(lines[1], "1Overview 2Nodes 3Topics 4Procedures 5Clients 6Queues 7Events 8Streams");
         assert_eq!(lines[2], "2/3 up  15 clients  568 msg/s  123 ev/s  ok 99.75 %  p50/95/99 90us/1.20ms/3.00m");
         let warned = ["node lost: e-three!", "not ready: node-two (overlay)", "2 events are missing in these figures"];
         assert_eq!(lines[3..6], warned);

@@ -35,6 +35,8 @@ pub(super) fn frame() -> Frame {
         viewers: 1,
         clients: Vec::new(),
         unheard: Vec::new(),
+        thinned: Vec::new(),
+        storage: None,
         intake: Intake { events: 99, dropped: 2, depth: 1, capacity: 64, ..Intake::default() },
         windows: Windows { one: window.clone(), ten: window.clone(), sixty: window },
         nodes: vec![

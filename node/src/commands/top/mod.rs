@@ -1,10 +1,12 @@
 //! `sinew top`: a live view of the realm in the terminal.
 
+mod cells;
 mod columns;
 mod draw;
 mod feed;
 #[cfg(test)]
 mod fixtures;
+mod inventory;
 mod model;
 mod names;
 mod once;

@@ -177,7 +177,7 @@ impl Model {
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Tab | KeyCode::Right => self.turn(1),
             KeyCode::BackTab | KeyCode::Left => self.turn(View::ALL.len() - 1),
-            KeyCode::Char(digit @ '1'..='7') => self.turn_to(digit as usize - '1' as usize),
+            KeyCode::Char(digit @ '1'..='8') => self.turn_to(digit as usize - '1' as usize),
             KeyCode::Down | KeyCode::Char('j') => self.scroll = self.scroll.saturating_add(1),
             KeyCode::Up | KeyCode::Char('k') => self.scroll = self.scroll.saturating_sub(1),
             KeyCode::PageDown => self.scroll = self.scroll.saturating_add(10),
@@ -256,16 +256,16 @@ mod tests {
     #[test]
     fn views_are_turned_over() {
         let mut model = model();
-        for (key, view) in ('1'..='7').zip(View::ALL) {
+        for (key, view) in ('1'..='8').zip(View::ALL) {
             press(&mut model, &key.to_string());
             assert_eq!(model.view, view);
         }
         model.key(KeyCode::Tab.into());
         assert_eq!(model.view, View::Overview, "round");
         model.key(KeyCode::BackTab.into());
-        assert_eq!(model.view, View::Events);
-        press(&mut model, "890x");
-        assert_eq!(model.view, View::Events);
+        assert_eq!(model.view, View::Streams);
+        press(&mut model, "90x");
+        assert_eq!(model.view, View::Streams);
     }
 
     #[test]

@@ -55,7 +55,7 @@ fn lines(frame: &Frame) -> Vec<String> {
         figures(frame, span),
     ];
     lines.extend(warnings(frame));
-    let views = [View::Nodes, View::Topics, View::Procedures, View::Clients, View::Queues];
+    let views = [View::Nodes, View::Topics, View::Procedures, View::Clients, View::Queues, View::Streams];
     for table in views.into_iter().flat_map(|view| view.tables(frame, &[], span)) {
         if !table.rows.is_empty() {
             lines.push(String::new());

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use sinew_live::frame::{Frame, Kind, Node, NodeState, Row as Sums, Sample, Window, Windows};
+use sinew_live::frame::{Frame, Kind, Node, Row as Sums, Sample, Window, Windows};
 
+use super::cells::{bad, dropping, fullness, latency, now, rate, size, state, table, unknown, whole};
 use super::columns::{
-    CLIENTS, DROPS, EVENTS, LINKS, NODES, OVERVIEW, PROCEDURES, PROVIDERS, QUEUES, SLOW, TOPICS, USAGE,
+    CLIENTS, DROPS, EVENTS, LINKS, NODES, OVERVIEW, PROCEDURES, PROVIDERS, QUEUES, SLOW, STREAMS, TOPICS, USAGE,
 };
+use super::inventory;
 use super::names::Names;
 use super::table::{Cell, Column, Row, Table, Tone};
-use crate::human::{age, bytes, clean, clock, count, fill, micros, short};
+use crate::human::{age, clean, clock, fill, short};
 
 /// A tab of the screen. The variant name is its title.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -22,12 +24,21 @@ pub(super) enum View {
     Clients,
     Queues,
     Events,
+    Streams,
 }
 
 impl View {
-    /// In the order of the keys 1 to 7.
-    pub(super) const ALL: [Self; 7] =
-        [Self::Overview, Self::Nodes, Self::Topics, Self::Procedures, Self::Clients, Self::Queues, Self::Events];
+    /// In the order of the keys 1 to 8.
+    pub(super) const ALL: [Self; 8] = [
+        Self::Overview,
+        Self::Nodes,
+        Self::Topics,
+        Self::Procedures,
+        Self::Clients,
+        Self::Queues,
+        Self::Events,
+        Self::Streams,
+    ];
 
     /// The sortable columns: those of the view's first table.
     pub(super) const fn columns(self) -> &'static [Column] {
@@ -39,6 +50,7 @@ impl View {
             Self::Clients => &SLOW,
             Self::Queues => &QUEUES,
             Self::Events => &EVENTS,
+            Self::Streams => &STREAMS,
         }
     }
 
@@ -49,11 +61,12 @@ impl View {
         match self {
             Self::Overview => vec![overview(names, frame, window)],
             Self::Nodes => vec![nodes(names, frame), usage(names, frame), links(names, frame)],
-            Self::Topics => vec![topics(frame, window)],
+            Self::Topics => [topics(frame, window)].into_iter().chain(inventory::thinned(names, frame)).collect(),
             Self::Procedures => vec![procedures(frame, window), providers(window)],
-            Self::Clients => vec![slow(names, frame), clients(names, frame)],
+            Self::Clients => vec![slow(names, frame), clients(names, frame), inventory::connections(names, frame)],
             Self::Queues => vec![queues(names, frame), drops(names, frame)],
             Self::Events => vec![feed(names, events)],
+            Self::Streams => inventory::storage(frame),
         }
     }
 }
@@ -91,66 +104,6 @@ impl Span {
 
 /// A task that waits this long for a worker thread delays messages noticeably.
 const LONG_WAIT_US: u64 = 250_000;
-
-fn whole(number: u64) -> Cell {
-    Cell::number(number as f64, count(number as f64))
-}
-
-fn rate(number: f64) -> Cell {
-    Cell::number(number, count(number))
-}
-
-fn size(number: f64) -> Cell {
-    Cell::number(number, bytes(number))
-}
-
-/// A current value, or `-` if the node is lost.
-fn now(node: &Node, cell: Cell) -> Cell {
-    if node.state == NodeState::Lost { Cell::number(-1.0, "-").tone(Tone::Dim) } else { cell }
-}
-
-fn unknown() -> Cell {
-    Cell::number(-1.0, "-")
-}
-
-/// Drops per second: red when there are some.
-fn dropping(rate: f64) -> Cell {
-    self::rate(rate).tone(if rate > 0.0 { Tone::Bad } else { Tone::Plain })
-}
-
-fn latency(us: Option<u64>) -> Cell {
-    // A missing value sorts below 0.
-    Cell::number(us.map_or(-1.0, |us| us as f64), micros(us))
-}
-
-/// A count of failures: red unless 0.
-fn bad(number: u64) -> Cell {
-    whole(number).tone(if number > 0 { Tone::Bad } else { Tone::Plain })
-}
-
-fn state(node: &Node) -> Cell {
-    let (words, tone) = match (node.state, node.ready) {
-        (NodeState::Lost, _) => ("lost", Tone::Bad),
-        (NodeState::Leaving, _) => ("leaving", Tone::Warning),
-        (NodeState::Up, true) => ("up", Tone::Good),
-        (NodeState::Up, false) => ("unready", Tone::Warning),
-    };
-    Cell::new(words).tone(tone)
-}
-
-/// A fill level: red at the level where readiness fails.
-fn fullness(percent: f64) -> Cell {
-    let tone = match percent {
-        p if p >= 90.0 => Tone::Bad,
-        p if p >= 70.0 => Tone::Warning,
-        _ => Tone::Plain,
-    };
-    Cell::number(percent, format!("{percent:.0}")).tone(tone)
-}
-
-fn table(title: impl Into<String>, columns: &'static [Column], rows: Vec<Row>, nothing: &'static str) -> Table {
-    Table { title: title.into(), columns, rows, nothing }
-}
 
 fn overview(names: &Names<'_>, frame: &Frame, window: &Window) -> Table {
     let sums: BTreeMap<&str, &Sums> = window.by_node.iter().map(|row| (row.key.as_str(), row)).collect();

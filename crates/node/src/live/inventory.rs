@@ -1,0 +1,55 @@
+use std::cmp::Reverse;
+
+use sinew_peers::ClientInfo;
+use sinew_pubsub::TopicInfo;
+use sinew_wire::live::{Client, Inventory, Thinned, Unheard};
+
+use crate::handles::Handles;
+
+impl Handles {
+    /// Visits every subscription and topic, so call it on a blocking thread.
+    pub(super) fn inventory(&self) -> Inventory {
+        let topics = self.pubsub.topics();
+        Inventory {
+            clients: clients(self.gateway.clients()),
+            unheard: self.unheard(&topics),
+            thinned: thinned(&topics),
+            storage: None,
+        }
+    }
+
+    fn unheard(&self, topics: &[TopicInfo]) -> Vec<Unheard> {
+        let mut rows: Vec<_> = topics.iter().filter(|row| row.matched == 0 && row.unheard > 0).collect();
+        rows.sort_unstable_by_key(|&row| (Reverse(row.unheard), &row.topic));
+        rows.truncate(Inventory::MAX_ROWS);
+        // `matched` dates from the topic's last message.
+        rows.retain(|row| !self.pubsub.is_wanted(&row.topic));
+        rows.into_iter().map(|row| Unheard { topic: row.topic.to_string(), messages: row.unheard }).collect()
+    }
+}
+
+fn thinned(topics: &[TopicInfo]) -> Vec<Thinned> {
+    // A publisher that follows the demand leaves nothing to skip, and is listed too.
+    let mut rows: Vec<_> =
+        topics.iter().filter(|row| row.matched > 0 && (row.thinned > 0 || row.every_ms != Some(0))).collect();
+    rows.sort_unstable_by_key(|&row| (Reverse(row.thinned), &row.topic));
+    let row = |row: &TopicInfo| Thinned { topic: row.topic.to_string(), every_ms: row.every_ms, messages: row.thinned };
+    rows.into_iter().take(Inventory::MAX_ROWS).map(row).collect()
+}
+
+fn clients(mut clients: Vec<ClientInfo>) -> Vec<Client> {
+    clients.sort_unstable_by_key(|client| (Reverse((client.missed, client.queued)), client.session));
+    let row = |client: ClientInfo| Client {
+        session: client.session,
+        name: client.name,
+        transport: client.transport.to_owned(),
+        remote: client.remote,
+        connected_s: client.since.elapsed().as_secs(),
+        subscriptions: client.subscriptions as u64,
+        queued: client.queued as u64,
+        missed: client.missed,
+        protocol: client.protocol.to_owned(),
+        access_name: client.access_name.unwrap_or_default(),
+    };
+    clients.into_iter().take(Inventory::MAX_ROWS).map(row).collect()
+}
