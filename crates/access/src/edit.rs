@@ -10,15 +10,43 @@ use crate::list::List;
 use crate::rules::Rules;
 use crate::text::{Name, Timestamp};
 
+impl Client {
+    /// The client's line in a list.
+    pub fn line(&self, name: &Name) -> String {
+        let mut fields = vec![self.credential.to_string()];
+        fields.extend(self.user.as_deref().map(|user| format!("user = {}", toml::Value::from(user))));
+        fields.extend(self.role.iter().map(|role| format!("role = \"{role}\"")));
+        fields.extend(self.rules.fields());
+        fields.extend(self.plain.then(|| "plain = true".to_owned()));
+        format!("clients.{name} = {{ {} }}", fields.join(", "))
+    }
+}
+
 impl List {
     /// Adds a client or replaces its permissions. Fails if the credential is revoked, or the name has another one.
     pub fn grant(&self, name: &Name, client: &Client) -> Result<Self, Error> {
-        let mut fields = vec![client.credential.to_string()];
-        fields.extend(client.user.as_deref().map(|user| format!("user = {}", toml::Value::from(user))));
-        fields.extend(client.role.iter().map(|role| format!("role = \"{role}\"")));
-        fields.extend(client.rules.fields());
-        fields.extend(client.plain.then(|| "plain = true".to_owned()));
-        self.set_keyed(&format!("clients.{name}"), client.credential.id(name), &fields.join(", "))
+        self.grant_all(&[(name.clone(), client.clone())])
+    }
+
+    /// [Grants](Self::grant) many clients, and validates the list only once.
+    pub fn grant_all(&self, clients: &[(Name, Client)]) -> Result<Self, Error> {
+        let mut lines = self.lines.clone();
+        for (name, client) in clients {
+            let id = format!("clients.{name}");
+            self.check_key(&id, client.credential.id(name))?;
+            put(&mut lines, Line::parse(&(client.line(name) + self.comment(&id)))?);
+        }
+        Self::from_lines(lines)
+    }
+
+    /// `wanted`, with a number added if a node's line has that name. Nodes choose their own names, so these may repeat.
+    pub fn free_node_name(&self, wanted: &Name) -> Result<Name, Error> {
+        let (mut name, mut suffix) = (wanted.clone(), 1);
+        while self.get(&format!("nodes.{name}")).is_some() {
+            suffix += 1;
+            name = format!("{wanted:.27}-{suffix}").parse()?;
+        }
+        Ok(name)
     }
 
     /// Adds a node. Fails if the key is revoked, or the name has another one.
@@ -130,14 +158,23 @@ impl List {
     }
 
     fn set_keyed(&self, id: &str, key: PeerId, fields: &str) -> Result<Self, Error> {
-        ensure!(!self.revoked.contains(&Revoked::Key(key)), "{key} is revoked permanently: use a new key");
-        let same_key = self.get(id).is_none_or(|(_, old)| old.key() == Some(key));
-        ensure!(same_key, "{id} exists with another key: choose another name, or first run sinew revoke {id}");
+        self.check_key(id, key)?;
         self.set(id, &format!("{{ {fields} }}"))
     }
 
+    fn check_key(&self, id: &str, key: PeerId) -> Result<(), Error> {
+        ensure!(!self.revoked.contains(&Revoked::Key(key)), "{key} is revoked permanently: use a new key");
+        let same_key = self.get(id).is_none_or(|(_, old)| old.key() == Some(key));
+        ensure!(same_key, "{id} exists with another key: choose another name, or first run sinew revoke {id}");
+        Ok(())
+    }
+
+    fn comment(&self, id: &str) -> &str {
+        self.get(id).and_then(|(number, _)| self.line(number)).map_or("", |old| old.comment())
+    }
+
     pub(crate) fn set(&self, id: &str, value: &str) -> Result<Self, Error> {
-        let comment = self.get(id).and_then(|(number, _)| self.line(number)).map_or("", |old| old.comment());
+        let comment = self.comment(id);
         let mut lines = self.lines.clone();
         put(&mut lines, Line::parse(&format!("{id} = {value}{comment}"))?);
         Self::from_lines(lines)

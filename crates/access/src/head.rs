@@ -131,6 +131,11 @@ impl Head {
         &self.signer.realm
     }
 
+    /// The start of the list's hash, which tells two lists with the same version apart.
+    pub fn id(&self) -> String {
+        format!("{:.12}", self.root.to_string())
+    }
+
     /// Who signed the list, when and why.
     pub fn note(&self) -> &Note {
         &self.note

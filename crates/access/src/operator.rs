@@ -103,13 +103,7 @@ impl Access {
                 && [member.issuer, member.key].iter().all(|key| !list.revoked.contains(&Revoked::Key(*key)))
                 && list.by_key(member.key).is_none()
             {
-                // Nodes choose their own names, so two may have the same.
-                let (mut name, mut suffix) = (member.name.clone(), 1);
-                while list.get(&format!("nodes.{name}")).is_some() {
-                    suffix += 1;
-                    name = format!("{:.27}-{suffix}", member.name).parse()?;
-                }
-                list = list.add_node(&name, member.key)?;
+                list = list.add_node(&list.free_node_name(&member.name)?, member.key)?;
             }
         }
         // By the clock alone: a list that was signed with a clock far ahead must not delete valid invites.
