@@ -4,8 +4,10 @@ use std::time::Duration;
 use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig};
 use sinew_wire::{Features, FrameLimits, Hello, MAX_PAYLOAD, PROTOCOL_VERSION, Role};
 
+use crate::access::TrustedRealm;
 use crate::client::Client;
 use crate::config::{Config, Reconnect};
+use crate::dial::Connector;
 use crate::error::messages::ConnectError;
 use crate::reconnect::connect_and_spawn;
 use crate::search::Servers;
@@ -28,7 +30,7 @@ use crate::search::Servers;
 #[must_use = "does nothing until connected"]
 pub struct Builder {
     servers: Result<Vec<Address>, AddressError>,
-    realm: String,
+    realm: Option<String>,
     name: String,
     identity: Option<Identity>,
     dialer: Option<Dialer>,
@@ -40,7 +42,7 @@ impl Client {
     pub fn builder() -> Builder {
         Builder {
             servers: Ok(Vec::new()),
-            realm: "default".to_owned(),
+            realm: None,
             name: process_name(),
             identity: None,
             dialer: None,
@@ -83,9 +85,9 @@ impl Builder {
         addresses.into_iter().fold(self, Self::server)
     }
 
-    /// The realm to join. Default: `default`.
+    /// The realm to join. Default: the realm of the [identity](Builder::identity), or `default`.
     pub fn realm(mut self, realm: impl Into<String>) -> Self {
-        self.realm = realm.into();
+        self.realm = Some(realm.into());
         self
     }
 
@@ -97,6 +99,9 @@ impl Builder {
     }
 
     /// The client's key pair. Default: a new identity for each client.
+    ///
+    /// An identity from `sinew grant` also supplies the realm and, if none were added, the servers. The client then
+    /// connects only to nodes that prove that they belong to that realm.
     pub fn identity(mut self, identity: Identity) -> Self {
         self.identity = Some(identity);
         self
@@ -194,14 +199,21 @@ impl Builder {
     /// the most informative is returned, such as a node's limit in preference to a failed link.
     pub async fn connect(self) -> Result<Client, ConnectError> {
         let Self { servers, realm, name, identity, dialer, mut config } = self;
-        let servers = Servers::new(servers?)?;
+        let profile = dialer.as_ref().map(Dialer::identity).or(identity.as_ref()).and_then(Identity::profile);
+        let servers = match (servers?, profile) {
+            (added, Some(profile)) if added.is_empty() => Servers::new(profile.servers.clone())?,
+            (added, _) => Servers::new(added)?,
+        };
+        let trusted = profile.map(TrustedRealm::new).transpose();
+        let trusted = trusted.map_err(|error| ConnectError::Identity(error.to_string()))?;
+        let realm = realm.unwrap_or_else(|| trusted.as_ref().map_or("default", |realm| &realm.name).to_owned());
         let hello = Hello {
             version: PROTOCOL_VERSION,
             role: Role::Client,
             realm,
             instance: rand::random(),
             name,
-            features: Features::OURS,
+            features: if trusted.is_some() { Features::OURS.with(Features::CERTIFICATE) } else { Features::OURS },
         };
         hello.validate().map_err(ConnectError::Options)?;
         config.frame_limits = FrameLimits::for_payload(config.max_payload);
@@ -211,7 +223,8 @@ impl Builder {
             ..LinkConfig::default()
         };
         let dialer = dialer.unwrap_or_else(|| Dialer::new(identity.unwrap_or_else(Identity::generate), link));
-        let shared = connect_and_spawn(servers, dialer.clone(), hello, config).await?;
+        let connector = Connector { dialer: dialer.clone(), hello, trusted, limit: config.connect_timeout };
+        let shared = connect_and_spawn(servers, connector, config).await?;
         Ok(Client::new(shared, dialer))
     }
 }

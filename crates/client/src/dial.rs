@@ -6,13 +6,18 @@ use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler};
 use sinew_link::{Address, Dialer, LinkError, LinkReader, LinkWriter};
 use sinew_wire::{Control, Frame, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Refusal, Welcome, encode_control};
 
+use crate::access::TrustedRealm;
 use crate::error::messages::ConnectError;
+
+const NO_ANSWER: &str = "its first frame is no answer to the hello";
 
 /// Everything needed to connect to a server.
 #[derive(Debug)]
 pub(crate) struct Connector {
     pub(crate) dialer: Dialer,
     pub(crate) hello: Hello,
+    /// The realm that nodes must prove to belong to.
+    pub(crate) trusted: Option<TrustedRealm>,
     /// The timeout for one server.
     pub(crate) limit: Duration,
 }
@@ -33,25 +38,59 @@ pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result
 }
 
 async fn greet(connector: &Connector, server: Address) -> Result<Established, ConnectError> {
-    let Connector { dialer, hello, limit } = connector;
-    let protocol = |problem: &str| ConnectError::Protocol { server: server.clone(), problem: problem.to_owned() };
+    let Connector { dialer, hello, trusted, limit } = connector;
     let mut greeting = Greeting::new(dialer.dial(&server).await?, *limit);
-    let sent = greeting.send(|out| encode_control(&Control::Hello(hello.clone()), out)).await;
-    // A full node may refuse and hang up before it reads the hello. Its reason is more useful than our write error.
-    let frame = match (greeting.read_frame().await, sent) {
-        (Ok(frame), _) => frame.ok_or_else(|| protocol("it ended the link without an answer"))?,
-        (Err(LinkError::Frame(error)), _) => return Err(protocol(&error.to_string())),
-        (Err(_), Err(End::Broken(source))) | (Err(source), _) => return Err(ConnectError::Link { server, source }),
+    let mut answer = exchange(&mut greeting, &server, &Control::Hello(hello.clone())).await?;
+    if let Some(realm) = trusted {
+        check_proof(realm, answer, greeting.peer, &server)?;
+        answer = exchange(&mut greeting, &server, &Control::Certificate(realm.certificate.clone())).await?;
+    }
+    let welcome = match answer {
+        Control::Welcome(welcome) => welcome,
+        Control::Goodbye(goodbye) => return Err(ConnectError::Refused { server, refusal: goodbye.reason }),
+        _ => return Err(violation(&server, NO_ANSWER)),
     };
-    let welcome = match (frame.kind == FrameKind::Control).then(|| Control::decode(frame.body)) {
-        Some(Ok(Control::Welcome(welcome))) => welcome,
-        Some(Ok(Control::Goodbye(goodbye))) => return Err(ConnectError::Refused { server, refusal: goodbye.reason }),
-        Some(Err(error)) => return Err(protocol(&error.to_string())),
-        _ => return Err(protocol("its first frame is no answer to the hello")),
-    };
-    check(&welcome, greeting.peer, hello).map_err(protocol)?;
+    check(&welcome, greeting.peer, hello).map_err(|problem| violation(&server, problem))?;
     let (reader, writer) = greeting.finish();
     Ok(Established { server, reader, writer, welcome })
+}
+
+/// Sends one frame of the greeting and reads the answer.
+async fn exchange(greeting: &mut Greeting, server: &Address, request: &Control) -> Result<Control, ConnectError> {
+    let sent = greeting.send(|out| encode_control(request, out)).await;
+    // A full node may refuse and hang up before it reads the hello. Its reason is more useful than our write error.
+    match (greeting.read_frame().await, sent) {
+        (Ok(Some(Frame { kind: FrameKind::Control, body })), _) => {
+            Control::decode(body).map_err(|error| violation(server, &error.to_string()))
+        }
+        (Ok(Some(_)), _) => Err(violation(server, NO_ANSWER)),
+        (Ok(None), _) => Err(violation(server, "it ended the link without an answer")),
+        (Err(LinkError::Frame(error)), _) => Err(violation(server, &error.to_string())),
+        (Err(_), Err(End::Broken(source))) | (Err(source), _) => {
+            Err(ConnectError::Link { server: server.clone(), source })
+        }
+    }
+}
+
+/// Requires the answer to the hello to prove that `node` belongs to the realm.
+fn check_proof(realm: &TrustedRealm, answer: Control, node: PeerId, server: &Address) -> Result<(), ConnectError> {
+    let untrusted =
+        |problem| ConnectError::UntrustedNode { server: server.clone(), realm: realm.name.clone(), problem };
+    match answer {
+        Control::NodeProof { proof, certificate } => {
+            realm.verify(node, &proof, certificate.as_deref()).map_err(|error| untrusted(error.to_string()))
+        }
+        Control::Goodbye(goodbye) => {
+            let error = ConnectError::Refused { server: server.clone(), refusal: goodbye.reason.clone() };
+            // An impostor must not be able to make the client give up.
+            Err(if error.is_final() { untrusted(goodbye.reason.to_string()) } else { error })
+        }
+        _ => Err(untrusted("it sent no proof; if it is yours, run `sinew realm join` on its host".to_owned())),
+    }
+}
+
+fn violation(server: &Address, problem: &str) -> ConnectError {
+    ConnectError::Protocol { server: server.clone(), problem: problem.to_owned() }
 }
 
 /// Rejects a welcome that is inconsistent or unusable.

@@ -95,6 +95,13 @@ pub enum ConnectionEvent {
     Closed,
     /// The reader of this stream was too slow and missed this many events.
     Missed(u64),
+    /// The node has dropped messages, because the access list does not allow publishing on their topic.
+    PublishDenied {
+        /// The topic.
+        topic: String,
+        /// The node's reason, which names the line of the list.
+        reason: Refusal,
+    },
 }
 
 impl fmt::Display for ConnectionEvent {
@@ -106,6 +113,7 @@ impl fmt::Display for ConnectionEvent {
                 write!(f, "disconnected: {reason}; messages that may be lost: {unconfirmed}")
             }
             Self::Reconnecting { attempt, delay } => write!(f, "reconnecting in {delay:.1?} (attempt {attempt})"),
+            Self::PublishDenied { topic, reason } => write!(f, "messages on {topic} dropped: {reason}"),
             Self::Resubscribed { subscriptions } => write!(f, "subscriptions restored: {subscriptions}"),
             Self::SubscriptionLost { pattern, reason } => write!(f, "subscription to {pattern} ended: {reason}"),
             Self::ServiceLost { name, reason } => write!(f, "service {name} is no longer announced: {reason}"),

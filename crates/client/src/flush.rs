@@ -1,10 +1,11 @@
 //! Flushing and closing: a ping follows the published messages, and its pong confirms them.
 
-use sinew_wire::Control;
+use sinew_wire::{Control, Refusal};
 
 use crate::client::Client;
 use crate::clock::wait_for;
 use crate::error::messages::FlushError;
+use crate::events::ConnectionEvent;
 use crate::state::{LinkPhase, Shared, State};
 
 /// A ping that awaits its pong.
@@ -22,10 +23,18 @@ impl Client {
     /// Waits while the client is disconnected. Cancel safe.
     ///
     /// # Errors
-    /// [`FlushError::Disconnected`] if a connection was lost with unconfirmed messages since the last flush.
+    /// [`FlushError::Disconnected`] if a connection was lost with unconfirmed messages since the last flush, and
+    /// [`FlushError::Denied`] if the access list did not allow one of the messages.
     pub async fn flush(&self) -> Result<(), FlushError> {
         let ping = self.shared().in_turn(State::flush_ping).await?;
         self.shared().wait_for_pong(ping).await
+    }
+
+    /// Why access control has shut this client out, or else why it last denied a publish. The text names the line of
+    /// the access list.
+    pub fn last_denial(&self) -> Option<Refusal> {
+        let state = self.shared().state.lock();
+        state.shut_out.as_ref().or(state.publish_denial.as_ref()).cloned()
     }
 
     /// Flushes, sends a goodbye and closes the connection for all clones, within
@@ -71,6 +80,18 @@ impl Shared {
         if let Some(ping) = self.with(|state| (state.phase == LinkPhase::Up).then(|| state.ping())) {
             wait_for(&self.pong, || (self.state.lock().last_pong >= ping.nonce).then_some(())).await;
         }
+    }
+
+    /// Records that the node drops this client's messages on `topic`.
+    pub(crate) fn on_publish_denied(&self, topic: String, reason: Refusal) {
+        let mut state = self.state.lock();
+        state.publish_denial = Some(reason.clone());
+        let repeated = std::mem::replace(&mut state.denied_since_flush, true);
+        drop(state);
+        if !repeated {
+            tracing::warn!(topic, %reason, "the node drops published messages");
+        }
+        self.emit(ConnectionEvent::PublishDenied { topic, reason });
     }
 
     /// Records a pong, which confirms the messages before its ping.
@@ -146,6 +167,6 @@ impl State {
             return None;
         }
         self.confirmations.confirm(ping.messages);
-        Some(Ok(()))
+        Some(if std::mem::take(&mut self.denied_since_flush) { Err(FlushError::Denied) } else { Ok(()) })
     }
 }

@@ -128,6 +128,7 @@ macro_rules! debug_fields {
     };
 }
 
+mod access;
 mod attention;
 mod backoff;
 pub mod blocking;

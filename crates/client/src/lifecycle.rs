@@ -156,14 +156,15 @@ impl Shared {
             let inboxes = std::mem::take(&mut state.inboxes);
             (inboxes, std::mem::take(&mut state.leases), std::mem::take(&mut state.watches))
         };
+        let shut_out = self.state.lock().shut_out.clone();
         for inbox in inboxes.into_values() {
-            inbox.end(SubscribeError::Closed);
+            inbox.end(shut_out.clone().map_or(SubscribeError::Closed, SubscribeError::Refused));
         }
         for lease in leases.into_values() {
-            lease.end(AnnounceError::Closed);
+            lease.end(shut_out.clone().map_or(AnnounceError::Closed, AnnounceError::Refused));
         }
         for watch in watches.into_values() {
-            watch.end(WatchError::Closed);
+            watch.end(shut_out.clone().map_or(WatchError::Closed, WatchError::Refused));
         }
         self.wake_senders();
         self.done.cancel();

@@ -2,8 +2,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
-use sinew_link::Dialer;
-use sinew_wire::{Hello, Refusal};
+use sinew_wire::Refusal;
 
 use crate::backoff::Backoff;
 use crate::config::{Config, Reconnect};
@@ -33,12 +32,11 @@ impl Drop for ConnectionTask {
 /// crate.
 pub(crate) fn connect_and_spawn(
     mut servers: Servers,
-    dialer: Dialer,
-    hello: Hello,
+    connector: Connector,
     config: Config,
 ) -> BoxFuture<'static, Result<Arc<Shared>, ConnectError>> {
     Box::pin(async move {
-        let connector = Arc::new(Connector { dialer, hello, limit: config.connect_timeout });
+        let connector = Arc::new(connector);
         let mut backoff = Backoff::new(if config.retry_first { config.reconnect } else { Reconnect::never() });
         let established = loop {
             let error = match servers.search(&connector).found().await {
@@ -104,7 +102,10 @@ impl ConnectionTask {
                 () = shared.closing.cancelled() => return ConnectionEvent::Closed,
                 reconnected = self.reconnect(&mut backoff, at_once) => match reconnected {
                     Ok(established) => start_session(established, &self.shared),
-                    Err(error) => return ConnectionEvent::Lost { error: Arc::new(error) },
+                    Err(error) => {
+                        shared.state.lock().shut_out = error.refusal().filter(|_| error.is_denied()).cloned();
+                        return ConnectionEvent::Lost { error: Arc::new(error) };
+                    }
                 },
             };
         }

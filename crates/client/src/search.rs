@@ -95,6 +95,8 @@ impl Search {
                 biased;
                 dialled = self.dials.join_next() => match dialled {
                     Some(Ok(Ok(established))) => return Ok(established),
+                    // A proven node reports a revocation, which holds on every other node too.
+                    Some(Ok(Err(error))) if self.connector.trusted.is_some() && error.is_final() => return Err(error),
                     Some(Ok(Err(error))) => self.note(error),
                     // A panic counts as a failed dial.
                     Some(Err(_)) => {}
@@ -119,7 +121,7 @@ const fn error_rank(error: &ConnectError) -> u8 {
     match error {
         ConnectError::Refused { .. } if !error.is_final() => 3,
         ConnectError::Refused { .. } => 0,
-        ConnectError::Protocol { .. } => 2,
+        ConnectError::Protocol { .. } | ConnectError::UntrustedNode { .. } => 2,
         _ => 1,
     }
 }

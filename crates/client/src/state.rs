@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_core::SendWindow;
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::{Control, Features, PeerId, encode_control};
+use sinew_wire::{Control, Features, PeerId, Refusal, encode_control};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, Semaphore, broadcast, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -116,6 +116,12 @@ pub(crate) struct State {
     pub(crate) confirmations: Confirmations,
     /// Unconfirmed messages of lost links, for the next flush to report.
     pub(crate) lost: Option<u64>,
+    /// The reason for the latest denied publish.
+    pub(crate) publish_denial: Option<Refusal>,
+    /// A publish was denied, for the next flush to report.
+    pub(crate) denied_since_flush: bool,
+    /// The refusal by access control that made the client give up.
+    pub(crate) shut_out: Option<Refusal>,
     pub(crate) last_ping: u64,
     /// The number of messages published before the last ping.
     pub(crate) pinged: u64,

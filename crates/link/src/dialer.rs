@@ -37,6 +37,11 @@ impl Dialer {
         Self(Arc::new(Inner { identity, config, resources: Mutex::default() }))
     }
 
+    /// The identity that the dialer authenticates with.
+    pub fn identity(&self) -> &Identity {
+        &self.0.identity
+    }
+
     /// The dialer's own peer id.
     pub fn peer_id(&self) -> PeerId {
         self.0.identity.peer_id()

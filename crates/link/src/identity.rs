@@ -1,6 +1,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, process};
 
@@ -9,19 +10,24 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use libp2p_identity::Keypair;
 use sinew_wire::PeerId;
 
+use crate::profile::RealmProfile;
+
 /// Read limit for key files, so that a wrong path does not load a huge file into memory.
-const MAX_FILE: u64 = 4096;
+const MAX_FILE: u64 = 64 << 10;
 
 /// The Ed25519 key pair that identifies a node or a client.
 ///
 /// A key file has one line: the base64 of the private key in libp2p's protobuf encoding (the format of IPFS's
 /// `Identity.PrivKey`). The file is created with mode 0600, and missing directories with 0700.
 ///
+/// A `NAME.id` file from `sinew grant` also names the realm and its servers, and may hold a certificate.
+///
 /// Cheap enough to clone. `Debug` shows the peer id, never the key.
 #[derive(Clone)]
 pub struct Identity {
     keys: Keypair,
     peer: PeerId,
+    profile: Option<Arc<RealmProfile>>,
 }
 
 /// Why an [`Identity`] could not be loaded or created.
@@ -74,7 +80,7 @@ impl Identity {
 
     fn new(keys: Keypair) -> Option<Self> {
         let public = keys.public().try_into_ed25519().ok()?;
-        Some(Self { keys, peer: PeerId::from_public_key(public.to_bytes()) })
+        Some(Self { keys, peer: PeerId::from_public_key(public.to_bytes()), profile: None })
     }
 
     /// Reads a key file. Blocks on the file system.
@@ -83,10 +89,43 @@ impl Identity {
         let file = File::open(path).map_err(IdentityError::io("open", path))?;
         check_mode(&file, path)?;
         file.take(MAX_FILE).read_to_string(&mut text).map_err(IdentityError::io("read", path))?;
-        let invalid = |problem| IdentityError::Invalid { path: path.to_owned(), problem };
-        let bytes = BASE64.decode(text.trim()).map_err(|_| invalid("not one line of base64"))?;
-        let keys = Keypair::from_protobuf_encoding(&bytes).map_err(|_| invalid("not a libp2p private key"))?;
-        Self::new(keys).ok_or_else(|| invalid("not an Ed25519 key"))
+        Self::parse(&text).map_err(|problem| IdentityError::Invalid { path: path.to_owned(), problem })
+    }
+
+    /// Parses the text of a key file.
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
+        let bytes = BASE64.decode(lines.next().unwrap_or_default()).map_err(|_| "not one line of base64")?;
+        let keys = Keypair::from_protobuf_encoding(&bytes).map_err(|_| "not a libp2p private key")?;
+        let identity = Self::new(keys).ok_or("not an Ed25519 key")?;
+        Ok(Self { profile: RealmProfile::parse(lines)?.map(Arc::new), ..identity })
+    }
+
+    /// The secret text of the key file.
+    #[doc(hidden)]
+    pub fn reveal(&self) -> String {
+        let key = BASE64.encode(self.keys.to_protobuf_encoding().expect("an Ed25519 key has an encoding"));
+        format!("{key}\n{}", self.profile().map(ToString::to_string).unwrap_or_default())
+    }
+
+    /// The key pair with this secret seed.
+    #[doc(hidden)]
+    pub fn from_seed(seed: [u8; 32]) -> Self {
+        Keypair::ed25519_from_bytes(seed).ok().and_then(Self::new).expect("any 32 bytes are an Ed25519 seed")
+    }
+
+    /// The same key, for use in one realm.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_profile(self, profile: RealmProfile) -> Self {
+        Self { profile: Some(Arc::new(profile)), ..self }
+    }
+
+    /// The realm that the key file names, if any.
+    #[doc(hidden)]
+    pub fn profile(&self) -> Option<&RealmProfile> {
+        self.profile.as_deref()
     }
 
     /// Reads a key file, or creates it with a new key if it is missing. Blocks on the file system.
@@ -121,7 +160,6 @@ impl Identity {
     }
 
     fn write(&self, path: &Path) -> io::Result<()> {
-        let bytes = self.keys.to_protobuf_encoding().expect("an Ed25519 key has an encoding");
         // A temporary file left by a crash holds a key that was never used.
         let _none_there = fs::remove_file(path);
         let mut options = File::options();
@@ -129,7 +167,7 @@ impl Identity {
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let mut file = options.open(path)?;
-        writeln!(file, "{}", BASE64.encode(bytes))?;
+        file.write_all(self.reveal().as_bytes())?;
         file.sync_all()
     }
 
@@ -165,9 +203,16 @@ impl fmt::Debug for Identity {
 
 #[cfg(unix)]
 fn check_mode(file: &File, path: &Path) -> Result<(), IdentityError> {
-    use std::os::unix::fs::PermissionsExt;
-    let mode = file.metadata().map_err(IdentityError::io("read", path))?.permissions().mode() & 0o777;
-    if mode & 0o077 == 0 { Ok(()) } else { Err(IdentityError::Exposed { path: path.to_owned(), mode }) }
+    use std::os::unix::fs::MetadataExt;
+    let metadata = file.metadata().map_err(IdentityError::io("read", path))?;
+    let mode = metadata.mode() & 0o777;
+    // Kubernetes and systemd mount secrets as root's files that the service's group may read.
+    let is_mounted_secret = metadata.uid() == 0 && mode == 0o440;
+    if mode & 0o077 == 0 || is_mounted_secret {
+        Ok(())
+    } else {
+        Err(IdentityError::Exposed { path: path.to_owned(), mode })
+    }
 }
 
 #[cfg(not(unix))]

@@ -38,6 +38,7 @@ mod memory;
 mod narrow;
 mod over;
 mod probe;
+mod profile;
 mod quic;
 #[cfg(unix)]
 mod quic_socket;
@@ -66,6 +67,7 @@ pub use identity::{Identity, IdentityError};
 pub use link::Link;
 pub use listener::{Incoming, Listener};
 pub use probe::Probe;
+pub use profile::RealmProfile;
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;

@@ -55,6 +55,19 @@ pub enum ConnectError {
     /// The connection was lost, and [`Reconnect`](crate::Reconnect) allows no further attempt.
     #[error("the connection is not to be tried again")]
     GivenUp,
+    /// The realm or certificate in the identity file is damaged.
+    #[error("identity file: {0}")]
+    Identity(String),
+    /// The identity names a realm, and the server did not prove that it is one of its nodes. It received only the hello.
+    #[error("{server} cannot prove that it is a node of {realm}: {problem}")]
+    UntrustedNode {
+        /// The server that was dialled.
+        server: Address,
+        /// The realm's name.
+        realm: String,
+        /// What is wrong with the proof.
+        problem: String,
+    },
 }
 
 impl ConnectError {
@@ -64,11 +77,20 @@ impl ConnectError {
     /// draining or unreachable node is not.
     pub const fn is_final(&self) -> bool {
         match self {
-            Self::NoServer | Self::Address(_) | Self::Options(_) | Self::GivenUp => true,
+            Self::NoServer | Self::Address(_) | Self::Options(_) | Self::GivenUp | Self::Identity(_) => true,
             Self::Refused { refusal, .. } => {
                 matches!(refusal, Refusal::Realm(_) | Refusal::Version { .. } | Refusal::Denied(_))
             }
             _ => false,
+        }
+    }
+
+    /// Whether access control refused the client. Only a revocation is also [final](Self::is_final): the operator can
+    /// lift any other refusal.
+    pub fn is_denied(&self) -> bool {
+        match self.refusal() {
+            Some(Refusal::Unavailable(reason)) => reason.starts_with(sinew_wire::ACCESS_PREFIX),
+            refusal => matches!(refusal, Some(Refusal::Denied(_))),
         }
     }
 
@@ -146,6 +168,7 @@ const fn refused(run: RefusedRun) -> &'static str {
         RefusedRun::NoSubscribers => "nobody subscribes to the topic",
         RefusedRun::QueueMemory => "limit queue_memory of the node reached",
         RefusedRun::OpenAcks => "limit max_open_acks of the node reached",
+        RefusedRun::Denied => "the access list does not allow publishing on this topic",
         RefusedRun::Draining => "the node is shutting down",
         _ => "for a reason this client does not know",
     }
@@ -199,4 +222,8 @@ pub enum FlushError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
+    /// The node has dropped messages since the last flush, because the client may not publish on their topic. It has
+    /// processed all others. [`Client::last_denial`](crate::Client::last_denial) gives the reason.
+    #[error("messages were dropped: the access list does not allow publishing on their topic")]
+    Denied,
 }
