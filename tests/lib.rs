@@ -12,6 +12,7 @@ mod process;
 pub mod provider;
 pub mod stranger;
 mod terminal;
+mod user;
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub use node::{COLLECTOR_KEY, Launch, Node, fetch, fetch_with};
 pub use place::Place;
 pub use process::{Finished, Running, binary, program, signal, sinew, sinew_at};
 pub use terminal::Terminal;
+pub use user::User;
 
 /// How long any single event may take before a test says what it waited for. Generous: a passing test never sees it.
 pub const PATIENCE: Duration = Duration::from_secs(60);

@@ -48,6 +48,11 @@ pub struct Finished {
 }
 
 impl Finished {
+    pub(crate) fn of(output: std::process::Output) -> Result<Self> {
+        let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+        Ok(Self { code: output.status.code(), stdout, stderr })
+    }
+
     /// Standard output as one JSON object per line.
     pub fn json(&self) -> Result<Vec<Value>> {
         self.stdout.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
@@ -68,12 +73,7 @@ pub async fn sinew(arguments: &[&str]) -> Result<Finished> {
 /// Runs the binary with these arguments at a place, to its end.
 pub async fn sinew_at(place: &Place, arguments: &[&str]) -> Result<Finished> {
     let run = place.command(&binary()).args(arguments).output();
-    let output = soon(&format!("sinew {}", arguments.join(" ")), run).await??;
-    Ok(Finished {
-        code: output.status.code(),
-        stdout: String::from_utf8(output.stdout)?,
-        stderr: String::from_utf8(output.stderr)?,
-    })
+    Finished::of(soon(&format!("sinew {}", arguments.join(" ")), run).await??)
 }
 
 /// A run of the command line that goes on beside the test. Killed on drop.
@@ -89,7 +89,12 @@ impl Running {
     /// Starts the binary with these arguments.
     pub fn start(arguments: &[&str]) -> Result<Self> {
         let mut command = Place::Host.command(&binary());
-        let mut child = command.args(arguments).stderr(Stdio::piped()).spawn()?;
+        command.args(arguments);
+        Self::spawn(command)
+    }
+
+    pub(crate) fn spawn(mut command: tokio::process::Command) -> Result<Self> {
+        let mut child = command.stderr(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take().context("stdout is piped")?;
         let stderr = child.stderr.take().context("stderr is piped")?;
         let (said, ready) = watch::channel(false);

@@ -104,9 +104,14 @@ impl Contexts {
 }
 
 fn path() -> Option<PathBuf> {
+    Some(config_dir()?.join("contexts.toml"))
+}
+
+/// The directory of the user's contexts and realm keys.
+pub(crate) fn config_dir() -> Option<PathBuf> {
     let dir = |variable| std::env::var_os(variable).map(PathBuf::from).filter(|dir| dir.is_absolute());
     let config = dir("XDG_CONFIG_HOME").or_else(|| Some(dir("HOME")?.join(".config")))?;
-    Some(config.join("sinew/contexts.toml"))
+    Some(config.join("sinew"))
 }
 
 /// Creates the directory and locks a file next to `path`, until the result is dropped.

@@ -42,6 +42,11 @@ pub(crate) fn failure(code: Code, text: impl Into<String>) -> anyhow::Error {
     Failure { code, text: text.into() }.into()
 }
 
+/// An error in the command line or in a file that it names.
+pub(crate) fn usage(problem: impl std::fmt::Display) -> anyhow::Error {
+    failure(Code::Usage, problem.to_string())
+}
+
 /// Prints the error on stderr and returns its exit code. A closed stdout is not an error: `sinew sub t | head` ends
 /// quietly.
 pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
@@ -82,6 +87,9 @@ pub(crate) fn code_of(error: &anyhow::Error) -> Code {
         {
             return Code::Usage;
         }
+        if let Some(error) = cause.downcast_ref::<sinew_access::Error>() {
+            return if matches!(error, sinew_access::Error::Conflict(_)) { Code::Failure } else { Code::Usage };
+        }
         if let Some(code) = sdk_code(cause) {
             return code;
         }
@@ -106,8 +114,9 @@ fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
 
 fn connect_code(error: &ConnectError) -> Code {
     match (error, error.refusal()) {
-        (ConnectError::Address(_) | ConnectError::Options(_), _) => Code::Usage,
-        (_, Some(Refusal::Realm(_) | Refusal::Denied(_))) => Code::Denied,
+        (ConnectError::Address(_) | ConnectError::Options(_) | ConnectError::Identity(_), _) => Code::Usage,
+        _ if error.is_denied() => Code::Denied,
+        (_, Some(Refusal::Realm(_))) => Code::Denied,
         _ => Code::CannotConnect,
     }
 }
@@ -115,7 +124,7 @@ fn connect_code(error: &ConnectError) -> Code {
 const fn publish_code(error: &PublishError) -> Code {
     match error {
         PublishError::Topic(_) | PublishError::Header(_) | PublishError::IdTooLong { .. } => Code::Usage,
-        PublishError::Reserved => Code::Denied,
+        PublishError::Reserved | PublishError::Refused(RefusedRun::Denied) => Code::Denied,
         PublishError::Refused(RefusedRun::NoSubscribers) => Code::NobodyThere,
         PublishError::NotSent(_) | PublishError::Unanswered(_) => Code::TimedOut,
         PublishError::Disconnected | PublishError::Closed => Code::CannotConnect,
@@ -149,6 +158,7 @@ const fn lookup_code(error: &LookupError) -> Code {
     match error {
         LookupError::Name(_) => Code::Usage,
         LookupError::NotFound | LookupError::NoPeers => Code::NobodyThere,
+        LookupError::Refused(Refusal::Denied(_)) => Code::Denied,
         LookupError::TimedOut(_) => Code::TimedOut,
         LookupError::Closed => Code::CannotConnect,
         _ => Code::Failure,
@@ -164,6 +174,7 @@ const fn settle_code(error: &SettleError) -> Code {
 
 const fn flush_code(error: &FlushError) -> Code {
     match error {
+        FlushError::Denied => Code::Denied,
         FlushError::Timeout(_) => Code::TimedOut,
         _ => Code::CannotConnect,
     }

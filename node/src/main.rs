@@ -8,6 +8,7 @@ mod exit;
 mod human;
 mod logging;
 mod memory;
+mod operator;
 mod output;
 mod runtime;
 mod stdout;

@@ -37,10 +37,9 @@ async fn the_command_reference_is_the_help_of_the_program() -> Result<()> {
     while let Some(command) = commands.pop() {
         let help = help(&command).await?;
         let rows = section(&help, "Commands:").lines().filter_map(|line| line.strip_prefix("  "));
-        let first = rows.clone().filter_map(|row| row.split(' ').next());
-        // The overview has a second column of commands.
-        let second = rows.filter_map(|row| row.split("  ").filter(|cell| !cell.is_empty()).nth(2)).map(str::trim);
-        let inner = first.chain(second).filter(|name| !name.is_empty() && *name != "help");
+        let inner = rows
+            .flat_map(|row| command_names(row, command.is_empty()))
+            .filter(|name| !name.is_empty() && !name.starts_with("help"));
         commands.extend(inner.map(|name| [&command[..], &[name.to_owned()]].concat()).rev());
         // The common options are printed once, below the overview.
         let help = match command.is_empty() {
@@ -51,6 +50,12 @@ async fn the_command_reference_is_the_help_of_the_program() -> Result<()> {
         write!(made, "\n## {name}\n\n```text\n{}\n```\n", help.trim_end())?;
     }
     compare("commands.md", &made)
+}
+
+/// The overview has two commands with their descriptions in a row, and ends with rows of bare names.
+fn command_names(row: &str, is_overview: bool) -> Vec<&str> {
+    let cells = row.split("  ").map(str::trim).filter(|cell| !cell.contains([' ', ':']));
+    if is_overview { cells.collect() } else { row.split(' ').take(1).collect() }
 }
 
 async fn help(command: &[String]) -> Result<String> {

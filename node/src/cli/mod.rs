@@ -1,5 +1,6 @@
 //! The command line: commands, flags and their help texts.
 
+mod access;
 mod bench;
 mod calls;
 mod common;
@@ -15,6 +16,10 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
+pub(crate) use self::access::{
+    AccessCommand, AclCommand, Grant, HostFlags, NewInvite, NewRealm, OperatorFlags, RealmCommand, Recover, RuleFlags,
+    Side,
+};
 pub(crate) use self::bench::{Bench, BenchCall, BenchPublish, BenchServe, BenchSubscribe};
 pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
 pub(crate) use self::common::{AdminFlags, Common, Token};
@@ -110,6 +115,8 @@ pub(crate) enum Command {
     Drain(Drain),
     /// Diagnose the node on this host and suggest fixes
     Doctor(Doctor),
+    #[command(flatten)]
+    Access(AccessCommand),
     /// Create and show identities
     #[command(subcommand)]
     Key(Key),
@@ -197,6 +204,7 @@ mod tests {
                 // SINEW_WORKERS is a setting of the node, and must not change how a command is run.
                 let name = match (command.get_name(), long) {
                     (_, "workers") => "serve-workers",
+                    ("new", "open") => "open-list",
                     ("pub", "lines") => "pub-lines",
                     _ => long,
                 };

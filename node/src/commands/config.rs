@@ -116,6 +116,16 @@ pub(crate) fn node_identity() -> anyhow::Result<PathBuf> {
     loaded.config.identity_file().context("there is no data directory here: name the file with --identity FILE")
 }
 
+/// The data directory that `sinew up` would use with these flags.
+pub(crate) fn node_data_dir(host: &cli::HostFlags) -> anyhow::Result<PathBuf> {
+    if let Some(dir) = &host.data_dir {
+        return Ok(dir.clone());
+    }
+    // The configuration may have listeners that are allowed only after joining.
+    let loaded = loader(host.config.as_deref())?.flag("open", "--open", &["true".to_owned()])?.finish()?;
+    loaded.config.data_dir.context("there is no data directory here: name one with --data-dir DIR")
+}
+
 impl cli::ConfigFlags {
     /// The node flags, with the FILE argument as `--config`.
     fn node(self, matches: &ArgMatches) -> anyhow::Result<NodeFlags> {

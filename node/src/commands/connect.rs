@@ -2,65 +2,61 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use sinew_client::{
-    AnnounceError, Builder, Client, ConnectError, ConnectionEvent, Events, FlushError, Identity, Limit, Reconnect,
-    Refusal,
+    AnnounceError, Client, ConnectError, ConnectionEvent, Events, FlushError, Limit, PublishError, Reconnect, Refusal,
+    RefusedRun,
 };
 use sinew_node::Address;
 use tokio::time::timeout;
 
 use super::hints::Port;
+use super::target::Target;
 use crate::cli::Common;
 use crate::exit::{self, Code, failure};
 use crate::output::Output;
-
-/// How long a slow subscriber may block the last published message.
-const MAX_BLOCKED: Duration = Duration::from_secs(5);
 
 /// How long an interrupted or failed command waits for the node.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects as the common flags say. `name` appears in the node's list of clients.
 pub(crate) async fn connect(common: &Common, name: &str, reconnect: Reconnect) -> anyhow::Result<Client> {
-    let mut builder = builder(common, name).reconnect(reconnect);
-    if let Some(path) = &common.identity {
-        let identity = Identity::load(path);
-        builder = builder.identity(match path.exists() {
-            true => identity?,
-            false => identity.context("make one with `sinew key new --identity FILE`")?,
-        });
-    }
-    builder.connect().await.map_err(|error| explained(error, common))
+    let builder = Target::of(common)?.builder(common, name);
+    builder.reconnect(reconnect).connect().await.map_err(|error| explained(error, common))
 }
 
 /// Opens another connection with the identity and socket of `first`. It does not reconnect.
 pub(crate) async fn connect_beside(common: &Common, name: &str, first: &Client) -> anyhow::Result<Client> {
-    Ok(builder(common, name).reconnect(Reconnect::never()).beside(first).connect().await?)
+    Ok(Target::of(common)?.builder(common, name).reconnect(Reconnect::never()).beside(first).connect().await?)
 }
 
-fn builder(common: &Common, name: &str) -> Builder {
-    let builder = Client::builder()
-        .servers(common.servers().iter().map(ToString::to_string))
-        .name(format!("{name}[{}]", std::process::id()))
-        .connect_timeout(common.timeout())
-        .close_timeout(common.timeout() + MAX_BLOCKED);
-    common.realm.iter().fold(builder, Builder::realm)
-}
-
-/// Adds a hint if the user named the mesh or admin port in place of the client port.
+/// Adds a hint for the usual causes: no node, no identity, or the mesh or admin port in place of the client port.
 fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
     let port = |server: &Address| match server {
         Address::Quic { port, .. } | Address::Tls { port, .. } => Port::Clients.instead_of(*port),
         _ => None,
     };
-    let hint = common.servers().iter().find_map(port);
+    let hint = match (&error, &common.identity) {
+        (ConnectError::Dial(_), None) if common.named_servers().is_empty() => {
+            Some("to start a node: sinew up".to_owned())
+        }
+        (ConnectError::Refused { refusal: Refusal::Realm(_), .. }, _) => {
+            Some("add --realm NAME, or --identity with a file from `sinew grant`".to_owned())
+        }
+        (_, None) if error.is_denied() => {
+            // The node suggests admitting this key, but it exists only for this run.
+            let text = error.to_string();
+            let cause = text.split_once("; ").map_or(text.as_str(), |(cause, _)| cause);
+            return failure(Code::Denied, format!("{cause}; add --identity with a file from `sinew grant`"));
+        }
+        (ConnectError::Refused { .. }, _) => None,
+        _ => common.servers().iter().find_map(port),
+    };
     let error = anyhow::Error::from(error);
     let code = exit::code_of(&error);
     match hint {
-        Some(hint) if code == Code::CannotConnect => failure(code, format!("{}; {hint}", exit::words(&error))),
+        Some(hint) if code != Code::Usage => failure(code, format!("{}; {hint}", exit::words(&error))),
         _ => error,
     }
 }
@@ -76,7 +72,28 @@ pub(crate) async fn close_on_error<T>(
     if done.as_ref().is_err_and(|error| exit::code_of(error) != Code::CannotConnect) {
         let _ = timeout(CLOSE_TIMEOUT, join_all(clients.iter().map(Client::close))).await;
     }
-    done
+    done.map_err(|error| with_denial(error, clients))
+}
+
+/// Replaces the error of a denied publish with the node's reason, which names the line of the access list.
+fn with_denial(error: anyhow::Error, clients: &[Client]) -> anyhow::Error {
+    let may_be_denial =
+        matches!(error.downcast_ref(), Some(PublishError::Refused(RefusedRun::Denied) | PublishError::Closed))
+            || matches!(error.downcast_ref(), Some(FlushError::Denied | FlushError::Closed));
+    let denial = clients.iter().find_map(Client::last_denial).filter(|_| may_be_denial);
+    denial.map_or(error, |reason| failure(Code::Denied, reason.to_string()))
+}
+
+/// Resolves when access control drops a published message or shuts the client out.
+pub(super) async fn denied(mut events: Events) -> anyhow::Error {
+    while let Some(event) = events.next().await {
+        match event {
+            ConnectionEvent::PublishDenied { reason, .. } => return failure(Code::Denied, reason.to_string()),
+            ConnectionEvent::Lost { error } if error.is_denied() => return failure(Code::Denied, error.to_string()),
+            _ => {}
+        }
+    }
+    std::future::pending().await
 }
 
 /// Fails if the node no longer responds, so that an interrupted command exits without waiting for it.
@@ -160,7 +177,7 @@ pub(super) async fn report_events(mut events: Events, output: Output) {
 /// so it is printed even when quiet.
 pub(super) async fn settle(clients: &[Client], common: &Common, output: Output) -> anyhow::Result<()> {
     // With one server, one request covers all connections. With several, each connection asks its own node.
-    let asked = clients.iter().take(if common.servers().len() == 1 { 1 } else { clients.len() });
+    let asked = clients.iter().take(if Target::of(common)?.servers.len() == 1 { 1 } else { clients.len() });
     let limit = common.timeout();
     let settled = stream::iter(asked).map(|client| client.settle(limit)).buffered(64);
     let missing = settled.try_fold(0, async |most, settled| Ok(most.max(settled.missing))).await?;

@@ -36,6 +36,9 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Top(Top { admin, .. })
         | Command::Check(Check { admin, .. })
         | Command::Drain(Drain { admin, .. }) => admin,
+        // The realm key's file names the nodes, so only a named context applies.
+        Command::Access(_) if named.is_none() => return Ok(()),
+        Command::Access(_) => &mut AdminFlags::default(),
         // `doctor` examines this host, so it ignores the default context.
         Command::Doctor(doctor) if named.is_some() => {
             let variable = |name| std::env::var(name).ok();

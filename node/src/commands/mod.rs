@@ -1,6 +1,7 @@
 //! One module per command.
 
 mod about;
+mod access;
 mod admin;
 mod bench;
 mod call;
@@ -16,6 +17,7 @@ mod healthcheck;
 mod hints;
 mod key;
 mod lines;
+mod local;
 mod on_demand;
 mod payload;
 mod peers;
@@ -25,6 +27,7 @@ mod services;
 mod signals;
 mod subscribe;
 mod table;
+mod target;
 mod top;
 mod topics;
 mod up;
@@ -77,6 +80,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Svc(command) => block_on(services::run(command, common, output)),
         Command::Clients(clients) => block_on(clients::run(clients, common, output)),
         Command::Context(command) => context::run(command, &common, output),
+        Command::Access(command) => block_on(access::run(command, common, output)),
         Command::Key(command) => key::run(&command, &common, output),
     }
 }

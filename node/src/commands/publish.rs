@@ -16,7 +16,7 @@ use sinew_node::{Limits, format_duration};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
 
-use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, few_retries, report_events, within};
+use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, denied, few_retries, report_events, within};
 use super::{hints, lines, on_demand, payload};
 use crate::cli::{Common, Level, Publish};
 use crate::exit::{Code, code_of, failure};
@@ -73,6 +73,13 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
         };
         client.close().await?;
         Ok(code)
+    };
+    let denied = denied(client.events());
+    let work = async {
+        tokio::select! {
+            code = work => code,
+            error = denied => Err(error),
+        }
     };
     let work = close_on_error(std::slice::from_ref(&client), work);
     let code = tokio::select! {

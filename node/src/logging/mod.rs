@@ -40,7 +40,8 @@ impl Drop for NodeLog {
 pub(crate) fn client(common: &Common) -> anyhow::Result<()> {
     let level = match (common.quiet, common.verbose) {
         (true, _) => "error",
-        (false, 0) => "warn",
+        // The commands report these failures themselves.
+        (false, 0) => "warn,quinn_udp=error,sinew_client::flush=error",
         (false, 1) => "info",
         (false, _) => "debug",
     };

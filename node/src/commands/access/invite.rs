@@ -1,0 +1,97 @@
+//! `sinew invite`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::json;
+use sinew_access::{Invite, InviteScope, JoinFile, List, Name, Realm, SecretKey, SignedList, Timestamp};
+
+use super::invocation::Invocation;
+use crate::cli::NewInvite;
+use crate::exit::{Code, usage};
+use crate::operator::key_file::hosts_or;
+use crate::operator::{clock, files};
+
+pub(super) const ONE_DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The name of the file that `--dir` writes.
+pub(super) const JOIN_FILE: &str = "join";
+
+/// The first line of `NAME.invite`.
+const FILE_FORMAT: &str = "sinew client invite 1";
+
+/// An invite whose text is not known yet, because that names the version of the list that adds it.
+pub(super) struct PendingInvite {
+    name: Name,
+    secret: SecretKey,
+    scope: InviteScope,
+    until: Option<Timestamp>,
+}
+
+impl PendingInvite {
+    pub(super) fn new(name: Option<Name>, scope: InviteScope, valid: Option<Duration>) -> Result<Self> {
+        // Random, so that the invites of two operators don't conflict.
+        let name = name.map_or_else(|| format!("nodes-{:06x}", rand::random::<u32>() >> 8).parse(), Ok)?;
+        Ok(Self { name, secret: SecretKey::from_seed(rand::random()), scope, until: valid.map(clock::after) })
+    }
+
+    pub(super) fn add_to(&self, list: &List) -> Result<List> {
+        Ok(list.add_invite(&self.name, self.secret.public(), &self.scope, self.until)?)
+    }
+
+    pub(super) fn finish(&self, realm: &Realm, signed: &SignedList, hosts: Vec<String>) -> Result<Invite> {
+        Ok(Invite::new(self.secret.clone(), realm.clone(), signed.head().version(), hosts)?)
+    }
+}
+
+pub(super) fn write_join_file(path: &Path, invite: Invite, signed: &SignedList) -> Result<()> {
+    let list = Some((signed.head().to_string(), signed.list().to_string()));
+    files::replace(path, &JoinFile { invite, list }.reveal())
+}
+
+/// The name and the invite in a `NAME.invite` file.
+pub(super) fn parse_file(text: &str) -> Result<(&str, Invite)> {
+    let parts = || text.trim_start().strip_prefix(FILE_FORMAT)?.trim_start().strip_prefix("name ")?.split_once('\n');
+    let (name, invite) =
+        parts().ok_or_else(|| usage("not an invite for clients; create one: sinew invite NAME --role ROLE"))?;
+    Ok((name.trim(), invite.parse()?))
+}
+
+pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code> {
+    let (mut operator, output) = (invocation.operator().await?, invocation.output);
+    let for_clients = new.role.is_some();
+    let valid = new.duration.or_else(|| (!for_clients && new.dir.is_none()).then_some(ONE_DAY));
+    let pending = PendingInvite::new(new.name, new.role.map_or(InviteScope::Nodes, InviteScope::Role), valid)?;
+    let name = &pending.name;
+    let hosts = hosts_or(&new.at, if for_clients { operator.file.client_hosts() } else { &operator.file.nodes })?;
+    let mut edit = operator.edit(format!("invite {name}"))?;
+    edit.list = pending.add_to(&edit.list)?;
+    let path =
+        new.dir.map(|dir| dir.join(JOIN_FILE)).or_else(|| for_clients.then(|| PathBuf::from(format!("{name}.invite"))));
+    if let Some(path) = &path {
+        if for_clients && path.exists() {
+            return Err(usage(format!("{} exists: move it away first", path.display())));
+        }
+        files::ensure_writable(path)?;
+    }
+
+    let outcome = operator.commit(edit).await?;
+    let invite = pending.finish(operator.file.key.realm(), operator.session.signed(), hosts)?;
+    let mut fields = json!({ "name": name.as_str(), "until": pending.until.map(|until| until.to_string()) });
+    let Some(path) = path else {
+        fields["invite"] = json!(invite.reveal());
+        let code = outcome.print_with(output, &fields, &invite.reveal());
+        output.hint("on the new host: sinew realm join INVITE && sinew up");
+        return code;
+    };
+    let next = if for_clients {
+        files::create(&path, &format!("{FILE_FORMAT}\nname {name}\n{}\n", invite.reveal()))?;
+        format!("sinew grant {name}-1 --invite {}", path.display())
+    } else {
+        write_join_file(&path, invite, operator.session.signed())?;
+        format!("SINEW_JOIN_FILE={} sinew up", path.display())
+    };
+    fields["file"] = json!(path);
+    outcome.print_with(output, &fields, &format!("wrote {}; use it like this: {next}", path.display()))
+}

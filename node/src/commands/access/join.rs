@@ -1,0 +1,131 @@
+//! `sinew realm join` and `leave`, which work on the data directory of this host's node.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use serde_json::json;
+use sinew_access::JoinFile;
+
+use super::invocation::Invocation;
+use crate::cli::HostFlags;
+use crate::commands::config::node_data_dir;
+use crate::commands::local::{SERVICE_DATA_DIR, running_nodes};
+use crate::exit::{Code, failure, usage};
+use crate::operator::{files, prompt};
+use crate::output::Output;
+
+pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result<Code> {
+    let file = read_invite(words)?;
+    let dir = data_dir(host, "join INVITE")?;
+    let (name, is_running) = (file.invite.realm().name(), is_running(&dir));
+    as_owner(&dir, "join INVITE", |dir| sinew_node::access::join(dir, &file))?;
+    let start = match (&host.config, &host.data_dir) {
+        _ if dir == Path::new(SERVICE_DATA_DIR) => "sudo systemctl restart sinew".to_owned(),
+        (Some(config), _) => format!("sinew up --config {}", config.display()),
+        (None, Some(_)) => format!("sinew up --data-dir {}", dir.display()),
+        (None, None) => "sinew up".to_owned(),
+    };
+    let next = match is_running {
+        true => {
+            format!("The node is running. Unless it already serves realm {name} to other hosts, restart it: {start}")
+        }
+        false => format!("Start the node: {start}"),
+    };
+    let result = json!({ "realm": name, "data_dir": dir, "running": is_running });
+    output.result(&result, format_args!("{} belongs to realm {name}. {next}", dir.display()))?;
+    Ok(Code::Ok)
+}
+
+pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
+    let dir = data_dir(host, "leave")?;
+    let shown = dir.display();
+    prompt::confirm(invocation.flags.yes, &format!("Remove access control from the node in {shown}?"))?;
+    let left = as_owner(&dir, "leave", sinew_node::access::leave)?;
+    let text = match left {
+        true => format!("{shown} has left its realm. The operator can remove its line: sinew acl edit"),
+        false => format!("{shown} has not joined a realm; nothing was changed"),
+    };
+    invocation.output.result(&json!({ "left": left, "data_dir": dir }), text)?;
+    Ok(Code::Ok)
+}
+
+/// An invite that was wrapped in an email arrives as several words.
+fn read_invite(words: &[String]) -> Result<JoinFile> {
+    let text = match words {
+        [] => prompt::secret("invite")?,
+        [path] if path == "-" || path.contains(['/', '.']) || Path::new(path).exists() => files::read(Path::new(path))?,
+        words => words.concat(),
+    };
+    if super::invite::parse_file(&text).is_ok() {
+        return Err(usage("this invite issues client certificates. To get one for a node: sinew invite"));
+    }
+    text.parse().map_err(|error| match text.trim_start().starts_with("sinew-recovery") {
+        true => usage("this is the recovery code, which does not belong on a node. To get an invite: sinew invite"),
+        false => {
+            usage(format!("{error}. An invite starts with sinew1; the operator can print a new one: sinew invite"))
+        }
+    })
+}
+
+fn is_running(dir: &Path) -> bool {
+    let resolved = dir.canonicalize().ok();
+    running_nodes().iter().any(|other| other == dir || resolved.is_some() && other.canonicalize().ok() == resolved)
+}
+
+/// The data directory to change. Fails if it is this user's default while the host's node uses another one.
+fn data_dir(host: &HostFlags, command: &str) -> Result<PathBuf> {
+    let dir = std::path::absolute(node_data_dir(host)?)?;
+    if host.data_dir.is_some()
+        || host.config.is_some()
+        || std::env::var_os("SINEW_DATA_DIR").is_some()
+        || is_running(&dir)
+    {
+        return Ok(dir);
+    }
+    let service = Some(PathBuf::from(SERVICE_DATA_DIR)).filter(|service| service.symlink_metadata().is_ok());
+    let Some(other) = running_nodes().into_iter().next().or(service) else { return Ok(dir) };
+    let (dir, other) = (dir.display(), other.display());
+    Err(usage(format!(
+        "this host's node uses the data directory {other}, but yours is {dir}\n  \
+         for that node:      sudo sinew realm {command} --data-dir {other}\n  \
+         for one of your own: sinew realm {command} --data-dir {dir}"
+    )))
+}
+
+/// Runs `change` on the directory. Root first becomes its owner, so that the node can read the new files.
+fn as_owner<T>(dir: &Path, command: &str, change: impl FnOnce(&Path) -> io::Result<T>) -> Result<T> {
+    let user = rustix::process::geteuid();
+    let changed = match dir.metadata() {
+        Ok(found) if found.uid() == user.as_raw() => change(dir),
+        // The owner may be unable to traverse the parents, as with /var/lib/private.
+        Ok(found) if user.is_root() => std::env::set_current_dir(dir)
+            .and_then(|()| become_user(found.uid(), found.gid()))
+            .and_then(|()| change(Path::new("."))),
+        Ok(_) => Err(io::ErrorKind::PermissionDenied.into()),
+        Err(_) => change(dir),
+    };
+    let dir = dir.display();
+    match changed {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(failure(
+            Code::Denied,
+            format!("the data directory {dir} belongs to another user: sudo sinew realm {command} --data-dir {dir}"),
+        )),
+        changed => changed.with_context(|| format!("data directory {dir}")),
+    }
+}
+
+/// Affects only the calling thread, which does all of this command's file access.
+#[cfg(target_os = "linux")]
+fn become_user(uid: u32, gid: u32) -> io::Result<()> {
+    use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};
+    set_thread_groups(&[])?;
+    set_thread_gid(Gid::from_raw(gid))?;
+    Ok(set_thread_uid(Uid::from_raw(uid))?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn become_user(uid: u32, _: u32) -> io::Result<()> {
+    Err(io::Error::other(format!("run this as its owner: sudo -u '#{uid}' sinew realm ...")))
+}

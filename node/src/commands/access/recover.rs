@@ -1,0 +1,94 @@
+//! `sinew realm recover`: replaces the realm key.
+
+use anyhow::{Context, Result, ensure};
+use futures::future::join_all;
+use serde_json::json;
+use sinew_access::RecoveryCode;
+use sinew_link::Identity;
+
+use super::invocation::Invocation;
+use crate::cli::Recover;
+use crate::exit::Code;
+use crate::operator::archive::Archive;
+use crate::operator::change::wait_for_nodes;
+use crate::operator::history::{self, History};
+use crate::operator::key_file::{KeyFile, addresses};
+use crate::operator::outcome::{Diff, Outcome};
+use crate::operator::session::{Connector, Session};
+use crate::operator::{clock, files, prompt};
+use crate::output::Output;
+
+/// How many versions the operator reviews.
+const SHOWN_VERSIONS: usize = 10;
+
+pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Code> {
+    let output = invocation.output;
+    let code: RecoveryCode =
+        recover.code_file.as_deref().map_or_else(|| prompt::secret("recovery code"), files::read)?.parse()?;
+    // The key's real number is known only after asking the nodes.
+    let mut file = invocation.new_key_file(code.realm_key(&recover.name, 1, rand::random())?, &recover.at)?;
+    let is_foreign = KeyFile::load(&file.path).is_ok_and(|old| old.key.realm() != file.key.realm());
+    ensure!(
+        !is_foreign,
+        "{} is for another realm than this code: choose a new file with --realm-key",
+        file.path.display()
+    );
+    let mut session = newest(&code, &file, invocation).await?;
+
+    let history = History::fetch(&mut session).await?;
+    review(&history, &mut session, output).await?;
+    let list = match recover.to {
+        Some(version) => history.version(&mut session, version).await?,
+        None => session.access().draft()?,
+    };
+    let version = list.version();
+    let question = format!("Replace the realm key and keep version {version}? (--to VERSION keeps an earlier one.)");
+    prompt::confirm(invocation.flags.yes, &question)?;
+
+    let number = session.signed().head().version().signer.checked_add(1).context("no key number is left")?;
+    file.key = code.realm_key(&recover.name, number, rand::random())?;
+    let signed = file.key.sign_first(&list, &clock::note(&format!("realm recover from version {version}"))?)?;
+    let changes = Diff::new(&session.signed().list().diff(signed.list()));
+    // Stored first: a list in force whose key is lost would need another recovery.
+    files::replace(&file.path, &file.reveal())?;
+    Archive::of(&file).store(&signed)?;
+    let mut session =
+        newest(&code, &file, invocation).await.context("the new key is saved; to finish, run: sinew realm")?;
+    wait_for_nodes(&mut session, signed.head()).await?;
+    let text = format!(
+        "the new realm key is {}; revoke any invites and identities stored with the old one",
+        file.path.display()
+    );
+    Outcome::new(&session, signed.head(), changes).print_with(output, &json!({ "key_file": file.path }), &text)
+}
+
+/// Exchanges lists with every host, because a thief's list may have separated them. Returns the most advanced one.
+async fn newest(code: &RecoveryCode, file: &KeyFile, invocation: &Invocation) -> Result<Session> {
+    let connect = async |host| {
+        let (identity, servers) = (Identity::from_seed(*code.secret().seed()), addresses(std::slice::from_ref(host))?);
+        let mut connector = Connector::new(file.key.realm().clone(), identity, servers, invocation.common.timeout());
+        connector.archive = Some(Archive::of(file));
+        connector.connect().await
+    };
+    let sessions = join_all(file.client_hosts().iter().map(connect)).await;
+    let version = |session: &Result<Session>| session.as_ref().ok().map(|session| session.signed().head().version());
+    sessions.into_iter().max_by_key(version).context("name at least one node: --at HOST")?
+}
+
+/// Shows the latest changes, oldest first.
+async fn review(history: &History, session: &mut Session, output: Output) -> Result<()> {
+    let mut previous: Option<sinew_access::List> = None;
+    for head in history.ancestry.iter().take(SHOWN_VERSIONS + 1).rev() {
+        let (list, note) = (history::load(session, head).await?, head.note());
+        let changes = previous.map(|previous| Diff::new(&previous.diff(&list)).text).unwrap_or_default();
+        output.say(format_args!(
+            "version {} by {} at {}: {}\n{changes}",
+            list.version(),
+            note.author,
+            note.at,
+            note.action
+        ));
+        previous = Some(list);
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! `sinew revoke`.
+
+use anyhow::Result;
+use serde_json::json;
+use sinew_access::report::NodeReport;
+use sinew_access::{Entry, InviteScope, List};
+use sinew_client::PeerId;
+
+use super::invite::{ONE_DAY, PendingInvite};
+use crate::exit::{Code, usage};
+use crate::operator::change::{Edit, Operator};
+use crate::operator::{clock, prompt};
+
+pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -> Result<Code> {
+    let mut edit = operator.edit(format!("revoke {target}"))?;
+    let (before, certificates) = (edit.list.clone(), operator.session.certificates());
+    edit.list = operator.session.access().revoke(&before, target, &certificates, clock::now())?;
+    let with_line = before.entries().filter_map(|(_, entry)| entry.key().filter(|_| matches!(entry, Entry::Node(..))));
+    let mut nodes = with_line.chain(certificates.iter().map(|certificate| certificate.key));
+    let expels = nodes.any(|key| is_revoked(&edit.list, key) && !is_revoked(&before, key));
+    keep_nodes(&mut edit, keep, expels, &operator)?;
+    if !expels {
+        operator.confirm(&mut edit, &format!("Revoke {target} permanently?")).await?;
+        return operator.commit(edit).await?.print(operator.output);
+    }
+
+    let pending = PendingInvite::new(None, InviteScope::Nodes, Some(ONE_DAY))?;
+    edit.list = pending.add_to(&edit.list)?;
+    operator.confirm(&mut edit, &format!("Revoke node {target} and all invites for nodes permanently?")).await?;
+    let outcome = operator.commit(edit).await?;
+    if before.entries().any(|(_, entry)| matches!(entry, Entry::Invite(_, _, InviteScope::Nodes, None))) {
+        operator.output.say_always("the join file admits no more nodes; write a new one: sinew invite --dir DIR");
+    }
+    let invite =
+        pending.finish(operator.file.key.realm(), operator.session.signed(), operator.file.nodes.clone())?.reveal();
+    let text =
+        format!("Earlier invites have ended. To add a host within a day:\n  sinew realm join {invite} && sinew up");
+    outcome.print_with(operator.output, &json!({ "invite": invite }), &text)
+}
+
+fn is_revoked(list: &List, key: PeerId) -> bool {
+    list.get(&format!("revoked.{key}")).is_some()
+}
+
+/// Gives a line to the nodes that stay although their invite ends. A thief may have added some of the others.
+fn keep_nodes(edit: &mut Edit, keep: &[String], by_default: bool, operator: &Operator) -> Result<()> {
+    let is_named = |node: &NodeReport, name: &str| node.name == name.trim() || node.key.to_string() == name.trim();
+    for name in keep.iter().filter(|name| *name != "none") {
+        // Nodes choose their own names, so an intruder can copy one.
+        let count = operator.session.nodes().iter().filter(|node| is_named(node, name)).count();
+        if count != 1 {
+            return Err(usage(format!("--keep: {count} nodes are named {name:?}; use a key from `sinew realm`")));
+        }
+    }
+    for node in operator.shut_out(edit)? {
+        let Some(certificate) = node.certificate.as_ref().filter(|_| !is_revoked(&edit.list, node.key)) else {
+            continue;
+        };
+        let stays = match keep {
+            [] if operator.yes => by_default,
+            [] => prompt::ask(&format!("The invite of node {} ({}) ends. Keep this node?", node.name, node.key))?,
+            names => names.iter().any(|name| name != "none" && is_named(node, name)),
+        };
+        if stays {
+            edit.list = edit.list.add_node(&edit.list.free_node_name(&certificate.name)?, node.key)?;
+        }
+    }
+    Ok(())
+}

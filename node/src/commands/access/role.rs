@@ -1,0 +1,43 @@
+//! `sinew role`.
+
+use anyhow::Result;
+use sinew_access::{Name, Rules, Verb};
+
+use super::invocation::Invocation;
+use crate::cli::RuleFlags;
+use crate::exit::{Code, usage};
+
+pub(super) const PERMISSION_FLAGS: &str =
+    "--publish, --subscribe, --call, --serve or --manage PATTERN, or --everything";
+
+pub(super) async fn run(name: &Name, flags: &RuleFlags, plain: bool, invocation: &Invocation) -> Result<Code> {
+    if allowed(flags).next().is_none() && flags.deny.is_empty() {
+        return Err(usage(format!("say what the role allows: {PERMISSION_FLAGS}. To see the roles: sinew acl")));
+    }
+    if plain && name.as_str() != "anonymous" {
+        return Err(usage("--plain applies only to the role anonymous; for a client: sinew grant NAME --plain"));
+    }
+    let rules = rules(flags)?;
+    let mut operator = invocation.operator().await?;
+    let mut edit = operator.edit(format!("role {name}"))?;
+    edit.list = if plain { edit.list.anonymous_role(&rules, true) } else { edit.list.role(name, &rules) }?;
+    operator.commit(edit).await?.print(invocation.output)
+}
+
+pub(super) fn allowed(flags: &RuleFlags) -> impl Iterator<Item = (Verb, &str)> {
+    let verbs = [
+        (Verb::Publish, &flags.publish),
+        (Verb::Subscribe, &flags.subscribe),
+        (Verb::Call, &flags.call),
+        (Verb::Serve, &flags.serve),
+        (Verb::Manage, &flags.manage),
+    ];
+    verbs.into_iter().flat_map(|(verb, patterns)| {
+        patterns.iter().map(String::as_str).chain(flags.everything.then_some(">")).map(move |pattern| (verb, pattern))
+    })
+}
+
+pub(super) fn rules(flags: &RuleFlags) -> Result<Rules> {
+    let rules = allowed(flags).try_fold(Rules::default(), |rules, (verb, pattern)| rules.allow(verb, pattern))?;
+    Ok(flags.deny.iter().try_fold(rules, |rules, (verb, pattern)| rules.deny(*verb, pattern))?)
+}

@@ -1,0 +1,32 @@
+//! Finds the node on this host.
+
+use std::path::{Path, PathBuf};
+
+use sinew_access::Realm;
+use sinew_node::{Address, SOCKET_NAME};
+
+use super::config::node_data_dir;
+use crate::cli::HostFlags;
+
+/// The data directory of the systemd unit.
+pub(super) const SERVICE_DATA_DIR: &str = "/var/lib/sinew";
+
+/// The realm and socket of this user's node, if it has joined a realm with an access list. For root, that includes the
+/// system service.
+pub(super) fn joined_node() -> Option<(Realm, Address)> {
+    let mut dirs = node_data_dir(&HostFlags::default()).into_iter().chain([SERVICE_DATA_DIR.into()]);
+    dirs.find_map(|dir| {
+        let realm = sinew_node::access::joined(&dir).ok()??;
+        Some((realm, Address::Unix(std::path::absolute(dir.join(SOCKET_NAME)).ok()?)))
+    })
+}
+
+/// The data directories of the running nodes of all users, found by their sockets. Empty on systems other than Linux.
+pub(super) fn running_nodes() -> Vec<PathBuf> {
+    let table = std::fs::read("/proc/net/unix").unwrap_or_default();
+    let dir = |line: &str| {
+        let socket = Path::new(line.get(line.find(" /")? + 1..)?);
+        socket.parent().filter(|_| socket.ends_with(SOCKET_NAME)).map(Path::to_owned)
+    };
+    String::from_utf8_lossy(&table).lines().filter_map(dir).collect()
+}

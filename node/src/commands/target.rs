@@ -1,0 +1,63 @@
+//! Decides which nodes a command connects to, in which realm, and with which identity.
+
+use std::path::Path;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use sinew_access::Realm;
+use sinew_client::{Address, Builder, Client, Identity};
+
+use super::local;
+use crate::cli::Common;
+use crate::operator::key_file::KeyFile;
+
+/// How long a slow subscriber may block the last published message.
+const MAX_BLOCKED: Duration = Duration::from_secs(5);
+
+/// Looked up once, because a benchmark opens thousands of connections.
+static LOCAL_NODE: LazyLock<Option<(Realm, Address)>> = LazyLock::new(local::joined_node);
+
+pub(super) struct Target {
+    pub(super) servers: Vec<Address>,
+    realm: Option<String>,
+    identity: Option<Identity>,
+}
+
+impl Target {
+    /// Flags and contexts come first, then the identity file, then the node on this host.
+    pub(super) fn of(common: &Common) -> Result<Self> {
+        let identity = common.identity.as_deref().map(load_identity).transpose()?;
+        let (mut servers, mut realm) = (common.servers(), common.realm.clone());
+        if common.named_servers().is_empty() {
+            if let Some(profile) = identity.as_ref().and_then(Identity::profile) {
+                servers = if profile.servers.is_empty() { servers } else { profile.servers.clone() };
+            } else if let Some((joined, socket)) = &*LOCAL_NODE {
+                realm.get_or_insert_with(|| joined.name().to_owned());
+                // The socket allows everything, which would hide that a given identity is not admitted.
+                if identity.is_none() {
+                    servers.insert(0, socket.clone());
+                }
+            }
+        }
+        Ok(Self { servers, realm, identity })
+    }
+
+    /// `name` appears in the node's list of clients.
+    pub(super) fn builder(self, common: &Common, name: &str) -> Builder {
+        let builder = Client::builder()
+            .servers(self.servers.iter().map(ToString::to_string))
+            .name(format!("{name}[{}]", std::process::id()))
+            .connect_timeout(common.timeout())
+            .close_timeout(common.timeout() + MAX_BLOCKED);
+        self.realm.into_iter().fold(self.identity.into_iter().fold(builder, Builder::identity), Builder::realm)
+    }
+}
+
+fn load_identity(path: &Path) -> Result<Identity> {
+    match Identity::load(path) {
+        Err(_) if KeyFile::is_at(path) => KeyFile::load(path)?.identity(),
+        missing if !path.exists() => missing.context("make one with `sinew key new --identity FILE` or `sinew grant`"),
+        loaded => Ok(loaded?),
+    }
+}

@@ -1,0 +1,215 @@
+//! Signs a new version of the list and distributes it, also while other operators do the same.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use serde::Serialize;
+use serde_json::{Value, json};
+use sinew_access::report::{NodeReport, NodeState};
+use sinew_access::{Head, List, Spread};
+use tokio::time::sleep;
+
+use super::history::{History, merging};
+use super::key_file::KeyFile;
+use super::outcome::{Diff, ExpectedNode, Outcome};
+use super::session::{Session, is_member};
+use super::{clock, prompt};
+use crate::human::clean;
+use crate::output::Output;
+
+/// How often a change is signed again after another operator's list has won.
+const MAX_ATTEMPTS: usize = 16;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// A session together with the realm key.
+pub(crate) struct Operator {
+    pub(crate) file: KeyFile,
+    pub(crate) session: Session,
+    /// `--yes`.
+    pub(crate) yes: bool,
+    pub(crate) output: Output,
+}
+
+/// An edited list, with the list that the edit started from.
+pub(crate) struct Edit {
+    base: List,
+    pub(crate) list: List,
+    action: String,
+    /// The ids of the lost lists that this edit accounts for.
+    pub(crate) merges: Vec<String>,
+    /// Whether the operator has seen the changes and agreed.
+    confirmed: bool,
+}
+
+/// What an edit would do.
+#[derive(Serialize)]
+pub(crate) struct Preview {
+    changes: Diff,
+    would_close: Vec<Value>,
+    #[serde(skip)]
+    pub(crate) text: String,
+}
+
+impl Operator {
+    /// Starts an edit of the current list. `action` goes into the audit log.
+    pub(crate) fn edit(&self, action: impl Into<String>) -> Result<Edit> {
+        let list = self.session.access().draft()?;
+        Ok(Edit { base: list.clone(), list, action: action.into(), merges: Vec::new(), confirmed: false })
+    }
+
+    /// Asks the nodes which connections the edit would close.
+    pub(crate) async fn preview(&mut self, edit: &Edit) -> Result<Preview> {
+        self.session.refresh().await?;
+        let next = self.sign(edit)?;
+        let list = next.access().signed().context("the new list is missing")?.list();
+        let changes = Diff::new(&self.session.signed().list().diff(list));
+        let (mut text, mut would_close) = (changes.text.clone(), Vec::new());
+        for node in self.session.client().dry_run(list).await? {
+            for closing in node.would_close {
+                let key = closing.key.map(|key| key.to_string());
+                let who = closing.name.as_deref().or(key.as_deref()).unwrap_or("a client");
+                text += &(clean(&format!("{} would disconnect {who} ({})", node.name, closing.address)) + "\n");
+                would_close.push(json!({
+                    "node": node.name, "name": closing.name, "key": key, "address": closing.address, "reason": closing.reason,
+                }));
+            }
+        }
+        let text = if text.is_empty() { "no entry changes" } else { text.trim_end() }.to_owned();
+        Ok(Preview { changes, would_close, text })
+    }
+
+    /// Shows the preview and asks, unless `--yes` was given.
+    pub(crate) async fn confirm(&mut self, edit: &mut Edit, question: &str) -> Result<()> {
+        if !self.yes {
+            let preview = self.preview(edit).await?;
+            self.output.say_always(preview.text);
+            prompt::confirm(false, question)?;
+            edit.confirmed = true;
+            self.session.refresh().await?;
+        }
+        Ok(())
+    }
+
+    /// Signs the edit and waits until the reachable nodes have it.
+    pub(crate) async fn commit(&mut self, mut edit: Edit) -> Result<Outcome> {
+        self.check_clock()?;
+        if !edit.confirmed && !self.shut_out(&edit)?.is_empty() {
+            self.confirm(&mut edit, "This shuts out nodes. Continue?").await?;
+        }
+        let (current, next) = (self.session.signed(), self.rebase(&edit)?);
+        let changes = Diff::new(&current.list().diff(&next));
+        if edit.merges.is_empty() && next.to_string() == current.list().to_string() {
+            return Ok(Outcome::new(&self.session, current.head(), changes));
+        }
+        let head = self.distribute(&mut edit).await?;
+        if !edit.confirmed && !changes.text.is_empty() {
+            self.output.say(changes.text.trim_end());
+        }
+        let outcome = Outcome::new(&self.session, &head, changes);
+        if let Err(error) = self.restore_displaced(head).await {
+            self.output.say_always(format_args!("a concurrent change may be lost ({error}); check: sinew realm"));
+        }
+        Ok(outcome)
+    }
+
+    /// The nodes that are members now, but not after the edit.
+    pub(crate) fn shut_out(&self, edit: &Edit) -> Result<Vec<&NodeReport>> {
+        let next = self.sign(edit)?;
+        let members = self.session.nodes().iter().filter(|node| is_member(self.session.access(), node));
+        Ok(members.filter(|node| !is_member(next.access(), node)).collect())
+    }
+
+    /// The edit on top of the newest list, with lines for the nodes that have joined since.
+    fn rebase(&self, edit: &Edit) -> Result<List> {
+        let access = self.session.access();
+        let list = edit.list.merge(&edit.base, &access.draft()?)?;
+        Ok(access.enrol(list, &self.session.certificates(), clock::now())?)
+    }
+
+    /// Signs the edit without sending it.
+    fn sign(&self, edit: &Edit) -> Result<Spread> {
+        let note = clock::note(&merging(&edit.action, &edit.merges))?;
+        self.session.with(&self.session.access().sign_next(&self.file.key, &self.rebase(edit)?, &note)?)
+    }
+
+    async fn distribute(&mut self, edit: &mut Edit) -> Result<Head> {
+        for _ in 0..MAX_ATTEMPTS {
+            let next = self.sign(edit)?;
+            let head = next.access().signed().context("the new list is missing")?.head().clone();
+            self.check_nodes(&next)?;
+            self.session
+                .send(&next)
+                .await
+                .context("the change is not confirmed; `sinew acl log` shows if it was made")?;
+            wait_for_nodes(&mut self.session, &head).await?;
+            if self.session.signed().head().includes(&head) {
+                return Ok(head);
+            }
+            edit.merges.push(head.id());
+            // A random pause keeps two operators from colliding again.
+            sleep(POLL_INTERVAL * rand::random_range(0..8)).await;
+            self.session.refresh().await?;
+        }
+        bail!("other operators keep changing the list: try again")
+    }
+
+    /// Restores the changes of lists that `winner` has displaced. Their operators may have seen success already.
+    async fn restore_displaced(&mut self, mut winner: Head) -> Result<()> {
+        loop {
+            let mut edit = self.edit("acl merge")?;
+            let lost = History::fetch(&mut self.session).await?.lost(&mut self.session).await?;
+            for lost in lost.iter().filter(|lost| lost.head.version() >= winner.version()) {
+                edit.list = lost.restore(&edit.list, None)?;
+                edit.merges.push(lost.head.id());
+            }
+            if edit.base.diff(&edit.list).is_empty() {
+                return Ok(());
+            }
+            winner = self.distribute(&mut edit).await?;
+        }
+    }
+
+    fn answering(&self) -> impl Iterator<Item = &NodeReport> {
+        self.session.nodes().iter().filter(|node| node.state == NodeState::Answered && node.joined)
+    }
+
+    /// Refuses a list that no node could undo, or that some node could not read.
+    fn check_nodes(&self, next: &Spread) -> Result<()> {
+        let staying: Vec<_> = self.answering().filter(|node| is_member(next.access(), node)).collect();
+        ensure!(!staying.is_empty(), "this would shut out every running node; nothing was changed");
+        for node in staying {
+            for field in sinew_access::FIELDS.iter().filter(|field| !node.fields.iter().any(|known| known == *field)) {
+                let list = next.access().signed().map(|signed| signed.list().to_string().replace(' ', ""));
+                let is_used = list.is_some_and(|text| text.contains(&format!("{field}=")));
+                ensure!(!is_used, "node {} does not know the field {field}: upgrade it first", node.name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to sign if every node disagrees with this machine's clock.
+    fn check_clock(&self) -> Result<()> {
+        let clocks: Vec<_> = self.answering().map(|node| node.clock).filter(|time| clock::is_set(*time)).collect();
+        if let Some(theirs) = clocks.first().filter(|_| clocks.iter().all(|time| clock::differs(*time))) {
+            let (ours, command) = (clock::now(), clock::SET_CLOCK);
+            bail!("this machine's clock says {ours}, but the nodes say {theirs}; correct the wrong one: {command}");
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the running nodes have the list, another list has won, or the timeout has passed.
+pub(crate) async fn wait_for_nodes(session: &mut Session, head: &Head) -> Result<()> {
+    let start = Instant::now();
+    let may_follow =
+        |node: &NodeReport| node.state == NodeState::Silent || node.state == NodeState::Answered && node.joined;
+    while start.elapsed() < session.connector.timeout
+        && session.signed().head().includes(head)
+        && ExpectedNode::all(session).iter().any(|node| !node.has(head) && node.report.is_some_and(may_follow))
+    {
+        sleep(POLL_INTERVAL).await;
+        session.refresh().await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Earlier versions of the list, including those that lost against another operator's.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result};
+use sinew_access::{Change, Error, Head, List, SignedList};
+
+use super::session::Session;
+use crate::cli::Side;
+
+/// The signatures of the lists that the nodes and the operator's machine still have.
+pub(crate) struct History {
+    /// Newest first.
+    heads: Vec<Head>,
+    /// The current list and those that it derives from, newest first.
+    pub(crate) ancestry: Vec<Head>,
+}
+
+impl History {
+    pub(crate) async fn fetch(session: &mut Session) -> Result<Self> {
+        let texts: BTreeSet<_> = session.client().history().await?.into_iter().flat_map(|node| node.history).collect();
+        let mut heads: Vec<_> =
+            texts.iter().filter_map(|text| Head::verify(&session.connector.realm, text).ok()).collect();
+        heads.extend(session.connector.archive.iter().flat_map(|archive| archive.heads()));
+        heads.sort_by_cached_key(|head| std::cmp::Reverse((head.version(), head.id())));
+        heads.dedup_by_key(|head| (head.version(), head.id()));
+        let current = session.signed().head();
+        heads.retain(|head| head.version() <= current.version());
+        let mut ancestry = vec![current.clone()];
+        for head in heads.iter().filter(|head| head.version() < current.version()) {
+            if ancestry.iter().any(|later| later.includes(head)) {
+                ancestry.push(head.clone());
+            }
+        }
+        Ok(Self { heads, ancestry })
+    }
+
+    /// The list with this version number. Of several, the one that the current list derives from.
+    pub(crate) async fn version(&self, session: &mut Session, version: u64) -> Result<List> {
+        let head = self.ancestry.iter().chain(&self.heads).find(|head| head.version().list == version);
+        load(session, head.with_context(|| format!("no node has version {version} of the list"))?).await
+    }
+
+    /// The last list of each branch that has lost and was not merged since.
+    pub(crate) async fn lost(&self, session: &mut Session) -> Result<Vec<LostList>> {
+        let signer = session.signed().head().version().signer;
+        let (mut covered, mut lost): (Vec<_>, _) = (self.ancestry.iter().collect(), Vec::new());
+        for head in self.heads.iter().filter(|head| head.version().signer == signer) {
+            let is_covered =
+                covered.iter().any(|later| later.includes(head) || later.note().action.contains(&head.id()));
+            covered.push(head);
+            if !is_covered && let Some(base) = self.fork_of(head) {
+                let (base, list) = (load(session, base).await?, load(session, head).await?);
+                lost.push(LostList { head: head.clone(), base, list });
+            }
+        }
+        Ok(lost)
+    }
+
+    /// The newest list that both `lost` and the current list derive from.
+    fn fork_of<'a>(&'a self, mut lost: &'a Head) -> Option<&'a Head> {
+        loop {
+            if let Some(fork) = self.ancestry.iter().find(|ancestor| lost.includes(ancestor)) {
+                return Some(fork);
+            }
+            // A signature names only the latest ancestors, so a long branch takes several steps.
+            lost = self.heads.iter().rfind(|earlier| earlier.version() < lost.version() && lost.includes(earlier))?;
+        }
+    }
+}
+
+/// The list that `head` signs, from the operator's machine or any node.
+pub(crate) async fn load(session: &mut Session, head: &Head) -> Result<List> {
+    if let Some(signed) = session.connector.archive.as_ref().and_then(|archive| archive.load(head)) {
+        return Ok(signed.list().clone());
+    }
+    let text = session.client().stored(&head.to_string()).await?;
+    let text = text.with_context(|| format!("no node has version {} of the list", head.version().list))?;
+    Ok(SignedList::verify(head.clone(), &text)?.list().clone())
+}
+
+/// Appends the ids of lost lists to an audit note, which marks them as merged.
+pub(crate) fn merging(action: &str, ids: &[String]) -> String {
+    if ids.is_empty() { action.to_owned() } else { format!("{action} (merges {})", ids.join(" ")) }
+}
+
+/// A version that was signed, but that the current list does not derive from.
+pub(crate) struct LostList {
+    pub(crate) head: Head,
+    base: List,
+    list: List,
+}
+
+impl LostList {
+    /// Its changes that `current` lacks, each from the line in `current` to the lost line.
+    pub(crate) fn missing<'a>(&'a self, current: &'a List) -> Vec<Change<'a>> {
+        let changed = changed_ids(&self.base, &self.list);
+        let mut changes = current.diff(&self.list);
+        changes.retain(|change| changed.contains(change.id) && !change.id.starts_with("revoked."));
+        changes
+    }
+
+    /// `current` with the missing changes. Without `prefer`, fails if both sides have changed a line.
+    pub(crate) fn restore(&self, current: &List, prefer: Option<Side>) -> Result<List, Error> {
+        let changed = changed_ids(&self.base, current);
+        let (conflicts, mut changes): (Vec<_>, Vec<_>) =
+            self.missing(current).into_iter().partition(|change| changed.contains(change.id));
+        match prefer {
+            Some(Side::Lost) => changes.extend(conflicts),
+            None if !conflicts.is_empty() => {
+                return Err(Error::Conflict(conflicts.iter().map(|change| change.id.to_owned()).collect()));
+            }
+            _ => {}
+        }
+        let replaced: BTreeMap<_, _> =
+            changes.iter().filter_map(|change| Some((change.before?, change.after))).collect();
+        let added = changes.iter().filter(|change| change.before.is_none()).filter_map(|change| change.after);
+        let text = current.to_string();
+        let kept = text.lines().filter_map(|line| replaced.get(line).copied().unwrap_or(Some(line)));
+        kept.chain(added).collect::<Vec<_>>().join("\n").parse()
+    }
+}
+
+fn changed_ids<'a>(old: &'a List, new: &'a List) -> BTreeSet<&'a str> {
+    old.diff(new).into_iter().map(|change| change.id).collect()
+}

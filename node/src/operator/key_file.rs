@@ -1,0 +1,120 @@
+//! `REALM.key`: the realm key and the addresses of the nodes. `docs/access.md` describes the format.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use sinew_access::{Realm, RealmKey, Version};
+use sinew_link::{Address, Identity, RealmProfile};
+
+use super::files;
+use crate::contexts::config_dir;
+use crate::exit::usage;
+
+const FORMAT: &str = "sinew realm key 1";
+
+/// Everything that the operator's machine needs to change a realm.
+#[derive(Debug)]
+pub(crate) struct KeyFile {
+    pub(crate) path: PathBuf,
+    pub(crate) key: RealmKey,
+    /// Where new nodes find the realm.
+    pub(crate) nodes: Vec<String>,
+    /// Where the operator and clients connect, if not to `nodes`.
+    pub(crate) servers: Vec<String>,
+}
+
+impl KeyFile {
+    /// The path given with `--realm-key`, or the realm's default.
+    pub(crate) fn path(given: Option<&Path>, realm: &str) -> Result<PathBuf> {
+        let default = || Some(config_dir()?.join(format!("realms/{realm}.key")));
+        given.map(Path::to_owned).or_else(default).context("HOME is not set: name the file with --realm-key FILE")
+    }
+
+    /// Loads the given file, or the key of the named realm, or the user's only key.
+    pub(crate) fn find(given: Option<&Path>, realm: Option<&str>) -> Result<Option<Self>> {
+        if let Some(path) = given {
+            let file = Self::load(path)?;
+            let name = file.key.realm().name();
+            ensure!(realm.is_none_or(|realm| realm == name), "{} is the key of realm {name}", path.display());
+            return Ok(Some(file));
+        }
+        let entries = config_dir().and_then(|dir| fs::read_dir(dir.join("realms")).ok()).into_iter().flatten();
+        let names =
+            entries.filter_map(|entry| Some(entry.ok()?.file_name().to_str()?.strip_suffix(".key")?.to_owned()));
+        match names.filter(|name| realm.is_none_or(|realm| realm == name)).collect::<Vec<_>>().as_slice() {
+            [] => Ok(None),
+            [name] => Self::load(&Self::path(None, name)?).map(Some),
+            names => Err(usage(format!("there are keys for {}: choose one with --realm NAME", names.join(" and ")))),
+        }
+    }
+
+    /// Whether `path` is a realm key, as opposed to a client's identity.
+    pub(crate) fn is_at(path: &Path) -> bool {
+        path.is_file() && files::read(path).is_ok_and(|text| text.starts_with(FORMAT))
+    }
+
+    pub(crate) fn load(path: &Path) -> Result<Self> {
+        let (text, shown) = (files::read(path)?, path.display());
+        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        ensure!(lines.next() == Some(FORMAT), "{shown} is not a realm key: its first line must be \"{FORMAT}\"");
+        let is_exposed = fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o007 != 0);
+        ensure!(!is_exposed, "every user can read the realm key: chmod 600 {shown}");
+        let key = lines.by_ref().take(3).collect::<Vec<_>>().join("\n").parse().with_context(|| shown.to_string())?;
+        let mut file = Self { path: path.to_owned(), key, nodes: Vec::new(), servers: Vec::new() };
+        for line in lines {
+            match line.split_once(char::is_whitespace) {
+                Some(("node", host)) => file.nodes.push(host.trim().to_owned()),
+                Some(("server", host)) => file.servers.push(host.trim().to_owned()),
+                _ => return Err(usage(format!("{shown}: each line after the key is `node HOST` or `server HOST`"))),
+            }
+        }
+        Ok(file)
+    }
+
+    /// The secret text of the file.
+    pub(crate) fn reveal(&self) -> String {
+        let mut text = format!("{FORMAT}\n{}", self.key.reveal());
+        text.extend(self.nodes.iter().map(|host| format!("node {host}\n")));
+        text.extend(self.servers.iter().map(|host| format!("server {host}\n")));
+        text
+    }
+
+    /// Where the operator and clients connect.
+    pub(crate) fn client_hosts(&self) -> &[String] {
+        if self.servers.is_empty() { &self.nodes } else { &self.servers }
+    }
+
+    /// The realm key as a client, which may do everything.
+    pub(crate) fn identity(&self) -> Result<Identity> {
+        let profile = profile(self.key.realm(), Version::default(), self.client_hosts())?;
+        Ok(Identity::from_seed(*self.key.secret().seed()).with_profile(profile))
+    }
+}
+
+/// The lines that tell a client where the realm is and how to recognize its nodes.
+pub(crate) fn profile(realm: &Realm, oldest: Version, hosts: &[String]) -> Result<RealmProfile> {
+    let mut profile = RealmProfile::default();
+    profile.realm = realm.to_string();
+    profile.oldest = (oldest.signer, oldest.list);
+    profile.servers = addresses(hosts)?;
+    Ok(profile)
+}
+
+/// The checked values of `--at`, or `default` if there are none.
+pub(crate) fn hosts_or(given: &[String], default: &[String]) -> Result<Vec<String>> {
+    let given: Vec<_> = given.iter().map(|host| host.trim().to_owned()).filter(|host| !host.is_empty()).collect();
+    let hosts = if given.is_empty() { default.to_vec() } else { given };
+    if addresses(&hosts)?.is_empty() { Err(usage("name at least one node: --at HOST")) } else { Ok(hosts) }
+}
+
+/// The addresses to dial for `HOST`, `HOST:PORT` or URLs: QUIC for all hosts, then TLS for networks that block UDP.
+pub(crate) fn addresses(hosts: &[String]) -> Result<Vec<Address>> {
+    let mut ranked = Vec::new();
+    for host in hosts {
+        ranked.extend(sinew_peers::invite_addresses(host).map_err(usage)?.into_iter().enumerate());
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    Ok(ranked.into_iter().map(|(_, address)| address).collect())
+}

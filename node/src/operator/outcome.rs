@@ -1,0 +1,140 @@
+//! How a change and its progress through the realm are reported.
+
+use anyhow::Result;
+use serde::Serialize;
+use serde_json::{Value, json};
+use sinew_access::report::NodeReport;
+use sinew_access::{Change, Entry, Head};
+use sinew_client::PeerId;
+
+use super::clock;
+use super::session::Session;
+use crate::exit::{Code, failure};
+use crate::output::Output;
+
+/// Changed lines, as text and as JSON.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub(crate) struct Diff {
+    #[serde(skip)]
+    pub(crate) text: String,
+    changes: Vec<Value>,
+}
+
+impl Diff {
+    pub(crate) fn new(changes: &[Change<'_>]) -> Self {
+        let json = |change: &Change<'_>| json!({ "id": change.id, "before": change.before, "after": change.after });
+        Self { text: changes.iter().map(Change::to_string).collect(), changes: changes.iter().map(json).collect() }
+    }
+}
+
+/// A node that should have the list.
+pub(crate) struct ExpectedNode<'a> {
+    pub(crate) key: PeerId,
+    pub(crate) name: String,
+    /// `None` for a node that has a line, but is unknown to the mesh.
+    pub(crate) report: Option<&'a NodeReport>,
+    pub(crate) head: Option<Head>,
+}
+
+impl<'a> ExpectedNode<'a> {
+    /// The admitted members of the mesh and the nodes with a line, sorted by name.
+    pub(crate) fn all(session: &'a Session) -> Vec<Self> {
+        let mut nodes = Vec::new();
+        for node in session.nodes() {
+            if session.access().admit_node(node.key, node.certificate.as_ref(), true, clock::now()).is_ok() {
+                nodes.push(Self {
+                    key: node.key,
+                    name: node.name.clone(),
+                    report: Some(node),
+                    head: session.head_of(node),
+                });
+            }
+        }
+        for (_, entry) in session.signed().list().entries() {
+            let Entry::Node(name, key) = entry else { continue };
+            match nodes.iter_mut().find(|node| node.key == *key) {
+                Some(node) => node.name = name.to_string(),
+                None if session.access().is_revoked(*key) => {}
+                None => nodes.push(Self { key: *key, name: name.to_string(), report: None, head: None }),
+            }
+        }
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        nodes
+    }
+
+    /// Whether the node has this list or one derived from it.
+    pub(crate) fn has(&self, list: &Head) -> bool {
+        self.head.as_ref().is_some_and(|head| head.version() >= list.version() && head.includes(list))
+    }
+}
+
+/// The result of a command that changes the list.
+#[derive(Debug, Serialize)]
+pub(crate) struct Outcome {
+    version: u64,
+    changes: Diff,
+    closed: u64,
+    nodes: usize,
+    /// The nodes that have not confirmed the version.
+    missing: Vec<String>,
+    #[serde(skip)]
+    problems: Vec<String>,
+}
+
+impl Outcome {
+    pub(crate) fn new(session: &Session, head: &Head, changes: Diff) -> Self {
+        let nodes = ExpectedNode::all(session);
+        let reports = || nodes.iter().filter(|node| node.has(head)).filter_map(|node| node.report);
+        Self {
+            version: head.version().list,
+            closed: if changes.text.is_empty() { 0 } else { reports().map(|node| node.closed).sum() },
+            changes,
+            nodes: nodes.len(),
+            missing: nodes.iter().filter(|node| !node.has(head)).map(|node| node.name.clone()).collect(),
+            problems: reports().filter_map(|node| Some(format!("{}: {}", node.name, node.problem.as_ref()?))).collect(),
+        }
+    }
+
+    /// Prints the summary as the command's result.
+    pub(crate) fn print(&self, output: Output) -> Result<Code> {
+        output.result(self, self.summary())?;
+        self.code(output)
+    }
+
+    /// Prints `result` alone on stdout, so that scripts can capture it. With `--json`, adds `fields` instead.
+    pub(crate) fn print_with(&self, output: Output, fields: &Value, result: &str) -> Result<Code> {
+        #[derive(Serialize)]
+        struct Both<'a> {
+            #[serde(flatten)]
+            fields: &'a Value,
+            #[serde(flatten)]
+            outcome: &'a Outcome,
+        }
+        output.say(self.summary());
+        output.result(&Both { fields, outcome: self }, result)?;
+        self.code(output)
+    }
+
+    fn summary(&self) -> String {
+        let effect = match self.closed {
+            0 if self.changes.text.is_empty() => "no entry changed, ".to_owned(),
+            0 => String::new(),
+            1 => "1 connection closed, ".to_owned(),
+            closed => format!("{closed} connections closed, "),
+        };
+        format!("{effect}{} of {} nodes have version {}", self.nodes - self.missing.len(), self.nodes, self.version)
+    }
+
+    fn code(&self, output: Output) -> Result<Code> {
+        self.problems.iter().for_each(|problem| output.say_always(problem));
+        if self.missing.is_empty() {
+            return Ok(Code::Ok);
+        }
+        let (version, missing) = (self.version, self.missing.join(", "));
+        Err(failure(
+            Code::TimedOut,
+            format!("version {version} is in force, but not yet on {missing}; see why: sinew realm"),
+        ))
+    }
+}

@@ -1,0 +1,215 @@
+//! The operator's connection to one node, which answers for all of them.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use sinew_access::report::{AccessError, NodeReport};
+use sinew_access::{
+    Access, Certificate, Client, Credential, Entry, Head, List, NodeAdmission, Realm, SignedList, Spread, Version,
+};
+use sinew_client::PeerId;
+use sinew_link::{Address, Dialer, Identity, LinkConfig};
+use sinew_peers::AccessClient;
+use tokio::time::{sleep, timeout};
+
+use super::archive::Archive;
+use super::clock;
+use super::key_file::{KeyFile, addresses};
+use crate::cli::Common;
+use crate::exit::{Code, code_of, failure, words};
+
+/// The delay before the next server is dialled in parallel.
+const HEAD_START: Duration = Duration::from_millis(300);
+
+/// Added to the user's timeout for requests that transfer a list or wait for other nodes.
+const REQUEST_TIME: Duration = Duration::from_secs(20);
+
+/// How to reach a realm's nodes.
+pub(crate) struct Connector {
+    pub(crate) realm: Realm,
+    pub(crate) servers: Vec<Address>,
+    pub(crate) timeout: Duration,
+    pub(crate) archive: Option<Archive>,
+    /// Whether to skip servers that are not nodes according to the list. They could drop a change and report success.
+    pub(crate) members_only: bool,
+    dialer: Dialer,
+}
+
+/// A node that has the newest list known to either side.
+struct Contact {
+    server: Address,
+    client: AccessClient,
+    spread: Spread,
+    nodes: Vec<NodeReport>,
+}
+
+impl Connector {
+    pub(crate) fn new(realm: Realm, identity: Identity, servers: Vec<Address>, timeout: Duration) -> Self {
+        let dialer = Dialer::new(identity, LinkConfig { handshake_timeout: timeout, ..LinkConfig::default() });
+        Self { realm, servers, timeout, archive: None, members_only: false, dialer }
+    }
+
+    /// Connects with the realm key, to `--server` or else to the nodes in its file.
+    pub(crate) fn with_key(file: &KeyFile, common: &Common) -> Result<Self> {
+        let servers = if common.server.is_empty() { addresses(file.client_hosts())? } else { common.server.clone() };
+        let connector = Self::new(file.key.realm().clone(), file.identity()?, servers, common.timeout());
+        Ok(Self { archive: Some(Archive::of(file)), members_only: true, ..connector })
+    }
+
+    pub(crate) async fn connect(self) -> Result<Session> {
+        let mut spread = Spread::new(self.dialer.peer_id(), self.realm.clone(), Version::default());
+        let newest = |archive: &Archive| archive.heads().iter().find_map(|head| archive.load(head));
+        if let Some(signed) = self.archive.as_ref().and_then(newest) {
+            spread.offer(&signed.head().to_string(), &signed.list().to_string())?;
+        }
+        let mut session = Session { contact: self.first_contact(&spread).await?, connector: self };
+        session.remember();
+        Ok(session)
+    }
+
+    async fn first_contact(&self, spread: &Spread) -> Result<Contact> {
+        let attempt = |(position, server)| async move {
+            sleep(HEAD_START * position).await;
+            let contact = timeout(self.timeout + REQUEST_TIME, self.contact(server, spread.clone())).await;
+            contact.unwrap_or_else(|_| Err(anyhow!("{server} does not answer")))
+        };
+        let mut attempts: FuturesUnordered<_> = (0..).zip(&self.servers).map(attempt).collect();
+        let (mut code, mut problems) = (Code::CannotConnect, String::new());
+        while let Some(attempt) = attempts.next().await {
+            let error = match attempt {
+                Ok(contact) => return Ok(contact),
+                Err(error) => error,
+            };
+            if code_of(&error) == Code::Denied {
+                code = Code::Denied;
+            }
+            problems.push_str(&format!("\n  {}", words(&error)));
+        }
+        let next = match code {
+            Code::Denied => "If the realm key was replaced, use the new one, or run: sinew realm recover",
+            _ => "Start a node with `sinew realm join INVITE && sinew up`, or name one with --server URL",
+        };
+        Err(failure(code, format!("cannot use any node of realm {}:{problems}\n{next}", self.realm.name())))
+    }
+
+    async fn contact(&self, server: &Address, mut spread: Spread) -> Result<Contact> {
+        let link = self.dialer.dial(server).await?;
+        let failed = |error: AccessError| {
+            let code = if matches!(error, AccessError::Denied(_)) { Code::Denied } else { Code::CannotConnect };
+            let next = if error == AccessError::NoList { "; run on the operator's machine: sinew realm" } else { "" };
+            failure(code, format!("{server}: {error}{next}"))
+        };
+        let mut client = AccessClient::open(link, self.realm.name()).await.map_err(failed)?;
+        Self::fetch(&mut client, &mut spread).await.map_err(failed)?;
+        let mut nodes = client.status().await.map_err(failed)?;
+        let signed = spread.access().signed().with_context(|| format!("{server} has no access list"))?;
+        let own = nodes.iter().find(|node| node.key == client.node());
+        let own = own.filter(|node| !self.members_only || is_member(spread.access(), node));
+        let own = own.with_context(|| format!("{server} cannot prove that it is a node of {}", self.realm.name()))?;
+        if own.head != Some(signed.head().to_string()) {
+            client.offer(signed).await.map_err(failed)?;
+            client.sync(&mut spread).await.map_err(failed)?;
+            nodes = client.status().await.map_err(failed)?;
+        }
+        Ok(Contact { server: server.clone(), client, spread, nodes })
+    }
+
+    /// Fetches the node's list. A node that has none, or none signed with this realm key, first gets ours.
+    async fn fetch(client: &mut AccessClient, spread: &mut Spread) -> Result<(), AccessError> {
+        match (client.sync(spread).await, spread.access().signed()) {
+            (Err(AccessError::NoList | AccessError::Denied(_)), Some(ours)) if may_read(ours.list(), client.node()) => {
+                client.offer(ours).await?;
+                client.sync(spread).await
+            }
+            (fetched, _) => fetched,
+        }
+    }
+}
+
+/// Whether a server that has shown no certificate may get the list. Imported password hashes can be cracked offline.
+fn may_read(list: &List, server: PeerId) -> bool {
+    let has_password =
+        |entry: &Entry| matches!(entry, Entry::Client(_, Client { credential: Credential::Password(_), .. }));
+    matches!(list.by_key(server), Some((_, Entry::Node(..)))) || !list.entries().any(|(_, entry)| has_password(entry))
+}
+
+/// Whether the list admits the node by its line or certificate, and not only because the list is open.
+pub(crate) fn is_member(access: &Access, node: &NodeReport) -> bool {
+    matches!(access.admit_node(node.key, node.certificate.as_ref(), true, clock::now()), Ok(NodeAdmission::Line(_)))
+}
+
+/// The newest list and the state of the nodes, as of the last request.
+pub(crate) struct Session {
+    pub(crate) connector: Connector,
+    contact: Contact,
+}
+
+impl Session {
+    pub(crate) fn access(&self) -> &Access {
+        self.contact.spread.access()
+    }
+
+    pub(crate) fn signed(&self) -> &SignedList {
+        self.access().signed().expect("a contact has a list")
+    }
+
+    /// The connected node first.
+    pub(crate) fn nodes(&self) -> &[NodeReport] {
+        &self.contact.nodes
+    }
+
+    pub(crate) fn certificates(&self) -> Vec<Certificate> {
+        self.nodes().iter().filter_map(|node| node.certificate.clone()).collect()
+    }
+
+    /// The signature of the node's current list.
+    pub(crate) fn head_of(&self, node: &NodeReport) -> Option<Head> {
+        Head::verify(&self.connector.realm, node.head.as_deref()?).ok()
+    }
+
+    /// The node closes an idle connection: [reconnect](Self::reconnect) after waiting for the user.
+    pub(crate) const fn client(&mut self) -> &mut AccessClient {
+        &mut self.contact.client
+    }
+
+    /// The state that the nodes would have with `signed`.
+    pub(crate) fn with(&self, signed: &SignedList) -> Result<Spread> {
+        let mut spread = self.contact.spread.clone();
+        spread.offer(&signed.head().to_string(), &signed.list().to_string())?;
+        Ok(spread)
+    }
+
+    /// Sends the list of `spread` to a node that it admits, which need not be the connected one.
+    pub(crate) async fn send(&mut self, spread: &Spread) -> Result<()> {
+        self.contact = self.connector.first_contact(spread).await?;
+        self.remember();
+        Ok(())
+    }
+
+    pub(crate) async fn reconnect(&mut self) -> Result<()> {
+        self.send(&self.contact.spread.clone()).await
+    }
+
+    /// Fetches the list and the state of the nodes again.
+    pub(crate) async fn refresh(&mut self) -> Result<()> {
+        let Contact { client, spread, nodes, .. } = &mut self.contact;
+        if client.sync(spread).await.is_ok()
+            && let Ok(reports) = client.status().await
+        {
+            *nodes = reports;
+            return Ok(());
+        }
+        self.reconnect().await
+    }
+
+    /// Keeps a copy of the list, and tries the same server first next time.
+    fn remember(&mut self) {
+        self.connector.servers.sort_by_key(|server| *server != self.contact.server);
+        // The key's directory is often read-only in CI, and the nodes have the list anyway.
+        if let Some(Err(error)) = self.connector.archive.as_ref().map(|archive| archive.store(self.signed())) {
+            tracing::debug!(error = words(&error), "no local copy of the access list");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Changing the list as a whole, concurrently, and after losing the key.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use futures::future::try_join_all;
+use sinew_tests::{Place, User};
+
+use crate::plant::{KEY_FILE, Plant};
+
+#[tokio::test]
+async fn a_list_is_edited_applied_and_undone() -> Result<()> {
+    let plant = Plant::start(1).await?;
+    let user = &plant.operator;
+    user.ok("sinew grant app --publish one").await?;
+    let exported = user.ok("sinew acl").await?;
+    let write = |text: String| fs::write(user.path("access.toml"), text);
+    let without = |start| exported.lines().filter(|line| !line.starts_with(start)).collect::<Vec<_>>().join("\n");
+
+    write(exported.replace("publish", "pubish"))?;
+    user.expect("sinew acl apply access.toml", 2, "line 4: unknown field").await?;
+    write(without("invites."))?;
+    user.expect("sinew acl apply access.toml --yes", 1, "every running node").await?;
+    let _connected = plant.connect("app", 0).await?;
+    write(without("clients."))?;
+    user.expect("sinew acl apply access.toml --dry-run", 0, "n0 would disconnect app").await?;
+    ensure!(user.ok("sinew acl").await? == exported);
+
+    // CI has only the key, so it gets the file's base version from the node.
+    user.ok("sinew role reader --subscribe >").await?;
+    write(format!("\u{feff}# reviewed\n{}", exported.replace("\"one\"", "\"two\"")).replace('\n', "\r\n"))?;
+    let ci = User::at(&Place::Host)?;
+    ci.copy_from(user, KEY_FILE)?;
+    ci.copy_from(user, "access.toml")?;
+    ci.expect("sinew acl apply access.toml", 0, "roles.reader").await?;
+    let merged = user.ok("sinew acl").await?;
+    ensure!(["# reviewed", "\"two\"", "roles.reader"].iter().all(|part| merged.contains(part)), "{merged}");
+    write(exported.replace("\"one\"", "\"three\""))?;
+    user.expect("sinew acl apply access.toml", 1, "both versions changed clients.app").await?;
+    user.expect("sinew acl apply access.toml --overwrite", 0, "- roles.reader").await?;
+
+    let edited = user.command("sinew acl edit --yes").env("EDITOR", "sed -i s/three/four/").output().await?;
+    ensure!(edited.status.success(), "{edited:?}");
+    user.ok("sinew pub four x --identity app.id").await?;
+    user.ok("sinew acl undo").await?;
+    user.expect("sinew pub four x --identity app.id", 6, "").await?;
+    user.ok("sinew acl undo --to 2").await?;
+    user.ok("sinew pub one x --identity app.id").await?;
+    let log = user.run("sinew acl log --json").await?.ok()?;
+    let edit = log.iter().find(|entry| entry["action"] == "acl edit").map(ToString::to_string);
+    ensure!(edit.is_some_and(|entry| entry.contains("anna@") && entry.contains("four")), "{log:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn concurrent_operators_lose_no_change() -> Result<()> {
+    let plant = Plant::start(2).await?;
+    let grant = async |number: usize| {
+        let user = User::at(&Place::Host)?;
+        user.copy_from(&plant.operator, KEY_FILE)?;
+        user.ok(&format!("sinew grant app{number} --publish a --server {}", plant.nodes[number % 2].url("quic"))).await
+    };
+    try_join_all((0..4).map(grant)).await?;
+    let list = plant.operator.ok("sinew acl").await?;
+    ensure!(list.matches("clients.app").count() == 4, "{list}");
+    plant.operator.expect("sinew realm --json", 0, "\"lost\":[]").await.map(drop)
+}
+
+#[tokio::test]
+async fn the_recovery_code_replaces_a_stolen_key() -> Result<()> {
+    let (plant, owner) = (Plant::start(2).await?, User::at(&Place::Host)?);
+    plant.operator.ok("sinew grant app --publish a").await?;
+    let thief = &plant.operator;
+    thief.ok("sinew grant thief --everything").await?;
+    thief.ok("sinew revoke app --yes").await?;
+
+    owner.expect("sinew realm", 2, "sinew realm recover").await?;
+    let recover = format!("sinew realm recover plant --at {} --code-file code", plant.hosts);
+    fs::write(owner.path("code"), &plant.recovery_code[..40])?;
+    owner.expect(&recover, 2, "incomplete").await?;
+    fs::write(owner.path("code"), &plant.recovery_code)?;
+    owner.expect(&recover, 2, "+ clients.thief").await?;
+    owner.expect(&format!("{recover} --to 2 --yes"), 0, "2 of 2 nodes").await?;
+    thief.expect("sinew grant again --everything", 6, "not the current realm key").await?;
+    thief.expect("sinew pub a x --identity thief.id", 6, "").await?;
+    plant.connect("app", 1).await?;
+    owner.ok("sinew grant next --publish a").await.map(drop)
+}

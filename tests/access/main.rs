@@ -1,0 +1,7 @@
+//! Access control as operators and clients use it: real commands, nodes and SDK.
+
+mod clients;
+mod editing;
+mod matrix;
+mod nodes;
+mod plant;
