@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 
 use sinew_link::BindError;
 use sinew_overlay::OverlayError;
+use sinew_protocols::ListenAddress;
 
 use crate::{Invalid, StorageError};
 
@@ -38,6 +39,17 @@ pub enum StartError {
         /// The cause.
         r#source: io::Error,
     },
+    /// A listener for NATS, MQTT or HTTP can't be opened.
+    #[error("can't listen on {address}: {}", why(.cause))]
+    Protocol {
+        /// The configured address.
+        address: ListenAddress,
+        /// The system's error.
+        cause: io::Error,
+    },
+    /// A file of the `tls` settings can't be used.
+    #[error("TLS: {0}")]
+    Certificate(io::Error),
 }
 
 impl From<BindError> for StartError {

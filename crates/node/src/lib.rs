@@ -47,6 +47,7 @@ mod node;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod processors;
+mod protocols;
 mod realm;
 mod storage;
 mod views;
@@ -62,5 +63,6 @@ pub use live::LiveProbe;
 pub use node::{Drained, Node};
 pub use sinew_link::{Address, DEFAULT_PORT};
 pub use sinew_observe::count_lost_log_line;
+pub use sinew_protocols::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use sinew_wire::{PROTOCOL_VERSION, PeerId};
 pub use storage::StorageError;

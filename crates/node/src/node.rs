@@ -11,6 +11,7 @@ use sinew_observe::{
     register_node_info, wall_clock_ms,
 };
 use sinew_peers::{AccessService, Gateway, PeerInfo, Services};
+use sinew_protocols::ListenAddress;
 use sinew_pubsub::PubSub;
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
@@ -25,6 +26,7 @@ use crate::health::{HealthMonitor, Tasks};
 use crate::live::{Live, LiveProbe};
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
+use crate::protocols::ProtocolListeners;
 use crate::realm::Realm;
 use crate::storage::Storage;
 use crate::{Config, Settings, StartError, compose, format_size, memory, processors, views};
@@ -43,6 +45,7 @@ const LAST_SPANS: Duration = Duration::from_millis(500);
 pub struct Node {
     peer: PeerId,
     handles: Arc<Handles>,
+    protocol_addresses: Vec<ListenAddress>,
     drain_timeout: Duration,
     serving: Check,
     admin: Option<Admin>,
@@ -101,6 +104,7 @@ impl Node {
         let admin_listener = bind_admin(config.admin).await?;
         let listeners = Listener::bind_all(&config.listeners(), &storage.identity, &compose::link(&config)).await?;
         let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
+        let protocols = ProtocolListeners::bind(&config).await?;
 
         let forward = compose::forward(&config);
         let pubsub = PubSub::start_with(compose::pubsub(&config), forward, Arc::clone(&budget), metrics.clone());
@@ -148,6 +152,7 @@ impl Node {
             viewers: Viewers::default(),
         });
         crate::metrics::register(&handles, &readings, config.mesh.pool_max as u64);
+        let protocol_addresses = protocols.serve(&handles, &readings, &mut tasks);
         let live = Live::start(&handles, &readings, &mut tasks);
         #[cfg(feature = "otlp")]
         let traces =
@@ -167,6 +172,7 @@ impl Node {
         Ok(Self {
             peer,
             handles,
+            protocol_addresses,
             drain_timeout: config.drain_timeout,
             serving,
             admin,
@@ -204,6 +210,11 @@ impl Node {
     /// Where clients connect, with the real ports.
     pub fn client_addresses(&self) -> &[Address] {
         &self.handles.addresses
+    }
+
+    /// Where NATS, MQTT and HTTP clients connect, with the real ports.
+    pub fn protocol_addresses(&self) -> &[ListenAddress] {
+        &self.protocol_addresses
     }
 
     /// The mesh multiaddresses, with the node's id and the bound ports. Empty for a standalone node.

@@ -6,6 +6,7 @@ use sinew_access::Login;
 use sinew_link::Listener;
 use sinew_observe::{Metrics, Pulse};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::accept;
 use crate::access::control::origin_of_socket;
@@ -74,6 +75,16 @@ impl Gateway {
     /// A token that is cancelled when the drain starts.
     pub fn draining(&self) -> CancellationToken {
         self.0.draining.child_token()
+    }
+
+    /// Cancelled when the drain times out.
+    pub fn abort(&self) -> CancellationToken {
+        self.0.abort.child_token()
+    }
+
+    /// The tasks that a drain waits for. They must end soon after [`Gateway::abort`].
+    pub fn tasks(&self) -> TaskTracker {
+        self.0.tasks.clone()
     }
 
     /// Clients connected now.

@@ -1,7 +1,30 @@
 //! Serves NATS, MQTT, WebSocket and HTTP clients.
+//!
+//! ```text
+//! server ─┬─► nats, mqtt: handshake ─► driver ─► codec ─► session ─► pubsub, services
+//!         │     ▲ WebSocket                                  ▲
+//!         └─► http ──────────────────────────────────────────┘
+//! ```
+//!
+//! Each connection has one task, which reads and writes. Its `session` holds the client's login, its subscriptions and
+//! one queue of everything that is to be sent to it. The codecs are in the crates `sinew-nats` and `sinew-mqtt`.
 
 #![warn(missing_docs)]
 
 mod address;
+mod connect_urls;
+mod connection;
+mod context;
+mod driver;
+mod http;
+pub mod json;
+mod listener;
+mod nats;
+mod server;
+mod session;
+mod websocket;
 
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
+pub use http::origin::check_origin_entry;
+pub use listener::{Listener, TlsConfig};
+pub use server::{Server, ServerConfig};

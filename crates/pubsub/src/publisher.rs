@@ -340,6 +340,19 @@ impl Publisher {
         }
     }
 
+    /// Delivers the blocked runs of a client that has left. Each waits no longer than its own deadline.
+    pub async fn drain(mut self) {
+        let unblocked = self.woken();
+        while self.is_blocked() {
+            tokio::select! {
+                () = unblocked.notified() => {}
+                () = sinew_connection::sleep_until(self.deadline()) => {}
+            }
+            self.advance(Instant::now());
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Dispatches the next run. Its credit returns once no part of it is blocked.
     fn process(&mut self, work: PendingRun, now: Instant) {
         let (bytes, wants, deadline) = (work.bytes(), work.wants, work.deadline);

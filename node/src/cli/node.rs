@@ -9,11 +9,12 @@ use super::values::parse_pair;
 
 const UP_HELP: &str = "\
 Without flags the node serves this host: QUIC and TLS on port 4400 of the loopback address, and a Unix socket in its \
-data directory; other nodes find it on port 4500. Settings without a flag of their own take --set; `sinew config show` lists them all.
+data directory; HTTP is on port 4700, and other nodes find it on port 4500. Settings without a flag of their own take --set; `sinew config show` lists them all.
 
 Examples:
   sinew up
   sinew up --listen quic://127.0.0.1:5500 --admin off
+  sinew up --listen nats://127.0.0.1:4222 --listen mqtt://127.0.0.1:1883
   sinew up --config /etc/sinew.toml --set limits.max_clients=500
   sinew up --nodes 5                                 a mesh of five on this host, ports 4400, 4401, ...
   sinew up --open --listen quic://0.0.0.0:4400 --mesh /ip4/0.0.0.0/udp/4500/quic-v1 \
@@ -42,7 +43,8 @@ pub(crate) struct NodeFlags {
     /// Directory for the identity and the client socket
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<String>,
-    /// Where clients connect: quic://host:port, tls://host:port, unix:///path; may be repeated
+    /// Where clients connect: quic://host:port, tls://host:port, unix:///path; may be repeated. URLs with nats,
+    /// nats+tls, mqtt, mqtts, http or https add to the default listeners
     #[arg(long, value_name = "URL")]
     pub(crate) listen: Vec<String>,
     /// Where other nodes find this one, or "off" to stay alone [default: QUIC and TCP on 127.0.0.1:4500]; may be repeated

@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::json;
-use sinew_node::{Address, Config, ConfigError, Invalid, Key, Loaded, Loader};
+use sinew_node::{Address, Config, ConfigError, HTTP_PORT, Invalid, Key, Loaded, Loader, Settings};
 
 use crate::cli;
 use crate::cli::NodeFlags;
@@ -52,8 +52,9 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
 
 /// A loader that has read the defaults, the file and the environment.
 fn loader(file: Option<&Path>) -> Result<Loader, ConfigError> {
-    let defaults = Config { data_dir: default_data_dir(), ..Config::default() };
-    let mut loader = Loader::new(defaults);
+    let mut defaults = Settings::from(Config { data_dir: default_data_dir(), ..Config::default() });
+    defaults.http_local_port = Some(HTTP_PORT);
+    let mut loader = Loader::with_settings(defaults);
     if let Some(path) = file {
         loader = loader.file(path)?;
     }

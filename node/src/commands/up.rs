@@ -139,6 +139,8 @@ struct Ready {
     client: Vec<String>,
     mesh: Vec<String>,
     admin: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    protocols: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     open: bool,
 }
@@ -151,6 +153,7 @@ impl Ready {
             name: node.name().to_owned(),
             client: node.client_addresses().iter().map(ToString::to_string).collect(),
             mesh: node.mesh_addresses(),
+            protocols: node.protocol_addresses().iter().map(ToString::to_string).collect(),
             admin: node.admin_address().map(|address| format!("http://{address}")),
             open,
         }
@@ -163,6 +166,9 @@ impl Ready {
         let mut words = format!("ready: node {node} serves clients on {client}");
         if !short && !self.mesh.is_empty() {
             words.push_str(&format!(", nodes on {}", self.mesh.join(" ")));
+        }
+        if !self.protocols.is_empty() {
+            words.push_str(&format!(", other protocols on {}", self.protocols.join(" ")));
         }
         if let Some(admin) = &self.admin {
             words.push_str(&format!(", admin on {admin}"));

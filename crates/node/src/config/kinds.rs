@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sinew_link::Address;
+use sinew_protocols::{ListenAddress, check_origin_entry};
 
 use self::Parser::{List, Single};
 use super::values::{
@@ -175,6 +176,27 @@ pub(super) const MESH_LISTENERS: Kind<Option<Vec<String>>> = Kind {
     })
 };
 
+pub(super) const PROTOCOL_ADDRESSES: Kind<Vec<ListenAddress>> = Kind {
+    check: |list| check_length(list),
+    ..kind("list of URLs", List(parse_protocol_addresses), |list| urls(list.iter()))
+};
+
+pub(super) const PORT: Kind<Option<u16>> = kind("port, `off`", Single(parse_port), or_off);
+
+pub(super) const ORIGINS: Kind<Vec<String>> = Kind {
+    name: "list of origins, host names, `*`",
+    check: |list| list.iter().try_for_each(|entry| check_origin_entry(entry)),
+    ..MULTIADDRESSES
+};
+
+fn parse_protocol_addresses(texts: &[String]) -> Result<Vec<ListenAddress>, String> {
+    split(texts).map(|text| text.parse::<ListenAddress>().map_err(|error| error.to_string())).collect()
+}
+
+fn parse_port(text: &str) -> Result<Option<u16>, String> {
+    (text != "off").then(|| text.parse()).transpose().map_err(|_| format!("{} is neither a port nor off", quoted(text)))
+}
+
 fn parse_mesh_listeners(texts: &[String]) -> Result<Option<Vec<String>>, String> {
     MULTIADDRESSES.parse(if texts.iter().any(|text| text.trim() == "off") { &[] } else { texts }).map(Some)
 }
@@ -183,7 +205,7 @@ fn or_off<T: ToString>(value: &Option<T>) -> Value {
     value.as_ref().map_or_else(|| json!("off"), |value| json!(value.to_string()))
 }
 
-fn urls<'a>(addresses: impl Iterator<Item = &'a Address>) -> Value {
+fn urls<'a, T: ToString + 'a>(addresses: impl Iterator<Item = &'a T>) -> Value {
     addresses.map(ToString::to_string).collect()
 }
 

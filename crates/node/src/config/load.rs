@@ -4,7 +4,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use super::values::quoted;
-use super::{Config, ConfigError, KEYS, Key, Origin, Settings, text};
+use super::{Config, ConfigError, KEYS, Key, Origin, Settings, protocols, text};
 
 /// A valid configuration, with the origin of every value.
 #[derive(Debug, Clone)]
@@ -130,6 +130,25 @@ impl Loader {
     }
 
     fn set(&mut self, key: &'static Key, values: &[String], origin: Origin) -> Result<(), ConfigError> {
+        if key.name != "listen" {
+            return self.assign(key, values, origin);
+        }
+        // Listeners for other protocols have their own key, so that they do not replace the default listeners.
+        let (own, others) = protocols::partition(values);
+        if !others.is_empty() {
+            self.assign(known("protocols.listen", &origin)?, &others, origin.clone())?;
+            if own.is_empty() {
+                return Ok(());
+            }
+        }
+        // A node with listeners of its own may be one of several on its host, so it opens no port by default.
+        if !self.origins.contains_key("http.local_port") {
+            self.settings.http_local_port = None;
+        }
+        self.assign(key, &own, origin)
+    }
+
+    fn assign(&mut self, key: &'static Key, values: &[String], origin: Origin) -> Result<(), ConfigError> {
         match (key.set)(&mut self.settings, values) {
             Ok(()) => {
                 self.origins.insert(key.name, origin);

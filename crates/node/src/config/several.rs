@@ -8,7 +8,13 @@ impl Settings {
     /// Like [`Config::nth`]. The node also gets a numbered name: `host-1`, `host-2`.
     pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
         let name = name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1));
-        Ok(Self { config: self.config.nth(index)?, name: Some(name), join_file: self.join_path(), ..self.clone() })
+        let mut node =
+            Self { config: self.config.nth(index)?, name: Some(name), join_file: self.join_path(), ..self.clone() };
+        for address in node.protocol_listeners.iter_mut().chain(&mut node.protocol_advertise) {
+            *address = address.with_port(shift("protocols.listen", address.port(), index)?);
+        }
+        node.http_local_port = self.http_local_port.map(|port| shift("http.local_port", port, index)).transpose()?;
+        Ok(node)
     }
 }
 

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sinew_link::Address;
+use sinew_protocols::ListenAddress;
 use sinew_wire::{MAX_HEADERS, MAX_PAYLOAD};
 
 use super::declare::declare;
@@ -90,6 +91,23 @@ declare! {
         join_file: Option<PathBuf> = None, PATH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
+        /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
+        /// `https`; the last two include WebSocket. `listen` takes these URLs too, and sets this key with them.
+        protocol_listeners as "protocols.listen": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;
+        /// Where NATS clients of other nodes can fail over to this one, one URL per scheme. If empty, the listeners
+        /// that name a host.
+        protocol_advertise as "protocols.advertise": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;
+        /// PEM file with the certificate chain for `nats+tls`, `mqtts` and `https`. It is read at startup.
+        tls_certificate as "tls.certificate": Option<PathBuf> = None, PATH;
+        /// PEM file with the private key of `tls.certificate`.
+        tls_key as "tls.key": Option<PathBuf> = None, PATH;
+        /// PEM file with certificate authorities. If set, clients of these listeners need a certificate from one.
+        tls_client_ca as "tls.client_ca": Option<PathBuf> = None, PATH;
+        /// Port of an HTTP listener on 127.0.0.1, unless the port is taken or an HTTP listener is configured. `sinew up`
+        /// uses 4700 as long as `listen` keeps its default.
+        http_local_port as "http.local_port": Option<u16> = None, PORT;
+        /// Web origins and host names that HTTP and WebSocket accept, besides `localhost` and the node's IP addresses.
+        http_origins as "http.origins": Vec<String> = Vec::new(), ORIGINS;
     }
 
     /// The basic keys of a node. Its fields are the same in every release; [`Settings`] has the other keys.

@@ -26,6 +26,7 @@ impl Settings {
             (key.check)(self).map_err(|problem| Invalid { key: key.name, problem })?;
         }
         self.validate_listeners()?;
+        self.validate_protocols()?;
         self.validate_limits()
     }
 
@@ -49,6 +50,11 @@ impl Settings {
         for address in &self.mesh.listeners() {
             ensure(self.may_be_public() || Mesh::is_loopback(address), "mesh.listen", || {
                 beyond_loopback(address, &self.realm)
+            })?;
+        }
+        for address in &self.protocol_listeners {
+            ensure(self.may_be_public() || address.is_local(), "protocols.listen", || {
+                beyond_loopback(&address.to_string(), &self.realm)
             })?;
         }
         let admin = self.admin.filter(|admin| !admin.ip().is_loopback());

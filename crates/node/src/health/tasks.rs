@@ -1,9 +1,11 @@
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use sinew_link::Listener;
 use sinew_observe::{Health, Jam, Pulse, Scope};
 use sinew_peers::Gateway;
+use tokio::task::JoinHandle;
 
 use super::MAX_SILENCE;
 use crate::realm::Realm;
@@ -54,8 +56,12 @@ impl Tasks {
 
     /// Starts a listener's accept loop and registers its checks.
     pub(crate) fn serve(&mut self, health: &Health, gateway: &Gateway, listener: Listener) {
-        let address = listener.address();
-        let (accepting, pulse) = gateway.serve(listener);
+        self.add_listener(health, listener.address(), gateway.serve(listener));
+    }
+
+    /// Registers the checks of an accept loop.
+    pub(crate) fn add_listener(&mut self, health: &Health, address: impl Display, task: (JoinHandle<()>, Pulse)) {
+        let (accepting, pulse) = task;
         health.probe(format!("listener {address}"), Scope::Ready, move || {
             if accepting.is_finished() { Err("does not accept".to_owned()) } else { Ok(()) }
         });

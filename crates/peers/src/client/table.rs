@@ -153,7 +153,6 @@ impl ClientInfo {
         }
         slow.sort_by(SlowSubscription::furthest_first);
         slow.truncate(Self::MAX_SLOW);
-        let busiest = subscriptions.iter().map(|one| (one.pattern(), one.matched())).max_by_key(|(_, count)| *count);
         let mut info = Self {
             session: client.session,
             peer: client.peer,
@@ -167,13 +166,26 @@ impl ClientInfo {
             queued,
             missed,
             slow,
-            busiest: busiest.map(|(pattern, count)| (pattern.clone(), count)),
+            busiest: busiest(&subscriptions),
         };
         if let Some(complete) = &*client.listing.0.lock() {
             complete(&mut info);
         }
         info
     }
+
+    /// Fills in the figures of a client whose subscriptions share one queue. The busiest one stands for the queue.
+    pub fn set_shared_queue(&mut self, subscriptions: &[Arc<Subscription>], queue: Lagging) {
+        (self.subscriptions, self.queued, self.missed) = (subscriptions.len(), queue.queued, queue.missed);
+        self.busiest = busiest(subscriptions);
+        self.slow.extend(
+            self.busiest.as_ref().and_then(|(pattern, _)| SlowSubscription::of(pattern, queue, Instant::now())),
+        );
+    }
+}
+
+fn busiest(subscriptions: &[Arc<Subscription>]) -> Option<(Pattern, u64)> {
+    subscriptions.iter().max_by_key(|one| one.matched()).map(|one| (one.pattern().clone(), one.matched()))
 }
 
 impl SlowSubscription {

@@ -1,0 +1,34 @@
+//! The rules for the listeners of NATS, MQTT and HTTP.
+
+use sinew_protocols::ListenAddress;
+
+use super::values::split;
+use super::{Invalid, Settings};
+
+/// Splits the values of `listen` into those for Sinew's own protocol and the others.
+pub(super) fn partition(values: &[String]) -> (Vec<String>, Vec<String>) {
+    split(values).map(str::to_owned).partition(|text| !ListenAddress::has_scheme(text))
+}
+
+impl Settings {
+    /// The listener of `http.local_port`, unless an HTTP listener is configured.
+    pub(crate) fn local_http(&self) -> Option<ListenAddress> {
+        let is_configured = self.protocol_listeners.iter().any(|address| address.scheme().starts_with("http"));
+        self.http_local_port.filter(|_| !is_configured).map(ListenAddress::local_http)
+    }
+
+    pub(super) fn validate_protocols(&self) -> Result<(), Invalid> {
+        let lacks_certificate = self.tls_certificate.is_none() || self.tls_key.is_none();
+        if let Some(address) = self.protocol_listeners.iter().find(|address| address.is_tls() && lacks_certificate) {
+            let problem = format!("{address} needs a certificate: add --set tls.certificate=FILE --set tls.key=FILE");
+            return Err(Invalid { key: "protocols.listen", problem });
+        }
+        if let Some(address) =
+            self.protocol_advertise.iter().find(|address| address.is_wildcard() || address.port() == 0)
+        {
+            let problem = format!("clients can't connect to {address}: name this node's host and port");
+            return Err(Invalid { key: "protocols.advertise", problem });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! Opens the listeners for NATS, MQTT and HTTP clients.
+
+use std::io;
+
+use sinew_link::ServerTls;
+use sinew_observe::Readings;
+use sinew_protocols::{ListenAddress, Listener, Server, ServerConfig, TlsConfig};
+use tracing::warn;
+
+use crate::handles::Handles;
+use crate::health::Tasks;
+use crate::{Settings, StartError};
+
+/// Bound listeners that do not accept yet.
+#[derive(Debug)]
+pub(crate) struct ProtocolListeners {
+    listeners: Vec<Listener>,
+    config: ServerConfig,
+}
+
+impl ProtocolListeners {
+    pub(crate) async fn bind(settings: &Settings) -> Result<Self, StartError> {
+        let (tls, all) = (load_tls(settings).await.map_err(StartError::Certificate)?, &settings.protocol_listeners);
+        let mut listeners = Vec::new();
+        for address in all {
+            let bound = Listener::bind(address, all, tls.as_ref()).await;
+            listeners.push(bound.map_err(|cause| StartError::Protocol { address: address.clone(), cause })?);
+        }
+        let advertise =
+            settings.protocol_advertise.iter().chain(listeners.iter().map(Listener::address)).cloned().collect();
+        if let Some(address) = settings.local_http() {
+            match Listener::bind(&address, &[], None).await {
+                Ok(listener) => listeners.push(listener),
+                Err(error) => warn!(%address, %error, "starting without HTTP; set http.local_port to a free port"),
+            }
+        }
+        let config = ServerConfig { name: settings.node_name(), advertise, origins: settings.http_origins.clone() };
+        Ok(Self { listeners, config })
+    }
+
+    /// Starts accepting. Returns the addresses, with the real ports.
+    pub(crate) fn serve(self, handles: &Handles, readings: &Readings, tasks: &mut Tasks) -> Vec<ListenAddress> {
+        let addresses: Vec<_> = self.listeners.iter().map(|listener| listener.address().clone()).collect();
+        if !addresses.is_empty() {
+            let server = Server::new(&handles.gateway, self.config);
+            server.export(readings);
+            for (listener, address) in self.listeners.into_iter().zip(&addresses) {
+                tasks.add_listener(&handles.health, address, server.serve(listener));
+            }
+        }
+        addresses
+    }
+}
+
+async fn load_tls(settings: &Settings) -> io::Result<Option<TlsConfig>> {
+    let Some((certificate, key)) = settings.tls_certificate.clone().zip(settings.tls_key.clone()) else {
+        return Ok(None);
+    };
+    let client_ca = settings.tls_client_ca.clone();
+    let verifies_clients = client_ca.is_some();
+    let loading = tokio::task::spawn_blocking(move || ServerTls::load(&certificate, &key, client_ca.as_deref()));
+    Ok(Some(TlsConfig { server: loading.await??, verifies_clients }))
+}

@@ -1,0 +1,145 @@
+//! A client's byte stream with its two buffers.
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::{fmt, io};
+
+use bytes::{BufMut, BytesMut};
+use sinew_connection::CLOSE_TIMEOUT;
+use sinew_observe::Metrics;
+use sinew_peers::Queued;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+/// Bytes per read. It starts small, because most clients send little, and grows while reads fill it.
+const MIN_READ: usize = 1 << 10;
+const MAX_READ: usize = 256 << 10;
+
+/// TCP, TLS or WebSocket.
+pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+/// Where a connection comes from, and over what.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Remote {
+    pub(crate) address: SocketAddr,
+    /// The node's end.
+    pub(crate) local: SocketAddr,
+    pub(crate) tls: bool,
+    pub(crate) websocket: bool,
+}
+
+impl Remote {
+    pub(crate) const fn transport(&self) -> &'static str {
+        match (self.websocket, self.tls) {
+            (false, false) => "tcp",
+            (false, true) => "tls",
+            (true, false) => "ws",
+            (true, true) => "wss",
+        }
+    }
+}
+
+/// All methods are cancel safe.
+pub(crate) struct Connection {
+    /// Read, and not yet handled.
+    pub(crate) input: BytesMut,
+    /// To be written. Only append to it.
+    pub(crate) output: BytesMut,
+    pub(crate) remote: Remote,
+    stream: Box<dyn ByteStream>,
+    /// The part of `output` that the stream has taken.
+    written: usize,
+    read_size: usize,
+    /// Bounds the connections that have no session yet.
+    pending: Option<Queued>,
+    metrics: Metrics,
+}
+
+impl Connection {
+    pub(crate) fn new(stream: Box<dyn ByteStream>, remote: Remote, pending: Option<Queued>, metrics: Metrics) -> Self {
+        let (input, output) = Default::default();
+        Self { input, output, remote, stream, written: 0, read_size: MIN_READ, pending, metrics }
+    }
+
+    /// From here on `max_clients` bounds the connection.
+    pub(crate) fn end_handshake(&mut self) {
+        self.pending = None;
+    }
+
+    /// Appends to `input`. The end of the stream is an error.
+    pub(crate) async fn fill(&mut self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_fill(usize::MAX, cx)).await
+    }
+
+    /// Writes and empties `output`.
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_flush(cx)).await
+    }
+
+    pub(crate) fn poll_fill(&mut self, max_bytes: usize, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.input.reserve(self.read_size);
+        let mut room = (&mut self.input).limit(self.read_size.min(max_bytes));
+        let read = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx))?;
+        if read == 0 {
+            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+        }
+        if read == self.read_size {
+            self.read_size = (read * 4).min(MAX_READ);
+        }
+        self.metrics.bytes_in.inc_by(read as u64);
+        Poll::Ready(Ok(()))
+    }
+
+    pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.written < self.output.len() {
+            let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.output[self.written..]))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.written += written;
+            self.metrics.bytes_out.inc_by(written as u64);
+        }
+        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        self.output.clear();
+        self.written = 0;
+        Poll::Ready(Ok(()))
+    }
+
+    /// Frees the buffers that are empty. A node has many idle connections.
+    pub(crate) fn shrink(&mut self) {
+        if self.input.is_empty() {
+            (self.input, self.read_size) = (BytesMut::new(), MIN_READ);
+        }
+        if self.output.is_empty() {
+            self.output = BytesMut::new();
+        }
+    }
+
+    /// Writes `output` and ends this side of the stream. The client can still send.
+    pub(crate) async fn shutdown(&mut self) -> io::Result<()> {
+        self.flush().await?;
+        self.stream.shutdown().await
+    }
+
+    /// Writes `output` and closes the connection, within [`CLOSE_TIMEOUT`].
+    pub(crate) async fn close(mut self) {
+        let closing = async {
+            if self.shutdown().await.is_ok() {
+                // Closing with unread input would reset the connection, and the client could lose the last output.
+                while self.fill().await.is_ok() {
+                    self.input.clear();
+                }
+            }
+        };
+        let _timed_out = tokio::time::timeout(CLOSE_TIMEOUT, closing).await;
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").field("remote", &self.remote).finish_non_exhaustive()
+    }
+}

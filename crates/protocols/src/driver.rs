@@ -1,0 +1,192 @@
+//! Moves bytes between a connection and its codec, and items from the session's queue to the codec.
+//!
+//! One task does both. Messages leave the queue only while the output buffer has room, so a slow client's backlog
+//! stays under the queue's limits, and a busy client's writes are large.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Buf;
+use sinew_connection::{CLOSE_TIMEOUT, End};
+use sinew_core::session::Codec;
+use sinew_wire::Refusal;
+use tokio::task::yield_now;
+use tokio::time::{sleep_until, timeout};
+
+use crate::connection::Connection;
+use crate::session::ClientSession;
+
+/// Reading pauses while a client leaves this many bytes unread, which bounds the answers to it.
+const MAX_OUTPUT: usize = 4 << 20;
+
+/// The task yields after a read of this size. The subscribers then get the messages while they are in the cache.
+const YIELD_BYTES: usize = 16 << 10;
+
+/// Empty buffers are freed this long after they were first used.
+const SHRINK_AFTER: Duration = Duration::from_secs(1);
+
+/// The longest sleep, when nothing has a deadline.
+const MAX_SLEEP: Duration = Duration::from_secs(3_600);
+
+/// Serves a client until its connection is over. The caller then closes the connection. Cancel safe.
+pub(crate) async fn drive(connection: &mut Connection, codec: &mut impl Codec, session: &mut ClientSession) -> End {
+    connection.end_handshake();
+    let Err(end) = Driver { connection, codec, session, shrink_at: None }.run().await;
+    end
+}
+
+struct Driver<'a, C> {
+    connection: &'a mut Connection,
+    codec: &'a mut C,
+    session: &'a mut ClientSession,
+    shrink_at: Option<Instant>,
+}
+
+enum Event {
+    Read(io::Result<()>),
+    Written(io::Result<()>),
+    Session(Result<(), Refusal>),
+    Timer,
+}
+
+impl<C: Codec> Driver<'_, C> {
+    async fn run(&mut self) -> Result<std::convert::Infallible, End> {
+        let mut now = Instant::now();
+        let mut timer = pin!(sleep_until((now + MAX_SLEEP).into()));
+        if !self.connection.input.is_empty() {
+            self.read(now)?;
+        }
+        loop {
+            let has_more = self.write(now).await?;
+            if self.session.is_drained() {
+                return Err(self.finish_drain().await);
+            }
+            // Deadlines mostly move later. Letting the timer fire early is cheaper than resetting it each time.
+            let deadlines = [self.codec.deadline(), self.session.deadline(), self.shrink_at];
+            let deadline = deadlines.into_iter().flatten().fold(now + MAX_SLEEP, Instant::min).into();
+            if deadline < timer.deadline() || timer.is_elapsed() {
+                timer.as_mut().reset(deadline);
+            }
+            let room = if self.connection.output.len() < MAX_OUTPUT { self.session.input_room() } else { 0 };
+            // In random order, because each of the first two may always be ready.
+            let event = tokio::select! {
+                event = poll_fn(|cx| poll_connection(self.connection, room, has_more, cx)) => event,
+                changed = self.session.changed() => Event::Session(changed),
+                () = &mut timer => Event::Timer,
+            };
+            now = Instant::now();
+            self.handle(event, now).await?;
+            if now >= deadline.into_std() {
+                self.tick(now)?;
+            }
+        }
+    }
+
+    async fn handle(&mut self, event: Event, now: Instant) -> Result<(), End> {
+        match event {
+            Event::Read(Ok(())) => {
+                let is_large = self.connection.input.len() >= YIELD_BYTES;
+                self.read(now)?;
+                if is_large {
+                    yield_now().await;
+                }
+            }
+            Event::Read(Err(error)) => return Err(lost(error)),
+            Event::Written(Err(error)) => return Err(self.write_failed(error).await),
+            Event::Session(Err(reason)) => {
+                self.codec.close(&reason, &mut self.connection.output);
+                return Err(End::Refused(reason));
+            }
+            Event::Session(Ok(())) if self.session.is_draining() => self.codec.announce_drain(),
+            Event::Written(Ok(())) | Event::Session(Ok(())) | Event::Timer => {}
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, now: Instant) -> Result<(), End> {
+        self.shrink_at.get_or_insert(now + SHRINK_AFTER);
+        let used = self.codec.read(&self.connection.input, self.session, &mut self.connection.output, now);
+        self.session.flush(now);
+        self.connection.input.advance(used.map_err(ended_by_codec)?);
+        Ok(())
+    }
+
+    /// Encodes queued items and writes what the stream takes at once. Returns whether more is queued.
+    async fn write(&mut self, now: Instant) -> Result<bool, End> {
+        let has_more = self.session.deliver(self.codec, &mut self.connection.output, now);
+        let bytes = self.connection.output.len();
+        if bytes > 0 {
+            self.shrink_at.get_or_insert(now + SHRINK_AFTER);
+            match poll_fn(|cx| Poll::Ready(self.connection.poll_flush(cx))).await {
+                Poll::Ready(Err(error)) => return Err(self.write_failed(error).await),
+                Poll::Ready(Ok(())) if has_more => yield_now().await,
+                _ => {}
+            }
+        }
+        Ok(has_more)
+    }
+
+    fn tick(&mut self, now: Instant) -> Result<(), End> {
+        if self.shrink_at.take_if(|at| *at <= now).is_some() {
+            self.connection.shrink();
+            self.session.shrink();
+        }
+        self.session.advance(now);
+        self.codec.tick(&mut self.connection.output, now).map_err(ended_by_codec)
+    }
+
+    async fn finish_drain(&mut self) -> End {
+        self.codec.close(&Refusal::Draining, &mut self.connection.output);
+        let abort = self.session.context().abort.clone();
+        if let Some(Ok(())) = abort.run_until_cancelled(self.connection.shutdown()).await {
+            // The client publishes until it notices.
+            self.read_to_end().await;
+        }
+        End::Closed(Refusal::Draining)
+    }
+
+    /// A client may send its last messages and its goodbye, and close without reading.
+    async fn write_failed(&mut self, error: io::Error) -> End {
+        self.read_to_end().await.unwrap_or_else(|| lost(error))
+    }
+
+    /// Handles the remaining input, without answering. Returns how the codec ended the connection, if it did.
+    async fn read_to_end(&mut self) -> Option<End> {
+        let answered = self.connection.output.len();
+        let reading = async {
+            loop {
+                self.connection.fill().await.ok()?;
+                if let Err(end) = self.read(Instant::now()) {
+                    return Some(end);
+                }
+                self.connection.output.truncate(answered);
+            }
+        };
+        timeout(CLOSE_TIMEOUT, reading).await.ok().flatten()
+    }
+}
+
+/// Reading comes first, because every turn of the loop writes anyway.
+fn poll_connection(connection: &mut Connection, room: usize, has_more: bool, cx: &mut Context<'_>) -> Poll<Event> {
+    if room > 0
+        && let Poll::Ready(read) = connection.poll_fill(room, cx)
+    {
+        return Poll::Ready(Event::Read(read));
+    }
+    if has_more || !connection.output.is_empty() {
+        connection.poll_flush(cx).map(Event::Written)
+    } else {
+        Poll::Pending
+    }
+}
+
+fn ended_by_codec(reason: Refusal) -> End {
+    if reason == Refusal::Closed { End::Goodbye(reason) } else { End::Refused(reason) }
+}
+
+fn lost(error: io::Error) -> End {
+    if error.kind() == io::ErrorKind::UnexpectedEof { End::Eof } else { End::Broken(error.into()) }
+}

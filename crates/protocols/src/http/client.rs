@@ -1,0 +1,88 @@
+//! The client of one HTTP connection. Its requests share a session, so a password is checked only once.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, StatusCode, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use parking_lot::Mutex;
+use sinew_connection::End;
+use sinew_peers::Queued;
+use sinew_wire::Refusal;
+
+use super::error::HttpError;
+use crate::connection::Remote;
+use crate::context::Context;
+use crate::session::{ClientSession, Credentials, Hello};
+
+pub(super) struct HttpClient {
+    pub(super) context: Arc<Context>,
+    pub(super) remote: Remote,
+    /// Bounds the connections that have not logged in.
+    pub(super) pending: Mutex<Option<Queued>>,
+    /// Between two requests.
+    idle: Mutex<Option<Box<Login>>>,
+}
+
+pub(super) struct Login {
+    credentials: Credentials,
+    pub(super) session: ClientSession,
+}
+
+impl HttpClient {
+    pub(super) fn new(context: Arc<Context>, remote: Remote, pending: Queued) -> Self {
+        Self { context, remote, pending: Mutex::new(Some(pending)), idle: Mutex::default() }
+    }
+
+    /// Takes the session of the previous request if its login is the same and still valid, or opens a new one.
+    pub(super) async fn log_in(&self, headers: &HeaderMap) -> Result<Box<Login>, HttpError> {
+        let credentials = credentials(headers)?;
+        let idle = self.idle.lock().take();
+        if let Some(login) = idle.filter(|login| login.credentials == credentials && login.session.is_admitted()) {
+            return Ok(login);
+        }
+        let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()?.split(' ').next());
+        let name = agent.unwrap_or_default().to_owned();
+        let hello = Hello { protocol: "http", name, credentials: credentials.clone(), remote: self.remote };
+        let mut session = ClientSession::open(&self.context, hello).await.map_err(|refusal| match refusal {
+            Refusal::Denied(reason) => HttpError(StatusCode::UNAUTHORIZED, reason),
+            refusal => refusal.into(),
+        })?;
+        // HTTP has no goodbye.
+        session.ended(&End::Goodbye(Refusal::Closed));
+        self.pending.lock().take();
+        Ok(Box::new(Login { credentials, session }))
+    }
+
+    /// Keeps the session for the next request.
+    pub(super) fn keep(&self, mut login: Box<Login>) {
+        login.session.reset();
+        *self.idle.lock() = Some(login);
+    }
+
+    /// Whether the connection counts against a limit, and so may stay open after its current response.
+    pub(super) fn may_stay(&self) -> bool {
+        self.idle.lock().is_some() || self.pending.lock().is_some()
+    }
+}
+
+fn credentials(headers: &HeaderMap) -> Result<Credentials, HttpError> {
+    let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(Credentials::Anonymous) };
+    value.to_str().ok().and_then(parse_authorization).ok_or_else(|| {
+        let text = "the Authorization header must be `Basic` with a user and password, or `Bearer NAME.SECRET`";
+        HttpError(StatusCode::UNAUTHORIZED, text.to_owned())
+    })
+}
+
+fn parse_authorization(value: &str) -> Option<Credentials> {
+    let (scheme, rest) = value.split_once(' ')?;
+    match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => Some(Credentials::Token(rest.trim().to_owned())),
+        "basic" => {
+            let pair = String::from_utf8(BASE64.decode(rest.trim()).ok()?).ok()?;
+            let (user, password) = pair.split_once(':')?;
+            Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
+        }
+        _ => None,
+    }
+}

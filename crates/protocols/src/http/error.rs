@@ -1,0 +1,49 @@
+//! Error responses: `{"error": "..."}` with a status code.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+use sinew_wire::{Limit, Refusal};
+
+#[derive(Debug)]
+pub(super) struct HttpError(pub(super) StatusCode, pub(super) String);
+
+impl HttpError {
+    pub(super) fn bad_request(text: impl Into<String>) -> Self {
+        Self(StatusCode::BAD_REQUEST, text.into())
+    }
+}
+
+impl From<Refusal> for HttpError {
+    fn from(refusal: Refusal) -> Self {
+        let status = match &refusal {
+            Refusal::Denied(_) | Refusal::Reserved => StatusCode::FORBIDDEN,
+            Refusal::Limit { limit: Limit::MessageBytes, .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            Refusal::Limit { limit: Limit::HeaderBytes, .. } => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+            Refusal::Limit { limit: Limit::Clients, .. } | Refusal::Draining | Refusal::Unavailable(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Refusal::Limit { .. } => StatusCode::TOO_MANY_REQUESTS,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Self(status, refusal.to_string())
+    }
+}
+
+impl IntoResponse for HttpError {
+    fn into_response(self) -> Response {
+        let mut response = json_response(self.0, &json!({ "error": self.1 }));
+        let (name, value) = match self.0 {
+            StatusCode::UNAUTHORIZED => (header::WWW_AUTHENTICATE, "Basic realm=\"sinew\", charset=\"UTF-8\""),
+            StatusCode::SERVICE_UNAVAILABLE => (header::RETRY_AFTER, "1"),
+            _ => return response,
+        };
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+        response
+    }
+}
+
+/// Ends with a line break, for the terminal.
+pub(super) fn json_response(status: StatusCode, value: &Value) -> Response {
+    (status, [(header::CONTENT_TYPE, "application/json")], format!("{value}\n")).into_response()
+}

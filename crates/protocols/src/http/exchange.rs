@@ -1,0 +1,141 @@
+//! The paths with a single response: `POST /pub`, `POST /req` and `GET /last`.
+
+use std::time::{Duration, Instant};
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde_json::json;
+use sinew_core::session::{Publish, PublishOptions, STATUS, Session, Subscribe};
+use sinew_nats::SERVICE_ERROR_CODE;
+use sinew_pubsub::{Queued, Slice, Wants};
+use sinew_topic::validate_topic;
+use sinew_wire::entry::{Entries, Entry};
+use sinew_wire::{Headers, MAX_ID, PublishResult, RefusedRun};
+
+use super::error::{HttpError, json_response};
+use super::message;
+use super::parameters::Parameters;
+use crate::session::{ClientSession, NO_RESPONDERS, find_header};
+
+/// How long a request waits for its reply, and a publish for its result.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn publish(session: &mut ClientSession, topic: &str, request: Request) -> Result<Response, HttpError> {
+    let known = ["retain", "clear", "ttl", "id", "level", "require-subscribers", "header", "timeout"];
+    let parameters = Parameters::parse(request.uri(), &known)?;
+    let level = parameters.get("level", |level| match level {
+        "fire" => Ok(Wants::Queued),
+        "acked" => Ok(Wants::Confirmed),
+        _ => Err("write fire or acked"),
+    })?;
+    let id = parameters.text("id").unwrap_or_default().as_bytes();
+    if id.len() > MAX_ID {
+        return Err(HttpError::bad_request(format!("parameter id is longer than {MAX_ID} bytes")));
+    }
+    let (required, deadline) = (parameters.switch("require-subscribers")?, timeout(&parameters, session)?);
+    let (headers, payload) = message::read(request, &parameters, session.context()).await?;
+    let (options, entry) = (options(&parameters, &payload)?, Entry { id, headers: &headers, payload: &payload });
+    session.publish_now(topic, options, entry, |submission| {
+        submission.wants = level.or(submission.wants);
+        (submission.require_subscribers, submission.deadline) = (required, deadline);
+    })?;
+    loop {
+        if let Queued::Published(result) = session.next(1).await? {
+            return published(topic, &result, level == Some(Wants::Confirmed));
+        }
+    }
+}
+
+fn options(parameters: &Parameters, payload: &[u8]) -> Result<PublishOptions, HttpError> {
+    let (retain, clear) = (parameters.switch("retain")?, parameters.switch("clear")?);
+    if clear && !payload.is_empty() {
+        return Err(HttpError::bad_request("clear takes no body"));
+    }
+    if retain && !clear && payload.is_empty() {
+        return Err(HttpError::bad_request("retain needs a body; to delete the retained value, use clear=true"));
+    }
+    let ttl_ms = u32::try_from(parameters.duration("ttl")?.unwrap_or_default().as_millis());
+    let ttl_ms = ttl_ms.map_err(|_| HttpError::bad_request("parameter ttl is longer than 49 days"))?;
+    Ok(PublishOptions { report: true, retain: retain || clear, ttl_ms })
+}
+
+fn timeout(parameters: &Parameters, session: &ClientSession) -> Result<Duration, HttpError> {
+    Ok(parameters.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT).min(session.context().limits.max_deadline))
+}
+
+fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Response, HttpError> {
+    let &PublishResult { matched, delivered, dropped, unknown, duplicates, refusal, .. } = result;
+    if let Some(refusal) = refusal {
+        let (status, reason) = match refusal {
+            RefusedRun::NoSubscribers => (StatusCode::NOT_FOUND, "it has no subscribers"),
+            RefusedRun::Denied => (StatusCode::FORBIDDEN, "the access list does not allow it"),
+            RefusedRun::Draining => (StatusCode::SERVICE_UNAVAILABLE, "the node is shutting down"),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, "the node has no room for the message"),
+        };
+        return Err(HttpError(status, format!("not published on {topic}: {reason}")));
+    }
+    let mut body = json!({ "topic": topic, "matched": matched, "delivered": delivered, "dropped": dropped });
+    for (name, count) in [("unknown", unknown), ("duplicates", duplicates.into())] {
+        if count > 0 {
+            body[name] = count.into();
+        }
+    }
+    let status = if is_acked && delivered < matched { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::OK };
+    Ok(json_response(status, &body))
+}
+
+pub(super) async fn request(session: &mut ClientSession, name: &str, request: Request) -> Result<Response, HttpError> {
+    let parameters = Parameters::parse(request.uri(), &["timeout", "header"])?;
+    let limit = timeout(&parameters, session)?;
+    let (headers, payload) = message::read(request, &parameters, session.context()).await?;
+    let (inbox, now) = (format!("_INBOX.{:032x}", rand::random::<u128>()), Instant::now());
+    session.requests().report_no_responders = true;
+    session.requests().timeout = limit;
+    session.subscribe(Subscribe { pattern: &inbox, ..Subscribe::default() }, now)?;
+    let (topic, reply) = (name.as_bytes(), Some(inbox.as_str()));
+    session.publish(Publish { topic, reply, headers: &headers, payload: &payload, ..Publish::default() }, now)?;
+    session.flush(now);
+
+    let slice = tokio::time::timeout(limit, next_message(session))
+        .await
+        .map_err(|_| HttpError(StatusCode::GATEWAY_TIMEOUT, format!("{name} did not reply within {limit:?}")))??;
+    let (headers, payload) = first(&slice);
+    if headers.get(STATUS) == Some(NO_RESPONDERS) {
+        return Err(HttpError(StatusCode::NOT_FOUND, format!("{name} has no subscriber and no service")));
+    }
+    let mut response = message::response(headers, payload, session.context());
+    if find_header(headers, SERVICE_ERROR_CODE).is_some() {
+        *response.status_mut() = StatusCode::BAD_GATEWAY;
+    }
+    Ok(response)
+}
+
+async fn next_message(session: &mut ClientSession) -> Result<Slice, HttpError> {
+    loop {
+        if let Queued::Messages { slice, confirm, .. } = session.next(1).await? {
+            confirm.into_iter().for_each(|token| session.confirm(token));
+            return Ok(slice);
+        }
+    }
+}
+
+pub(super) fn last(session: &mut ClientSession, topic: &str, request: &Request) -> Result<Response, HttpError> {
+    Parameters::parse(request.uri(), &[])?;
+    validate_topic(topic).map_err(|error| HttpError::bad_request(error.to_string()))?;
+    let now = Instant::now();
+    session.subscribe(Subscribe { pattern: topic, last: true, ..Subscribe::default() }, now)?;
+    match session.queue().pop(1, usize::MAX, now) {
+        Some(Queued::Messages { slice, .. }) if slice.run().retained => {
+            let (headers, payload) = first(&slice);
+            Ok(message::response(headers, payload, session.context()))
+        }
+        _ => Err(HttpError(StatusCode::NOT_FOUND, format!("{topic} has no retained value"))),
+    }
+}
+
+/// The headers and the payload of the first message.
+fn first(slice: &Slice) -> (Headers<'_>, &[u8]) {
+    let entry = Entries::new(slice.block()).next();
+    entry.map(|(_, entry)| (Headers::decode(entry.headers).unwrap_or_default(), entry.payload)).unwrap_or_default()
+}

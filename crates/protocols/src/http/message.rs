@@ -1,0 +1,87 @@
+//! A message as an HTTP request or response.
+
+use std::error::Error;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use bytes::{Bytes, BytesMut};
+use http_body_util::LengthLimitError;
+use hyper::body::Body as _;
+use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID};
+use sinew_nats::header_text;
+use sinew_wire::{DecodeError, Headers, Limit, TRACEPARENT, encode_header};
+
+use super::error::HttpError;
+use super::parameters::Parameters;
+use crate::context::Context;
+
+/// Headers that have the same name in HTTP and in a message.
+const UNCHANGED: [&str; 3] = [CONTENT_TYPE, CORRELATION_ID, TRACEPARENT];
+
+/// Precedes the names of a message's other headers.
+const PREFIX: &str = "msg-";
+
+/// The encoded headers and the payload of a request.
+pub(super) async fn read(
+    request: Request,
+    parameters: &Parameters,
+    context: &Context,
+) -> Result<(BytesMut, Bytes), HttpError> {
+    let mut headers = BytesMut::new();
+    let mut add = |key: &str, value: &[u8]| {
+        encode_header(key, value, &mut headers).map_err(|error| match error {
+            DecodeError::TooLarge { .. } => {
+                context.over_limit(Limit::HeaderBytes, context.limits.message.headers).into()
+            }
+            error => HttpError::bad_request(error.to_string()),
+        })
+    };
+    for (name, value) in request.headers() {
+        let unchanged = UNCHANGED.into_iter().find(|known| known.eq_ignore_ascii_case(name.as_str()));
+        if let Some(key) = unchanged.or_else(|| name.as_str().strip_prefix(PREFIX)) {
+            add(key, value.as_bytes())?;
+        }
+    }
+    for pair in parameters.all("header") {
+        let invalid = || HttpError::bad_request(format!("parameter header={pair}: write it like header=KEY=VALUE"));
+        let (key, value) = pair.split_once(['=', ':']).ok_or_else(invalid)?;
+        add(key, value.as_bytes())?;
+    }
+    let payload = read_body(request.into_body(), context).await?;
+    context.metrics.bytes_in.inc_by(payload.len() as u64);
+    Ok((headers, payload))
+}
+
+async fn read_body(body: Body, context: &Context) -> Result<Bytes, HttpError> {
+    let limit = context.limits.message.payload;
+    let too_large = || context.over_limit(Limit::MessageBytes, limit).into();
+    if body.size_hint().lower() > limit as u64 {
+        return Err(too_large());
+    }
+    match tokio::time::timeout(context.limits.idle_timeout, to_bytes(body, limit)).await {
+        Ok(Ok(body)) => Ok(body),
+        Ok(Err(error)) if error.source().is_some_and(|cause| cause.is::<LengthLimitError>()) => Err(too_large()),
+        Ok(Err(error)) => Err(HttpError::bad_request(format!("can't read the body: {error}"))),
+        Err(_) => Err(HttpError(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".to_owned())),
+    }
+}
+
+/// Leaves out the headers whose keys HTTP does not allow.
+pub(super) fn response(headers: Headers<'_>, payload: &[u8], context: &Context) -> Response {
+    context.metrics.bytes_out.inc_by(payload.len() as u64);
+    let mut response = Response::new(Bytes::copy_from_slice(payload).into());
+    for (key, value) in headers {
+        let prefix = if UNCHANGED.iter().any(|known| known.eq_ignore_ascii_case(key)) { "" } else { PREFIX };
+        if let Ok(name) = HeaderName::try_from(format!("{prefix}{key}"))
+            && let Some(Ok(value)) = header_text(key, value).map(|text| HeaderValue::from_bytes(text.as_bytes()))
+        {
+            response.headers_mut().append(name, value);
+        }
+    }
+    let fallback =
+        if std::str::from_utf8(payload).is_ok() { "text/plain; charset=utf-8" } else { "application/octet-stream" };
+    response.headers_mut().entry(header::CONTENT_TYPE).or_insert_with(|| HeaderValue::from_static(fallback));
+    response
+}

@@ -1,0 +1,198 @@
+//! HTTP/1.1: publish, request and subscribe by URL, and the upgrade to WebSocket. `docs/web.md` describes the paths.
+
+mod client;
+mod error;
+mod exchange;
+mod message;
+pub(crate) mod origin;
+mod parameters;
+mod subscribe;
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Request, WebSocketUpgrade};
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use percent_encoding::percent_decode_str;
+use socket2::{SockRef, TcpKeepalive};
+use tracing::{debug, info};
+
+use self::client::HttpClient;
+use self::error::HttpError;
+use self::origin::{Origins, cors_headers};
+use crate::address::Protocol;
+use crate::connection::{ByteStream, Connection, Remote};
+use crate::context::Context;
+use crate::listener::Accepted;
+use crate::websocket::WebSocketStream;
+
+/// The most bytes of a request's line and headers, and of a response that waits to be written.
+const MAX_BUFFER: usize = 64 << 10;
+
+/// What a WebSocket message may hold beyond one payload. Clients put several operations into one message.
+const WEBSOCKET_MARGIN: usize = 128 << 10;
+
+const WEBSOCKET_READ_BUFFER: usize = 4 << 10;
+
+const USAGE: &str = "use POST /pub/TOPIC, GET /sub/PATTERN, POST /req/NAME or GET /last/TOPIC";
+
+/// Serves the NATS or MQTT client of a WebSocket.
+type Upgraded = Box<dyn Fn(Protocol, Connection) + Send + Sync>;
+
+pub(crate) struct HttpServer {
+    context: Arc<Context>,
+    origins: Origins,
+    upgraded: Upgraded,
+}
+
+impl HttpServer {
+    pub(crate) fn new(context: &Arc<Context>, origins: &[String], upgraded: Upgraded) -> Arc<Self> {
+        Arc::new(Self { context: Arc::clone(context), origins: Origins::new(origins), upgraded })
+    }
+
+    pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted) {
+        let (context, remote) = (&self.context, accepted.remote);
+        // A subscriber sends nothing, so only TCP can find out that its host is gone.
+        let probes = TcpKeepalive::new().with_time(context.limits.idle_timeout);
+        let _optional = SockRef::from(&accepted.stream).set_tcp_keepalive(&probes);
+        let Ok(Ok(1)) = context.handshake_step(accepted.stream.peek(&mut [0])).await else { return };
+        let Some((stream, pending)) = accepted.into_stream(context).await else { return };
+        let client = Arc::new(HttpClient::new(Arc::clone(context), remote, pending));
+        if let Some(Err(error)) = context.abort.run_until_cancelled(self.serve_requests(stream, client)).await {
+            debug!(protocol = "http", remote = %remote.address, %error, "connection failed");
+        }
+    }
+
+    /// Not an `async fn`, in which the compiler cannot prove that hyper's connection is `Send`.
+    fn serve_requests(
+        self: &Arc<Self>,
+        stream: Box<dyn ByteStream>,
+        client: Arc<HttpClient>,
+    ) -> BoxFuture<'static, hyper::Result<()>> {
+        let server = Arc::clone(self);
+        let service = service_fn(move |request: Request<Incoming>| {
+            let (server, client) = (Arc::clone(&server), Arc::clone(&client));
+            async move { Ok::<_, Infallible>(server.respond(&client, request.map(Body::new)).await) }.boxed()
+        });
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(self.context.limits.idle_timeout).max_buf_size(MAX_BUFFER);
+        let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
+        let mut draining = Box::pin(self.context.draining.clone().cancelled_owned().fuse());
+        Box::pin(poll_fn(move |cx| {
+            if draining.poll_unpin(cx).is_ready() {
+                connection.as_mut().graceful_shutdown();
+            }
+            connection.poll_unpin(cx)
+        }))
+    }
+
+    async fn respond(self: Arc<Self>, client: &HttpClient, request: Request) -> Response {
+        let mut response = match self.origins.check(request.headers()) {
+            Ok(()) => (cors_headers(request.headers()), self.route(client, request).await).into_response(),
+            Err(reason) => {
+                // A browser hides this response from the page, so the log is where a developer finds the cause.
+                info!(protocol = "http", remote = %client.remote.address, reason, "request refused");
+                self.context.metrics.handshakes_failed.inc();
+                HttpError(StatusCode::FORBIDDEN, reason).into_response()
+            }
+        };
+        let must_close = !client.may_stay() && response.status() != StatusCode::SWITCHING_PROTOCOLS;
+        let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
+        // A publisher chooses the payload and its media type, so a browser must never run it.
+        set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
+        set(header::CONTENT_SECURITY_POLICY, "sandbox");
+        set(header::CACHE_CONTROL, "no-store");
+        if must_close {
+            set(header::CONNECTION, "close");
+        }
+        response
+    }
+
+    async fn route(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
+        if request.headers().get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket")) {
+            return self.upgrade(client, request).await;
+        }
+        if request.method() == Method::OPTIONS {
+            return Ok(StatusCode::NO_CONTENT.into_response());
+        }
+        let (action, name) = Action::parse(request.uri().path())?;
+        if request.method() != action.method() {
+            let error = HttpError(StatusCode::METHOD_NOT_ALLOWED, format!("this path needs {}", action.method()));
+            return Ok(([(header::ALLOW, action.method())], error).into_response());
+        }
+        let mut login = client.log_in(request.headers()).await?;
+        let response = match action {
+            Action::Subscribe => return subscribe::subscribe(login.session, &name, &request),
+            Action::Publish => exchange::publish(&mut login.session, &name, request).await,
+            Action::Request => exchange::request(&mut login.session, &name, request).await,
+            Action::Last => exchange::last(&mut login.session, &name, &request),
+        };
+        client.keep(login);
+        response
+    }
+
+    /// MQTT clients name their subprotocol, and NATS clients name none. The path does not matter.
+    async fn upgrade(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
+        let (mut head, _) = request.into_parts();
+        let largest = self.context.limits.message.payload + WEBSOCKET_MARGIN;
+        let upgrade = WebSocketUpgrade::from_request_parts(&mut head, &())
+            .await
+            .map_err(|error| HttpError(error.status(), error.body_text()))?
+            .protocols(["mqtt", "mqttv3.1"])
+            .read_buffer_size(WEBSOCKET_READ_BUFFER)
+            .write_buffer_size(0)
+            .max_frame_size(largest)
+            .max_message_size(largest);
+        let (remote, pending) = (Remote { websocket: true, ..client.remote }, client.pending.lock().take());
+        Ok(upgrade.on_upgrade(move |socket| async move {
+            let protocol = if socket.protocol().is_some() { Protocol::Mqtt } else { Protocol::Nats };
+            let stream = Box::new(WebSocketStream::new(socket, protocol == Protocol::Nats));
+            (self.upgraded)(protocol, Connection::new(stream, remote, pending, self.context.metrics.clone()));
+        }))
+    }
+}
+
+impl std::fmt::Debug for HttpServer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HttpServer").field("origins", &self.origins).finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Action {
+    Publish,
+    Subscribe,
+    Request,
+    Last,
+}
+
+impl Action {
+    /// Returns the action and the name that follows it in the path.
+    fn parse(path: &str) -> Result<(Self, String), HttpError> {
+        let (action, name) = match path.trim_start_matches('/').split_once('/') {
+            Some(("pub", name)) => (Self::Publish, name),
+            Some(("sub", name)) => (Self::Subscribe, name),
+            Some(("req", name)) => (Self::Request, name),
+            Some(("last", name)) => (Self::Last, name),
+            _ => return Err(HttpError(StatusCode::NOT_FOUND, format!("unknown path: {USAGE}"))),
+        };
+        let name = percent_decode_str(name).decode_utf8();
+        Ok((action, name.map_err(|_| HttpError::bad_request("the name in the path is not UTF-8"))?.into_owned()))
+    }
+
+    const fn method(self) -> &'static str {
+        match self {
+            Self::Publish | Self::Request => "POST",
+            Self::Subscribe | Self::Last => "GET",
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Accepts TCP connections, and runs TLS handshakes.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sinew_link::{ServerTls, listen_tcp};
+use sinew_observe::Beats;
+use sinew_peers::{HandshakeLimiter, Queued};
+use sinew_wire::Limit;
+use tokio::net::{TcpListener, TcpStream};
+use tracing::{debug, info, warn};
+
+use crate::address::ListenAddress;
+use crate::connection::{ByteStream, Connection, Remote};
+use crate::context::Context;
+
+/// Pause after a failed accept, so that a lack of file descriptors does not cause a busy loop.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The certificate of the listeners with TLS.
+#[derive(Debug, Clone)]
+pub struct TlsConfig {
+    /// The loaded files.
+    pub server: ServerTls,
+    /// Whether clients need a certificate too.
+    pub verifies_clients: bool,
+}
+
+/// A bound port. [`Server::serve`](crate::Server::serve) accepts its clients.
+#[derive(Debug)]
+pub struct Listener {
+    address: ListenAddress,
+    socket: TcpListener,
+    tls: Option<TlsConfig>,
+}
+
+/// A new connection, before any handshake.
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) stream: TcpStream,
+    pub(crate) remote: Remote,
+    pub(crate) tls: Option<TlsConfig>,
+    pending: Queued,
+}
+
+impl Listener {
+    /// Binds `address`, which is one of the node's `all`. A scheme with TLS needs `tls`.
+    pub async fn bind(address: &ListenAddress, all: &[ListenAddress], tls: Option<&TlsConfig>) -> io::Result<Self> {
+        let tls = address.is_tls().then(|| tls.cloned().ok_or_else(|| io::Error::other("there is no certificate")));
+        let shares_port = address.port != 0 && all.iter().any(|other| other.port == address.port && other != address);
+        let socket = listen_tcp(&address.host, address.port, shares_port).await?;
+        Ok(Self { address: address.with_port(socket.local_addr()?.port()), socket, tls: tls.transpose()? })
+    }
+
+    /// The address, with the real port.
+    pub const fn address(&self) -> &ListenAddress {
+        &self.address
+    }
+
+    /// Passes connections to `serve` until the node drains.
+    pub(crate) async fn accept(self, context: Arc<Context>, mut beats: Beats, serve: impl Fn(Accepted)) {
+        let limiter = HandshakeLimiter::new(context.limits.max_pending_handshakes);
+        loop {
+            tokio::select! {
+                biased;
+                () = context.draining.cancelled() => return,
+                () = beats.due() => beats.beat().await,
+                accepted = self.socket.accept() => match accepted {
+                    Ok((stream, from)) => self.admit(stream, from, &limiter, &context).into_iter().for_each(&serve),
+                    Err(error) => {
+                        warn!(listener = %self.address, %error, "accepting a connection failed");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+            }
+        }
+    }
+
+    fn admit(
+        &self,
+        stream: TcpStream,
+        from: SocketAddr,
+        limiter: &Arc<HandshakeLimiter>,
+        context: &Context,
+    ) -> Option<Accepted> {
+        let address = SocketAddr::new(from.ip().to_canonical(), from.port());
+        let Some(pending) = limiter.enqueue(Some(address.ip())) else {
+            context.metrics.limit_refused(Limit::PendingHandshakes).inc();
+            warn!(listener = %self.address, remote = %address, "connection refused: too many have not logged in yet");
+            return None;
+        };
+        stream.set_nodelay(true).ok()?;
+        let remote = Remote { address, local: stream.local_addr().ok()?, tls: self.tls.is_some(), websocket: false };
+        Some(Accepted { stream, remote, tls: self.tls.clone(), pending })
+    }
+}
+
+impl Accepted {
+    /// Runs the TLS handshake if the listener has TLS. A failure is counted and logged. Also returns the connection's
+    /// place among those that have not logged in.
+    pub(crate) async fn into_stream(self, context: &Context) -> Option<(Box<dyn ByteStream>, Queued)> {
+        let Some(tls) = self.tls else { return Some((Box::new(self.stream), self.pending)) };
+        let remote = self.remote.address;
+        // Boxed, so that an idle session does not keep the memory of its handshake.
+        match Box::pin(context.handshake_step(tls.server.accept(self.stream))).await {
+            Ok(Ok(stream)) => return Some((Box::new(stream), self.pending)),
+            Ok(Err(error)) => info!(%remote, %error, "TLS handshake failed"),
+            Err(reason) => debug!(%remote, %reason, "TLS handshake failed"),
+        }
+        context.metrics.handshakes_failed.inc();
+        None
+    }
+
+    /// As [`Accepted::into_stream`], for a codec.
+    pub(crate) async fn into_connection(self, context: &Context) -> Option<Connection> {
+        let remote = self.remote;
+        let (stream, pending) = self.into_stream(context).await?;
+        Some(Connection::new(stream, remote, Some(pending), context.metrics.clone()))
+    }
+}

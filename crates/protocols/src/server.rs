@@ -1,0 +1,71 @@
+//! Passes each listener's connections to the code for its protocol.
+
+use std::sync::Arc;
+
+use sinew_observe::{Pulse, Readings};
+use sinew_peers::Gateway;
+use tokio::task::JoinHandle;
+
+use crate::address::{ListenAddress, Protocol};
+use crate::context::Context;
+use crate::http::HttpServer;
+use crate::listener::{Accepted, Listener};
+use crate::nats::NatsServer;
+
+/// The settings of a [`Server`]. Limits and timeouts are those of the [`Gateway`].
+#[derive(Debug, Clone, Default)]
+pub struct ServerConfig {
+    /// The node's name.
+    pub name: String,
+    /// Where the NATS clients of other nodes can reach this one, in order of preference.
+    pub advertise: Vec<ListenAddress>,
+    /// The web origins and host names that HTTP accepts.
+    pub origins: Vec<String>,
+}
+
+/// Serves the NATS, MQTT and HTTP clients of a node, until its [`Gateway`] drains. Clones share one server.
+#[derive(Debug, Clone)]
+pub struct Server {
+    context: Arc<Context>,
+    nats: Arc<NatsServer>,
+    http: Arc<HttpServer>,
+}
+
+impl Server {
+    /// Creates a server without listeners. Needs a tokio runtime.
+    pub fn new(gateway: &Gateway, config: ServerConfig) -> Self {
+        let context = Arc::new(Context::new(gateway));
+        let nats = NatsServer::new(&context, config.name, &config.advertise);
+        let (tasks, nats_server) = (context.tasks.clone(), Arc::clone(&nats));
+        let upgraded = move |protocol, connection| {
+            if protocol == Protocol::Nats {
+                tasks.spawn(Arc::clone(&nats_server).serve_websocket(connection));
+            }
+        };
+        let http = HttpServer::new(&context, &config.origins, Box::new(upgraded));
+        Self { context, nats, http }
+    }
+
+    /// Accepts the clients of a listener. Returns the accept task and its heartbeat, for health checks.
+    pub fn serve(&self, listener: Listener) -> (JoinHandle<()>, Pulse) {
+        let (server, protocol, pulse) = (self.clone(), listener.address().scheme.protocol, Pulse::new());
+        let serve = move |accepted| server.spawn(protocol, accepted);
+        (self.context.tasks.spawn(listener.accept(Arc::clone(&self.context), pulse.beats(), serve)), pulse)
+    }
+
+    /// Registers the server's metrics.
+    pub fn export(&self, readings: &Readings) {
+        let refused = self.context.refused_messages.clone();
+        let help = "Messages of NATS and MQTT clients that were refused for their topic, size or permissions";
+        readings.counter("protocol_refused", help, move || refused.get());
+    }
+
+    fn spawn(&self, protocol: Protocol, accepted: Accepted) {
+        let tasks = &self.context.tasks;
+        match protocol {
+            Protocol::Nats => tasks.spawn(Arc::clone(&self.nats).serve_tcp(accepted)),
+            Protocol::Mqtt => return,
+            Protocol::Http => tasks.spawn(Arc::clone(&self.http).serve(accepted)),
+        };
+    }
+}

@@ -1,0 +1,63 @@
+//! What a client presents when it connects.
+
+use sinew_access::Login;
+use sinew_peers::{ClientEntry, Gateway, LoginError, NewClient};
+use sinew_wire::{Limit, Refusal};
+
+use crate::connection::Remote;
+
+/// Has no `Debug`, so that no secret reaches a log.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Credentials {
+    Anonymous,
+    Password {
+        user: String,
+        password: String,
+    },
+    /// `name.secret`.
+    Token(String),
+    Nkey {
+        nkey: String,
+        nonce: String,
+        signature: String,
+    },
+}
+
+pub(crate) struct Hello {
+    pub(crate) protocol: &'static str,
+    /// The name that the client gives itself.
+    pub(crate) name: String,
+    pub(crate) credentials: Credentials,
+    pub(crate) remote: Remote,
+}
+
+impl Hello {
+    /// Admits the client and enters it in the node's table of clients.
+    pub(super) async fn log_in(self, gateway: &Gateway) -> Result<ClientEntry, Refusal> {
+        let Self { protocol, name, credentials, remote } = self;
+        let login = match &credentials {
+            Credentials::Anonymous => Login::Anonymous,
+            Credentials::Password { user, .. } if user.is_empty() => Login::Anonymous,
+            Credentials::Password { user, password } => Login::Secret { name: user, secret: password },
+            Credentials::Token(token) => Login::token(token),
+            Credentials::Nkey { nkey, nonce, signature } => Login::Nkey { nkey, nonce: nonce.as_bytes(), signature },
+        };
+        let client =
+            NewClient { protocol, transport: remote.transport(), remote: remote.address, encrypted: remote.tls, name };
+        gateway.login(client, login).await.map_err(|error| match error {
+            LoginError::Access(refusal) => access_refused(refusal),
+            LoginError::Full(allowed) => Refusal::Limit { limit: Limit::Clients, allowed: allowed as u64 },
+            LoginError::Draining => Refusal::Draining,
+        })
+    }
+}
+
+/// Clients give up after a denial. If the fault is this node's, they should try again or elsewhere.
+pub(super) fn access_refused(refusal: sinew_access::Refusal) -> Refusal {
+    match refusal {
+        sinew_access::Refusal::NoList | sinew_access::Refusal::NodeExpelled => {
+            Refusal::Unavailable(refusal.to_string())
+        }
+        _ => Refusal::Denied(refusal.to_string()),
+    }
+}

@@ -1,0 +1,397 @@
+//! What a node keeps for one NATS, MQTT or HTTP client.
+
+mod copies;
+mod login;
+mod requests;
+mod runs;
+mod subscriptions;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use futures::FutureExt;
+use sinew_connection::{End, sleep_until};
+use sinew_core::session::{Codec, Item, Messages, Publish, PublishOptions, Session, Subscribe};
+use sinew_core::{Batch, Limits};
+use sinew_observe::{CloseReason, DropReason};
+use sinew_peers::{ClientEntry, ClientEvent};
+use sinew_pubsub::{Origin, Queued, SessionQueue, Slice, Submission};
+use sinew_wire::entry::Entry;
+use sinew_wire::{Limit, PeerId, Refusal};
+use tokio::sync::Notify;
+use tracing::warn;
+
+use self::copies::Copies;
+use self::login::access_refused;
+pub(crate) use self::login::{Credentials, Hello};
+use self::requests::Requests;
+pub(crate) use self::requests::{NO_RESPONDERS, find_header};
+use self::runs::Runs;
+use self::subscriptions::Subscriptions;
+use crate::context::Context;
+
+/// What may wait for one client, as on nats-server. Beyond it the oldest messages are dropped and reported.
+pub(crate) const QUEUE_LIMITS: Limits = Limits { messages: usize::MAX, bytes: 64 << 20 };
+
+/// Items are encoded until the output has this size.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The most messages in one item. A codec adds the topic to each, so small messages can grow many times over.
+const ITEM_MESSAGES: usize = 2_048;
+
+/// A drain closes each client after its own delay in this range, so that they do not all reconnect at once.
+const DRAIN_DELAY_MS: std::ops::Range<u64> = 50..400;
+
+/// A session is independent of its connection. Dropping it ends its subscriptions and calls, and frees its slot.
+#[derive(Debug)]
+pub(crate) struct ClientSession {
+    context: Arc<Context>,
+    // Dropped before the queue, so that its shares go to other members of their groups.
+    subscriptions: Subscriptions,
+    runs: Runs,
+    requests: Requests,
+    queue: Arc<SessionQueue>,
+    copies: Option<Copies>,
+    /// The count from [`Session::decline`], for the item being written.
+    declined: usize,
+    unblocked: Arc<Notify>,
+    phase: Phase,
+    /// A message with an unusable topic was logged. Further ones are only counted.
+    warned: bool,
+    entry: ClientEntry,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Serving,
+    /// The node drains, and this client's turn comes then.
+    LeavingAt(Instant),
+    /// The subscriptions have ended, and the queue is being emptied.
+    Flushing,
+}
+
+impl ClientSession {
+    /// Logs a client in. Fails with `Denied` for its login, with `Limit` at `max_clients`, and with `Draining` or
+    /// `Unavailable` if it should try another node.
+    pub(crate) async fn open(context: &Arc<Context>, hello: Hello) -> Result<Self, Refusal> {
+        let entry = hello.log_in(&context.gateway).await?;
+        let queue = Arc::new(context.pubsub.session_queue(entry.permit().clone(), QUEUE_LIMITS));
+        let origin = Arc::new(Origin { peer: entry.peer(), instance: entry.instance() });
+        let publisher = context.pubsub.publisher(origin, Arc::clone(queue.client()));
+        let subscriptions = Subscriptions::new(Arc::clone(context));
+        entry.on_listing(subscriptions.listing(&queue));
+        Ok(Self {
+            context: Arc::clone(context),
+            subscriptions,
+            unblocked: publisher.woken(),
+            runs: Runs::new(Arc::clone(context), publisher),
+            requests: Requests::new(Arc::clone(context), entry.permit().clone()),
+            queue,
+            copies: None,
+            declined: 0,
+            phase: Phase::Serving,
+            warned: false,
+            entry,
+        })
+    }
+
+    pub(crate) fn context(&self) -> &Context {
+        &self.context
+    }
+
+    pub(crate) fn queue(&self) -> &SessionQueue {
+        &self.queue
+    }
+
+    pub(crate) const fn requests(&mut self) -> &mut Requests {
+        &mut self.requests
+    }
+
+    /// The id of the client's login, if it has one.
+    pub(crate) fn login(&self) -> Option<PeerId> {
+        self.entry.permit().permissions().id()
+    }
+
+    /// Whether the access list still admits the client.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.entry.admission().refusal().is_none()
+    }
+
+    pub(crate) fn may_publish(&mut self, topic: &str) -> Result<(), Refusal> {
+        self.runs.allowed_topic(topic.as_bytes()).map(drop)
+    }
+
+    /// Publishes one message as a run of its own, with any options of a [`Submission`].
+    pub(crate) fn publish_now(
+        &mut self,
+        topic: &str,
+        options: PublishOptions,
+        entry: Entry<'_>,
+        adjust: impl FnOnce(&mut Submission),
+    ) -> Result<(), Refusal> {
+        let now = Instant::now();
+        self.runs.flush(now);
+        self.runs.append(topic.as_bytes(), options, entry, now)?;
+        self.runs.flush_with(now, adjust);
+        Ok(())
+    }
+
+    /// Submits the messages that were published since the last call.
+    pub(crate) fn flush(&mut self, now: Instant) {
+        self.runs.flush(now);
+    }
+
+    /// The most bytes of the client's input to read now.
+    pub(crate) fn input_room(&mut self) -> usize {
+        self.runs.input_room()
+    }
+
+    /// Passes queued items to the codec while `output` has room. Returns whether more may be queued.
+    pub(crate) fn deliver<C: Codec>(&mut self, codec: &mut C, output: &mut BytesMut, now: Instant) -> bool {
+        for (subscription, reason) in std::mem::take(&mut self.subscriptions.revoked) {
+            codec.write(Item::Ended { subscription, reason: &reason }, self, output, now);
+        }
+        for report in std::mem::take(&mut self.requests.reports) {
+            codec.write(Item::Published(&report), self, output, now);
+        }
+        while output.len() < WRITE_BYTES {
+            if let Some((slice, subscription, confirm)) = self.copies.as_mut().and_then(Copies::next) {
+                self.write_messages(slice, &[subscription], confirm, codec, output, now);
+                continue;
+            }
+            self.copies = None;
+            match self.queue.pop(codec.room().min(ITEM_MESSAGES), WRITE_BYTES, now) {
+                Some(Queued::Messages { slice, subscriptions, confirm }) => {
+                    if C::COPY_PER_SUBSCRIPTION && subscriptions.len() > 1 {
+                        self.copies = Some(Copies::new(slice, subscriptions, confirm));
+                    } else {
+                        self.write_messages(slice, &subscriptions, confirm, codec, output, now);
+                    }
+                }
+                Some(Queued::Gap { subscription, missed }) => {
+                    codec.write(Item::Gap { subscription, missed }, self, output, now);
+                }
+                Some(Queued::Barrier(token)) => codec.write(Item::Barrier(token), self, output, now),
+                Some(Queued::Published(result)) => {
+                    self.runs.reported();
+                    codec.write(Item::Published(&result), self, output, now);
+                }
+                None => {
+                    if codec.room() > 0 {
+                        self.subscriptions.former_members.clear();
+                    }
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    fn write_messages(
+        &mut self,
+        mut slice: Slice,
+        subscriptions: &[u32],
+        confirm: Option<u64>,
+        codec: &mut impl Codec,
+        output: &mut BytesMut,
+        now: Instant,
+    ) {
+        let (run, entries, count) = (slice.run(), slice.block(), slice.messages());
+        let (topic, retained, expires) = (run.topic.as_str(), run.retained, run.expires);
+        let messages = Messages { topic, subscriptions, entries, count, retained, expires, confirm };
+        codec.write(Item::Messages(messages), self, output, now);
+
+        let declined = std::mem::take(&mut self.declined);
+        if declined == 0 {
+            return;
+        }
+        if declined < count {
+            slice.split_front(count - declined);
+        }
+        match subscriptions.first().and_then(|number| self.subscriptions.former_members.get(number)) {
+            Some(member) => self.queue.give_back(member, slice, confirm),
+            None => {
+                self.count_dropped(declined as u64);
+                confirm.into_iter().for_each(|token| self.confirm(token));
+            }
+        }
+    }
+
+    /// Waits for the next item, for a client without a codec. Fails once a subscription or the session has ended.
+    /// Cancel safe.
+    pub(crate) async fn next(&mut self, max_messages: usize) -> Result<Queued, Refusal> {
+        loop {
+            // A queue that is never empty must not hide a revocation or a drain.
+            if let Some(event) = self.entry.changed().now_or_never() {
+                self.apply(event)?;
+            }
+            let now = Instant::now();
+            self.advance(now);
+            if let Some((_, reason)) = self.subscriptions.revoked.pop() {
+                return Err(reason);
+            }
+            if let Some(item) = self.queue.pop(max_messages, WRITE_BYTES, now) {
+                return Ok(item);
+            }
+            if self.is_drained() {
+                return Err(Refusal::Draining);
+            }
+            let deadline = self.deadline();
+            tokio::select! {
+                changed = self.changed() => changed?,
+                () = sleep_until(deadline) => {}
+            }
+        }
+    }
+
+    /// Waits until there may be something to deliver. An error means that the session must end now. Cancel safe.
+    pub(crate) async fn changed(&mut self) -> Result<(), Refusal> {
+        tokio::select! {
+            () = self.queue.ready() => {}
+            event = self.entry.changed() => self.apply(event)?,
+            () = self.unblocked.notified(), if self.runs.publisher.is_blocked() => {
+                self.runs.publisher.advance(Instant::now());
+            }
+            mut finished = self.requests.finished(), if self.requests.open_calls() > 0 => {
+                let now = Instant::now();
+                while let Some(call) = finished {
+                    self.requests.answer(call, &self.runs, &self.queue, now);
+                    finished = self.requests.finished().now_or_never().flatten();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, event: ClientEvent) -> Result<(), Refusal> {
+        match event {
+            ClientEvent::Permissions => self.subscriptions.recheck(),
+            ClientEvent::Refused(refusal) => return Err(access_refused(refusal)),
+            ClientEvent::Drain => {
+                let delay = Duration::from_millis(rand::random_range(DRAIN_DELAY_MS));
+                self.phase = Phase::LeavingAt(Instant::now() + delay);
+            }
+            ClientEvent::Abort => return Err(Refusal::Draining),
+        }
+        Ok(())
+    }
+
+    /// When to call [`ClientSession::advance`].
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let leaving = if let Phase::LeavingAt(at) = self.phase { Some(at) } else { None };
+        [self.runs.publisher.deadline(), leaving].into_iter().flatten().min()
+    }
+
+    /// Applies the timeouts that are due.
+    pub(crate) fn advance(&mut self, now: Instant) {
+        if self.runs.publisher.deadline().is_some_and(|at| at <= now) {
+            self.runs.publisher.advance(now);
+        }
+        if matches!(self.phase, Phase::LeavingAt(at) if at <= now) {
+            self.phase = Phase::Flushing;
+            self.subscriptions.end_all();
+        }
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.phase != Phase::Serving
+    }
+
+    /// Whether a drain has delivered everything, so that the connection can be closed.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.phase == Phase::Flushing && self.copies.is_none() && self.queue.is_empty()
+    }
+
+    /// Ends all subscriptions and calls, and discards their messages.
+    pub(crate) fn reset(&mut self) {
+        self.subscriptions.end_all();
+        self.subscriptions.revoked.clear();
+        self.requests.cancel_calls();
+        while let Some(item) = self.queue.pop(usize::MAX, usize::MAX, Instant::now()) {
+            if let Queued::Messages { confirm: Some(token), .. } = item {
+                self.confirm(token);
+            }
+        }
+        self.shrink();
+    }
+
+    /// Frees the buffers of an idle session.
+    pub(crate) fn shrink(&mut self) {
+        self.runs.shrink();
+    }
+
+    /// Records why the connection is over, for the log and the metrics.
+    pub(crate) fn ended(&mut self, end: &End) {
+        // A codec enforces this limit itself, before the message reaches the session.
+        if let End::Refused(Refusal::Limit { limit: limit @ Limit::MessageBytes, .. }) = end {
+            self.context.metrics.limit_refused(*limit).inc();
+        }
+        let (close, text) = match end {
+            End::Goodbye(reason) | End::Closed(reason) | End::Refused(reason) => (reason.into(), reason.to_string()),
+            End::Eof | End::Broken(_) | End::Silent(_) => (CloseReason::Lost, end.to_string()),
+        };
+        self.entry.set_close_reason(close, text);
+    }
+
+    /// Ends the session after delivering the client's blocked messages.
+    pub(crate) async fn finish(mut self) {
+        self.subscriptions.end_all();
+        self.flush(Instant::now());
+        drop(self.queue);
+        let abort = &self.context.abort;
+        abort.run_until_cancelled(self.runs.publisher.drain()).await;
+    }
+
+    /// NATS and MQTT 3.1.1 may have no way to tell the client, so the operator has to see it.
+    #[cold]
+    fn note_refused(&mut self, message: &Publish<'_>, reason: &Refusal) {
+        if matches!(reason, Refusal::InvalidName(_) | Refusal::Limit { .. })
+            && !std::mem::replace(&mut self.warned, true)
+        {
+            let topic = String::from_utf8_lossy(message.topic);
+            warn!(session = self.entry.session(), ?topic, %reason, "message refused; further ones are only counted");
+        }
+        self.context.refused_messages.inc();
+    }
+}
+
+impl Session for ClientSession {
+    #[inline]
+    fn publish(&mut self, message: Publish<'_>, now: Instant) -> Result<u64, Refusal> {
+        let Publish { topic, reply, headers, payload, options } = message;
+        let published = match reply {
+            None => self.runs.append(topic, options, Entry { id: &[], headers, payload }, now),
+            Some(reply_to) => self.requests.send(&message, reply_to, &mut self.runs, &self.queue, now),
+        };
+        published.inspect_err(|reason| self.note_refused(&message, reason))
+    }
+
+    fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal> {
+        self.flush(now);
+        // After a refusal, the client would not repeat the subscription on its next node.
+        if self.phase == Phase::Flushing { Ok(()) } else { self.subscriptions.start(subscribe, &self.queue, now) }
+    }
+
+    fn unsubscribe(&mut self, number: u32, now: Instant) {
+        self.flush(now);
+        self.subscriptions.end(number);
+    }
+
+    fn barrier(&mut self, token: u64, now: Instant) {
+        self.flush(now);
+        self.runs.publisher.barrier(token);
+    }
+
+    fn confirm(&mut self, token: u64) {
+        self.queue.client().confirm(token);
+    }
+
+    fn decline(&mut self, messages: usize) {
+        self.declined = messages;
+    }
+
+    fn count_dropped(&mut self, messages: u64) {
+        self.context.metrics.dropped(DropReason::SubscriberGone).inc_by(messages);
+    }
+}

@@ -1,0 +1,187 @@
+//! Requests: messages with a reply address. They go to the subscribers, and also to a service of the same name.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use sinew_access::{Permit, Verb};
+use sinew_core::session::{CORRELATION_ID, Publish, REPLY_TO, STATUS};
+use sinew_nats::{SERVICE_ERROR, SERVICE_ERROR_CODE, SUBJECT};
+use sinew_pubsub::SessionQueue;
+use sinew_services::calls::{UnaryCaller, UnaryReply};
+use sinew_topic::Topic;
+use sinew_wire::call::Status;
+use sinew_wire::entry::Entry;
+use sinew_wire::{Headers, MAX_TEXT, MAX_TOPIC, PublishResult, Refusal, encode_header};
+
+use super::runs::Runs;
+use crate::context::Context;
+
+/// The [`STATUS`] of the reply to a request that nobody receives.
+pub(crate) const NO_RESPONDERS: &[u8] = b"503";
+
+#[derive(Debug)]
+pub(crate) struct Requests {
+    /// Whether a request that nobody receives gets the reply [`NO_RESPONDERS`].
+    pub(crate) report_no_responders: bool,
+    /// The timeout of calls; zero for the node's default.
+    pub(crate) timeout: Duration,
+    context: Arc<Context>,
+    permit: Permit,
+    /// Created at the first call. It enforces `max_calls_per_client`.
+    caller: Option<UnaryCaller>,
+    calls: FuturesUnordered<BoxFuture<'static, Finished>>,
+    /// The reports of requests that went only to a service.
+    pub(super) reports: Vec<PublishResult>,
+    headers: BytesMut,
+}
+
+/// A call that has ended.
+#[derive(Debug)]
+pub(super) struct Finished {
+    service: String,
+    reply_to: String,
+    correlation: Option<Bytes>,
+    has_subscribers: bool,
+    reply: UnaryReply,
+}
+
+impl Requests {
+    pub(super) fn new(context: Arc<Context>, permit: Permit) -> Self {
+        let (caller, calls, reports, headers) = Default::default();
+        Self { report_no_responders: false, timeout: Duration::ZERO, context, permit, caller, calls, reports, headers }
+    }
+
+    /// Publishes the request and calls the service, as far as the client may. Returns the sequence number.
+    pub(super) fn send(
+        &mut self,
+        request: &Publish<'_>,
+        reply_to: &str,
+        runs: &mut Runs,
+        queue: &SessionQueue,
+        now: Instant,
+    ) -> Result<u64, Refusal> {
+        self.headers.clear();
+        encode_header(REPLY_TO, reply_to.as_bytes(), &mut self.headers)?;
+        self.headers.extend_from_slice(request.headers);
+        let entry = Entry { id: &[], headers: &self.headers, payload: request.payload };
+        runs.check_size(&entry)?;
+        let name = std::str::from_utf8(request.topic).unwrap_or_default();
+        let is_served = self.context.discovery.is_announced(name);
+        let may_call = self.permit.may(Verb::Call, name);
+
+        let (published, has_subscribers) = if is_served && may_call && !self.permit.may(Verb::Publish, name) {
+            (Ok(self.skip_publish(request, runs, now)), false)
+        } else {
+            match runs.append(request.topic, request.options, entry, now) {
+                Ok(seq) => (Ok(seq), runs.has_subscribers()),
+                Err(refusal @ (Refusal::Reserved | Refusal::InvalidName(_))) => (Err(refusal), false),
+                // The client may be asking for a service that is down.
+                Err(refusal @ Refusal::Denied(_)) if may_call => (Err(refusal), false),
+                Err(refusal) => return Err(refusal),
+            }
+        };
+        // Without the permission and without subscribers, the call's refusal is the most useful reply.
+        if is_served && published.is_ok() && (may_call || !has_subscribers) {
+            self.call(name, request, reply_to, has_subscribers, runs);
+        } else if !has_subscribers {
+            self.no_responders(name, reply_to, runs, queue, now);
+        }
+        published
+    }
+
+    fn skip_publish(&mut self, request: &Publish<'_>, runs: &mut Runs, now: Instant) -> u64 {
+        let first_seq = runs.skip(now);
+        self.reports.extend(request.options.report.then_some(PublishResult {
+            first_seq,
+            messages: 1,
+            matched: 1,
+            delivered: 1,
+            dropped: 0,
+            unknown: 0,
+            duplicates: 0,
+            refusal: None,
+        }));
+        first_seq
+    }
+
+    fn call(&mut self, service: &str, request: &Publish<'_>, reply_to: &str, has_subscribers: bool, runs: &Runs) {
+        let Context { calls, limits, .. } = &*self.context;
+        let caller = self.caller.get_or_insert_with(|| {
+            calls.unary_caller(runs.publisher.origin().peer, self.permit.clone(), limits.message.payload)
+        });
+        let headers = Headers::decode(request.headers).unwrap_or_default();
+        let correlation = find_header(headers, CORRELATION_ID).map(Bytes::copy_from_slice);
+        let call = caller.call(service, headers, request.payload, self.timeout);
+        let (service, reply_to) = (service.to_owned(), reply_to.to_owned());
+        self.calls
+            .push(call.map(move |reply| Finished { service, reply_to, correlation, has_subscribers, reply }).boxed());
+    }
+
+    pub(super) fn open_calls(&self) -> usize {
+        self.calls.len()
+    }
+
+    pub(crate) fn cancel_calls(&mut self) {
+        self.calls.clear();
+    }
+
+    /// Waits for the next call to end. Returns `None` at once if none is open. Cancel safe.
+    pub(super) async fn finished(&mut self) -> Option<Finished> {
+        self.calls.next().await
+    }
+
+    /// Queues the reply for the client's own subscriptions.
+    pub(super) fn answer(&self, finished: Finished, runs: &Runs, queue: &SessionQueue, now: Instant) {
+        let Finished { service, reply_to, correlation, has_subscribers, reply } = finished;
+        let code = match reply.status {
+            Status::Ok => None,
+            Status::NoProvider | Status::NoPeers if !has_subscribers => {
+                return self.no_responders(&service, &reply_to, runs, queue, now);
+            }
+            // As with any other responder, the client's own timeout applies.
+            Status::NoProvider | Status::NoPeers | Status::TimedOut | Status::Cancelled => return,
+            Status::Application => Some(reply.code),
+            Status::Refused if matches!(reply.refusal, Some(Refusal::Denied(_))) => Some(403),
+            Status::Overloaded | Status::NotSent | Status::Refused => Some(503),
+            Status::Unknown | Status::Panicked => Some(500),
+        };
+        let body = reply.refusal.map_or(reply.body, |refusal| refusal.to_string().into());
+        let mut headers = BytesMut::new();
+        // Only the service's own headers can exceed the limit, and they come last.
+        let mut add = |key, value: &[u8]| _ = encode_header(key, value, &mut headers);
+        if let Some(code) = code {
+            let text =
+                if body.is_empty() { reply.status.as_str().as_bytes() } else { &body[..body.len().min(MAX_TEXT)] };
+            add(SERVICE_ERROR, text.trim_ascii());
+            add(SERVICE_ERROR_CODE, code.to_string().as_bytes());
+        }
+        let own = Headers::decode(&reply.headers).unwrap_or_default();
+        if let Some(id) = correlation.filter(|_| find_header(own, CORRELATION_ID).is_none()) {
+            add(CORRELATION_ID, &id);
+        }
+        own.iter().for_each(|(key, value)| add(key, value));
+        if let Ok(topic) = Topic::parse(&reply_to) {
+            queue.deliver_own(runs.single(topic, &headers, &body, now));
+        }
+    }
+
+    fn no_responders(&self, name: &str, reply_to: &str, runs: &Runs, queue: &SessionQueue, now: Instant) {
+        let mut headers = BytesMut::new();
+        if self.report_no_responders
+            && let Ok(topic) = Topic::parse(reply_to)
+            && encode_header(STATUS, NO_RESPONDERS, &mut headers).is_ok()
+            && encode_header(SUBJECT, &name.as_bytes()[..name.len().min(MAX_TOPIC)], &mut headers).is_ok()
+        {
+            queue.deliver_own(runs.single(topic, &headers, &[], now));
+        }
+    }
+}
+
+/// The first value of a header, whatever the case of its key.
+pub(crate) fn find_header<'a>(headers: Headers<'a>, key: &str) -> Option<&'a [u8]> {
+    headers.iter().find(|(found, _)| found.eq_ignore_ascii_case(key)).map(|(_, value)| value)
+}

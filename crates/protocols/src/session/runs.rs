@@ -1,0 +1,176 @@
+//! Gathers a client's consecutive messages into runs.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use sinew_core::session::PublishOptions;
+use sinew_pubsub::{Publisher, Run, Submission, Wants};
+use sinew_topic::Topic;
+use sinew_wire::entry::{Entry, Summary};
+use sinew_wire::{Limit, MAX_RUN_BYTES, Refusal};
+
+use crate::context::Context;
+
+/// The deadline of a delivery report. It is longer than a full queue can block the publisher.
+const REPORT_DEADLINE: Duration = Duration::from_secs(10);
+
+/// Barriers and blocked runs beyond which the client's input is not read.
+const MAX_BACKLOG: usize = 8_192;
+
+/// The fewest bytes of a message that asks for a report: an MQTT publish with QoS 1.
+const SMALLEST_REPORTED: usize = 7;
+
+const EMPTY: Summary = Summary { messages: 0, any_id: false, any_headers: false };
+
+#[derive(Debug)]
+pub(super) struct Runs {
+    context: Arc<Context>,
+    pub(super) publisher: Publisher,
+    /// The topic and options of the open run. The client may publish there.
+    open: Option<(Topic, PublishOptions)>,
+    entries: BytesMut,
+    summary: Summary,
+    /// The sequence number of the open run's first message.
+    first_seq: u64,
+    /// Entry bytes that were submitted and may still be blocked.
+    unprocessed: u64,
+    /// Runs that wait for their result. `None` until the client has asked for one.
+    open_reports: Option<usize>,
+}
+
+impl Runs {
+    pub(super) fn new(context: Arc<Context>, publisher: Publisher) -> Self {
+        Self {
+            context,
+            publisher,
+            open: None,
+            entries: BytesMut::new(),
+            summary: EMPTY,
+            first_seq: 1,
+            unprocessed: 0,
+            open_reports: None,
+        }
+    }
+
+    /// Parses a topic, and checks that the client may publish there.
+    pub(super) fn allowed_topic(&mut self, name: &[u8]) -> Result<Topic, Refusal> {
+        let name = std::str::from_utf8(name).map_err(|_| Refusal::InvalidName("the topic is not UTF-8".to_owned()))?;
+        let topic = self.publisher.topic(name).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+        self.publisher.check(&topic)?;
+        Ok(topic)
+    }
+
+    #[inline]
+    pub(super) fn check_size(&self, entry: &Entry<'_>) -> Result<(), Refusal> {
+        let limits = &self.context.limits.message;
+        if entry.payload.len() > limits.payload {
+            Err(self.context.over_limit(Limit::MessageBytes, limits.payload))
+        } else if entry.headers.len() > limits.headers {
+            Err(self.context.over_limit(Limit::HeaderBytes, limits.headers))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Adds a message to the open run, or to a new one. Returns its sequence number.
+    #[inline]
+    pub(super) fn append(
+        &mut self,
+        name: &[u8],
+        options: PublishOptions,
+        entry: Entry<'_>,
+        now: Instant,
+    ) -> Result<u64, Refusal> {
+        self.check_size(&entry)?;
+        let continues =
+            matches!(&self.open, Some((topic, open)) if topic.as_str().as_bytes() == name && *open == options);
+        if !continues || self.entries.len() + entry.encoded_len() > MAX_RUN_BYTES {
+            self.flush(now);
+            self.open = Some((self.allowed_topic(name)?, options));
+        }
+        entry.encode(&mut self.entries);
+        self.summary.any_headers |= !entry.headers.is_empty();
+        self.summary.any_id |= !entry.id.is_empty();
+        self.summary.messages += 1;
+        Ok(self.first_seq + self.summary.messages as u64 - 1)
+    }
+
+    /// Whether anyone in the realm subscribes to the topic of the open run.
+    pub(super) fn has_subscribers(&mut self) -> bool {
+        self.open.as_ref().is_some_and(|(topic, _)| self.publisher.has_subscribers(topic))
+    }
+
+    /// Uses up a sequence number without publishing.
+    pub(super) fn skip(&mut self, now: Instant) -> u64 {
+        self.flush(now);
+        self.first_seq += 1;
+        self.first_seq - 1
+    }
+
+    /// Submits the open run.
+    pub(super) fn flush(&mut self, now: Instant) {
+        self.flush_with(now, |_| {});
+    }
+
+    /// As [`Runs::flush`], with options that [`PublishOptions`] lacks.
+    pub(super) fn flush_with(&mut self, now: Instant, adjust: impl FnOnce(&mut Submission)) {
+        let Some((topic, PublishOptions { report, retain, ttl_ms })) = self.open.take() else { return };
+        let summary = std::mem::replace(&mut self.summary, EMPTY);
+        let entries = self.take_entries();
+        self.unprocessed += entries.len() as u64;
+        let run = self.publisher.run(topic, entries, summary, self.first_seq, ttl_ms, now);
+        self.first_seq += summary.messages as u64;
+        if report {
+            *self.open_reports.get_or_insert(0) += 1;
+        }
+        let wants = report.then_some(Wants::Queued);
+        let mut submission = Submission { run, wants, deadline: REPORT_DEADLINE, retain, require_subscribers: false };
+        adjust(&mut submission);
+        self.publisher.submit(submission, now);
+    }
+
+    /// Queue memory counts a run's length, not its capacity. So the buffer itself is used only if it is nearly full.
+    fn take_entries(&mut self) -> Bytes {
+        if self.entries.len() >= MAX_RUN_BYTES / 2 {
+            let next = BytesMut::with_capacity(MAX_RUN_BYTES);
+            if self.entries.len() >= self.entries.capacity() / 8 * 7 {
+                return std::mem::replace(&mut self.entries, next).freeze();
+            }
+            return Bytes::copy_from_slice(&std::mem::replace(&mut self.entries, next));
+        }
+        let entries = Bytes::copy_from_slice(&self.entries);
+        self.entries.clear();
+        entries
+    }
+
+    /// A run of one message that is not published, for the client's own queue.
+    pub(super) fn single(&self, topic: Topic, headers: &[u8], payload: &[u8], now: Instant) -> Run {
+        let mut entries = BytesMut::new();
+        Entry { id: &[], headers, payload }.encode(&mut entries);
+        let summary = Summary { messages: 1, any_id: false, any_headers: !headers.is_empty() };
+        self.publisher.run(topic, entries.freeze(), summary, 0, 0, now)
+    }
+
+    /// These clients have no credit, so `publish_window` and `max_open_acks` are enforced by reading less.
+    pub(super) fn input_room(&mut self) -> usize {
+        let limits = &self.context.limits;
+        self.unprocessed = self.unprocessed.saturating_sub(self.publisher.take_processed());
+        if self.unprocessed >= limits.publish_window || self.publisher.backlog() >= MAX_BACKLOG {
+            return 0;
+        }
+        let room = |open| limits.max_open_acks.saturating_sub(open).saturating_mul(SMALLEST_REPORTED);
+        self.open_reports.map_or(usize::MAX, room)
+    }
+
+    /// Records that the result of a run has arrived.
+    pub(super) fn reported(&mut self) {
+        self.open_reports = self.open_reports.map(|open| open.saturating_sub(1));
+    }
+
+    pub(super) fn shrink(&mut self) {
+        if self.open.is_none() {
+            self.entries = BytesMut::new();
+        }
+    }
+}

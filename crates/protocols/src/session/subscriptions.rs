@@ -1,0 +1,97 @@
+//! The subscriptions of a session. Dropping them ends them.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use sinew_core::Interval;
+use sinew_core::session::Subscribe;
+use sinew_peers::ClientInfo;
+use sinew_pubsub::{SessionQueue, Subscription, SubscriptionSpec};
+use sinew_topic::Pattern;
+use sinew_wire::{Limit, Refusal, check_group};
+
+use crate::context::Context;
+
+/// By number. The listing of clients reads it from another task.
+type Active = Arc<Mutex<HashMap<u32, Arc<Subscription>>>>;
+
+#[derive(Debug)]
+pub(super) struct Subscriptions {
+    context: Arc<Context>,
+    active: Active,
+    /// Ended members of queue groups, whose shares may still be queued. At most `max_subscriptions_per_client`; the
+    /// declined shares of further ones are dropped.
+    pub(super) former_members: HashMap<u32, Arc<Subscription>>,
+    /// Ended by a change of permissions, and not yet reported to the client.
+    pub(super) revoked: Vec<(u32, Refusal)>,
+}
+
+impl Subscriptions {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self { context, active: Active::default(), former_members: HashMap::new(), revoked: Vec::new() }
+    }
+
+    /// The function that completes the client's row in listings.
+    pub(super) fn listing(&self, queue: &Arc<SessionQueue>) -> impl Fn(&mut ClientInfo) + use<> {
+        let (active, queue) = (Arc::clone(&self.active), Arc::downgrade(queue));
+        move |info| {
+            let subscriptions: Vec<_> = active.lock().values().cloned().collect();
+            if let Some(queue) = queue.upgrade() {
+                info.set_shared_queue(&subscriptions, queue.lagging());
+            }
+        }
+    }
+
+    pub(super) fn start(&mut self, wanted: Subscribe<'_>, queue: &SessionQueue, now: Instant) -> Result<(), Refusal> {
+        let Subscribe { number, pattern, group, last, no_local, every } = wanted;
+        let allowed = self.context.limits.max_subscriptions_per_client;
+        if self.active.lock().len() >= allowed {
+            return Err(self.context.over_limit(Limit::SubscriptionsPerClient, allowed));
+        }
+        group.map(check_group).transpose().map_err(invalid)?;
+        let (pattern, every) = (Pattern::parse(pattern).map_err(invalid)?, Interval::try_from(every).map_err(invalid)?);
+        let group = group.map(Arc::from);
+        let spec = SubscriptionSpec { group, last, no_local, every, ..SubscriptionSpec::new(number, pattern) };
+        let subscription = self.context.pubsub.subscribe(spec, queue.client(), now, || {})?;
+        self.end(number);
+        self.active.lock().insert(number, subscription);
+        Ok(())
+    }
+
+    pub(super) fn end(&mut self, number: u32) {
+        let Some(subscription) = self.active.lock().remove(&number) else { return };
+        self.context.pubsub.unsubscribe(&subscription);
+        if subscription.group().is_some()
+            && self.former_members.len() < self.context.limits.max_subscriptions_per_client
+        {
+            self.former_members.insert(number, subscription);
+        }
+    }
+
+    pub(super) fn end_all(&mut self) {
+        let numbers: Vec<u32> = self.active.lock().keys().copied().collect();
+        numbers.into_iter().for_each(|number| self.end(number));
+    }
+
+    /// Ends the subscriptions that the access list no longer allows.
+    pub(super) fn recheck(&mut self) {
+        self.active.lock().retain(|number, subscription| {
+            let Err(denied) = subscription.recheck() else { return true };
+            self.context.pubsub.end(subscription);
+            self.revoked.push((*number, denied.into()));
+            false
+        });
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        self.end_all();
+    }
+}
+
+fn invalid(error: impl ToString) -> Refusal {
+    Refusal::InvalidName(error.to_string())
+}
