@@ -1,1 +1,33 @@
 //! A replica of the log that holds the durable streams of a realm.
+//!
+//! | module | job |
+//! |---|---|
+//! | `log` | [`Log`], the handle that the rest of the node uses |
+//! | `consensus` | Raft, the set of replicas and checkpoints, without a runtime, sockets or a clock |
+//! | `run` | the task and threads of a running replica |
+//! | `manage` | creating the log, adding and removing replicas, copying files, forced recovery |
+
+mod cache;
+mod channel;
+mod consensus;
+mod error;
+mod log;
+mod machine;
+mod manage;
+mod metrics;
+mod network;
+mod proposals;
+mod run;
+mod shared;
+mod status;
+
+pub use channel::Channel;
+#[doc(hidden)]
+pub use consensus::message::fuzz_envelope;
+pub use error::LogError;
+pub use log::Log;
+pub use machine::{Application, Batch, Location, Machine};
+pub use network::{Network, Peer};
+pub use proposals::Proposal;
+pub use shared::{LogConfig, View, store_directory};
+pub use status::{Recovery, ReplicaStatus, Status, StoreRequest};

@@ -1,1 +1,43 @@
-//! The files of the replicated log.
+//! The files of the replicated log. `docs/store-format.md` describes their layout.
+//!
+//! [`open`] recovers a directory and returns its one [`Writer`] and a [`Store`] for any number of readers. All calls
+//! block. The contents of batches and of the state are opaque to this crate.
+
+#![warn(missing_docs)]
+
+mod backup;
+mod compact;
+mod directory;
+mod disk;
+mod error;
+mod header;
+mod import;
+#[cfg(any(test, feature = "simulation"))]
+mod memory;
+mod record;
+mod recovery;
+mod salvage;
+mod segment;
+mod state;
+mod store;
+#[cfg(test)]
+mod tests;
+mod vote;
+mod writer;
+
+pub use backup::{Backup, backup};
+pub use compact::Compaction;
+pub use directory::Directory;
+pub use disk::{Disk, DiskFile, FileSystem, Space};
+pub use error::{Result, StoreError};
+pub use header::Label;
+pub use import::Import;
+#[cfg(any(test, feature = "simulation"))]
+pub use memory::MemoryDisk;
+pub use record::{Extent, Kind, Record};
+pub use recovery::{Opened, inspect, open};
+pub use salvage::{Salvage, salvage};
+pub use state::State;
+pub use store::{Export, Store};
+pub use vote::{Condition, Vote};
+pub use writer::{Write, Writer};

@@ -1,0 +1,30 @@
+//! Deliberate bugs, which prove that the simulation finds such mistakes. Only this crate's unit tests can enable one.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Bug {
+    LeaderCountsUnsyncedCopy,
+    AcknowledgementBeforeSync,
+    VoteBeforeSync,
+    SoleVoterSendsBeforeSync,
+    OnlyNewMajorityCounts,
+    DamagedReplicaKeepsId,
+    CommitIndexNotStored,
+    ReadWithoutLeader,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub(super) static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+impl Bug {
+    #[cfg(test)]
+    pub(super) fn is_planted(self) -> bool {
+        PLANTED.get() == Some(self)
+    }
+
+    #[cfg(not(test))]
+    pub(super) const fn is_planted(self) -> bool {
+        false
+    }
+}

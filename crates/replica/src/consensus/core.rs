@@ -1,0 +1,323 @@
+//! The state of the consensus core, and its inputs.
+
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+
+use raft::eraftpb::{Message, MessageType};
+use raft::{RawNode, StateRole};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use sinew_store::{Record, Write};
+use sinew_wire::PeerId;
+
+use super::checkpoint::{READ_BYTES, Summary};
+use super::files::Loaded;
+use super::members::{MAX_REPLICAS, Members};
+use super::message::{Envelope, Report};
+use super::reads::Reads;
+use super::tail::Tail;
+use super::writes::Writes;
+use crate::cache::CACHE_BYTES;
+use crate::error::{LogError, Result};
+
+/// The interval of [`Core::tick`].
+pub(crate) const TICK_MS: u64 = 20;
+const HEARTBEAT_TICKS: usize = 5;
+const ELECTION_TICKS: Range<usize> = 30..50;
+const REPORT_TICKS: usize = 25;
+/// A replica counts as down after this much silence.
+const SILENCE_MS: u64 = 2_000;
+/// After this much time without a write, a mark confirms the last batch.
+const MARK_AFTER_MS: u64 = 200;
+/// The context of an append that starts at the leader's oldest complete batch.
+pub(super) const OLDEST: &[u8] = b"oldest";
+
+/// Limits that the simulation makes tiny.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(super) message_bytes: u64,
+    pub(super) messages_in_flight: usize,
+    pub(super) tail_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { message_bytes: READ_BYTES, messages_in_flight: 16, tail_bytes: CACHE_BYTES }
+    }
+}
+
+/// Why a replica cannot go on.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// It must copy the files of `source`, up to `index` at least.
+    Behind {
+        source: PeerId,
+        index: u64,
+    },
+    Failed(LogError),
+}
+
+impl From<LogError> for Stop {
+    fn from(error: LogError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// What the caller must do.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    pub(crate) messages: Vec<(PeerId, Envelope)>,
+    /// Write this, then call [`Core::written`].
+    pub(crate) write: Option<Write>,
+    /// Read batches from the start of this range, then call [`Core::fetched`].
+    pub(crate) fetch: Option<RangeInclusive<u64>>,
+    pub(crate) committed: Vec<Record>,
+    /// Once `committed` is applied, readers up to this ticket may proceed.
+    pub(crate) readable: Option<u64>,
+}
+
+/// The last message from another replica.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Contact {
+    pub(super) node: PeerId,
+    pub(super) at: u64,
+    pub(super) report: Report,
+    pub(super) behind: u64,
+}
+
+/// One replica's part in the consensus. Call [`Core::output`] after any number of inputs.
+pub(crate) struct Core {
+    /// Monotonic milliseconds. The caller keeps it current.
+    pub(crate) now: u64,
+    /// The caller keeps it current, except for `applied`.
+    pub(crate) report: Report,
+    pub(super) node: RawNode<Tail>,
+    pub(super) limits: Limits,
+    pub(super) writes: Writes,
+    pub(super) reads: Reads,
+    pub(super) contacts: BTreeMap<u64, Contact>,
+    pub(super) output: Output,
+    /// The term and vote that were last scheduled for writing.
+    pub(super) vote: (u64, u64),
+    pub(super) fetching: bool,
+    /// The term that this replica last led, with the log time and `now` at its start.
+    pub(super) log_clock: (u64, u64, u64),
+    pub(super) next_handover: u64,
+    random: SmallRng,
+    election_ticks: usize,
+    ticks: usize,
+}
+
+impl Core {
+    /// `seed` must differ between runs.
+    pub(crate) fn new(loaded: Loaded, limits: Limits, seed: u64) -> Result<Self> {
+        let config = raft::Config {
+            applied: loaded.applied.index,
+            heartbeat_tick: HEARTBEAT_TICKS,
+            election_tick: ELECTION_TICKS.start,
+            max_election_tick: ELECTION_TICKS.end,
+            max_size_per_msg: limits.message_bytes,
+            max_inflight_msgs: limits.messages_in_flight,
+            check_quorum: true,
+            pre_vote: true,
+            ..raft::Config::new(loaded.vote.replica)
+        };
+        let vote = (loaded.vote.term, loaded.vote.voted_for);
+        let node = RawNode::new(&config, Tail::new(loaded), &slog::Logger::root(slog::Discard, slog::o!()))
+            .map_err(|error| LogError::Refused(format!("invalid set of replicas: {error}")))?;
+        Ok(Self {
+            now: 0,
+            report: Report::default(),
+            node,
+            limits,
+            writes: Writes::default(),
+            reads: Reads::new(seed),
+            contacts: BTreeMap::new(),
+            output: Output::default(),
+            vote,
+            fetching: false,
+            log_clock: (0, 0, 0),
+            next_handover: 0,
+            random: SmallRng::seed_from_u64(seed),
+            election_ticks: ELECTION_TICKS.start,
+            ticks: 0,
+        })
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.node.raft.id
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.node.raft.term
+    }
+
+    pub(crate) fn applied(&self) -> &Summary {
+        &self.node.store().applied
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.applied().members
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.node.raft.state == StateRole::Leader
+    }
+
+    /// Whether this replica is the leader, and has applied everything from earlier terms.
+    pub(crate) fn is_leading(&self) -> bool {
+        self.is_leader() && self.log_clock.0 == self.term()
+    }
+
+    pub(crate) fn leader(&self) -> Option<PeerId> {
+        // In raft-rs, a replica without a vote never forgets its leader.
+        self.node_of(self.node.raft.leader_id).filter(|_| self.node.raft.election_elapsed <= ELECTION_TICKS.end)
+    }
+
+    /// A replica that is behind may not know its leader as a member yet.
+    fn node_of(&self, id: u64) -> Option<PeerId> {
+        self.members().node_of(id).or_else(|| self.contacts.get(&id).map(|contact| contact.node))
+    }
+
+    /// The last report of a replica that is up, with its clock advanced to now.
+    pub(super) fn report_of(&self, id: u64) -> Option<Report> {
+        if id == self.id() {
+            return Some(self.report);
+        }
+        let Contact { at, report, .. } =
+            *self.contacts.get(&id).filter(|contact| self.now - contact.at < SILENCE_MS)?;
+        Some(Report { clock: report.clock.saturating_add(self.now - at), ..report })
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        self.members().voters.iter().chain(&self.members().outgoing).all(|id| *id == self.id())
+    }
+
+    /// `first_complete` is the store's.
+    pub(crate) fn tick(&mut self, first_complete: u64) {
+        self.node.mut_store().first_complete = first_complete;
+        if self.is_leader() {
+            self.node.tick();
+        } else {
+            self.tick_election();
+        }
+        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.is_leader() {
+            self.supervise_replicas();
+        }
+        if self.ticks.is_multiple_of(REPORT_TICKS) {
+            self.send_reports();
+        }
+        if self.now - self.writes.started >= MARK_AFTER_MS {
+            self.flush();
+        }
+        self.ticks = self.ticks.wrapping_add(1);
+    }
+
+    fn tick_election(&mut self) {
+        if self.is_sole_voter() {
+            // It wins at once, and raft-rs requires that a new leader's log is synced.
+            if self.writes.is_idle() {
+                self.campaign();
+            }
+            return;
+        }
+        // On a slow disk, the timeout would otherwise pass before the vote is even sent.
+        if self.writes.has_vote() {
+            return;
+        }
+        if self.node.raft.election_elapsed == 0 {
+            self.election_ticks = self.random.random_range(ELECTION_TICKS);
+        }
+        // raft-rs draws its timeout from the thread's generator, which no seed controls.
+        self.node.raft.set_randomized_election_timeout(self.election_ticks);
+        self.node.tick();
+        // A replica that has not applied its own promotion yet may be the only one that can win.
+        if self.node.raft.election_elapsed >= 3 * self.election_ticks && self.members().node_of(self.id()).is_some() {
+            self.campaign();
+        }
+    }
+
+    pub(super) fn campaign(&mut self) {
+        self.node.raft.election_elapsed = 0;
+        let _never_fails = self.node.campaign();
+        if self.node.raft.state == StateRole::Follower {
+            self.node.raft.leader_id = raft::INVALID_ID;
+        }
+    }
+
+    fn send_reports(&mut self) {
+        let (members, now) = (&self.node.store().applied.members, self.now);
+        self.contacts.retain(|id, contact| members.node_of(*id).is_some() || now - contact.at < SILENCE_MS);
+        let own = members.node_of(self.id());
+        for replica in members.replicas.clone().into_iter().filter(|replica| Some(replica.node) != own) {
+            self.send(replica.id, None);
+        }
+    }
+
+    pub(super) fn send(&mut self, to: u64, message: Option<Message>) {
+        let envelope = Envelope { from: self.id(), to, report: self.report, message };
+        self.output.messages.extend(self.node_of(to).map(|node| (node, envelope)));
+    }
+
+    /// `node` is the authenticated sender.
+    pub(crate) fn receive(&mut self, node: PeerId, envelope: Envelope) -> std::result::Result<(), Stop> {
+        let Envelope { from, to, report, message } = envelope;
+        let is_genuine = self.node_of(from).map_or(self.contacts.len() < 4 * MAX_REPLICAS, |known| known == node);
+        if to != self.id() || from == raft::INVALID_ID || !is_genuine {
+            return Ok(());
+        }
+        let behind = self.applied().index.saturating_sub(report.applied);
+        self.contacts.insert(from, Contact { node, at: self.now, report, behind });
+        let Some(message) = message.filter(|message| self.accepts(message)) else { return Ok(()) };
+        let log = &self.node.raft.raft_log;
+        if message.msg_type == MessageType::MsgHeartbeat && message.commit > log.last_index() {
+            let problem = format!("it acknowledged batch {}, but its log ends at {}", message.commit, log.last_index());
+            return Err(LogError::Damaged(problem).into());
+        }
+        if message.context == OLDEST
+            && message.index > log.committed
+            && !log.match_term(message.index, message.log_term)
+        {
+            return Err(Stop::Behind { source: node, index: message.index });
+        }
+        let _from_a_removed_replica = self.node.step(message);
+        Ok(())
+    }
+
+    fn accepts(&self, message: &Message) -> bool {
+        match message.msg_type {
+            MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => true,
+            MessageType::MsgReadIndex => self.confirms_reads(),
+            MessageType::MsgTimeoutNow => !self.is_sole_voter(),
+            _ => !self.writes.is_full(),
+        }
+    }
+
+    /// With a single voter, raft-rs confirms reads without asking it, even if the leader is another replica.
+    pub(super) fn confirms_reads(&self) -> bool {
+        self.is_leading() && self.members().votes(self.id())
+    }
+
+    /// Asks for a linearizable read for all tickets up to this one.
+    pub(crate) const fn read(&mut self, ticket: u64) {
+        self.reads.wanted = ticket;
+    }
+
+    /// An append to this replica could not be sent.
+    pub(crate) fn unreachable(&mut self, id: u64) {
+        self.node.report_unreachable(id);
+    }
+
+    /// Schedules a mark if the log does not end with a current one. Returns whether nothing is left to write.
+    pub(crate) fn flush(&mut self) -> bool {
+        if self.writes.is_idle() && self.writes.marked != Some(self.node.raft.raft_log.committed) {
+            self.writes.schedule();
+        }
+        self.writes.is_idle()
+    }
+
+    /// Ends the active file, so that the next state file can include its batches.
+    pub(crate) fn seal(&mut self) {
+        self.writes.schedule().seal = true;
+    }
+}

@@ -1,0 +1,165 @@
+//! The leader's duties: batches, log time, changes of replicas, full disks and handing over.
+
+use bytes::Bytes;
+use raft::ProgressState;
+use raft::eraftpb::{Message, MessageType};
+use sinew_store::{Kind, Record};
+
+use super::core::{Core, OLDEST};
+use super::members::Members;
+use super::message::to_entry;
+use crate::channel::json;
+
+/// While this many batches are uncommitted, the next one keeps growing.
+const BATCHES_IN_FLIGHT: u64 = 4;
+/// A replica has caught up if it lacks at most this many committed batches.
+pub(crate) const CAUGHT_UP: u64 = 64;
+/// A leader hands over if a write takes this long, and a follower has finished it.
+const SLOW_WRITE_MS: u64 = 1_000;
+/// No batches are written during a handover, so a failed one is not repeated at once.
+const HANDOVER_INTERVAL_MS: u64 = 1_500;
+
+impl Core {
+    /// Log time starts at the median of the voters' clocks, and then follows the monotonic clock. So one wrong clock
+    /// does not expire messages early.
+    pub(super) fn start_log_clock(&mut self) {
+        if self.is_leader() && !self.is_leading() && self.node.raft.apply_to_current_term() {
+            let reports = self.members().voters.iter().filter_map(|id| self.report_of(*id));
+            let mut clocks: Vec<u64> = reports.map(|report| report.clock).collect();
+            clocks.sort_unstable();
+            let is_majority = clocks.len() > self.members().voters.len() / 2;
+            let median = if is_majority { clocks[(clocks.len() - 1) / 2] } else { 0 };
+            self.log_clock = (self.term(), median.max(self.applied().time).max(1), self.now);
+        }
+    }
+
+    pub(crate) fn log_time(&self) -> u64 {
+        let (_, time, started) = self.log_clock;
+        if self.is_leading() { time.saturating_add(self.now - started) } else { self.applied().time }
+    }
+
+    fn may_append(&self) -> bool {
+        self.is_leading() && self.node.raft.lead_transferee.is_none()
+    }
+
+    /// The batches in the log that are not applied yet.
+    pub(crate) fn unapplied(&self) -> u64 {
+        self.node.raft.raft_log.last_index() - self.applied().index
+    }
+
+    /// A batch is all that arrived during the previous write.
+    pub(crate) fn wants_batch(&self) -> bool {
+        self.may_append() && self.writes.is_idle() && self.unapplied() < BATCHES_IN_FLIGHT
+    }
+
+    /// Call it only if [`Core::wants_batch`].
+    pub(crate) fn propose(&mut self, data: Bytes) {
+        self.append(Kind::Data, data);
+    }
+
+    /// Does nothing while another change is in progress.
+    pub(crate) fn change_members(&mut self, members: &Members) {
+        if self.may_append() && !self.node.raft.has_pending_conf() {
+            self.append(Kind::Members, json(members).into());
+            self.node.raft.pending_conf_index = self.node.raft.raft_log.last_index();
+        }
+    }
+
+    /// Bypasses `RawNode::propose`, which would parse a membership entry as protobuf.
+    fn append(&mut self, kind: Kind, data: Bytes) {
+        let entry = to_entry(Record { kind, index: 0, term: 0, time: self.log_time(), base: 0, data });
+        assert!(self.node.raft.append_entry(&mut [entry]), "raft-rs has no limit on uncommitted bytes here");
+        self.node.raft.bcast_append();
+    }
+
+    /// The result of the last fetch. It is empty if the batches have been compacted meanwhile.
+    pub(crate) fn fetched(&mut self, records: Vec<Record>) {
+        self.fetching = false;
+        let first = self.node.store().to_fetch.borrow_mut().pop_front();
+        if self.is_leader() && !records.is_empty() {
+            let waiting = self.node.raft.prs().iter().filter(|(_, progress)| Some(progress.next_idx) == first);
+            let waiting: Vec<u64> = waiting.map(|(id, _)| *id).collect();
+            self.node.mut_store().fetched = records;
+            waiting.into_iter().for_each(|id| self.node.raft.send_append(id));
+            self.node.mut_store().fetched = Vec::new();
+        }
+    }
+
+    /// How many voters that are up and have room could fail before the rest is no majority.
+    pub(crate) fn spare_voters(&self) -> Option<usize> {
+        let Members { voters, outgoing, .. } = self.members();
+        let has_room = |id: &&u64| self.report_of(**id).is_some_and(|report| !report.full);
+        let sets = [voters, outgoing].into_iter().filter(|set| !set.is_empty());
+        sets.map(|set| set.iter().filter(has_room).count().checked_sub(set.len() / 2 + 1)).min().flatten()
+    }
+
+    /// Whether a commit needs a replica whose disk is full.
+    pub(crate) fn disks_full(&self) -> bool {
+        let is_full = |id| self.members().votes(id) && self.report_of(id).is_some_and(|report| report.full);
+        self.spare_voters().is_none() && self.members().replicas.iter().any(|replica| is_full(replica.id))
+    }
+
+    fn matched(&self, id: u64) -> u64 {
+        self.node.raft.prs().get(id).map_or(0, |progress| progress.matched)
+    }
+
+    fn has_caught_up(&self, id: u64) -> bool {
+        let matched = self.matched(id);
+        self.report_of(id).is_some() && matched > 0 && matched + CAUGHT_UP >= self.node.raft.raft_log.committed
+    }
+
+    pub(super) fn supervise_replicas(&mut self) {
+        self.pause_full_followers();
+        self.probe_at_oldest();
+        if let Some(successor) = self.successor() {
+            self.next_handover = self.now + HANDOVER_INTERVAL_MS;
+            self.node.transfer_leader(successor);
+        } else if let Some(next) = self.members().next_step(self.id(), &|id| self.has_caught_up(id)) {
+            self.change_members(&next);
+        }
+    }
+
+    /// A full follower gets no batches, unless messages are refused anyway and only deletes and the like remain.
+    fn pause_full_followers(&mut self) {
+        let (own, refusing) = (self.id(), self.disks_full());
+        for (id, progress) in self.node.raft.mut_prs().iter_mut().filter(|(id, _)| **id != own) {
+            // raft-rs sends only heartbeats in this state, which is otherwise unused.
+            if !refusing && self.contacts.get(id).is_some_and(|contact| contact.report.full) {
+                progress.become_snapshot(u64::MAX);
+            } else if progress.state == ProgressState::Snapshot {
+                progress.snapshot_failure();
+                progress.become_probe();
+            }
+        }
+    }
+
+    /// A follower that cannot accept this append copies files, and accepts a later one.
+    fn probe_at_oldest(&mut self) {
+        for to in self.node.store().too_far_behind.take() {
+            let (from, term, log) = (self.id(), self.term(), &self.node.raft.raft_log);
+            let index = log.first_index() - 1;
+            let mut probe = Message { msg_type: MessageType::MsgAppend, from, to, term, index, ..Message::default() };
+            (probe.log_term, probe.commit, probe.context) = (log.term(index).unwrap_or(0), index, OLDEST.into());
+            self.node.raft.msgs.push(probe);
+        }
+    }
+
+    /// The voter to hand over to, if this replica should not lead.
+    fn successor(&self) -> Option<u64> {
+        let (own, members) = (self.id(), self.members());
+        let stays = |id| {
+            members.voters.contains(&id)
+                && members.eligible().any(|placement| members.node_of(id) == Some(placement.node))
+                && self.report_of(id).is_some_and(|report| !report.draining)
+        };
+        let is_slow = self.writes.is_writing() && self.now - self.writes.started >= SLOW_WRITE_MS;
+        let has_room = |id| self.report_of(id).is_some_and(|report| !report.full);
+        let is_better = |id| {
+            !stays(own) || (has_room(id) && (self.report.full || (is_slow && self.matched(id) > self.matched(own))))
+        };
+        let candidates = members.voters.iter().copied().filter(|id| *id != own && self.now >= self.next_handover);
+        candidates
+            .filter(|id| is_better(*id) && stays(*id) && self.has_caught_up(*id))
+            .max_by_key(|id| self.matched(*id))
+    }
+}

@@ -1,0 +1,139 @@
+//! The set of replicas, and the steps that bring it to what the operator asked for.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use sinew_wire::PeerId;
+
+use crate::error::{LogError, Result};
+
+/// The most nodes with a replica.
+pub(crate) const MAX_REPLICAS: usize = 16;
+
+/// A node that should have a replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Placement {
+    pub(crate) node: PeerId,
+    pub(crate) name: String,
+    pub(crate) read_only: bool,
+    /// This node's placement ends once the new replica has caught up.
+    pub(crate) replaces: Option<PeerId>,
+}
+
+impl Placement {
+    pub(crate) const fn new(node: PeerId, name: String) -> Self {
+        Self { node, name, read_only: false, replaces: None }
+    }
+}
+
+/// One copy of the log. A node that loses data gets a new id, because Raft relies on what the old one promised.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Replica {
+    pub(crate) id: u64,
+    pub(crate) node: PeerId,
+}
+
+/// The contents of a membership entry. Each entry holds the complete value, and takes effect when it is applied.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Members {
+    /// The leader adds placements up to this number.
+    pub(crate) wanted: u8,
+    pub(crate) placements: Vec<Placement>,
+    /// Oldest first.
+    pub(crate) replicas: Vec<Replica>,
+    pub(crate) voters: BTreeSet<u64>,
+    /// The previous voters during joint consensus, otherwise empty.
+    pub(crate) outgoing: BTreeSet<u64>,
+}
+
+/// How many of these replicas vote. An even number would tolerate no more failures than one less.
+const fn voters_among(replicas: usize) -> usize {
+    match replicas {
+        0..=2 => 1,
+        3 | 4 => 3,
+        _ => 5,
+    }
+}
+
+impl Members {
+    pub(crate) fn single(id: u64, placement: Placement) -> Self {
+        let replicas = vec![Replica { id, node: placement.node }];
+        Self { wanted: 1, placements: vec![placement], replicas, voters: [id].into(), outgoing: BTreeSet::new() }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
+        serde_json::from_slice(bytes).map_err(|error| LogError::Refused(format!("invalid membership entry: {error}")))
+    }
+
+    pub(crate) fn node_of(&self, id: u64) -> Option<PeerId> {
+        self.replicas.iter().find(|replica| replica.id == id).map(|replica| replica.node)
+    }
+
+    pub(crate) fn newest_on(&self, node: PeerId) -> Option<u64> {
+        self.replicas.iter().rfind(|replica| replica.node == node).map(|replica| replica.id)
+    }
+
+    pub(crate) fn placement(&self, node: PeerId) -> Option<&Placement> {
+        self.placements.iter().find(|placement| placement.node == node)
+    }
+
+    pub(crate) fn includes(&self, node: PeerId) -> bool {
+        self.placement(node).is_some() || self.newest_on(node).is_some()
+    }
+
+    pub(crate) fn votes(&self, id: u64) -> bool {
+        self.voters.contains(&id) || self.outgoing.contains(&id)
+    }
+
+    /// Adds the replica that a node has started, without a vote.
+    pub(crate) fn admit(&mut self, replica: Replica) {
+        if replica.id != 0 && self.placement(replica.node).is_some() && self.node_of(replica.id).is_none() {
+            self.replicas.push(replica);
+        }
+    }
+
+    /// The placements whose replicas may vote.
+    pub(crate) fn eligible(&self) -> impl Iterator<Item = &Placement> {
+        self.placements.iter().filter(|placement| !placement.read_only && placement.replaces.is_none())
+    }
+
+    /// Whether the replicas match the placements.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.placements.iter().all(|placement| self.newest_on(placement.node).is_some())
+            && self.next_step(0, &|_| true).is_none()
+    }
+
+    /// The next change to make. `ready` says whether a replica is up and has caught up.
+    pub(crate) fn next_step(&self, leader: u64, ready: &dyn Fn(u64) -> bool) -> Option<Self> {
+        let mut next = self.clone();
+        let has_arrived = |new: &Placement| new.replaces.is_some() && self.newest_on(new.node).is_some_and(ready);
+        if !self.outgoing.is_empty() {
+            next.outgoing.clear();
+        } else if let Some(position) = self.placements.iter().position(has_arrived) {
+            let old = next.placements[position].replaces.take();
+            // At the front, it gets the vote before any read replica does.
+            next.placements[..=position].rotate_right(1);
+            next.placements.retain(|placement| Some(placement.node) != old);
+        } else if let Some(voters) = self.choose_voters(leader, ready).filter(|voters| *voters != self.voters) {
+            next.outgoing = std::mem::replace(&mut next.voters, voters);
+        } else {
+            let is_placed = |node, id| self.placement(node).is_some() && self.newest_on(node) == Some(id);
+            next.replicas.retain(|&Replica { id, node }| id == leader || self.votes(id) || is_placed(node, id));
+        }
+        (next != *self).then_some(next)
+    }
+
+    /// `None` while a change would lose fault tolerance needlessly, or the new voters would have no majority.
+    fn choose_voters(&self, leader: u64, ready: &dyn Fn(u64) -> bool) -> Option<BTreeSet<u64>> {
+        let candidate = |placement: &Placement| {
+            let voter = self.voters.iter().copied().find(|id| self.node_of(*id) == Some(placement.node));
+            let id = self.newest_on(placement.node).filter(|id| ready(*id)).or(voter)?;
+            Some(((voter.is_none(), id != leader, !ready(id)), id))
+        };
+        let mut candidates: Vec<_> = self.eligible().filter_map(candidate).collect();
+        candidates.sort_by_key(|(rank, _)| *rank);
+        let voters: BTreeSet<u64> = candidates.iter().take(voters_among(candidates.len())).map(|(_, id)| *id).collect();
+        let enough = voters.len() >= self.voters.len().min(voters_among(self.eligible().count()));
+        (enough && voters.iter().filter(|id| ready(**id)).count() > voters.len() / 2).then_some(voters)
+    }
+}

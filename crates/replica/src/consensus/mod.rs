@@ -1,0 +1,19 @@
+//! The deterministic part of a replica. The node and the simulation run the same code.
+//!
+//! `core::Core` wraps raft-rs, whose types do not leave this module. Time, messages and completed writes go in;
+//! messages, writes and committed batches come out.
+
+mod bugs;
+pub(crate) mod checkpoint;
+pub(crate) mod core;
+pub(crate) mod files;
+pub(crate) mod leader;
+pub(crate) mod members;
+pub(crate) mod message;
+pub(crate) mod overview;
+mod reads;
+mod ready;
+#[cfg(test)]
+mod simulation;
+mod tail;
+mod writes;

@@ -1,0 +1,107 @@
+//! A copy of the core's state for other tasks and for operators.
+
+use sinew_wire::PeerId;
+
+use super::core::Core;
+use super::members::Members;
+use crate::status::{ReplicaStatus, Status};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Overview {
+    pub(crate) members: Members,
+    pub(crate) applied: u64,
+    pub(crate) last: u64,
+    /// Every replica has applied the log up to here.
+    pub(crate) applied_by_all: u64,
+    spare_voters: Option<usize>,
+    disks_full: bool,
+    term: u64,
+    leader: Option<PeerId>,
+    /// By replica id. Their texts are filled in on demand.
+    replicas: Vec<(u64, ReplicaStatus)>,
+}
+
+impl Overview {
+    pub(crate) fn of(core: &Core) -> Self {
+        let (members, applied) = (core.members(), core.applied().index);
+        let last_report = |id| {
+            core.report_of(id).or_else(|| core.contacts.get(&id).map(|contact| contact.report)).unwrap_or_default()
+        };
+        let row = |id| {
+            let (report, up) = (last_report(id), core.report_of(id).is_some());
+            let contact = core.contacts.get(&id).filter(|_| up);
+            let behind = contact.map_or_else(|| applied.saturating_sub(report.applied), |contact| contact.behind);
+            ReplicaStatus { up, behind, free_bytes: report.free_bytes, full: report.full, ..ReplicaStatus::default() }
+        };
+        // A node that is still copying files needs the batches after them.
+        let applied_on = |node| members.newest_on(node).map_or(0, |id| last_report(id).applied);
+        Self {
+            members: members.clone(),
+            applied,
+            last: applied + core.unapplied(),
+            applied_by_all: members.placements.iter().map(|placement| applied_on(placement.node)).min().unwrap_or(0),
+            spare_voters: core.spare_voters(),
+            disks_full: core.disks_full(),
+            term: core.term(),
+            leader: core.leader(),
+            replicas: members.replicas.iter().map(|replica| (replica.id, row(replica.id))).collect(),
+        }
+    }
+
+    fn row(&self, node: PeerId) -> Option<&(u64, ReplicaStatus)> {
+        self.replicas.iter().find(|(id, _)| Some(*id) == self.members.newest_on(node))
+    }
+
+    pub(crate) fn is_up(&self, node: PeerId) -> bool {
+        self.row(node).is_some_and(|(_, row)| row.up)
+    }
+
+    pub(crate) fn tolerates_failure(&self) -> bool {
+        self.spare_voters > Some(0)
+    }
+
+    fn name(&self, node: PeerId) -> String {
+        self.members.placement(node).map_or_else(|| node.short(), |placement| placement.name.clone())
+    }
+
+    fn replica_status(&self, node: PeerId) -> ReplicaStatus {
+        let has_old_replica = self.members.replicas.iter().filter(|replica| replica.node == node).count() > 1;
+        let role = match (self.members.placement(node), self.row(node)) {
+            _ if self.leader == Some(node) => "leader",
+            (None, _) => "leaving",
+            (_, Some((id, _))) if self.members.votes(*id) => "follower",
+            (Some(placement), Some(_)) if placement.replaces.is_none() && !has_old_replica => "read-only",
+            _ => "joining",
+        };
+        let absent = || ReplicaStatus { behind: self.applied, ..ReplicaStatus::default() };
+        let row = self.row(node).map_or_else(absent, |(_, row)| row.clone());
+        ReplicaStatus { node: node.to_string(), name: self.name(node), role: role.to_owned(), ..row }
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let placed = self.members.placements.iter().map(|placement| placement.node);
+        let nodes = placed.chain(self.members.replicas.iter().map(|replica| replica.node));
+        let mut replicas: Vec<_> = nodes.map(|node| self.replica_status(node)).collect();
+        replicas.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
+        replicas.dedup();
+        let problem = if self.disks_full {
+            Some("no majority of the replicas has disk space; free some, or delete messages")
+        } else if self.spare_voters.is_none() && self.leader.is_none() {
+            Some(
+                "no majority of the replicas is up; start them, or run `sinew store recover` if they are lost for good",
+            )
+        } else {
+            self.leader.is_none().then_some("the replicas are electing a leader")
+        };
+        Status {
+            term: self.term,
+            leader: self.leader.map(|node| self.name(node)),
+            applied: self.applied,
+            wanted: self.members.wanted,
+            may_fail: self.spare_voters.map(|spare| spare as u8),
+            problem: problem.map(str::to_owned),
+            replicas,
+            ..Status::default()
+        }
+    }
+}

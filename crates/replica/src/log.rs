@@ -1,0 +1,184 @@
+//! The handle of the log.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sinew_observe::{Health, Readings};
+use sinew_wire::PeerId;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+use tokio_util::sync::DropGuard;
+use tokio_util::task::TaskTracker;
+
+use crate::channel::Channel;
+use crate::error::{LogError, Result};
+use crate::machine::{Application, Location, extent};
+use crate::manage::{accept, create, locate, operator, supervisor};
+use crate::network::{Network, Purpose};
+use crate::proposals::Proposal;
+use crate::shared::{Command, LogConfig, Shared, View};
+use crate::status::Status;
+
+/// Capacity of the supervisor's queue. Operators' requests wait when it is full, and invitations are repeated.
+const COMMANDS: usize = 4;
+
+/// The realm's log, from any node. Without a local replica it has no timer, thread or file.
+#[derive(Debug, Clone)]
+pub struct Log {
+    shared: Arc<Shared>,
+    startup: Arc<Startup>,
+}
+
+#[derive(Debug)]
+struct Startup {
+    commands: Mutex<Option<mpsc::Receiver<Command>>>,
+    /// Weak, because the application holds the log.
+    application: OnceLock<Weak<dyn Application>>,
+    supervisor: TaskTracker,
+}
+
+impl Log {
+    /// A standalone node has no `network`.
+    pub fn new(config: LogConfig, network: Option<Arc<dyn Network>>) -> Self {
+        let (commands, receiver) = mpsc::channel(COMMANDS);
+        let startup = Startup {
+            commands: Mutex::new(Some(receiver)),
+            application: OnceLock::new(),
+            supervisor: TaskTracker::new(),
+        };
+        Self { shared: Arc::new(Shared::new(config, network, commands)), startup: Arc::new(startup) }
+    }
+
+    /// Starts the local replica in the background, if there is one. Dropping the guard stops the log.
+    #[must_use]
+    pub fn start(&self, application: Arc<dyn Application>, health: Health) -> DropGuard {
+        if let Some(commands) = self.startup.commands.lock().take() {
+            self.startup.application.get_or_init(|| Arc::downgrade(&application));
+            let supervisor = supervisor::Supervisor::new(Arc::clone(&self.shared), application, health);
+            self.startup.supervisor.spawn(supervisor.run(commands));
+        }
+        self.shared.stop.clone().drop_guard()
+    }
+
+    /// The handler for links that other nodes open with [`Network::open`]. Call it after [`Log::start`].
+    pub fn acceptor(&self) -> impl Fn(sinew_connection::Channel) + Send + Sync + use<> {
+        let (shared, application) = (Arc::downgrade(&self.shared), self.startup.application.get().cloned());
+        move |link| {
+            if let Some((shared, application)) = shared.upgrade().zip(application.as_ref().and_then(Weak::upgrade)) {
+                let stop = shared.stop.clone();
+                tokio::spawn(stop.run_until_cancelled_owned(accept::serve(shared, application, Channel::over(link))));
+            }
+        }
+    }
+
+    /// Registers the metrics.
+    pub fn export(&self, readings: &Readings) {
+        crate::metrics::export(&self.shared, readings);
+    }
+
+    /// Passes the leadership to another voter, if there is one, and waits up to `limit` for that.
+    pub async fn hand_over(&self, limit: Duration) {
+        self.shared.draining.store(true, Ordering::Relaxed);
+        let _timed_out = timeout(limit, self.view().wait_for(|view| !view.leading || view.voters == 1)).await.is_err();
+    }
+
+    /// Stops the replica, and waits until its files are closed. Cancel safe.
+    pub async fn stop(&self) {
+        self.shared.stop.cancel();
+        self.startup.supervisor.close();
+        self.startup.supervisor.wait().await;
+    }
+
+    /// This node.
+    pub fn node(&self) -> PeerId {
+        self.shared.config.node
+    }
+
+    /// This node's role, and its changes.
+    pub fn view(&self) -> watch::Receiver<View> {
+        self.shared.view.subscribe()
+    }
+
+    /// The log as the local replica sees it, if there is one.
+    pub fn status(&self) -> Option<Status> {
+        self.shared.status()
+    }
+
+    /// Log time in milliseconds since 1970, up to 20 ms old. On a follower, the time of the last applied batch.
+    pub fn now(&self) -> u64 {
+        self.shared.log_time.load(Ordering::Relaxed)
+    }
+
+    /// Adds an item to the leader's next batch. Items are applied in this order. If the view's `term` or `leading`
+    /// changes first, the outcome is unknown.
+    pub fn propose(&self, item: &[u8], kind: Proposal) -> Result<()> {
+        let pushed = self.shared.proposals.lock().push(item, kind);
+        match pushed {
+            Ok(true) => self.shared.wake.notify_one(),
+            Ok(false) => {}
+            Err(_) => _ = self.shared.counters.refused.inc(),
+        }
+        pushed.map(drop)
+    }
+
+    /// Waits until a proposal would not fail with [`LogError::Busy`]. Cancel safe.
+    pub async fn room(&self) {
+        loop {
+            let shrunk = self.shared.room.notified();
+            if self.shared.proposals.lock().has_room() {
+                return;
+            }
+            shrunk.await;
+        }
+    }
+
+    /// Waits up to 3 s until the local state includes all that was committed before the call. Cancel safe.
+    pub async fn read_index(&self) -> Result<()> {
+        self.shared.read_index().await
+    }
+
+    /// The bytes at a location, if they are in memory.
+    pub fn cached(&self, at: Location) -> Option<Bytes> {
+        self.shared.cache.read().get(at)
+    }
+
+    /// The bytes at each location, from memory or from the disk. Cancel safe.
+    pub async fn read(&self, at: Vec<Location>) -> Result<Vec<Bytes>> {
+        if let Some(cached) = at.iter().map(|at| self.cached(*at)).collect() {
+            return Ok(cached);
+        }
+        let extents: Vec<_> = at.into_iter().map(extent).collect();
+        self.shared.running()?.read(move |store| store.read(&extents)).await
+    }
+
+    /// The leader, which may be this node. Waits up to 3 s for one. Cancel safe.
+    pub async fn leader(&self) -> Result<PeerId> {
+        locate::leader(&self.shared).await
+    }
+
+    /// A node with a running replica: this one, else the leader, else any. Cancel safe.
+    pub async fn any_replica(&self) -> Result<PeerId> {
+        locate::any_replica(&self.shared).await
+    }
+
+    /// Opens a channel to the [`Application`] of another node.
+    pub async fn connect(&self, node: PeerId) -> Result<Channel> {
+        self.shared.open(node, Purpose::Application).await
+    }
+
+    /// Creates the log unless a member has one, and raises the number of replicas to `replicas`. All members but those
+    /// in `without` must answer before a log is created. Returns the names of the replicas' nodes.
+    pub async fn ensure(&self, replicas: u8, without: &[String]) -> Result<Vec<String>> {
+        create::ensure(&self.shared, without).await?;
+        operator::want(&self.shared, replicas).await
+    }
+
+    /// Executes a `StoreRequest`. The request and the reply are JSON.
+    pub async fn manage(&self, request: &[u8]) -> Result<Vec<u8>> {
+        let unknown = |error| LogError::Refused(format!("the node does not know this request: {error}"));
+        operator::execute(&self.shared, serde_json::from_slice(request).map_err(unknown)?).await
+    }
+}

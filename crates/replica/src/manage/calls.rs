@@ -1,0 +1,100 @@
+//! Requests between nodes outside Raft. A request and its reply, a `Result`, are one JSON message each.
+
+use futures::StreamExt;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sinew_store::{Disk, FileSystem};
+use sinew_wire::PeerId;
+
+use crate::channel::Channel;
+use crate::error::Result;
+use crate::network::{LogId, Peer, Purpose};
+use crate::shared::Shared;
+use crate::status::StoreRequest;
+
+/// The most nodes that are asked at once.
+const PARALLEL: usize = 32;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Call {
+    /// Returns [`Info`].
+    Info,
+    /// Creates the log for a node without a data directory.
+    Create { without: Vec<String> },
+    /// Asks for a replica of the caller's log. Returns its id once it runs.
+    Invite(LogId),
+    /// Returns whether the caller's node is among the members, by a linearizable read.
+    IsMember(LogId),
+    /// Raises the number of replicas. Returns the names of their nodes.
+    Want(u8),
+    /// Returns the status.
+    Operator(StoreRequest),
+}
+
+/// What a node says about itself.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Info {
+    pub(super) region: String,
+    pub(super) host: String,
+    /// `None` without a data directory.
+    pub(super) free_bytes: Option<u64>,
+    pub(super) full: bool,
+    pub(super) creating: bool,
+    pub(super) has_replica: bool,
+    pub(super) log: Option<LogId>,
+    pub(super) running: bool,
+    pub(super) leading: bool,
+    pub(super) last: u64,
+}
+
+impl Info {
+    pub(super) fn of(shared: &Shared) -> Self {
+        // In this order: a node has its replica before it stops creating.
+        let creating = shared.creating.try_lock().is_err();
+        let has_replica = shared.has_replica();
+        let space = shared.config.data_dir.clone().and_then(|path| FileSystem(path).space().ok());
+        let view = shared.view.borrow().clone();
+        Self {
+            region: shared.config.region.clone(),
+            host: shared.config.host.clone(),
+            free_bytes: space.map(|space| space.free),
+            full: space.is_some_and(|space| space.is_low()),
+            creating,
+            has_replica,
+            log: shared.log_id(),
+            running: view.replica,
+            leading: view.leading,
+            last: shared.overview.lock().last,
+        }
+    }
+
+    /// Why the node cannot take a replica of this log.
+    pub(super) fn obstacle(&self, id: Option<LogId>) -> Option<&'static str> {
+        if self.free_bytes.is_none() {
+            Some("it has no data directory")
+        } else if self.full {
+            Some("its disk is nearly full")
+        } else {
+            self.log.zip(id).filter(|(its, ours)| its.log != ours.log).map(|_| "it has a replica of another log")
+        }
+    }
+}
+
+pub(super) async fn call_on<T: DeserializeOwned>(channel: &mut Channel, call: &Call) -> Result<T> {
+    channel.send_json(call).await?;
+    channel.receive_json().await?
+}
+
+pub(super) async fn call<T: DeserializeOwned>(shared: &Shared, node: PeerId, call: &Call) -> Result<T> {
+    call_on(&mut shared.open(node, Purpose::Calls).await?, call).await
+}
+
+/// Asks each node for its [`Info`].
+pub(super) async fn survey(shared: &Shared, peers: Vec<Peer>) -> Vec<(Peer, Option<Info>)> {
+    let ask = |peer: Peer| async move {
+        let info = call(shared, peer.node, &Call::Info).await.ok();
+        (peer, info)
+    };
+    futures::stream::iter(peers).map(ask).buffer_unordered(PARALLEL).collect().await
+}

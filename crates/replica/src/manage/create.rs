@@ -1,0 +1,73 @@
+//! Creates the realm's log, unless a member has one.
+//!
+//! A node first marks itself as creating, and then asks all members. Of two nodes that try at once, at least one sees
+//! the other's mark and tries again later.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::calls::{Call, Info, call, survey};
+use super::locate::not_joined;
+use crate::error::{LogError, Result};
+use crate::network::{Peer, is_named};
+use crate::shared::{Command, Shared};
+
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(crate) async fn ensure(shared: &Shared, without: &[String]) -> Result<()> {
+    let deadline = Instant::now() + TIMEOUT;
+    while !shared.has_replica() && !shared.other_replicas().iter().any(|(peer, _)| peer.up) {
+        let is_joining = shared.is_joining() && without.is_empty();
+        if Instant::now() > deadline {
+            return Err(if is_joining { not_joined() } else { LogError::no_leader() });
+        } else if !is_joining && attempt(shared, without).await? {
+            break;
+        }
+        sleep(Duration::from_millis(rand::random_range(20..300))).await;
+    }
+    Ok(())
+}
+
+/// Returns whether this node has a replica now.
+async fn attempt(shared: &Shared, without: &[String]) -> Result<bool> {
+    let creating = shared.creating.lock().await;
+    if shared.has_replica() {
+        return Ok(true);
+    }
+    let answers = ask_members(shared, without).await?;
+    if answers.iter().any(|(_, info)| info.creating || info.has_replica) {
+        return Ok(false);
+    }
+    let Some(obstacle) = Info::of(shared).obstacle(None) else {
+        return shared.command(Command::Create).await.map(|()| true);
+    };
+    drop(creating);
+    match answers.iter().filter(|(_, info)| info.obstacle(None).is_none()).max_by_key(|(_, info)| info.free_bytes) {
+        Some((peer, _)) => call(shared, peer.node, &Call::Create { without: without.to_vec() }).await.map(|()| false),
+        None => Err(LogError::Refused(format!("node {} cannot store streams: {obstacle}", shared.config.name))),
+    }
+}
+
+async fn ask_members(shared: &Shared, without: &[String]) -> Result<Vec<(Peer, Info)>> {
+    let mut peers = shared.peers();
+    peers.extend(shared.other_replicas().into_iter().map(|(peer, _)| peer));
+    peers.sort_by_key(|peer| peer.node);
+    peers.dedup_by_key(|peer| peer.node);
+    let (mut answers, mut silent) = (Vec::new(), Vec::new());
+    for (peer, info) in survey(shared, peers).await {
+        match info {
+            Some(info) => answers.push((peer, info)),
+            None if without.iter().any(|text| is_named(peer.node, &peer.name, text)) => {}
+            None => silent.push(peer.name),
+        }
+    }
+    if silent.is_empty() {
+        return Ok(answers);
+    }
+    Err(LogError::Refused(format!(
+        "no answer from {}, which may already hold the realm's streams; if not, pass `--without {}` to `sinew stream create`",
+        silent.join(", "),
+        silent.join(" --without ")
+    )))
+}

@@ -1,0 +1,90 @@
+//! Finds the leader or another replica, from any node.
+
+use std::time::Duration;
+
+use futures::future::select_ok;
+use sinew_wire::PeerId;
+use tokio::time::{sleep, timeout};
+
+use super::calls::{Call, Info, call_on};
+use crate::error::{LogError, Result};
+use crate::network::{LogId, Peer, Purpose};
+use crate::shared::{REQUEST_TIMEOUT, Shared, View};
+
+const POLL: Duration = Duration::from_millis(50);
+/// How long a reader prefers the leader to a replica that may be behind.
+const PREFER_LEADER: Duration = Duration::from_millis(300);
+
+/// The other nodes that are up and have a replica of this node's log, or else of the log with the most replicas.
+pub(super) fn replicas(shared: &Shared) -> Vec<Peer> {
+    let mut all = shared.other_replicas();
+    let size = |log| all.iter().filter(|(peer, other)| peer.up && other.log == log).count();
+    let is_ours = |id: &LogId| shared.log_id().is_none_or(|own| own.log == id.log);
+    let chosen = all.iter().map(|(_, id)| *id).filter(is_ours).max_by_key(|id| (size(id.log), *id));
+    all.retain(|(peer, id)| peer.up && Some(*id) == chosen);
+    all.into_iter().map(|(peer, _)| peer).collect()
+}
+
+pub(crate) async fn leader(shared: &Shared) -> Result<PeerId> {
+    let own = shared.config.node;
+    let known = |view: &View| view.leader.filter(|leader| *leader != own || view.leading);
+    find(shared, known, |info| info.leading, REQUEST_TIMEOUT).await
+}
+
+pub(crate) async fn any_replica(shared: &Shared) -> Result<PeerId> {
+    let own = |view: &View| view.replica.then_some(shared.config.node);
+    match find(shared, own, |info| info.leading, PREFER_LEADER).await {
+        Err(LogError::Unavailable(_)) => find(shared, own, |info| info.running, REQUEST_TIMEOUT).await,
+        found => found,
+    }
+}
+
+/// Waits until the local view names a node, or another replica is `suitable`.
+async fn find(
+    shared: &Shared,
+    local: impl Fn(&View) -> Option<PeerId>,
+    suitable: fn(&Info) -> bool,
+    limit: Duration,
+) -> Result<PeerId> {
+    let has_no_log = || !shared.has_replica() && shared.other_replicas().is_empty();
+    let mut view = shared.view.subscribe();
+    let search = async {
+        loop {
+            let current = view.borrow_and_update().clone();
+            if let Some(node) = local(&current) {
+                return Ok(node);
+            } else if has_no_log() && !shared.is_joining() {
+                return Err(LogError::NoLog);
+            }
+            tokio::select! {
+                _ = view.changed() => {}
+                found = ask_replicas(shared, suitable), if !current.replica => match found {
+                    Some(node) => return Ok(node),
+                    None => sleep(POLL).await,
+                },
+            }
+        }
+    };
+    timeout(limit, search).await.unwrap_or_else(|_| match shared.fault() {
+        Some(fault) => Err(LogError::Unavailable(fault)),
+        None if has_no_log() => Err(not_joined()),
+        None => Err(LogError::no_leader()),
+    })
+}
+
+pub(super) fn not_joined() -> LogError {
+    LogError::unavailable("this node has not found the other nodes of its realm yet, which may hold the streams")
+}
+
+/// Polls the other replicas until one is `suitable`. `None` if none can be reached.
+pub(super) async fn ask_replicas(shared: &Shared, suitable: fn(&Info) -> bool) -> Option<PeerId> {
+    let poll = |node| async move {
+        let mut channel = shared.open(node, Purpose::Calls).await?;
+        while !suitable(&call_on(&mut channel, &Call::Info).await?) {
+            sleep(POLL).await;
+        }
+        Ok::<_, LogError>(node)
+    };
+    let polls: Vec<_> = replicas(shared).into_iter().map(|peer| Box::pin(poll(peer.node))).collect();
+    if polls.is_empty() { None } else { select_ok(polls).await.ok().map(|(node, _)| node) }
+}

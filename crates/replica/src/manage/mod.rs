@@ -1,0 +1,10 @@
+//! Everything around a running replica: where replicas are, and how they come and go.
+
+pub(crate) mod accept;
+mod calls;
+mod copy;
+pub(crate) mod create;
+pub(crate) mod locate;
+pub(crate) mod operator;
+mod place;
+pub(crate) mod supervisor;

@@ -1,0 +1,192 @@
+//! The requests of `sinew store` and `--replicas`. Any node takes them, and passes changes on to the leader.
+
+use std::time::{Duration, Instant};
+
+use sinew_wire::PeerId;
+use tokio::time::{sleep, timeout};
+
+use super::calls::{Call, Info, call, survey};
+use super::locate;
+use super::place::{POLL, add_missing, change};
+use crate::channel::json;
+use crate::consensus::members::{MAX_REPLICAS, Members, Placement};
+use crate::error::{LogError, Result};
+use crate::network::is_named;
+use crate::shared::{Command, REQUEST_TIMEOUT, Shared};
+use crate::status::{Recovery, Status, StoreRequest};
+
+/// How long a reply waits for a change to complete. The change continues after that.
+const COMPLETION: Duration = Duration::from_secs(8);
+
+pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Vec<u8>> {
+    match request {
+        StoreRequest::Recover { confirm } => Ok(json(&recover(shared, confirm).await?)),
+        StoreRequest::Status => Ok(json(&status(shared).await?)),
+        request => {
+            let status = match locate::leader(shared).await? {
+                leader if leader == shared.config.node => execute_here(shared, request).await?,
+                leader => call(shared, leader, &Call::Operator(request)).await?,
+            };
+            Ok(json(&status))
+        }
+    }
+}
+
+/// The leader's status if it answers, because only the leader is sure to be current.
+async fn status(shared: &Shared) -> Result<Status> {
+    let request = Call::Operator(StoreRequest::Status);
+    let Some(local) = shared.status() else {
+        let node = locate::any_replica(shared).await;
+        // A stopped replica can still say why it is stopped.
+        let node = node.or_else(|error| locate::replicas(shared).first().map(|peer| peer.node).ok_or(error))?;
+        return call(shared, node, &request).await;
+    };
+    let leader = shared.view.borrow().leader.filter(|leader| *leader != shared.config.node);
+    let Some(leader) = leader else { return Ok(local) };
+    Ok(timeout(REQUEST_TIMEOUT / 3, call(shared, leader, &request)).await.ok().and_then(Result::ok).unwrap_or(local))
+}
+
+pub(crate) async fn want(shared: &Shared, replicas: u8) -> Result<Vec<String>> {
+    match locate::leader(shared).await? {
+        leader if leader == shared.config.node => want_here(shared, replicas).await,
+        leader => call(shared, leader, &Call::Want(replicas)).await,
+    }
+}
+
+pub(super) async fn want_here(shared: &Shared, replicas: u8) -> Result<Vec<String>> {
+    let before = shared.members();
+    if replicas > before.wanted {
+        let raise = |members: &mut Members| {
+            members.wanted = members.wanted.max(replicas);
+            check_count(replicas.into())
+        };
+        change(shared, raise).await?;
+        add_missing(shared).await?;
+    }
+    if usize::from(replicas) > before.voters.len() {
+        wait_until(shared, Members::is_complete).await;
+    }
+    let mut names: Vec<_> = shared.members().placements.into_iter().map(|placement| placement.name).collect();
+    names.sort();
+    Ok(names)
+}
+
+pub(super) async fn execute_here(shared: &Shared, request: StoreRequest) -> Result<Status> {
+    match request {
+        StoreRequest::Status | StoreRequest::Recover { .. } => {
+            return shared.status().ok_or_else(LogError::not_running);
+        }
+        StoreRequest::Add { node, read_only } => {
+            add(shared, Placement { read_only, ..resolve(shared, &node, false)? }).await?;
+        }
+        StoreRequest::Replace { old, new } => {
+            let (old, new) = (resolve(shared, &old, true)?, resolve(shared, &new, false)?);
+            if old.node == new.node {
+                return Err(LogError::Refused(format!("cannot replace {} with itself", old.name)));
+            }
+            add(shared, Placement { read_only: old.read_only, replaces: Some(old.node), ..new }).await?;
+        }
+        StoreRequest::Remove { node } => remove(shared, resolve(shared, &node, true)?.node).await?,
+    }
+    // A leader that removes itself hands over, and may never learn that it is gone.
+    let is_placed = |members: &Members| members.placement(shared.config.node).is_some();
+    wait_until(shared, |members| members.is_complete() || (!is_placed(members) && !shared.has_replica())).await;
+    status(shared).await
+}
+
+async fn wait_until(shared: &Shared, done: impl Fn(&Members) -> bool) {
+    let deadline = Instant::now() + COMPLETION;
+    while !done(&shared.members()) && Instant::now() < deadline {
+        sleep(POLL).await;
+    }
+}
+
+async fn add(shared: &Shared, new: Placement) -> Result<()> {
+    if !shared.members().includes(new.node)
+        && let Some(obstacle) = call::<Info>(shared, new.node, &Call::Info).await?.obstacle(shared.log_id())
+    {
+        return Err(LogError::Refused(format!("node {} cannot take a replica: {obstacle}", new.name)));
+    }
+    let edit = |members: &mut Members| {
+        let new = Placement { replaces: new.replaces.filter(|old| members.placement(*old).is_some()), ..new.clone() };
+        match members.placements.iter_mut().find(|placement| placement.node == new.node) {
+            Some(placement) if new.replaces.is_some() && *placement != new => {
+                return Err(LogError::Refused(format!("{} already has a replica; use `sinew store remove`", new.name)));
+            }
+            Some(placement) => *placement = new,
+            None => members.placements.push(new),
+        }
+        check(members)
+    };
+    change(shared, edit).await
+}
+
+async fn remove(shared: &Shared, node: PeerId) -> Result<()> {
+    let edit = |members: &mut Members| {
+        members.placements.retain(|placement| placement.node != node);
+        for placement in &mut members.placements {
+            placement.replaces.take_if(|old| *old == node);
+        }
+        // Otherwise the leader would add the replica again.
+        members.wanted = members.wanted.min(members.placements.len() as u8);
+        check(members)
+    };
+    change(shared, edit).await
+}
+
+fn check(members: &Members) -> Result<()> {
+    if members.eligible().next().is_none() {
+        return Err(LogError::Refused("this is the last replica that can vote; add another one first".to_owned()));
+    }
+    check_count(members.placements.len())
+}
+
+fn check_count(replicas: usize) -> Result<()> {
+    if replicas > MAX_REPLICAS {
+        return Err(LogError::Refused(format!("a log has at most {MAX_REPLICAS} replicas, not {replicas}")));
+    }
+    Ok(())
+}
+
+/// The node that `text` names, among those with a replica or else among those that are up.
+fn resolve(shared: &Shared, text: &str, has_replica: bool) -> Result<Placement> {
+    let (nodes, group) = if has_replica {
+        (shared.members().placements, "nodes with a replica")
+    } else {
+        let up = shared.peers().into_iter().filter(|peer| peer.up).map(|peer| Placement::new(peer.node, peer.name));
+        (up.chain([Placement::new(shared.config.node, shared.config.name.clone())]).collect(), "nodes that are up")
+    };
+    let (mut named, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|it| is_named(it.node, &it.name, text));
+    let list = |nodes: &[Placement]| {
+        let names = nodes.iter().take(MAX_REPLICAS).map(|it| format!("{} ({})", it.name, it.node.short()));
+        names.collect::<Vec<_>>().join(", ")
+    };
+    match named.len() {
+        1 => Ok(named.remove(0)),
+        0 => Err(LogError::Refused(format!("`{text}` is not among the {group}: {}", list(&others)))),
+        _ => Err(LogError::Refused(format!("several nodes are named `{text}`; use an id: {}", list(&named)))),
+    }
+}
+
+async fn recover(shared: &Shared, confirm: bool) -> Result<Recovery> {
+    if !shared.has_replica() {
+        let name = &shared.config.name;
+        return Err(LogError::Refused(format!(
+            "node {name} has no replica; connect to the node that should take over"
+        )));
+    }
+    // Unlike the last known leader, a confirmed read proves that a majority is up.
+    let works = shared.running().is_ok() && shared.read_index().await.is_ok();
+    let others = survey(shared, locate::replicas(shared)).await;
+    if works || shared.is_leading() || others.iter().any(|(_, info)| info.as_ref().is_some_and(|info| info.leading)) {
+        let advice = "the log has a leader and needs no recovery; to drop a lost node, use `sinew store remove`";
+        return Err(LogError::Refused(advice.to_owned()));
+    }
+    let recovery = shared.command(|reply| Command::Recover { confirm, reply }).await?;
+    if confirm {
+        locate::leader(shared).await?;
+    }
+    let others =
+        others.into_iter().filter_map(|(peer, info)| Some((peer.name, info.filter(|info| info.running)?.last)));
+    Ok(Recovery { ahead: others.filter(|(_, last)| *last > recovery.last_batch).collect(), ..recovery })
+}

@@ -1,0 +1,309 @@
+//! Starts and stops the replica of this node. Only this task touches the files while no replica runs.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use futures::future::OptionFuture;
+use sinew_observe::{Check, Health, Scope, wall_clock_ms};
+use sinew_store::{Directory, Disk, FileSystem, Label, Vote};
+use sinew_wire::PeerId;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{MissedTickBehavior, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{error, info, warn};
+
+use super::calls::{Call, call};
+use super::{copy, locate, place};
+use crate::consensus::core::Stop;
+use crate::consensus::files;
+use crate::consensus::members::{Members, Placement};
+use crate::error::{LogError, Result};
+use crate::machine::Application;
+use crate::metrics;
+use crate::network::LogId;
+use crate::shared::{Command, Phase, Shared, blocking, store_directory};
+use crate::status::Recovery;
+
+const REVIEW: Duration = Duration::from_millis(500);
+/// The pause after a failure that may pass, such as a full disk.
+const RETRY: Duration = Duration::from_secs(3);
+/// How long a replica looks for the others, to learn whether it has been removed or superseded.
+const SEARCH: Duration = Duration::from_secs(2);
+
+struct Run {
+    task: JoinHandle<std::result::Result<(), Stop>>,
+    stop: CancellationToken,
+    _placing: AbortOnDropHandle<()>,
+}
+
+pub(crate) struct Supervisor {
+    shared: Arc<Shared>,
+    application: Arc<dyn Application>,
+    health: Health,
+    /// Added with the first replica.
+    check: Option<Check>,
+    path: PathBuf,
+    directory: Directory,
+    run: Option<Run>,
+    retry_at: Instant,
+}
+
+impl Supervisor {
+    pub(crate) fn new(shared: Arc<Shared>, application: Arc<dyn Application>, health: Health) -> Self {
+        let path = shared.config.data_dir.as_deref().map(store_directory).unwrap_or_default();
+        if path.try_exists().unwrap_or(true) {
+            shared.local.lock().phase = Phase::Starting;
+        }
+        let directory = Directory::new(Arc::new(FileSystem(path.clone())), rand::random());
+        Self { shared, application, health, check: None, path, directory, run: None, retry_at: Instant::now() }
+    }
+
+    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+        if self.shared.config.data_dir.is_none() {
+            drop(commands);
+            return self.shared.stop.cancelled().await;
+        } else if self.shared.has_replica() {
+            self.start().await;
+        }
+        let mut reviews = tokio::time::interval(REVIEW);
+        reviews.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            self.report_health();
+            tokio::select! {
+                biased;
+                () = self.shared.stop.cancelled() => return self.stop().await,
+                Some(ended) = OptionFuture::from(self.run.as_mut().map(|run| &mut run.task)) => {
+                    self.run = None;
+                    match ended {
+                        Ok(Ok(())) => {}
+                        Ok(Err(Stop::Behind { source, index })) => self.copy(source, self.shared.log_id(), index).await,
+                        Ok(Err(Stop::Failed(error))) => self.fail(error).await,
+                        Err(panic) => self.fail(LogError::unavailable(panic)).await,
+                    }
+                }
+                Some(command) = commands.recv() => self.execute(command).await,
+                _ = reviews.tick(), if self.shared.has_replica() => self.review().await,
+            }
+        }
+    }
+
+    async fn execute(&mut self, command: Command) {
+        match command {
+            Command::Create(reply) => drop(reply.send(self.create().await)),
+            Command::Recover { confirm, reply } => drop(reply.send(self.recover(confirm).await)),
+            Command::Join { source, id } => {
+                let is_free = matches!(self.shared.phase(), Phase::Absent | Phase::Stopped(LogError::Damaged(_)));
+                if is_free && self.shared.log_id().is_none_or(|own| own == id) {
+                    self.copy(source, Some(id), 0).await;
+                }
+            }
+        }
+    }
+
+    fn set_phase(&self, phase: Phase) {
+        self.shared.local.lock().phase = phase;
+    }
+
+    fn fresh_vote(&self, id: LogId) -> Vote {
+        Vote::new(Label::new(&self.shared.config.realm, id.log), id.generation, rand::random_range(1..u64::MAX))
+    }
+
+    fn placement(&self) -> Placement {
+        Placement::new(self.shared.config.node, self.shared.config.name.clone())
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Directory, &dyn Application) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (directory, application, path) = (self.directory.clone(), Arc::clone(&self.application), self.path.clone());
+        blocking(move || {
+            FileSystem(path.clone()).create().map_err(|error| io_error(&path, &error))?;
+            work(&directory, &*application)
+        })
+        .await
+    }
+
+    async fn start(&mut self) {
+        self.set_phase(Phase::Starting);
+        if let Err(error) = self.try_start().await {
+            self.fail(error).await;
+        }
+    }
+
+    async fn try_start(&mut self) -> Result<()> {
+        let Some(vote) = self.with_files(|directory, _| Ok(sinew_store::inspect(directory)?)).await? else {
+            self.shared.set_vote(None);
+            self.set_phase(Phase::Absent);
+            return Ok(());
+        };
+        files::check_realm(vote.label, &self.shared.config.realm)?;
+        self.shared.set_vote(Some(vote));
+        let opened = self.with_files(files::load).await?;
+        let applied = &opened.0.applied;
+        if applied.members.node_of(vote.replica).is_some_and(|node| node != self.shared.config.node) {
+            return Err(LogError::Damaged("its files were copied from a node with another identity".to_owned()));
+        }
+        self.wait_for_read_replicas(&applied.members, vote.replica).await;
+        if self.is_superseded() {
+            return self.retire(true).await;
+        }
+        info!(directory = %self.path.display(), batch = applied.index, "the replica has started");
+        let (shared, stop) = (Arc::clone(&self.shared), CancellationToken::new());
+        let placing = AbortOnDropHandle::new(tokio::spawn(place::run(Arc::clone(&shared))));
+        let task = tokio::spawn(crate::run::run(shared, Arc::clone(&self.application), opened, stop.clone()));
+        self.run = Some(Run { task, stop, _placing: placing });
+        Ok(())
+    }
+
+    /// A sole voter needs nobody to lead, but a read replica may have taken over while it was down.
+    async fn wait_for_read_replicas(&self, members: &Members, own: u64) {
+        let (is_sole_voter, started) = (members.voters.iter().eq([&own]), Instant::now());
+        while is_sole_voter
+            && members.replicas.len() > 1
+            && started.elapsed() < SEARCH
+            && self.shared.other_replicas().is_empty()
+        {
+            sleep(place::POLL).await;
+        }
+    }
+
+    async fn stop(&mut self) {
+        if let Some(run) = self.run.take() {
+            run.stop.cancel();
+            if let Ok(Err(Stop::Failed(error))) = run.task.await {
+                self.fail(error).await;
+            }
+        }
+    }
+
+    async fn fail(&mut self, mut cause: LogError) {
+        // A damaged replica must not rejoin before its id is invalid.
+        if matches!(cause, LogError::Damaged(_))
+            && let Err(error) = self.with_files(|directory, _| files::mark_damaged(directory)).await
+        {
+            cause = LogError::Refused(format!("{cause}, and {error}"));
+        }
+        error!(directory = %self.path.display(), %cause, "the replica has stopped");
+        self.shared.counters.failures.inc();
+        self.retry_at = Instant::now() + RETRY;
+        self.set_phase(Phase::Stopped(cause));
+    }
+
+    async fn create(&mut self) -> Result<()> {
+        if self.shared.has_replica() {
+            return Ok(());
+        }
+        self.set_phase(Phase::Starting);
+        let (vote, own) =
+            (self.fresh_vote(LogId { log: rand::random_range(1..u64::MAX), generation: 1 }), self.placement());
+        let created = self.with_files(move |directory, _| files::create(directory, vote, own)).await;
+        self.start().await;
+        created
+    }
+
+    async fn copy(&mut self, source: PeerId, id: Option<LogId>, at_least: u64) {
+        info!(source = %source.short(), "copying the log's files");
+        self.set_phase(Phase::Copying);
+        let copy = async {
+            let fresh = self.fresh_vote(id.ok_or(LogError::NoLog)?);
+            self.with_files(|_, _| Ok(())).await?;
+            copy::fetch(&self.shared, &self.directory, source, fresh, at_least).await
+        };
+        match copy.await {
+            Ok(()) => self.start().await,
+            Err(error) => self.fail(LogError::Unavailable(format!("copying the log failed: {error}"))).await,
+        }
+    }
+
+    async fn recover(&mut self, confirm: bool) -> Result<Recovery> {
+        let unreadable = || LogError::Refused(self.shared.fault().unwrap_or_else(|| LogError::NoLog.to_string()));
+        let own = self.shared.log_id().ok_or_else(unreadable)?;
+        let generations = self.shared.other_replicas().into_iter().map(|(_, id)| id.generation);
+        // The clock orders two recoveries that know nothing of each other, such as from the same backup.
+        let generation = generations.fold(own.generation, u64::max).saturating_add(1).max(wall_clock_ms());
+        let (fresh, placement) = (self.fresh_vote(LogId { generation, ..own }), self.placement());
+        self.stop().await;
+        self.set_phase(Phase::Starting);
+        let work = move |directory: &Directory, application: &dyn Application| {
+            if confirm {
+                files::recover(directory, application, fresh, placement)
+            } else {
+                Ok(sinew_store::salvage(directory, None)?)
+            }
+        };
+        let salvage = self.with_files(work).await;
+        self.start().await;
+        let sinew_store::Salvage { last: last_batch, time: last_time, lost } = salvage?;
+        if confirm {
+            warn!(last_batch, ?lost, "forced recovery: this node now has the only replica");
+        }
+        let (node, lost) =
+            (self.shared.config.name.clone(), lost.into_iter().map(|range| range.into_inner()).collect());
+        Ok(Recovery { node, done: confirm, last_batch, last_time, lost, ahead: Vec::new() })
+    }
+
+    async fn review(&mut self) {
+        let superseded = self.is_superseded();
+        if superseded || timeout(SEARCH, self.is_member()).await == Ok(Some(false)) {
+            if let Err(error) = self.retire(superseded || self.run.is_none()).await {
+                self.fail(error).await;
+            }
+        } else if matches!(self.shared.phase(), Phase::Stopped(LogError::Unavailable(_)))
+            && Instant::now() >= self.retry_at
+        {
+            self.start().await;
+        }
+    }
+
+    fn is_superseded(&self) -> bool {
+        self.shared.log_id().is_some_and(|own| self.shared.other_replicas().iter().any(|(_, id)| id.supersedes(own)))
+    }
+
+    /// The leader sends nothing to a removed replica, so a replica without a leader has to ask.
+    async fn is_member(&self) -> Option<bool> {
+        let id = self.shared.log_id().filter(|_| self.shared.view.borrow().leader.is_none())?;
+        let leader = locate::ask_replicas(&self.shared, |info| info.leading).await?;
+        call(&self.shared, leader, &Call::IsMember(id)).await.ok()
+    }
+
+    /// Gives up the replica. Its files are kept under another name if they may hold the only copy of something.
+    async fn retire(&mut self, keep_files: bool) -> Result<()> {
+        self.stop().await;
+        let (path, aside) = (self.path.clone(), self.path.with_extension(format!("old-{}", wall_clock_ms())));
+        if keep_files {
+            warn!(files = %aside.display(), "the log continues without this replica; delete its files when you no longer need them");
+        } else {
+            info!("this node's replica was removed; deleting its files");
+        }
+        blocking(move || move_aside(&path, &aside, keep_files).map_err(|error| io_error(&path, &error))).await?;
+        self.shared.set_vote(None);
+        self.set_phase(Phase::Absent);
+        self.application.restore(0, None).map_err(LogError::Refused)
+    }
+
+    /// A missing majority does not fail the check: the node still serves topics and calls, and must stay reachable.
+    fn report_health(&mut self) {
+        let status = self.shared.status();
+        if status.is_some() || self.check.is_some() {
+            let check = self.check.get_or_insert_with(|| self.health.check("store", Scope::Ready));
+            check.report(self.shared.fault().map_or(Ok(()), Err));
+            self.health.state_fact("store", status.map(|status| metrics::health_fact(&self.shared, &status)));
+        }
+    }
+}
+
+/// Renames first, so that a crash leaves all files or none.
+fn move_aside(path: &Path, aside: &Path, keep: bool) -> io::Result<()> {
+    fs::rename(path, aside)?;
+    FileSystem(aside.with_file_name("")).sync()?;
+    if keep { Ok(()) } else { fs::remove_dir_all(aside) }
+}
+
+fn io_error(path: &Path, error: &io::Error) -> LogError {
+    LogError::Unavailable(format!("cannot access {}: {error}", path.display()))
+}

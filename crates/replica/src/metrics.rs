@@ -1,0 +1,68 @@
+//! The log's metrics.
+
+use std::sync::Arc;
+
+use sinew_observe::Readings;
+
+use crate::consensus::leader::CAUGHT_UP;
+use crate::shared::Shared;
+use crate::status::Status;
+
+/// The replicas that are down or have not caught up.
+fn replicas_behind(status: &Status) -> u64 {
+    status.replicas.iter().filter(|replica| !replica.up || replica.behind > CAUGHT_UP).count() as u64
+}
+
+fn free_bytes(shared: &Shared, status: &Status) -> u64 {
+    let own = shared.config.node.to_string();
+    status.replicas.iter().find(|replica| replica.node == own).map_or(0, |replica| replica.free_bytes)
+}
+
+pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
+    readings.histogram("fsync", "Time to write and sync one append to the log", shared.counters.fsync.clone());
+    let elections = shared.counters.elections.clone();
+    readings.counter("elections", "Terms in which this replica has seen a leader", move || elections.get());
+    let log = Arc::clone(shared);
+    readings.gauge("replicas_behind", "Replicas that are down or have not caught up", move || {
+        log.status().as_ref().map_or(0, replicas_behind)
+    });
+    let log = Arc::clone(shared);
+    readings.counters("store", "Events of this node's replica", move || {
+        let counters = &log.counters;
+        vec![
+            ("batches", counters.batches.get()),
+            ("checkpoints", counters.checkpoints.get()),
+            ("rewritten_bytes", counters.rewritten_bytes.get()),
+            ("copied_bytes", counters.copied_bytes.get()),
+            ("unsent", counters.unsent.get()),
+            ("refused", counters.refused.get()),
+            ("failures", counters.failures.get()),
+        ]
+    });
+    let log = Arc::clone(shared);
+    readings.gauges("store_now", "Current state of this node's replica", move || {
+        let (status, view) = (log.status().unwrap_or_default(), log.view.borrow().clone());
+        let queued = log.proposals.lock().bytes;
+        vec![
+            ("running", view.replica.into()),
+            ("leading", view.leading.into()),
+            ("writable", (status.leader.is_some() && status.may_fail.is_some()).into()),
+            ("may_fail", status.may_fail.unwrap_or(0).into()),
+            ("applied", status.applied),
+            ("bytes", status.bytes),
+            ("free_bytes", free_bytes(&log, &status)),
+            ("queued_bytes", queued as u64),
+            ("cached_bytes", log.cache.read().bytes as u64),
+        ]
+    });
+}
+
+/// The field `store` of the health reports.
+pub(crate) fn health_fact(shared: &Shared, status: &Status) -> serde_json::Value {
+    serde_json::json!({
+        "has_leader": status.leader.is_some(),
+        "may_fail": status.may_fail,
+        "replicas_behind": replicas_behind(status),
+        "free_bytes": free_bytes(shared, status),
+    })
+}

@@ -1,0 +1,80 @@
+//! What the log needs from the mesh.
+
+use std::fmt::Debug;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use sinew_store::Vote;
+use sinew_wire::PeerId;
+
+/// The other nodes of the realm.
+pub trait Network: Debug + Send + Sync + 'static {
+    /// Opens a link, which the other node passes to its `Log::acceptor`.
+    fn open(&self, node: PeerId) -> BoxFuture<'_, Result<sinew_connection::Channel, String>>;
+    /// The members whose release supports the log, including those that have failed.
+    fn peers(&self) -> Vec<Peer>;
+    /// The members that have a tag, including those that have failed.
+    fn tagged(&self) -> Vec<(Peer, String)>;
+    /// Sets the tag in this node's membership record.
+    fn set_tag(&self, tag: Option<String>);
+    /// Whether this node is configured to join other nodes, and has found none yet.
+    fn is_joining(&self) -> bool;
+}
+
+/// Another node.
+#[derive(Debug, Clone)]
+pub struct Peer {
+    /// Its identity.
+    pub node: PeerId,
+    /// Its name.
+    pub name: String,
+    /// False if it has failed.
+    pub up: bool,
+}
+
+/// Whether an operator means this node: by its name, its id, or the short form of its id.
+pub(crate) fn is_named(node: PeerId, name: &str, text: &str) -> bool {
+    let text = text.trim();
+    text == name || text == node.short() || text == node.to_string()
+}
+
+/// Replicas work together only if both numbers match.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LogId {
+    pub(crate) log: u64,
+    pub(crate) generation: u64,
+}
+
+impl LogId {
+    pub(crate) const fn of(vote: Vote) -> Self {
+        Self { log: vote.label.log, generation: vote.generation }
+    }
+
+    pub(crate) fn tag(self) -> String {
+        format!("{:016x}.{}", self.log, self.generation)
+    }
+
+    pub(crate) fn from_tag(tag: &str) -> Option<Self> {
+        let (log, generation) = tag.split_once('.')?;
+        Some(Self { log: u64::from_str_radix(log, 16).ok()?, generation: generation.parse().ok()? })
+    }
+
+    /// Whether this is `other` after a forced recovery.
+    pub(crate) const fn supersedes(self, other: Self) -> bool {
+        self.log == other.log && self.generation > other.generation
+    }
+}
+
+/// The first message on a link.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Purpose {
+    Application,
+    Calls,
+    Copy(LogId),
+    /// `run` is random, and changes when the sender's replica restarts.
+    Raft {
+        id: LogId,
+        run: u64,
+    },
+}

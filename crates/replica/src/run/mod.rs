@@ -1,0 +1,88 @@
+//! A running replica: one task around the consensus core, a writer thread and a maintenance thread.
+
+pub(crate) mod links;
+mod maintenance;
+mod task;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
+
+use sinew_store::{Store, Write, Writer};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use self::links::Links;
+use self::maintenance::Maintenance;
+use self::task::Task;
+use crate::cache::Cache;
+use crate::consensus::core::{Core, Limits, Stop};
+use crate::consensus::files::Loaded;
+use crate::consensus::overview::Overview;
+use crate::error::{LogError, Result};
+use crate::machine::Application;
+use crate::network::LogId;
+use crate::shared::{Event, Phase, Running, Shared, View};
+
+/// Capacity of the task's queue. Links and threads wait when it is full.
+const EVENTS: usize = 256;
+
+/// Runs a replica until `stop` or a failure. Its threads have ended when this returns.
+pub(crate) async fn run(
+    shared: Arc<Shared>,
+    application: Arc<dyn Application>,
+    (loaded, store, writer): (Loaded, Arc<Store>, Writer),
+    stop: CancellationToken,
+) -> std::result::Result<(), Stop> {
+    let links = Links::new(Arc::clone(&shared), LogId::of(loaded.vote));
+    let core = Core::new(loaded, Limits::default(), rand::random())?;
+    *shared.overview.lock() = Overview::of(&core);
+    let (events, inputs) = mpsc::channel(EVENTS);
+    let running = Running { store, events };
+    // The core has one write in progress at most.
+    let (writes, to_write) = sync_channel(1);
+    let (keep_maintaining, stopped) = sync_channel(0);
+    let maintenance = Maintenance::new(Arc::clone(&shared), Arc::clone(&application), Arc::clone(&running.store));
+    let for_writer = Arc::clone(&shared);
+    let threads = [
+        spawn("store-writer", &running, move |events| write(&for_writer, writer, &to_write, events))?,
+        spawn("store-compact", &running, move |_| maintenance.run(&stopped))?,
+    ];
+    shared.local.lock().phase = Phase::Running(running.clone());
+    // In a task of its own, a panic stops only the replica.
+    let task = Task::new(Arc::clone(&shared), application, core, running, links, writes);
+    let result = tokio::spawn(task.run(inputs, stop)).await;
+    shared.local.lock().phase = Phase::Starting;
+    shared.set_view(View::default());
+    *shared.cache.write() = Cache::default();
+    drop(keep_maintaining);
+    let _panics_are_reported_as_events = tokio::task::spawn_blocking(|| threads.map(JoinHandle::join)).await;
+    result.map_err(LogError::unavailable)?
+}
+
+fn spawn(
+    name: &'static str,
+    running: &Running,
+    work: impl FnOnce(&mpsc::Sender<Event>) -> Result<()> + Send + 'static,
+) -> Result<JoinHandle<()>> {
+    let events = running.events.clone();
+    let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let panicked = |_| Err(LogError::Unavailable(format!("the thread {name} panicked")));
+        if let Err(error) = catch_unwind(AssertUnwindSafe(|| work(&events))).unwrap_or_else(panicked) {
+            let _already_stopped = events.blocking_send(Event::Failed(error));
+        }
+    });
+    thread.map_err(|error| LogError::Unavailable(format!("cannot start the thread {name}: {error}")))
+}
+
+fn write(shared: &Shared, mut writer: Writer, writes: &Receiver<Write>, events: &mpsc::Sender<Event>) -> Result<()> {
+    for write in writes {
+        let started = Instant::now();
+        writer.write(&write)?;
+        shared.counters.fsync.observe(started.elapsed(), 1);
+        let _already_stopped = events.blocking_send(Event::Written);
+    }
+    Ok(())
+}

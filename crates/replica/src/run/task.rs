@@ -1,0 +1,242 @@
+//! The task that connects the consensus core to links, threads and the application. It never waits for the disk.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::SyncSender;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sinew_observe::wall_clock_ms;
+use sinew_store::{Kind, Write};
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::links::Links;
+use crate::consensus::checkpoint::READ_BYTES;
+use crate::consensus::core::{Core, Stop, TICK_MS};
+use crate::consensus::overview::Overview;
+use crate::error::LogError;
+use crate::machine::{Application, Batch};
+use crate::shared::{Event, Running, Shared, View};
+
+/// The interval of the check for free space, and of the overview.
+const REFRESH_TICKS: u64 = 5;
+const CLOSE_UNUSED_TICKS: u64 = 250;
+/// A delete frees space only once its file is sealed, so files are also sealed by age.
+const SEAL_MS: u64 = 30_000;
+const SEAL_WHEN_FULL_MS: u64 = 1_000;
+
+pub(super) struct Task {
+    shared: Arc<Shared>,
+    application: Arc<dyn Application>,
+    core: Core,
+    running: Running,
+    links: Links,
+    writes: SyncSender<Write>,
+    started: Instant,
+    ticks: u64,
+    first_complete: u64,
+    /// The time and the applied index when a file was last sealed by age.
+    sealed: (u64, u64),
+    view: View,
+    last_term_with_leader: u64,
+}
+
+impl Task {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        application: Arc<dyn Application>,
+        core: Core,
+        running: Running,
+        links: Links,
+        writes: SyncSender<Write>,
+    ) -> Self {
+        Self {
+            shared,
+            application,
+            core,
+            running,
+            links,
+            writes,
+            started: Instant::now(),
+            ticks: 0,
+            first_complete: 0,
+            sealed: (0, 0),
+            view: View::default(),
+            last_term_with_leader: 0,
+        }
+    }
+
+    pub(super) async fn run(mut self, mut events: mpsc::Receiver<Event>, stop: CancellationToken) -> Result<(), Stop> {
+        let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
+        // A burst of ticks after a stall would start an election before the waiting heartbeats are read.
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let (mut received, capacity) = (Vec::new(), events.max_capacity());
+        self.tick();
+        while !stop.is_cancelled() {
+            let tick = tokio::select! {
+                biased;
+                _ = ticks.tick() => true,
+                _ = events.recv_many(&mut received, capacity) => false,
+                () = self.shared.wake.notified() => false,
+            };
+            self.core.now = self.started.elapsed().as_millis() as u64;
+            received.drain(..).try_for_each(|event| self.handle(event))?;
+            if tick {
+                self.tick();
+            }
+            self.core.read(self.shared.read_tickets.load(Ordering::SeqCst));
+            // The next write starts before the committed batches are applied. Applying them may permit one too.
+            let proposed = self.propose(tick);
+            self.act()?;
+            if !proposed && self.propose(false) {
+                self.act()?;
+            }
+        }
+        self.finish(events).await
+    }
+
+    /// Ends the log with a mark, so that the next start can tell damage in the last batch from a torn write.
+    async fn finish(mut self, mut events: mpsc::Receiver<Event>) -> Result<(), Stop> {
+        while !self.core.flush() {
+            self.act()?;
+            if let Some(event @ (Event::Written | Event::Failed(_))) = events.recv().await {
+                self.handle(event)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, event: Event) -> Result<(), Stop> {
+        match event {
+            Event::Message(node, envelope) => self.core.receive(node, *envelope)?,
+            Event::Connected(node, run) => self.links.connected(node, run),
+            Event::Written => self.core.written(),
+            Event::Fetched(records) => self.core.fetched(records),
+            Event::Change(change) if change.0 == *self.core.members() => self.core.change_members(&change.1),
+            Event::Change(_) => {}
+            Event::Failed(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn tick(&mut self) {
+        self.core.report.clock = wall_clock_ms();
+        self.core.report.draining = self.shared.draining.load(Ordering::Relaxed);
+        if self.ticks.is_multiple_of(REFRESH_TICKS) {
+            self.check_space();
+            self.seal_by_age();
+            self.first_complete = self.running.store.first_complete();
+            *self.shared.overview.lock() = Overview::of(&self.core);
+        }
+        if self.ticks.is_multiple_of(CLOSE_UNUSED_TICKS) {
+            self.links.close_unused();
+        }
+        self.ticks += 1;
+        self.core.tick(self.first_complete);
+    }
+
+    fn check_space(&mut self) {
+        if let Ok(space) = self.running.store.directory().space() {
+            match (self.core.report.full, space.is_low()) {
+                (false, true) => {
+                    warn!(free_bytes = space.free, "the disk is nearly full; the replica takes no messages")
+                }
+                (true, false) => info!(free_bytes = space.free, "the replica's disk has room again"),
+                _ => {}
+            }
+            (self.core.report.free_bytes, self.core.report.full) = (space.free, space.is_low());
+        }
+        self.shared.proposals.lock().disks_full = self.core.disks_full();
+    }
+
+    fn seal_by_age(&mut self) {
+        let (now, applied, store) = (self.core.now, self.core.applied().index, &self.running.store);
+        let (age, full) = (now - self.sealed.0, self.core.report.full);
+        let is_due = if full {
+            age >= SEAL_WHEN_FULL_MS
+        } else {
+            age >= SEAL_MS && store.bytes() > store.directory().file_bytes
+        };
+        if is_due && applied > self.sealed.1 {
+            self.sealed = (now, applied);
+            self.core.seal();
+        }
+    }
+
+    /// Starts the next batch, if there is one and the core takes it.
+    fn propose(&mut self, check_due: bool) -> bool {
+        if !self.core.wants_batch() {
+            return false;
+        }
+        let is_due = || self.application.next_due().is_some_and(|due| due <= self.core.log_time());
+        let queued = self.shared.proposals.lock().take();
+        let Some(batch) = queued.or_else(|| (check_due && self.core.unapplied() == 0 && is_due()).then(Bytes::new))
+        else {
+            return false;
+        };
+        self.core.propose(batch);
+        self.shared.room.notify_waiters();
+        true
+    }
+
+    /// Carries out the core's output.
+    fn act(&mut self) -> Result<(), LogError> {
+        let output = self.core.output()?;
+        if let Some(write) = output.write {
+            let _the_writer_reports_its_failure = self.writes.try_send(write);
+        }
+        for (node, envelope) in &output.messages {
+            if !self.links.send(*node, envelope) {
+                self.shared.counters.unsent.inc();
+                if envelope.is_append() {
+                    self.core.unreachable(envelope.to);
+                }
+            }
+        }
+        if let Some(range) = output.fetch {
+            tokio::spawn(fetch(self.running.clone(), range));
+        }
+        self.shared.log_time.store(self.core.log_time(), Ordering::Relaxed);
+        for batch in output.committed.iter().filter_map(Batch::of) {
+            self.shared.cache.write().push(batch.clone());
+            self.application.apply(&batch).map_err(LogError::Refused)?;
+            self.shared.counters.batches.inc();
+        }
+        self.publish(output.committed.iter().any(|record| record.kind == Kind::Members));
+        if let Some(ticket) = output.readable {
+            self.shared.readable.send_replace(ticket);
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self, members_changed: bool) {
+        let (core, voters) = (&self.core, self.core.members().voters.len() as u8);
+        let view = View { replica: true, leader: core.leader(), leading: core.is_leading(), term: core.term(), voters };
+        if members_changed || view != self.view {
+            *self.shared.overview.lock() = Overview::of(core);
+        }
+        if let Some(leader) = view.leader.filter(|_| view.term > self.last_term_with_leader) {
+            self.last_term_with_leader = view.term;
+            self.shared.counters.elections.inc();
+            let name = core.members().placement(leader).map(|placement| placement.name.as_str());
+            info!(leader = %leader.short(), name, term = view.term, "the log has a leader");
+        }
+        if view != self.view {
+            self.view = view.clone();
+            self.shared.set_view(view);
+        }
+    }
+}
+
+async fn fetch(running: Running, range: RangeInclusive<u64>) {
+    let event = match running.read(|store| store.batches(range, READ_BYTES)).await {
+        Ok(records) => Event::Fetched(records),
+        Err(LogError::Removed) => Event::Fetched(Vec::new()),
+        Err(error) => Event::Failed(error),
+    };
+    let _already_stopped = running.events.send(event).await;
+}

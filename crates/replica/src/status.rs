@@ -1,0 +1,85 @@
+//! The requests and replies of `sinew store`, which travel as JSON.
+
+use serde::{Deserialize, Serialize};
+
+/// An operator's request. Nodes are given by name or id. All but `Recover` are answered with a [`Status`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StoreRequest {
+    /// Changes nothing.
+    Status,
+    /// Adds a replica. With `read_only` it never votes.
+    Add { node: String, read_only: bool },
+    /// Removes a replica.
+    Remove { node: String },
+    /// Adds a replica on `new`, and removes the one on `old` once it has caught up.
+    Replace { old: String, new: String },
+    /// Makes the answering node the only replica. Without `confirm` it only reports the [`Recovery`].
+    Recover { confirm: bool },
+}
+
+/// The log as one replica sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Status {
+    /// The log's id.
+    pub log: String,
+    /// The Raft term.
+    pub term: u64,
+    /// The name of the leader's node.
+    pub leader: Option<String>,
+    /// The last batch applied.
+    pub applied: u64,
+    /// The size of the log files.
+    pub bytes: u64,
+    /// The largest `--replicas` asked for.
+    pub wanted: u8,
+    /// How many more voters may fail. `None` if no majority is up and has room.
+    pub may_fail: Option<u8>,
+    /// What needs an operator's attention.
+    pub problem: Option<String>,
+    /// All replicas.
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+/// One replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReplicaStatus {
+    /// Its node's id.
+    pub node: String,
+    /// Its node's name.
+    pub name: String,
+    /// `leader`, `follower`, `read-only`, `joining` or `leaving`.
+    pub role: String,
+    /// Whether it has reported within 2 s.
+    pub up: bool,
+    /// Committed batches that it had not applied at its last report, or lacks now if it is down.
+    pub behind: u64,
+    /// Free space on its disk.
+    pub free_bytes: u64,
+    /// Whether its disk has only the reserve left.
+    pub full: bool,
+}
+
+/// What a forced recovery keeps and loses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The name of the node.
+    pub node: String,
+    /// Whether the recovery was carried out.
+    pub done: bool,
+    /// The last batch that this replica has.
+    pub last_batch: u64,
+    /// When that was written, in milliseconds since 1970, or 0.
+    pub last_time: u64,
+    /// The first and last batch of each damaged range.
+    pub lost: Vec<(u64, u64)>,
+    /// Reachable replicas that have more, with their last batch.
+    pub ahead: Vec<(String, u64)>,
+}

@@ -1,0 +1,135 @@
+//! File access with errors that name the file.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::disk::{Disk, DiskFile, Space};
+use crate::error::{Result, StoreError};
+
+/// The suffix of a file that is still being written. Recovery removes such files.
+pub(crate) const TEMPORARY: &str = ".tmp";
+
+const ITSELF: &str = "the store's directory";
+
+/// The directory of one replica.
+#[derive(Debug, Clone)]
+pub struct Directory {
+    disk: Arc<dyn Disk>,
+    pub(crate) salt: u32,
+    /// The size at which a log file is sealed.
+    pub file_bytes: u64,
+}
+
+impl Directory {
+    /// `salt` should be random. It seeds the checksums of new files, so that a payload cannot imitate a record.
+    pub fn new(disk: Arc<dyn Disk>, salt: u32) -> Self {
+        Self { disk, salt, file_bytes: 64 << 20 }
+    }
+
+    /// The capacity of its file system.
+    pub fn space(&self) -> Result<Space> {
+        self.disk.space().map_err(failed(ITSELF))
+    }
+
+    pub(crate) fn list(&self) -> Result<Vec<String>> {
+        match self.disk.list() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            listed => listed.map_err(failed(ITSELF)),
+        }
+    }
+
+    /// The first batch index of each log file, ascending.
+    pub(crate) fn log_files(&self) -> Result<Vec<u64>> {
+        let first = |name: &String| name.strip_suffix(".log")?.parse().ok().filter(|first| log_name(*first) == *name);
+        let mut files: Vec<u64> = self.list()?.iter().filter_map(first).collect();
+        files.sort_unstable();
+        Ok(files)
+    }
+
+    pub(crate) fn open(&self, name: &str) -> Result<Handle> {
+        match self.disk.open(name, false) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(missing(name)),
+            file => Ok(Handle { name: name.into(), file: file.map_err(failed(name))? }),
+        }
+    }
+
+    pub(crate) fn create(&self, name: &str) -> Result<Handle> {
+        Ok(Handle { name: name.into(), file: self.disk.open(name, true).map_err(failed(name))? })
+    }
+
+    /// Atomically and durably creates or replaces a file.
+    pub(crate) fn replace(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        let file = self.create(&format!("{name}{TEMPORARY}"))?;
+        file.write(0, bytes)?;
+        file.sync()?;
+        self.rename(&file.name, name)?;
+        self.sync()
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.disk.rename(from, to).map_err(failed(from))
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> Result<()> {
+        self.disk.remove(name).map_err(failed(name))
+    }
+
+    pub(crate) fn sync(&self) -> Result<()> {
+        self.disk.sync().map_err(|error| StoreError::Sync(ITSELF.to_owned(), error))
+    }
+}
+
+pub(crate) fn log_name(first: u64) -> String {
+    format!("{first:016}.log")
+}
+
+pub(crate) fn missing(name: &str) -> StoreError {
+    StoreError::Damaged(name.to_owned(), "the file is missing".to_owned())
+}
+
+pub(crate) fn failed(name: &str) -> impl Fn(io::Error) -> StoreError {
+    move |error| StoreError::Io(name.to_owned(), error)
+}
+
+/// An open file and its name.
+#[derive(Debug, Clone)]
+pub(crate) struct Handle {
+    pub(crate) name: Arc<str>,
+    pub(crate) file: Arc<dyn DiskFile>,
+}
+
+impl Handle {
+    pub(crate) fn size(&self) -> Result<u64> {
+        self.file.size().map_err(failed(&self.name))
+    }
+
+    pub(crate) fn read(&self, offset: u64, len: usize) -> Result<Bytes> {
+        let mut buffer = vec![0; len];
+        match self.file.read(offset, &mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged("the file is too short")),
+            read => read.map(|()| buffer.into()).map_err(failed(&self.name)),
+        }
+    }
+
+    pub(crate) fn read_all(&self) -> Result<Bytes> {
+        self.read(0, self.size()? as usize)
+    }
+
+    pub(crate) fn write(&self, offset: u64, bytes: &[u8]) -> Result<()> {
+        self.file.write(offset, bytes).map_err(failed(&self.name))
+    }
+
+    pub(crate) fn truncate(&self, size: u64) -> Result<()> {
+        self.file.truncate(size).map_err(failed(&self.name))
+    }
+
+    pub(crate) fn sync(&self) -> Result<()> {
+        self.file.sync().map_err(|error| StoreError::Sync(self.name.to_string(), error))
+    }
+
+    pub(crate) fn damaged(&self, problem: impl Into<String>) -> StoreError {
+        StoreError::Damaged(self.name.to_string(), problem.into())
+    }
+}

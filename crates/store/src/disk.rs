@@ -1,0 +1,146 @@
+//! The operations that the store needs from a file system. The simulation has its own implementation.
+
+use std::fmt::Debug;
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// One directory without subdirectories.
+pub trait Disk: Debug + Send + Sync {
+    /// The names of all files.
+    fn list(&self) -> io::Result<Vec<String>>;
+    /// Opens a file for reading and writing. With `create`, the file is created or emptied.
+    fn open(&self, name: &str, create: bool) -> io::Result<Arc<dyn DiskFile>>;
+    /// Renames a file, replacing `to`.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Removes a file. Open handles stay usable.
+    fn remove(&self, name: &str) -> io::Result<()>;
+    /// Makes the changes of names durable.
+    fn sync(&self) -> io::Result<()>;
+    /// The size of the file system and its free part.
+    fn space(&self) -> io::Result<Space> {
+        Ok(Space { free: u64::MAX, total: u64::MAX })
+    }
+}
+
+/// An open file.
+pub trait DiskFile: Debug + Send + Sync {
+    /// The length in bytes.
+    fn size(&self) -> io::Result<u64>;
+    /// Fills `buffer` from `offset`.
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    /// Writes all `bytes` at `offset`.
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Sets the length.
+    fn truncate(&self, size: u64) -> io::Result<()>;
+    /// Makes the contents and the length durable.
+    fn sync(&self) -> io::Result<()>;
+    /// Tries to extend the file with zeros to `size`.
+    fn allocate(&self, _size: u64) {}
+    /// Announces a read.
+    fn prefetch(&self, _offset: u64, _len: u64) {}
+}
+
+/// The capacity of a file system, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Space {
+    /// Available to this process.
+    pub free: u64,
+    /// Used and free together.
+    pub total: u64,
+}
+
+impl Space {
+    /// Whether only the reserve for deletes and compaction is left: 1 GiB, or a quarter of a smaller disk.
+    pub fn is_low(self) -> bool {
+        self.free < (self.total / 4).min(1 << 30)
+    }
+}
+
+/// A directory of the real file system.
+#[derive(Debug)]
+pub struct FileSystem(pub PathBuf);
+
+impl FileSystem {
+    /// Durably creates the directory and its missing parents, accessible only to the owner.
+    pub fn create(&self) -> io::Result<()> {
+        let path = std::path::absolute(&self.0)?;
+        let Some(parent) = path.parent().filter(|_| !path.is_dir()) else { return Ok(()) };
+        let parent = Self(parent.to_owned());
+        parent.create()?;
+        let mut builder = fs::DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.create(&path)?;
+        parent.sync()
+    }
+}
+
+impl Disk for FileSystem {
+    fn list(&self) -> io::Result<Vec<String>> {
+        fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn open(&self, name: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(File::options().read(true).write(true).create(create).truncate(create).open(self.0.join(name))?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.0.join(from), self.0.join(to))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        fs::remove_file(self.0.join(name))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        File::open(&self.0)?.sync_all()
+    }
+
+    #[cfg(unix)]
+    fn space(&self) -> io::Result<Space> {
+        let stat = rustix::fs::statvfs(&self.0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        Ok(Space { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
+    }
+}
+
+impl DiskFile for File {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        #[cfg(unix)]
+        return std::os::unix::fs::FileExt::read_exact_at(self, buffer, offset);
+        #[cfg(not(unix))]
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        #[cfg(unix)]
+        return std::os::unix::fs::FileExt::write_all_at(self, bytes, offset);
+        #[cfg(not(unix))]
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn truncate(&self, size: u64) -> io::Result<()> {
+        self.set_len(size)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn allocate(&self, size: u64) {
+        // If this fails, the file grows with each write instead.
+        let _ = rustix::fs::fallocate(self, rustix::fs::FallocateFlags::empty(), 0, size);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, offset: u64, len: u64) {
+        let _ = rustix::fs::fadvise(self, offset, std::num::NonZeroU64::new(len), rustix::fs::Advice::WillNeed);
+    }
+}

@@ -1,0 +1,194 @@
+//! Reads from the files of an open log.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::directory::Directory;
+use crate::error::{Result, StoreError};
+use crate::header::Label;
+use crate::record::{BLOCK, Extent, Record};
+use crate::segment::{self, CHUNK, LogFile, Segment, Slot};
+use crate::state::State;
+
+/// The number of sealed files whose index stays in memory. The one loaded first is dropped first.
+const CACHED_INDEXES: usize = 16;
+
+/// The log files. Together they cover every index from 1, without gaps.
+#[derive(Debug)]
+pub(crate) struct Files {
+    pub(crate) sealed: Vec<Arc<Segment>>,
+    pub(crate) active: LogFile,
+    /// The index of the active file.
+    pub(crate) slots: Vec<Slot>,
+}
+
+/// The reading side of an open log.
+#[derive(Debug)]
+pub struct Store {
+    pub(crate) directory: Directory,
+    pub(crate) label: Label,
+    /// Never held during I/O.
+    pub(crate) files: Mutex<Files>,
+    /// By first batch. Locked before `files`, and held while a sealed file is replaced or truncated.
+    pub(crate) indexes: Mutex<VecDeque<(u64, Vec<Slot>)>>,
+    /// The index of the state file. Held while that file is read or written.
+    pub(crate) state_index: Mutex<u64>,
+}
+
+/// Neighbouring extents of one record, which are read together.
+struct Span {
+    file: LogFile,
+    slot: Slot,
+    extent: Extent,
+    count: usize,
+}
+
+impl Span {
+    fn extend(&mut self, next: Extent) -> bool {
+        let near = (self.extent.offset..=self.extent.end().saturating_add(BLOCK as u32)).contains(&next.offset);
+        let fits = near && next.index == self.extent.index && next.end() <= self.slot.extent.end();
+        if fits {
+            self.extent.len = self.extent.len.max(next.end() - self.extent.offset);
+            self.count += 1;
+        }
+        fits
+    }
+}
+
+impl Store {
+    /// The directory of the files.
+    pub const fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    /// The bytes of each extent. Fails with [`StoreError::Removed`] if one of them is no longer stored.
+    pub fn read(&self, extents: &[Extent]) -> Result<Vec<Bytes>> {
+        let mut spans: Vec<Span> = Vec::new();
+        for &extent in extents {
+            if !spans.last_mut().is_some_and(|span| span.extend(extent)) {
+                spans.push(self.locate(extent)?);
+            }
+        }
+        // The kernel's readahead covers small batches, but not scattered parts of large ones.
+        for Span { file, slot, extent, .. } in spans.iter().skip(1).filter(|span| span.slot.extent.len > BLOCK as u32) {
+            let position = slot.data_position() + u64::from(extent.offset - slot.extent.offset);
+            file.handle.file.prefetch(slot.position, slot.data_position() - slot.position);
+            file.handle.file.prefetch(position.saturating_sub(BLOCK as u64), u64::from(extent.len) + 2 * BLOCK as u64);
+        }
+        let mut parts = Vec::with_capacity(extents.len());
+        for span in spans {
+            let (bytes, base) = (span.file.part(span.slot, span.extent)?, span.extent.offset);
+            let cut = |extent: &Extent| bytes.slice((extent.offset - base) as usize..(extent.end() - base) as usize);
+            parts.extend(extents[parts.len()..][..span.count].iter().map(cut));
+        }
+        Ok(parts)
+    }
+
+    fn locate(&self, extent: Extent) -> Result<Span> {
+        self.with_index(extent.index, |file, slots, _| {
+            let after = slots.partition_point(|slot| slot.extent <= Extent { len: u32::MAX, ..extent });
+            let slot = *slots[..after].last()?;
+            let covers = slot.extent.index == extent.index && extent.end() <= slot.extent.end();
+            covers.then(|| Span { file: file.clone(), slot, extent, count: 1 })
+        })
+    }
+
+    /// Complete batches from the start of `range`: at least one, and about `max_bytes` at most.
+    pub fn batches(&self, range: RangeInclusive<u64>, max_bytes: u64) -> Result<Vec<Record>> {
+        let (file, slots) = self.with_index(*range.start(), |file, slots, compacted| {
+            let slots = segment::select(slots, &range, max_bytes);
+            (!compacted && !slots.is_empty()).then(|| (file.clone(), slots.to_vec()))
+        })?;
+        file.records(&slots)
+    }
+
+    /// Calls `find` with the file that covers `index`, its slots, and whether it is compacted.
+    fn with_index<T>(&self, index: u64, find: impl FnOnce(&LogFile, &[Slot], bool) -> Option<T>) -> Result<T> {
+        let mut indexes = self.indexes.lock();
+        let files = self.files.lock();
+        let Some(segment) = covering(&files.sealed, index).cloned() else {
+            return find(&files.active, &files.slots, false).ok_or(StoreError::Removed);
+        };
+        drop(files);
+        let cached = indexes.iter().position(|(first, _)| *first == segment.file.first);
+        if cached.is_none() {
+            indexes.push_front((segment.file.first, segment.slots()?));
+            indexes.truncate(CACHED_INDEXES);
+        }
+        find(&segment.file, &indexes[cached.unwrap_or(0)].1, segment.trailer.compacted).ok_or(StoreError::Removed)
+    }
+
+    /// The index from which all batches are complete.
+    pub fn first_complete(&self) -> u64 {
+        let files = self.files.lock();
+        files.sealed.iter().rfind(|segment| segment.trailer.compacted).map_or(1, |segment| segment.trailer.last + 1)
+    }
+
+    /// The last index and the size of each sealed file, ascending.
+    pub fn sealed(&self) -> Vec<(u64, u64)> {
+        self.files.lock().sealed.iter().map(|segment| (segment.trailer.last, segment.size)).collect()
+    }
+
+    /// The size of the log files, without preallocated space.
+    pub fn bytes(&self) -> u64 {
+        let files = self.files.lock();
+        let active = files.slots.last().map_or(0, |slot| slot.data_position() + u64::from(slot.extent.len));
+        active + files.sealed.iter().map(|segment| segment.size).sum::<u64>()
+    }
+
+    /// Checks every checksum of the file that covers `index`, if the state includes it. Returns the index to check next.
+    pub fn verify(&self, index: u64) -> Result<u64> {
+        let Some(segment) = covering(&self.sealed_through(self.state_index()), index).cloned() else { return Ok(1) };
+        segment.verify().map(|()| segment.trailer.last + 1)
+    }
+
+    /// The last batch that the state file includes.
+    pub fn state_index(&self) -> u64 {
+        *self.state_index.lock()
+    }
+
+    /// Replaces the state file. `index` must be committed, and the last of a sealed file.
+    pub fn write_state(&self, index: u64, data: Bytes) -> Result<()> {
+        let mut current = self.state_index.lock();
+        State { label: self.label, index, data }.write(&self.directory, "")?;
+        *current = index;
+        Ok(())
+    }
+
+    /// The state and the files up to it.
+    pub fn export(&self) -> Result<Export> {
+        let _unchanged = self.state_index.lock();
+        let state = State::read(&self.directory)?;
+        Ok(Export { segments: self.sealed_through(state.index), state })
+    }
+
+    pub(crate) fn sealed_through(&self, index: u64) -> Vec<Arc<Segment>> {
+        self.files.lock().sealed.iter().take_while(|segment| segment.trailer.last <= index).cloned().collect()
+    }
+}
+
+fn covering(segments: &[Arc<Segment>], index: u64) -> Option<&Arc<Segment>> {
+    segments.get(segments.partition_point(|segment| segment.trailer.last < index))
+}
+
+/// A consistent view for another replica to copy. It keeps its files open, so compaction does not affect it.
+#[derive(Debug)]
+pub struct Export {
+    /// The state.
+    pub state: State,
+    segments: Vec<Arc<Segment>>,
+}
+
+impl Export {
+    /// The first few megabytes of the records in `range`, and the last index that they cover.
+    pub fn records(&self, range: RangeInclusive<u64>) -> Result<(Vec<Record>, u64)> {
+        let segment = covering(&self.segments, *range.start()).ok_or(StoreError::Removed)?;
+        let records = segment.file.records(segment::select(&segment.slots()?, &range, CHUNK))?;
+        let through = records.last().map_or(segment.trailer.last, |record| record.index);
+        Ok((records, through.min(*range.end())))
+    }
+}
