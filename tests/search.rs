@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use rustix::process::Signal;
-use sinew_tests::{Cluster, Running, signal, sinew};
+use sinew_tests::{Cluster, Running, Server, signal, sinew};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_are_found_by_their_descriptions() -> Result<()> {
