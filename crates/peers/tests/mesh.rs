@@ -282,3 +282,25 @@ async fn many_nodes_settle() {
         assert_eq!(tokio::time::timeout(PATIENCE, client.payload(1)).await.expect("it comes"), "x");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_channel_carries_messages_of_any_size_until_its_member_leaves() {
+    let [dialling, accepting] = nodes(|_| {}).await;
+    let open = async || dialling.mesh.open_channel(accepting.peer(), "test").await;
+    assert_eq!(open().await.unwrap_err(), sinew_peers::ChannelError::Unsupported);
+    let (accepted, mut incoming) = tokio::sync::mpsc::channel(1);
+    accepting.mesh.on_channel("test", move |channel| accepted.try_send(channel).unwrap());
+    accepting.mesh.set_tag("test", Some("yes".to_owned()));
+    eventually("the tag", || dialling.mesh.tagged("test").iter().any(|member| member.value == "yes")).await;
+
+    let (mut ours, mut theirs) = (open().await.unwrap(), incoming.recv().await.unwrap());
+    for size in [0, 1, 16_383, 16_384, 1_000_000] {
+        let message: bytes::Bytes = (0..size).map(|n| (n % 251) as u8).collect();
+        let (sent, received) = tokio::join!(ours.sender.send(message.clone()), theirs.receiver.recv(size));
+        assert!(sent.is_ok() && received.unwrap() == message, "{size} bytes");
+    }
+    ours.sender.send("abc".into()).await.unwrap();
+    assert!(theirs.receiver.recv(2).await.unwrap_err().to_string().contains("at most 2 bytes"));
+    accepting.leave().await;
+    assert!(tokio::time::timeout(PATIENCE, ours.receiver.recv(1)).await.unwrap().is_err());
+}

@@ -114,7 +114,7 @@ fn unknown_fields_grant_nothing_but_still_revoke() {
         nodes.n = { key = '@3', role = 'r' }
         invites.i = { key = '@4', nodes = true, site = 'x' }
         revoked.@5 = { why = 1, at = 'today' }
-        clients.c = { password = 'x' }
+        clients.c = { fingerprint = 'x' }
         sites.a = {}
         sites.b = {}
         clients.d = { key = '@6', call = ['>'] }",

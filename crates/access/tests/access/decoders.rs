@@ -28,6 +28,8 @@ fn samples() -> Result<(Realm, Spread, Vec<String>), Error> {
     let mut texts = vec![String::new(), list, format!("{update}\0{proof}"), proof.to_string(), ahead.request()];
     texts.extend([second.head().to_string(), certificate.to_string(), format!("s.{password}"), now.to_string()]);
     texts.extend([invite.reveal(), code.reveal(), key.reveal(), format!("{:76}plant host", "")]);
+    texts.push(JoinFile { invite, list: Some((first.head().to_string(), first.list().to_string())) }.reveal());
+    texts.push(format!("$7$101$AAAA${}==", "A".repeat(86)));
     Ok((realm, node, texts))
 }
 
@@ -60,6 +62,7 @@ pub(crate) fn exercise(input: &[u8]) {
         assert!(access.admit(&login, Origin::Owner, now).is_err() || samples.iter().any(|sample| sample == text));
     }
     let _ = (text.parse::<Invite>(), text.parse::<RecoveryCode>(), text.parse::<RealmKey>(), text.parse::<Realm>());
+    let _ = (text.parse::<JoinFile>(), Credential::parse_password(text));
     let _ = (text.parse::<Timestamp>(), text.parse::<Verb>(), text.parse::<Revoked>());
     assert!(NodeVerifier::new(realm.clone(), Version::default()).verify(id, text, None, now).is_err());
 

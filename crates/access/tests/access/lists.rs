@@ -47,6 +47,7 @@ fn mistakes_name_the_line_and_the_cause() {
 #[test]
 fn lists_are_bounded() {
     let full = list(&"\n".repeat(MAX_LINES - 3));
+    full.revoke(&key(1).to_string(), at(0)).expect("revocations have their own allowance");
     fails(full.open(None), "30001 lines");
     fails(format!("{full}\n").parse::<List>(), "30001 lines");
     fails("#".repeat(MAX_LIST_BYTES).parse::<List>(), "bytes in the access list");

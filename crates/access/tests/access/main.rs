@@ -4,6 +4,7 @@ mod admission;
 mod decoders;
 mod formats;
 mod lists;
+mod logins;
 mod properties;
 mod simulation;
 mod spreading;

@@ -108,8 +108,11 @@ impl Denials {
         for (id, permissions) in rows {
             let allowed = match (&id, permissions) {
                 ((_, action, subject), Some(before)) => allows(&access.readmit(&before, now()), action, subject),
-                ((Peer::Key(key), ..), None) => access.signed().is_some_and(|list| list.list().by_key(*key).is_some()),
-                _ => false,
+                ((Peer::Key(key), CONNECT, _), None) => {
+                    access.signed().is_some_and(|list| list.list().by_key(*key).is_some())
+                }
+                // A node that is still refused gets a new row when the members are checked.
+                ((_, action, _), None) => *action == JOIN,
             };
             if allowed {
                 self.0.lock().rows.pop(&id);

@@ -187,8 +187,8 @@ impl State {
         self.set_tag(REALM_TAG, joined.realm.root().to_string());
         self.problems.lock().load = None;
         self.closed.store(0, Relaxed);
-        self.readmit();
         self.control.denials.remove_allowed(access);
+        self.readmit();
         let (version, note, closed) = (signed.list().version(), signed.head().note(), self.closed.load(Relaxed));
         info!(version, by = note.author, action = note.action, closed, "access list applied");
     }
