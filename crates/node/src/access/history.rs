@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use sinew_access::{List, MAX_HEAD_BYTES, Note, SignedList, split_signed};
+use sinew_access::{Head, List, MAX_HEAD_BYTES, Note, SignedList, split_signed};
 
 use super::disk::{self, HISTORY, LOG, at, if_found};
 
@@ -18,12 +18,16 @@ const MAX_LOG_BYTES: usize = 4 << 20;
 const MAX_ENTRY_BYTES: usize = 512 << 10;
 
 /// Adds a list to the log and the history, unless it is already the newest there.
-pub(super) fn add(dir: &Path, signed: &SignedList, previous: Option<&SignedList>) -> io::Result<()> {
+pub(super) fn add(dir: &Path, signed: &SignedList) -> io::Result<()> {
     let (files, head) = (files(dir), signed.head().to_string());
     if files.last().and_then(|(_, path)| head_of(path)).as_ref() == Some(&head) {
         return Ok(());
     }
-    let (mut log, entry) = (log(dir)?, entry(signed, previous));
+    let previous = files.last().and_then(|(_, path)| {
+        let (head, list) = split_signed(&fs::read_to_string(path).ok()?);
+        SignedList::verify(Head::verify(signed.head().realm(), &head).ok()?, &list).ok()
+    });
+    let (mut log, entry) = (log(dir)?, entry(signed, previous.as_ref()));
     // An earlier attempt may have failed after this step.
     if !log.ends_with(&entry) {
         log += &entry;

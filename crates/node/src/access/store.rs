@@ -60,7 +60,7 @@ impl AccessStore for FileStore {
         stored
     }
 
-    fn save(&self, access: &Access, previous: Option<&SignedList>, nodes: &[KnownNode]) -> io::Result<()> {
+    fn save(&self, access: &Access, nodes: &[KnownNode]) -> io::Result<()> {
         let (Some(dir), Some(signed)) = (&self.dir, access.signed()) else { return Ok(()) };
         let (state, carried) = (dir.join(STATE), access.carried().map(ToString::to_string).collect::<Vec<_>>());
         // New proofs are written before the list and old ones removed after it, so that a crash loses no revocation.
@@ -71,7 +71,7 @@ impl AccessStore for FileStore {
         }
         write_list(dir, signed)?;
         state_file::write(&state, signed.head().version(), carried, nodes)?;
-        history::add(dir, signed, previous)
+        history::add(dir, signed)
     }
 
     fn history(&self) -> Vec<String> {

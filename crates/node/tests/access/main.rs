@@ -39,6 +39,8 @@ async fn nodes_join_by_invite_and_a_large_change_closes_a_connection_on_another_
     assert!(operator.change(&second, |_| Ok(list)).await);
     expect_goodbye(device, "denied: this identity is revoked").await;
     shows(&third, "/metrics", "sinew_access_closed_total 1").await;
+    let log = channel(&first, SOCKET).await.log().await.unwrap();
+    assert!(log.contains("by anna: new\n+ roles.r"), "{log}");
     operator.device(&third, "dev-2", None).await.unwrap();
 }
 

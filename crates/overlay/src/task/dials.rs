@@ -9,7 +9,7 @@ use sinew_wire::PeerId;
 
 use super::peer::{Connection, Peer};
 use super::{Task, count};
-use crate::backoff::jittered;
+use crate::backoff::{Backoff, jittered};
 use crate::gate::DenyReason;
 use crate::{address, peer_id};
 
@@ -130,6 +130,8 @@ impl Task {
     }
 
     pub(super) fn apply_filter(&mut self) {
+        // Dials that failed under the previous filter may succeed now.
+        self.backoff = Backoff::new();
         let refused = self.swarm.connected_peers().filter(|peer| self.swarm.behaviour().gate.is_filtered(peer));
         for peer in refused.copied().collect::<Vec<_>>() {
             self.forget_route(&peer);

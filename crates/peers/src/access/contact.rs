@@ -154,8 +154,7 @@ async fn join(state: &Arc<State>, mut client: AccessClient) -> Result<(), Access
             JoinAnswer::Admitted(theirs) => *theirs,
             JoinAnswer::Revoked(proof) => {
                 state.update(move |spread| spread.restore(&[&proof])).await?;
-                let text =
-                    "this node's key or invite is revoked; it needs a new data directory and invite: sinew invite";
+                let text = "this node's key or invite is revoked; for a new invite, run: sinew invite";
                 return Err(AccessError::Denied(text.to_owned()));
             }
         };

@@ -61,7 +61,7 @@ impl AccessService {
 
 /// Watches the join file. The other tasks start once there is one.
 async fn run(state: Arc<State>, messages: mpsc::Receiver<(PeerId, Bytes)>) {
-    let (mut tasks, mut messages, initial) = (JoinSet::new(), Some(messages), state.access());
+    let (mut tasks, mut messages) = (JoinSet::new(), Some(messages));
     loop {
         if let Some(messages) = messages.take_if(|_| state.joined().is_ok()) {
             tasks.spawn(sync::run(Arc::clone(&state), messages));
@@ -69,7 +69,7 @@ async fn run(state: Arc<State>, messages: mpsc::Receiver<(PeerId, Bytes)>) {
             tasks.spawn(sync::expire(Arc::clone(&state)));
             tasks.spawn(contact::run(Arc::clone(&state)));
             tasks.spawn(contact::expel(Arc::clone(&state)));
-            tasks.spawn(save::run(Arc::clone(&state), Arc::clone(&initial)));
+            tasks.spawn(save::run(Arc::clone(&state)));
         }
         sleep(JOIN_INTERVAL).await;
         join(&state, None).await;

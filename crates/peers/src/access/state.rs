@@ -236,6 +236,9 @@ impl State {
             return Some(format!("{}{causes}", Refusal::NoList));
         }
         match &*self.control.proof.lock() {
+            Err(Refusal::Revoked) if !access.is_revoked(self.node) => {
+                Some("this node was expelled with its invite; it needs a new one: sinew invite".into())
+            }
             Err(Refusal::Revoked) => {
                 Some("this node was expelled; to return, it needs a new data directory and invite".into())
             }

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use sinew_access::{Access, Certificate, JoinFile, Realm, SignedList, Version};
+use sinew_access::{Access, Certificate, JoinFile, Realm, Version};
 use sinew_wire::PeerId;
 
 /// Another node that the list admits by its line or certificate.
@@ -39,8 +39,8 @@ pub trait AccessStore: fmt::Debug + Send + Sync {
     fn changed_join_file(&self) -> io::Result<Option<JoinFile>>;
     /// Reads the stored state.
     fn load(&self, realm: &Realm) -> StoredAccess;
-    /// Stores the state durably. If the list is new, logs how it differs from `previous`.
-    fn save(&self, access: &Access, previous: Option<&SignedList>, nodes: &[KnownNode]) -> io::Result<()>;
+    /// Stores the state durably. A new list is added to the history and the audit log.
+    fn save(&self, access: &Access, nodes: &[KnownNode]) -> io::Result<()>;
     /// The `access.sig` of each stored list, oldest first.
     fn history(&self) -> Vec<String>;
     /// The stored list with this `access.sig`.

@@ -24,6 +24,9 @@ const FETCH: &str = "fetch";
 /// Concurrent fetches. With two, one slow member cannot hold up a change.
 const MAX_FETCHES: usize = 2;
 
+/// Keeps a node that joins a large realm from dialling all members at once.
+const GREETING_PAUSE: Duration = Duration::from_millis(200);
+
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(state: Arc<State>, mut messages: mpsc::Receiver<(PeerId, Bytes)>) {
@@ -77,15 +80,16 @@ fn send(state: &State, to: PeerId, message: &str) {
     }
 }
 
-/// Compares lists with each new or returning member at once, so that a revocation crosses a healed partition quickly.
+/// Compares lists with a new or returning member at once, so that a revocation crosses a healed partition quickly.
 pub(super) async fn greet_members(state: Arc<State>) {
     let Some(mut changes) = state.mesh.as_ref().map(|mesh| mesh.members_changed()) else { return };
     let mut before = hashbrown::HashSet::new();
     while changes.changed().await.is_ok() {
         let Ok(request) = state.request().await else { continue };
         let members: hashbrown::HashSet<_> = state.members().into_iter().collect();
-        members.difference(&before).for_each(|member| send(&state, *member, &request));
+        members.difference(&before).take(1).for_each(|member| send(&state, *member, &request));
         before = members;
+        tokio::time::sleep(GREETING_PAUSE).await;
     }
 }
 
