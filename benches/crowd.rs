@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use sinew_client::{Client, connect};
+use sinew_client::{Client, Identity, connect};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -34,13 +34,17 @@ fn main() -> Result<()> {
     })
 }
 
-/// Clients with one subscription each, until the process is ended.
+/// Clients with one subscription each, until the process is ended. They use `SINEW_IDENTITY`, if that is set.
 async fn idle(server: &str, count: usize) -> Result<()> {
+    let identity = std::env::var_os("SINEW_IDENTITY").map(|path| Identity::load(path.as_ref())).transpose()?;
+    let builder = || match &identity {
+        Some(identity) => Client::builder().server(server).identity(identity.clone()),
+        None => Client::builder().server(server),
+    };
     let mut held = Vec::new();
     while held.len() < count {
-        let first = connect(server).await?;
-        let others =
-            (1..PER_SOCKET.min(count - held.len())).map(|_| Client::builder().server(server).beside(&first).connect());
+        let first = builder().connect().await?;
+        let others = (1..PER_SOCKET.min(count - held.len())).map(|_| builder().beside(&first).connect());
         let mut clients = try_join_all(others).await?;
         clients.push(first);
         held.extend(try_join_all(clients.iter().map(|client| client.subscribe("idle"))).await?);

@@ -28,12 +28,16 @@ pub(crate) struct Pair {
 
 impl Pair {
     pub(crate) fn new(pattern: &str, messages: u32) -> Self {
+        Self::with_permit(pattern, messages, Permit::unrestricted())
+    }
+
+    pub(crate) fn with_permit(pattern: &str, messages: u32, permit: Permit) -> Self {
         let metrics = Metrics::new(&mut Registry::default());
         let budget = Arc::new(Budget::new(256 << 20));
         let hub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics);
-        let state = ClientState::new(Features::default(), Permit::unrestricted());
+        let state = ClientState::new(Features::default(), permit.clone());
         let origin = Arc::new(Origin { peer: PeerId::from_public_key([1; 32]), instance: 1 });
-        let publisher = hub.publisher(origin, ClientState::new(Features::default(), Permit::unrestricted()));
+        let publisher = hub.publisher(origin, ClientState::new(Features::default(), permit));
         let spec = SubscriptionSpec {
             number: 1,
             pattern: Pattern::parse(pattern).expect("a valid pattern"),

@@ -1,12 +1,14 @@
 //! What a run costs inside the node, without a link: route, queue, outgoing queue. And what it would cost more if a shard were
 //! a task with a mailbox instead of a lock (decision 2).
 
+mod access_list;
 mod pair;
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use sinew_access::{Login, Origin, Permit, Timestamp};
 use sinew_connection::WriteBatch;
 use sinew_topic::Topic;
 use tokio::runtime::Runtime;
@@ -25,7 +27,20 @@ fn pass(c: &mut Criterion) {
         let now = Instant::now();
         group.throughput(Throughput::Elements(messages.into()));
         group.bench_function(BenchmarkId::from_parameter(messages), |b| b.iter(|| pair.pass(&topic, &mut batch, now)));
+        let mut pair = Pair::with_permit("a", messages, restricted().expect("the list admits the client"));
+        group.bench_function(BenchmarkId::new("access-list", messages), |b| {
+            b.iter(|| pair.pass(&topic, &mut batch, now))
+        });
     }
+}
+
+fn restricted() -> Result<Permit, Box<dyn std::error::Error>> {
+    let ((access, invite), key) = (access_list::access_list()?, sinew_wire::PeerId::from_public_key([1; 32]));
+    let certificate = invite.certify("dev-1".parse()?, key, None);
+    Ok(Permit::new(
+        access.admit(&Login::Key(key, Some(&certificate)), Origin::Encrypted, Timestamp::from_unix(0))?,
+        None,
+    ))
 }
 
 /// A call into a locked table against a message to the task that owns it, with and without waiting for the answer.

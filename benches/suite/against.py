@@ -58,14 +58,15 @@ class Row:
 
 
 class Builds:
-    """The two binaries, and the choice of client binary for each."""
+    """The two binaries, and the choice of client binary for each. With `realm`, the new one has an access list."""
 
-    def __init__(self, old, new, clients):
+    def __init__(self, old, new, clients, realm=None):
+        self.realms = {"old": None, "new": realm}
         self.programs = {"old": old, "new": new}
         self.clients = {side: self.programs.get(clients, program) for side, program in self.programs.items()}
 
     def system(self, side, row):
-        return Sinew(self.programs[side], row.transport, clients=self.clients[side])
+        return Sinew(self.programs[side], row.transport, clients=self.clients[side], realm=self.realms[side])
 
     def measure(self, side, row, count):
         try:

@@ -15,20 +15,21 @@ class Sinew:
 
     topic = "bench.t"
 
-    def __init__(self, binary, transport, nodes=1, clients=None):
-        self.binary, self.transport, self.nodes = binary, transport, nodes
-        self.program = [clients or binary, "--json", "bench"]
+    def __init__(self, binary, transport, nodes=1, clients=None, realm=None):
+        self.binary, self.transport, self.nodes, self.realm = binary, transport, nodes, realm
+        self.program = [clients or binary, "--json", *(["--identity", realm.identity] if realm else []), "bench"]
         self.name = f"Sinew, {'two nodes, ' if nodes == 2 else ''}{TRANSPORTS[transport]}"
 
     def start(self, run):
-        return Mesh(run, self.binary, self.transport, self.nodes)
+        return Mesh(run, self.binary, self.transport, self.nodes, realm=self.realm)
 
 
 class Mesh(Servers):
     """`count` nodes in separate processes, linked by QUIC. A single node listens for other nodes only if `meshed` is set."""
 
-    def __init__(self, run, binary, transport, count=1, meshed=False, settings=("log.level=warn",)):
+    def __init__(self, run, binary, transport, count=1, meshed=False, settings=("log.level=warn",), realm=None):
         self.processes, self.servers, self.listeners, self.admins, self.seeds = [], [], [], [], []
+        settings = [*settings, f"join_file={realm.join_file}"] if realm else settings
         meshed |= count > 1
         for number in range(count):
             directory = run.scratch / f"node-{number}"
