@@ -193,6 +193,7 @@ pub(crate) struct NewInvite {
 }
 
 #[derive(Debug, Args)]
+#[group(skip)]
 pub(crate) struct Grant {
     /// Name of the client: up to 32 letters, digits, - or _
     #[arg(required_unless_present = "import", conflicts_with = "import")]
