@@ -6,6 +6,7 @@ use sinew_link::Address;
 use sinew_observe::{Health, Metrics, Queues, UsageMeter, Viewers};
 use sinew_peers::{AccessStatus, Gateway};
 use sinew_pubsub::PubSub;
+use sinew_replica::Log;
 use sinew_wire::PeerId;
 
 use crate::realm::Realm;
@@ -27,6 +28,7 @@ pub(crate) struct Handles {
     pub(crate) health: Health,
     pub(crate) queues: Queues,
     pub(crate) pubsub: PubSub,
+    pub(crate) log: Log,
     pub(crate) access: AccessStatus,
     pub(crate) gateway: Gateway,
     pub(crate) realm: Realm,

@@ -50,6 +50,7 @@ mod processors;
 mod protocols;
 mod realm;
 mod storage;
+mod store;
 mod views;
 
 pub use config::{

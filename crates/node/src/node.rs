@@ -17,6 +17,7 @@ use sinew_wire::PeerId;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
+use tokio_util::sync::DropGuard;
 use tracing::{info, warn};
 
 use crate::access::AccessSetup;
@@ -29,7 +30,7 @@ use crate::otlp::Otlp;
 use crate::protocols::ProtocolListeners;
 use crate::realm::Realm;
 use crate::storage::Storage;
-use crate::{Config, Settings, StartError, compose, format_size, memory, processors, views};
+use crate::{Config, Settings, StartError, compose, format_size, memory, processors, store, views};
 
 /// Time reserved at the end of a drain for goodbyes to other nodes.
 const GOODBYES: Duration = Duration::from_secs(1);
@@ -54,6 +55,7 @@ pub struct Node {
     #[cfg(feature = "otlp")]
     traces: Option<Otlp>,
     _access: AccessService,
+    _log: DropGuard,
     _monitor: HealthMonitor,
     _storage: Storage,
 }
@@ -111,10 +113,13 @@ impl Node {
         pubsub.set_node(peer);
         let realm =
             Realm::start(&config, &storage.identity, &addresses, &pubsub, &access.control, (&budget, &metrics)).await?;
+        let log = store::log(&config, peer, &realm);
+        let streams = store::streams(&log, &pubsub, &budget, &realm);
         let services = Services {
             pubsub: pubsub.clone(),
             discovery: realm.discovery.clone(),
             calls: realm.calls.clone(),
+            streams: Some(streams.clone()),
             mesh: realm.others.as_ref().map(|others| others.mesh.clone()),
         };
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
@@ -128,6 +133,7 @@ impl Node {
         let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
         usage.export(&mut registry);
         let access = access.start(&config, &storage.identity, &gateway, (&health, &readings)).await;
+        let log_guard = store::start(&log, &streams, &realm, &health, &readings);
         for listener in listeners {
             tasks.serve(&health, &gateway, listener);
         }
@@ -145,6 +151,7 @@ impl Node {
             health: health.clone(),
             queues,
             pubsub,
+            log,
             access: access.status(),
             gateway,
             realm,
@@ -181,6 +188,7 @@ impl Node {
             #[cfg(feature = "otlp")]
             traces,
             _access: access,
+            _log: log_guard,
             _monitor: monitor,
             _storage: storage,
         })
@@ -285,8 +293,10 @@ impl Node {
         self.tasks.end();
         self.live.leave().await;
         info!(name = self.handles.name, clients = self.client_count(), "draining");
+        self.handles.log.hand_over(left(Step::Calls).min(store::DRAIN_STEP)).await;
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
+        let _late = timeout(store::DRAIN_STEP, self.handles.log.stop()).await;
         // Links close after the clients, whose last messages may still be on their way to other nodes.
         let links = left(Step::Links);
         if timeout(links.max(GOODBYES), self.handles.realm.leave(links.saturating_sub(GOODBYES))).await.is_err() {

@@ -63,8 +63,14 @@ impl Gateway {
 
     /// The parts of the node that serve clients.
     pub fn services(&self) -> Services {
-        let Context { pubsub, discovery, calls, mesh, .. } = &*self.0;
-        Services { pubsub: pubsub.clone(), discovery: discovery.clone(), calls: calls.clone(), mesh: mesh.clone() }
+        let Context { pubsub, discovery, calls, streams, mesh, .. } = &*self.0;
+        Services {
+            pubsub: pubsub.clone(),
+            discovery: discovery.clone(),
+            calls: calls.clone(),
+            streams: streams.clone(),
+            mesh: mesh.clone(),
+        }
     }
 
     /// The node's metrics.

@@ -6,6 +6,7 @@
 //! | `consensus` | Raft, the set of replicas and checkpoints, without a runtime, sockets or a clock |
 //! | `run` | the task and threads of a running replica |
 //! | `manage` | creating the log, adding and removing replicas, copying files, forced recovery |
+//! | [`serve`] | the requests of clients: streams, consumers and buckets |
 
 mod cache;
 mod channel;
@@ -18,6 +19,7 @@ mod metrics;
 mod network;
 mod proposals;
 mod run;
+pub mod serve;
 mod shared;
 mod status;
 

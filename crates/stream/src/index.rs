@@ -91,6 +91,11 @@ pub struct Piece {
 }
 
 impl Piece {
+    /// The number of its messages.
+    pub fn messages(&self) -> u64 {
+        self.run.messages()
+    }
+
     /// The bytes to read, if there are any.
     pub fn location(&self) -> Option<Location> {
         Some(self.run.span.block).filter(|block| block.len > 0)

@@ -32,7 +32,7 @@ pub enum Item {
         /// The change.
         operation: Operation,
     },
-    /// A change that a node makes for this client and never repeats, such as storing a plain publish.
+    /// A change that a node makes for this client, such as storing a plain publish.
     Unnumbered(PeerId, Operation),
     /// Leases messages to a worker.
     Pull(Pull),
@@ -41,6 +41,14 @@ pub enum Item {
 }
 
 impl Item {
+    /// The change that it carries, if it is a write.
+    pub const fn operation(&self) -> Option<&Operation> {
+        match self {
+            Self::Write { operation, .. } | Self::Unnumbered(_, operation) => Some(operation),
+            Self::Pull(_) | Self::Closed(_) => None,
+        }
+    }
+
     /// Appends the item to `out`. Its outcome will carry `ticket`.
     pub fn encode(&self, ticket: u64, entries: &[u8], out: &mut BytesMut) {
         put_record(out, |out| sinew_wire::stream::encode(ticket, self, entries, out));

@@ -60,9 +60,9 @@ impl State {
         Ok(Selection { pieces: value.into_iter().collect(), page: Page::default() })
     }
 
-    /// Selects a reader's next page. With `recent` it includes live messages that were just replaced or acknowledged.
+    /// Selects a reader's next page. It includes live messages that were just replaced or acknowledged.
     /// Those are not in [`State::live`], so the log may have deleted their bytes.
-    pub fn fetch(&self, fetch: &Fetch, recent: bool) -> Result<Selection, Rejection> {
+    pub fn fetch(&self, fetch: &Fetch) -> Result<Selection, Rejection> {
         let mut page = Page { next: fetch.from.max(1), at_end: true, ..Page::default() };
         if fetch.stream_id > self.last_id {
             // This replica has not applied the stream's creation yet.
@@ -74,11 +74,7 @@ impl State {
         if fetch.since_ms > 0 {
             page.next = page.next.max(stream.seq_of(Start::TimeMs(fetch.since_ms)).min(first_live));
         }
-        let recent = self
-            .common
-            .recent
-            .range((stream.id, page.next.max(first_live))..=(stream.id, u64::MAX))
-            .take_while(|_| recent);
+        let recent = self.common.recent.range((stream.id, page.next.max(first_live))..=(stream.id, u64::MAX));
         let mut runs = merged(stream.index.from(page.next), recent.map(|(_, run)| run));
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         for _ in 0..MAX_SCAN {

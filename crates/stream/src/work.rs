@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_topic::{covers, overlaps};
 use sinew_wire::stream::{
-    ConsumerRef, Label, Page, Pull, Rejection, Start, StreamKind, StreamLimit, Verdict, check_name,
+    ConsumerRef, DEAD_PREFIX, Label, Page, Pull, Rejection, Start, StreamKind, StreamLimit, Verdict, check_name,
 };
 
 use crate::consumer::{Consumer, Phase, Progress, millis};
@@ -149,7 +149,7 @@ impl State {
             // A dead letter that fails again stays where it is. Moving it would deliver it forever.
             let Some(run) = stream.index.get(seq).filter(|run| run.label.source.is_none()) else { continue };
             let span = run.part(seq, seq).span;
-            let topic = format!("$dead.{}.{consumer}", stream.config.name);
+            let topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
             let source = Some(Box::new((run.label.topic.clone(), seq)));
             let label = Arc::new(Label { topic, source, ttl_ms: 0, delay_ms: 0, ..*run.label });
             let dead_letters = self.dead_letters();

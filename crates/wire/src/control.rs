@@ -415,10 +415,13 @@ impl Hello {
     /// Checks whether a node of `realm` admits the sender. The same rule applies to clients and nodes.
     ///
     /// # Errors
-    /// [`Refusal::Version`] or [`Refusal::Realm`], to send in the goodbye.
+    /// [`Refusal::Version`], [`Refusal::Realm`] or [`Refusal::Protocol`], to send in the goodbye.
     pub fn admitted_to(&self, realm: &str) -> Result<(), Refusal> {
         if self.version < PROTOCOL_VERSION {
             return Err(Refusal::Version { node: PROTOCOL_VERSION });
+        }
+        if self.instance == crate::stream::DURABLE_INSTANCE {
+            return Err(Refusal::Protocol("this instance number is reserved".to_owned()));
         }
         if self.realm != realm {
             return Err(Refusal::Realm(self.realm.clone()));

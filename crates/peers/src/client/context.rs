@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use sinew_observe::Metrics;
 use sinew_pubsub::{PubSub, RunLimits};
+use sinew_replica::serve::Streams;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::Refusal;
@@ -29,6 +30,8 @@ pub struct Services {
     pub discovery: Discovery,
     /// Remote calls.
     pub calls: Calls,
+    /// Durable streams. With `None`, their requests close the connection.
+    pub streams: Option<Streams>,
     /// The other nodes of the realm. With `None`, links from nodes are refused.
     pub mesh: Option<Mesh>,
 }
@@ -41,6 +44,7 @@ pub(crate) struct Context {
     pub(crate) pubsub: PubSub,
     pub(crate) discovery: Discovery,
     pub(crate) calls: Calls,
+    pub(crate) streams: Option<Streams>,
     pub(crate) mesh: Option<Mesh>,
     pub(crate) metrics: Metrics,
     pub(crate) clients: Arc<ClientTable>,
@@ -59,6 +63,7 @@ impl Context {
             pubsub: services.pubsub,
             discovery: services.discovery,
             calls: services.calls,
+            streams: services.streams,
             mesh: services.mesh,
             metrics,
             clients: ClientTable::new(config.max_clients),
@@ -107,6 +112,10 @@ pub(crate) mod testing {
         let pubsub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics.clone());
         let (discovery, _changes) = Discovery::start(DiscoveryConfig::default(), node, None, None, metrics.clone());
         let calls = Calls::start(CallsConfig::default(), node, discovery.clone(), budget, metrics.clone());
-        Context::new(GatewayConfig::new(node), Services { pubsub, discovery, calls, mesh: None }, metrics)
+        Context::new(
+            GatewayConfig::new(node),
+            Services { pubsub, discovery, calls, streams: None, mesh: None },
+            metrics,
+        )
     }
 }

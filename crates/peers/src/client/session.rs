@@ -14,6 +14,7 @@ use sinew_core::ReceiveWindow;
 use sinew_link::LinkError;
 use sinew_observe::CloseReason;
 use sinew_pubsub::{Block, ClientState, Origin, Publisher, Submission, Wants};
+use sinew_replica::serve::StreamSession;
 use sinew_services::calls::CallEndpoint;
 use sinew_services::find::Owner;
 use sinew_wire::publish::{Flags, PublishHeader};
@@ -50,6 +51,8 @@ struct Session {
     subscriptions: Subscriptions,
     requests: Requests,
     endpoint: CallEndpoint,
+    /// Started by the first stream frame.
+    streams: Option<Box<StreamSession>>,
     provider: ProviderCheck,
     monitor: Registration,
     /// When the last frame arrived.
@@ -126,6 +129,7 @@ impl Session {
             },
             requests: Requests::new(context, &outgoing, owner, client.permit()),
             endpoint: context.calls.client(owner, client.permit().clone(), Arc::clone(&calls)),
+            streams: None,
             provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),
             monitor: context.monitor.register(Arc::clone(&outgoing), reader.signs()),
             heard: Instant::now(),
@@ -273,6 +277,15 @@ impl Session {
         Ok(())
     }
 
+    fn stream_frame(&mut self, body: &[u8], now: Instant) -> Result<(), End> {
+        let streams = self.context.streams.as_ref().ok_or_else(|| End::violation("this node has no streams"))?;
+        let session = self.streams.get_or_insert_with(|| {
+            let (permit, outgoing) = (self.client.permit().clone(), Arc::clone(&self.outgoing));
+            Box::new(streams.session(self.publisher.origin(), permit, outgoing, self.context.run_limits.entry))
+        });
+        Ok(session.frame(body, now)?)
+    }
+
     fn check_provider(&mut self) -> Result<(), End> {
         match self.provider.check(|| self.endpoint.open(), self.heard, Instant::now()) {
             Verdict::Fine => {}
@@ -314,6 +327,9 @@ impl Session {
         self.requests.permissions_changed();
         debug!(session = self.client.session, "permissions changed");
         self.subscriptions.recheck();
+        if let Some(streams) = &self.streams {
+            streams.permissions_changed();
+        }
     }
 
     /// Returns credit half a window at a time, to save frames. The remainder follows at the monitor's next check.
@@ -358,7 +374,10 @@ impl Session {
     }
 
     /// Releases everything that the session holds, and sends the goodbye.
-    async fn end(self, end: &End, close: CloseReason, connection: &mut Connection) {
+    async fn end(mut self, end: &End, close: CloseReason, connection: &mut Connection) {
+        if let (Some(streams), End::Goodbye(Refusal::Closed)) = (self.streams.take(), end) {
+            streams.close();
+        }
         let may_resume = self.may_resume(end);
         let Self { context, client, outgoing, calls, publisher, mut subscriptions, requests, mut endpoint, .. } = self;
         debug!(session = client.session, ?end, "session ends");
@@ -387,7 +406,7 @@ impl Handler for Session {
             FrameKind::Publish => Ok(self.publish(frame.body, now)?),
             FrameKind::Control => self.control(Control::decode(frame.body)?, now),
             FrameKind::Call => Ok(self.endpoint.frame(frame.body, now)?),
-            FrameKind::Stream => Err(End::violation("this node has no streams")),
+            FrameKind::Stream => self.stream_frame(frame.body, now),
             FrameKind::Deliver => Err(End::violation("a client does not send deliver frames")),
             FrameKind::Forward | FrameKind::Mesh => Err(End::violation("a client does not send frames between nodes")),
         }

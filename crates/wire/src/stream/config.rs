@@ -10,6 +10,9 @@ use super::error::Rejection;
 /// The stream that holds the messages on `$dead.STREAM.CONSUMER`. It is created with the first consumer.
 pub const DEAD_LETTERS: &str = "dead-letters";
 
+/// The start of the topics of dead letters.
+pub const DEAD_PREFIX: &str = "$dead.";
+
 /// The name of a queue's only consumer.
 pub const QUEUE_CONSUMER: &str = "workers";
 

@@ -15,7 +15,9 @@ mod request;
 mod response;
 
 use bytes::{BufMut, BytesMut};
-pub use config::{ConsumerConfig, DEAD_LETTERS, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull, check_name};
+pub use config::{
+    ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull, check_name,
+};
 pub use error::{Rejection, StreamLimit};
 pub use request::{Append, ConsumerRef, Fetch, List, Operation, Pull, Request, Sequence, Verdict};
 pub use response::{Appended, ConsumerInfo, Label, Page, Response, StoredRun, StreamInfo};

@@ -1,0 +1,106 @@
+//! Executes calls on this node's replica, for its own clients and for other nodes.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use serde::Serialize;
+use sinew_pubsub::PubSub;
+use sinew_stream::{Item, Outcome};
+use sinew_wire::stream::{self, Operation, Response};
+use tokio::sync::mpsc;
+
+use super::call::{Answer, Call, Reply};
+use super::capture::{Capture, Settle};
+use super::local::Local;
+use super::pull::Pulls;
+use crate::channel::Channel;
+
+/// Open calls of one node to another. Further ones are declined, and their clients repeat them.
+pub(super) const MAX_CHANNEL_CALLS: usize = 65_536;
+
+pub(super) fn channel_message(id: u64, head: &impl Serialize, entries: &[u8]) -> Bytes {
+    let mut message = BytesMut::new();
+    stream::encode(id, head, entries, &mut message);
+    message.freeze()
+}
+
+#[derive(Debug)]
+pub(super) struct Executor {
+    pub(super) local: Arc<Local>,
+    pulls: Arc<Pulls>,
+    capture: Capture,
+    mesh: Option<Box<dyn Settle>>,
+}
+
+impl Executor {
+    pub(super) fn new(local: Arc<Local>, pubsub: PubSub, mesh: Option<Box<dyn Settle>>) -> Self {
+        Self { capture: Capture::new(Arc::clone(&local), pubsub), local, pulls: Arc::default(), mesh }
+    }
+
+    /// Follows the changes of this node's role and of the streams' topics, and stores plain publishes.
+    pub(super) async fn run(self: Arc<Self>) {
+        let (mut view, mut capture) = (self.local.view.clone(), std::pin::pin!(self.capture.run()));
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = view.changed() => self.local.wake_all(),
+                () = self.local.topics_changed.notified() => self.capture.resubscribe(),
+                () = &mut capture => return,
+            }
+        }
+    }
+
+    /// Never waits. Writes enter the log in the order of these calls.
+    pub(super) fn execute(self: &Arc<Self>, call: Call, entries: &[u8], reply: Reply) {
+        let item = match call {
+            Call::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
+            Call::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
+            Call::Propose(item) => item,
+        };
+        match item.operation() {
+            Some(Operation::Create(_) | Operation::Update(_)) => return self.change_topics(&item, reply),
+            Some(Operation::Release { consumer, worker, .. }) => self.pulls.cancel(consumer, *worker),
+            _ => {}
+        }
+        self.local.propose_for(&item, entries, reply);
+    }
+
+    /// Answers only when the new topics are captured, so that a plain publish after the answer is stored.
+    fn change_topics(self: &Arc<Self>, item: &Item, reply: Reply) {
+        let (outcome, this) = (self.local.propose(item, &[]), Arc::clone(self));
+        reply.spawn(async move {
+            let Ok(Outcome::Response(response)) = outcome?.await else { return Ok(Response::Interrupted.into()) };
+            this.capture.resubscribe();
+            if let (Response::Done, Some(mesh)) = (&response, &this.mesh) {
+                mesh.settle().await;
+            }
+            Ok(response.into())
+        });
+    }
+
+    /// Executes the calls of another node until the channel closes.
+    pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx }: Channel) {
+        let (answers, mut answered) = mpsc::channel::<(u64, Answer)>(MAX_CHANNEL_CALLS);
+        let receive = async {
+            while let Some(message) = rx.recv().await {
+                match stream::decode(&message) {
+                    Ok((id, call, entries)) => self.execute(call, entries, Reply::new(id, &answers)),
+                    Err(error) => {
+                        return tracing::warn!(peer = %peer.short(), %error, "invalid stream request from a node");
+                    }
+                }
+            }
+        };
+        let send = async {
+            while let Some((id, answer)) = answered.recv().await {
+                if tx.send(channel_message(id, &answer.response, &answer.entries)).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = receive => {}
+            () = send => {}
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! This node's copy of the state, and the requests that wait for it to change.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use parking_lot::{Mutex, RwLock};
+use sinew_stream::{FormatError, Item, Outcome, State};
+use sinew_wire::stream::{Operation, Response};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
+
+use super::call::Reply;
+use super::metrics::StreamMetrics;
+use crate::error::LogError;
+use crate::log::Log;
+use crate::machine::Batch;
+use crate::proposals::Proposal;
+use crate::shared::View;
+
+/// How long a fetch or a pull waits for messages. It bounds the life of a request that its client has abandoned.
+pub(super) const POLL_TIME: Duration = Duration::from_secs(10);
+
+/// Pages that are read from the log at once. Further reads wait.
+const READ_SLOTS: usize = 64;
+
+/// Receives the outcome of a proposed item.
+#[derive(Debug)]
+enum Waiter {
+    Reply(Reply),
+    Task(oneshot::Sender<Outcome>),
+}
+
+/// The proposed items, by ticket. The log's limit on uncommitted bytes bounds them.
+#[derive(Debug, Default)]
+struct Proposed {
+    waiters: HashMap<u64, Waiter>,
+    /// Starts at a random number, so that the items of other leaders have other tickets.
+    last_ticket: u64,
+    /// The term in which they were proposed.
+    term: u64,
+    buffer: BytesMut,
+}
+
+#[derive(Debug)]
+pub(super) struct Local {
+    pub(super) log: Log,
+    pub(super) view: watch::Receiver<View>,
+    pub(super) state: RwLock<State>,
+    pub(super) metrics: StreamMetrics,
+    pub(super) read_slots: Arc<Semaphore>,
+    pub(super) topics_changed: Notify,
+    proposed: Mutex<Proposed>,
+    /// By the id of the stream.
+    changes: Mutex<HashMap<u64, watch::Sender<()>>>,
+}
+
+impl Local {
+    pub(super) fn new(log: Log) -> Self {
+        Self {
+            view: log.view(),
+            log,
+            state: RwLock::default(),
+            metrics: StreamMetrics::default(),
+            read_slots: Arc::new(Semaphore::new(READ_SLOTS)),
+            topics_changed: Notify::new(),
+            proposed: Mutex::new(Proposed { last_ticket: rand::random(), ..Proposed::default() }),
+            changes: Mutex::default(),
+        }
+    }
+
+    pub(super) fn is_leading(&self) -> bool {
+        self.view.borrow().leading
+    }
+
+    pub(super) fn has_replica(&self) -> bool {
+        self.view.borrow().replica
+    }
+
+    /// Proposes an item, and answers with its outcome.
+    pub(super) fn propose_for(&self, item: &Item, entries: &[u8], reply: Reply) {
+        let mut proposed = self.proposed.lock();
+        match self.submit(&mut proposed, item, entries) {
+            Ok(ticket) => drop(proposed.waiters.insert(ticket, Waiter::Reply(reply))),
+            Err(error) => reply.send(Response::NotExecuted(error.into())),
+        }
+    }
+
+    /// Proposes an item. The receiver fails if this node stops leading before the item is applied.
+    pub(super) fn propose(&self, item: &Item, entries: &[u8]) -> Result<oneshot::Receiver<Outcome>, LogError> {
+        let (mut proposed, (sender, outcome)) = (self.proposed.lock(), oneshot::channel());
+        let ticket = self.submit(&mut proposed, item, entries)?;
+        proposed.waiters.insert(ticket, Waiter::Task(sender));
+        Ok(outcome)
+    }
+
+    fn submit(&self, proposed: &mut Proposed, item: &Item, entries: &[u8]) -> Result<u64, LogError> {
+        if !self.check_term(proposed) {
+            return Err(LogError::NotLeader);
+        }
+        let kind = match item.operation() {
+            Some(Operation::Append(append)) if !append.delete => Proposal::Data,
+            _ => Proposal::Control,
+        };
+        proposed.last_ticket = proposed.last_ticket.wrapping_add(1);
+        proposed.buffer.clear();
+        item.encode(proposed.last_ticket, entries, &mut proposed.buffer);
+        self.log.propose(&proposed.buffer, kind).map(|()| proposed.last_ticket)
+    }
+
+    /// Interrupts the items of a term that this node no longer leads. Returns whether it leads now.
+    fn check_term(&self, proposed: &mut Proposed) -> bool {
+        let View { term, leading, .. } = *self.view.borrow();
+        if std::mem::replace(&mut proposed.term, term) != term || !leading {
+            proposed.waiters.clear();
+        }
+        leading
+    }
+
+    pub(super) fn apply(&self, batch: &Batch) -> Result<(), FormatError> {
+        let effects = self.state.write().apply(batch.index, batch.time, &batch.data)?;
+        self.metrics.stored.inc_by(effects.stored);
+        if effects.topics_changed {
+            self.topics_changed.notify_one();
+        }
+        let voters = self.view.borrow().voters;
+        let mut proposed = self.proposed.lock();
+        for (ticket, mut outcome) in effects.outcomes {
+            if let Outcome::Response(Response::Appended(appended)) = &mut outcome {
+                appended.voters = voters;
+            }
+            match (proposed.waiters.remove(&ticket), outcome) {
+                (Some(Waiter::Reply(reply)), Outcome::Response(response)) => reply.send(response),
+                (Some(Waiter::Task(task)), outcome) => drop(task.send(outcome)),
+                _ => {}
+            }
+        }
+        drop(proposed);
+        effects.changed.into_iter().for_each(|stream| self.wake(stream));
+        Ok(())
+    }
+
+    /// Makes all waiting requests check the state and this node's role again.
+    pub(super) fn wake_all(&self) {
+        self.check_term(&mut self.proposed.lock());
+        self.changes.lock().retain(|_, change| change.send(()).is_ok());
+        self.topics_changed.notify_one();
+    }
+
+    pub(super) fn wake(&self, stream: u64) {
+        if let Some(change) = self.changes.lock().get(&stream) {
+            let _nobody_waits = change.send(());
+        }
+    }
+
+    /// Signals the changes of a stream after this call.
+    pub(super) fn changes(&self, stream: u64) -> watch::Receiver<()> {
+        let mut changes = self.changes.lock();
+        if changes.len() == changes.capacity() {
+            changes.retain(|_, change| !change.is_closed());
+            let in_use = changes.len();
+            changes.reserve(in_use);
+        }
+        changes.entry(stream).or_default().subscribe()
+    }
+}

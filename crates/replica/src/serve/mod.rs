@@ -1,0 +1,27 @@
+//! Serves the stream requests of clients.
+//!
+//! ```text
+//! client ─► session ─► route ─┬───────────► execute ─► log ─► state
+//!                             └─ channel ─► execute, on another node
+//! ```
+//!
+//! The *session* runs on the client's node and checks permissions. Writes and pulls are executed on the leader, and
+//! reads on any replica. No node repeats a client's request: after a failure it says so, and the SDK sends it again.
+
+mod authorize;
+mod call;
+mod capture;
+mod execute;
+mod live;
+mod local;
+mod metrics;
+mod outbox;
+mod pull;
+mod read;
+mod route;
+mod session;
+mod streams;
+
+pub use capture::Settle;
+pub use session::StreamSession;
+pub use streams::Streams;

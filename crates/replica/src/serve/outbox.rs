@@ -1,0 +1,90 @@
+//! The responses that wait for a client's connection.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use sinew_connection::{Outgoing, Source, WriteBatch};
+use sinew_core::{Budget, Reservation};
+use sinew_observe::Counter;
+use sinew_wire::stream::{Response, encode_frame};
+use sinew_wire::{Limit, Refusal};
+
+/// Above this, and when the node's queue memory is used up, large results of reads are discarded. The client repeats
+/// the read.
+const SOFT_BYTES: usize = 4 << 20;
+
+/// Above this the connection is closed, because the client sends requests without reading the responses.
+const MAX_BYTES: usize = 8 << 20;
+
+/// Responses up to this size are always queued.
+const SMALL_BYTES: usize = 4 << 10;
+
+#[derive(Debug, Clone)]
+pub(super) struct Outbox {
+    outgoing: Arc<Outgoing>,
+    frames: Arc<Frames>,
+    budget: Arc<Budget>,
+    deferred: Counter,
+}
+
+#[derive(Debug, Default)]
+struct Frames(Mutex<Queue>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    frames: VecDeque<(Bytes, Option<Reservation>)>,
+    bytes: usize,
+}
+
+impl Outbox {
+    pub(super) fn new(outgoing: Arc<Outgoing>, budget: Arc<Budget>, deferred: Counter) -> Self {
+        Self { outgoing, frames: Arc::default(), budget, deferred }
+    }
+
+    /// Asks the client to send a request again later.
+    pub(super) fn defer(&self, id: u64) {
+        self.deferred.inc();
+        self.send(id, &Response::unavailable("the node's queues are full"), &[]);
+    }
+
+    pub(super) fn send(&self, id: u64, response: &Response, entries: &[u8]) {
+        let mut frame = BytesMut::new();
+        encode_frame(id, response, entries, &mut frame);
+        let (mut queue, mut memory) = (self.frames.0.lock(), None);
+        if frame.len() > SMALL_BYTES
+            && matches!(response, Response::Page(_) | Response::Streams(..) | Response::Consumers(..))
+        {
+            memory = self.budget.try_reserve(frame.len()).filter(|_| queue.bytes < SOFT_BYTES.min(self.budget.free()));
+            if memory.is_none() {
+                drop(queue);
+                return self.defer(id);
+            }
+        }
+        if queue.bytes > MAX_BYTES {
+            return self
+                .outgoing
+                .close(Refusal::Limit { limit: Limit::ControlQueue, allowed: MAX_BYTES as u64 }, false);
+        }
+        queue.bytes += frame.len();
+        queue.frames.push_back((frame.freeze(), memory));
+        if queue.frames.len() == 1 {
+            self.outgoing.schedule(Arc::<Frames>::clone(&self.frames));
+        }
+    }
+}
+
+impl Source for Frames {
+    fn write(&self, _: &Outgoing, _: Instant, max_bytes: usize, batch: &mut WriteBatch) -> bool {
+        let (mut queue, limit) = (self.0.lock(), batch.gathered() + max_bytes);
+        while batch.gathered() < limit
+            && let Some((frame, _memory)) = queue.frames.pop_front()
+        {
+            queue.bytes -= frame.len();
+            batch.body(frame.len(), |out| out.extend_from_slice(&frame), || frame.clone());
+        }
+        !queue.frames.is_empty()
+    }
+}

@@ -1,0 +1,141 @@
+//! Holds the pulls of workers on the leader until there are messages for them, and serves them in order of arrival.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use sinew_stream::{Item, Outcome, Supply};
+use sinew_wire::stream::{ConsumerRef, Page, Pull, Rejection, Response};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::call::Answer;
+use super::local::{Local, POLL_TIME};
+use crate::error::LogError;
+
+/// The open pulls, by stream id and consumer.
+#[derive(Debug, Default)]
+pub(super) struct Pulls(Mutex<HashMap<(u64, String), Arc<Group>>>);
+
+/// The open pulls of one consumer.
+#[derive(Debug, Default)]
+struct Group {
+    /// Held by the pull that gets the next messages. tokio's mutex is fair.
+    turn: tokio::sync::Mutex<()>,
+    /// Messages that proposed pulls are about to take.
+    reserved: AtomicU64,
+    /// Cancels the waiting pull of each worker.
+    waiting: Mutex<HashMap<u64, CancellationToken>>,
+}
+
+fn key(consumer: &ConsumerRef) -> (u64, String) {
+    (consumer.stream_id, consumer.name.clone())
+}
+
+impl Pulls {
+    /// Registers a pull, in place of any earlier one of the same worker.
+    pub(super) fn open(self: &Arc<Self>, local: &Arc<Local>, pull: Pull) -> OpenPull {
+        let group = Arc::clone(self.0.lock().entry(key(&pull.consumer)).or_default());
+        let cancelled = CancellationToken::new();
+        if let Some(earlier) = group.waiting.lock().insert(pull.worker, cancelled.clone()) {
+            earlier.cancel();
+        }
+        OpenPull { pulls: Arc::clone(self), local: Arc::clone(local), group: Some(group), pull, cancelled, reserved: 0 }
+    }
+
+    /// After this, the worker's waiting pull is not proposed.
+    pub(super) fn cancel(&self, consumer: &ConsumerRef, worker: u64) {
+        if let Some(group) = self.0.lock().get(&key(consumer))
+            && let Some(waiting) = group.waiting.lock().remove(&worker)
+        {
+            waiting.cancel();
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct OpenPull {
+    pulls: Arc<Pulls>,
+    local: Arc<Local>,
+    /// `None` only while it is dropped.
+    group: Option<Arc<Group>>,
+    pull: Pull,
+    /// Cancelled exactly when it leaves [`Group::waiting`], under that lock.
+    cancelled: CancellationToken,
+    reserved: u64,
+}
+
+impl OpenPull {
+    pub(super) async fn serve(mut self) -> Result<Answer, Rejection> {
+        let (nothing, cancelled) = (Response::Page(Page::default()).into(), self.cancelled.clone());
+        match timeout(POLL_TIME, cancelled.run_until_cancelled(self.reserve())).await {
+            Ok(Some(reserved)) => reserved?,
+            _ => return Ok(nothing),
+        }
+        let item = Item::Pull(Pull { max: self.reserved as u32, ..self.pull.clone() });
+        let Some(outcome) = self.stop_waiting(|| self.local.propose(&item, &[])) else { return Ok(nothing) };
+        let (outcome, local) = (outcome?.await, Arc::clone(&self.local));
+        drop(self);
+        Ok(match outcome {
+            Ok(Outcome::Leased(selection)) => local.load(selection).await?,
+            Ok(Outcome::Response(response)) => response.into(),
+            Err(_) => Response::Interrupted.into(),
+        })
+    }
+
+    /// Waits for messages, and reserves an equal share of them.
+    async fn reserve(&mut self) -> Result<(), Rejection> {
+        let Some(group) = &self.group else { return Ok(()) };
+        let (mut changes, mut turn) = (self.local.changes(self.pull.consumer.stream_id), None);
+        loop {
+            if !self.local.is_leading() {
+                return Err(LogError::NotLeader.into());
+            }
+            let reserved = group.reserved.load(Ordering::Relaxed);
+            let supply = self.local.state.read().supply(&self.pull)?;
+            match supply {
+                Supply::Repeat => return Ok(()),
+                Supply::WorkerFull => turn = None,
+                Supply::Messages(_) if turn.is_none() => {
+                    turn = Some(group.turn.lock().await);
+                    continue;
+                }
+                Supply::Messages(available) if available > reserved => {
+                    let workers = group.waiting.lock().len().max(1) as u64;
+                    self.reserved = (available - reserved).div_ceil(workers).min(self.pull.max.into());
+                    group.reserved.fetch_add(self.reserved, Ordering::Relaxed);
+                    return Ok(());
+                }
+                Supply::Messages(_) => {}
+            }
+            let _never_closed = changes.changed().await;
+        }
+    }
+
+    /// Runs `then` unless the pull was cancelled. A worker's release therefore follows its pull in the log.
+    fn stop_waiting<T>(&self, then: impl FnOnce() -> T) -> Option<T> {
+        let mut waiting = self.group.as_ref()?.waiting.lock();
+        if self.cancelled.is_cancelled() {
+            return None;
+        }
+        waiting.remove(&self.pull.worker);
+        self.cancelled.cancel();
+        Some(then())
+    }
+}
+
+impl Drop for OpenPull {
+    fn drop(&mut self) {
+        self.stop_waiting(|| ());
+        let mut groups = self.pulls.0.lock();
+        let Some(group) = self.group.take() else { return };
+        group.reserved.fetch_sub(self.reserved, Ordering::Relaxed);
+        // The other reference is the table's.
+        if Arc::strong_count(&group) == 2 {
+            groups.remove(&key(&self.pull.consumer));
+        } else if self.reserved > 0 {
+            self.local.wake(self.pull.consumer.stream_id);
+        }
+    }
+}

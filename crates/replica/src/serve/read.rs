@@ -1,0 +1,97 @@
+//! Answers reads from this node's replica.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sinew_stream::{Piece, Selection};
+use sinew_wire::stream::{Fetch, List, Rejection, Request, Response};
+use tokio::time::{Instant, timeout_at};
+
+use super::call::Answer;
+use super::local::{Local, POLL_TIME};
+use crate::error::LogError;
+
+/// Whether a replica may answer without asking the leader.
+pub(super) const fn may_be_stale(request: &Request) -> bool {
+    matches!(request, Request::Fetch(_) | Request::Get { stale: true, .. } | Request::List(List { stale: true, .. }))
+}
+
+impl Local {
+    pub(super) async fn read(self: Arc<Self>, request: Request) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        if !may_be_stale(&request) {
+            self.log.read_index().await?;
+        }
+        match request {
+            Request::Fetch(fetch) => self.fetch(fetch).await,
+            Request::Get { topic, .. } => self.get(&topic).await,
+            Request::List(list) => self.state.read().list(&list).map(Answer::from),
+            Request::Consumers { stream, after } => self.state.read().list_consumers(&stream, &after).map(Answer::from),
+            _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
+        }
+    }
+
+    async fn get(&self, topic: &str) -> Result<Answer, Rejection> {
+        let selection = self.state.read().get(topic)?;
+        let answer = self.load(selection).await?;
+        match &answer.response {
+            // Usually the value was just replaced, and the client's next attempt gets the new one.
+            Response::Page(page) if page.missed > 0 => Err(LogError::Removed.into()),
+            _ => Ok(answer),
+        }
+    }
+
+    async fn fetch(&self, mut fetch: Fetch) -> Result<Answer, Rejection> {
+        let (mut changes, deadline) = (self.changes(fetch.stream_id), Instant::now() + POLL_TIME);
+        loop {
+            let selection = self.state.read().fetch(&fetch)?;
+            let page = &selection.page;
+            let catches_up = (fetch.from..page.next).contains(&fetch.live_after);
+            if fetch.wait && selection.pieces.is_empty() && page.missed == 0 && page.at_end && !catches_up {
+                fetch.from = page.next;
+                fetch.wait = Instant::now() < deadline && timeout_at(deadline, changes.changed()).await.is_ok();
+                self.check_replica()?;
+                continue;
+            }
+            return Ok(self.load(selection).await?);
+        }
+    }
+
+    /// Reads the selected messages from the log. Those that it no longer has count as missed.
+    pub(super) async fn load(&self, Selection { mut pieces, mut page }: Selection) -> Result<Answer, LogError> {
+        if pieces.is_empty() {
+            return Ok(Response::Page(page).into());
+        }
+        let slot = Arc::clone(&self.read_slots).acquire_owned().await.ok();
+        let blocks = match self.log.read(pieces.iter().filter_map(Piece::location).collect()).await {
+            Err(LogError::Removed) => self.read_remaining(&mut pieces, &mut page.missed).await?,
+            blocks => blocks?,
+        };
+        let mut entries = Vec::with_capacity(blocks.iter().map(|block| block.len()).sum());
+        let mut blocks = blocks.into_iter();
+        for piece in &pieces {
+            let block = piece.location().and_then(|_| blocks.next()).unwrap_or_default();
+            page.runs.push(piece.extract(&block, &mut entries));
+        }
+        Ok(Answer { response: Response::Page(page), entries: entries.into(), _slot: slot })
+    }
+
+    /// Reads the pieces one by one, and drops those that were deleted since their selection or lost to damage.
+    async fn read_remaining(&self, pieces: &mut Vec<Piece>, missed: &mut u64) -> Result<Vec<Bytes>, LogError> {
+        let mut blocks = Vec::new();
+        for piece in std::mem::take(pieces) {
+            match self.log.read(piece.location().into_iter().collect()).await {
+                Err(LogError::Removed) => *missed += piece.messages(),
+                block => {
+                    blocks.extend(block?);
+                    pieces.push(piece);
+                }
+            }
+        }
+        Ok(blocks)
+    }
+
+    fn check_replica(&self) -> Result<(), LogError> {
+        if self.has_replica() { Ok(()) } else { Err(LogError::NotLeader) }
+    }
+}

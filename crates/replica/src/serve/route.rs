@@ -1,0 +1,180 @@
+//! Takes calls to a replica that can execute them: this node's, or another node's over a channel.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sinew_stream::Item;
+use sinew_wire::stream::{self, Rejection, Response};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::call::{Answer, Call, Reply, WRONG_NODE};
+use super::execute::{Executor, MAX_CHANNEL_CALLS, channel_message};
+use super::local::Local;
+use super::read::may_be_stale;
+use crate::channel::Channel;
+use crate::error::LogError;
+
+/// How long calls wait while a replica is searched. After that they are declined, so that a client at its timeout knows
+/// that nothing was stored.
+const CONNECT_WAIT: Duration = Duration::from_millis(100);
+
+const NO_LEADER: &str = "there is no leader; a majority of the replicas must be running";
+
+type Queued = (Call, Bytes, Reply);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Leader,
+    AnyReplica,
+}
+
+#[derive(Debug)]
+pub(super) struct Router {
+    pub(super) executor: Arc<Executor>,
+    /// The queue of each [`Target`].
+    remote: [mpsc::Sender<Queued>; 2],
+}
+
+impl Router {
+    pub(super) fn start(executor: Arc<Executor>, stopped: &CancellationToken) -> Self {
+        let remote = [Target::Leader, Target::AnyReplica].map(|target| {
+            let (sender, calls) = mpsc::channel(MAX_CHANNEL_CALLS);
+            let forwarder = Forwarder { local: Arc::clone(&executor.local), target, calls };
+            tokio::spawn(stopped.clone().run_until_cancelled_owned(forwarder.run()));
+            sender
+        });
+        Self { executor, remote }
+    }
+
+    /// Repeats an idempotent item while the log is unavailable.
+    pub(super) async fn propose_until_applied(&self, item: Item) {
+        let (answers, mut answered) = mpsc::channel(1);
+        loop {
+            self.send(Call::Propose(item.clone()), Bytes::new(), Reply::new(0, &answers));
+            match answered.recv().await.map(|(_, answer)| answer.response) {
+                Some(Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_))) => {}
+                _ => return,
+            }
+            tokio::time::sleep(CONNECT_WAIT).await;
+        }
+    }
+
+    /// Never waits.
+    pub(super) fn send(&self, call: Call, entries: Bytes, reply: Reply) {
+        let local = &self.executor.local;
+        let (is_here, target) = match &call {
+            Call::Propose(_) => (local.is_leading(), Target::Leader),
+            Call::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
+            Call::Read(_) => (local.has_replica(), Target::Leader),
+        };
+        if is_here {
+            self.executor.execute(call, &entries, reply);
+        } else if let Err(full) = self.remote[target as usize].try_send((call, entries, reply)) {
+            defer(local, full.into_inner().2);
+        }
+    }
+}
+
+fn defer(local: &Local, reply: Reply) {
+    local.metrics.deferred.inc();
+    reply.send(Response::unavailable("the node has too many open requests"));
+}
+
+/// Keeps one channel to its target, from the first call on.
+struct Forwarder {
+    local: Arc<Local>,
+    target: Target,
+    calls: mpsc::Receiver<Queued>,
+}
+
+impl Forwarder {
+    async fn run(mut self) {
+        let mut wait = CONNECT_WAIT;
+        while let Some(first) = self.calls.recv().await {
+            let mut first = Some(first);
+            let connected = self.connect(&mut first, wait).await;
+            wait = if matches!(connected, Err(LogError::Unavailable(_))) { Duration::ZERO } else { CONNECT_WAIT };
+            match connected {
+                Ok(channel) => self.forward(first, channel).await,
+                Err(error) => {
+                    let queued = first.into_iter().chain(std::iter::from_fn(|| self.calls.try_recv().ok()));
+                    queued.take(MAX_CHANNEL_CALLS).for_each(|(_, _, reply)| reply.send(Rejection::from(error.clone())));
+                }
+            }
+        }
+    }
+
+    async fn connect(&mut self, first: &mut Option<Queued>, wait: Duration) -> Result<Channel, LogError> {
+        let (local, log, target) = (&*self.local, &self.local.log, self.target);
+        let connect = async {
+            let node = if target == Target::Leader { log.leader().await? } else { log.any_replica().await? };
+            if node == log.node() {
+                return Err(LogError::NotLeader);
+            }
+            tokio::select! {
+                channel = log.connect(node) => channel,
+                () = replaced(local, node) => Err(LogError::NotLeader),
+            }
+        };
+        let decline = async {
+            tokio::time::sleep(wait).await;
+            while let Some((_, _, reply)) = if first.is_some() { first.take() } else { self.calls.recv().await } {
+                reply.send(Response::unavailable(if target == Target::Leader {
+                    NO_LEADER
+                } else {
+                    "no replica answers"
+                }));
+            }
+        };
+        tokio::select! {
+            biased;
+            channel = connect => channel,
+            () = decline => Err(LogError::NotLeader),
+        }
+    }
+
+    /// Returns when the channel is no longer useful. Its open calls are then interrupted.
+    async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx }: Channel) {
+        let open = Mutex::new(HashMap::<u64, Reply>::new());
+        let send = async {
+            for id in 0.. {
+                let (call, entries, reply) = if first.is_some() { first.take() } else { self.calls.recv().await }?;
+                if open.lock().len() >= MAX_CHANNEL_CALLS {
+                    defer(&self.local, reply);
+                    continue;
+                }
+                open.lock().insert(id, reply);
+                tx.send(channel_message(id, &call, &entries)).await.ok()?;
+            }
+            Some(())
+        };
+        let receive = async {
+            loop {
+                let message = rx.recv().await?;
+                let (id, response, entries) = stream::decode(&message).ok()?;
+                let wrong_node =
+                    matches!(&response, Response::NotExecuted(Rejection::Unavailable(reason)) if reason == WRONG_NODE);
+                open.lock().remove(&id)?.send(Answer::new(response, message.slice_ref(entries)));
+                if wrong_node {
+                    return Some(());
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = receive => {}
+            () = replaced(&self.local, peer) => {}
+            _ = send => {}
+        }
+    }
+}
+
+/// Waits until this node's replica learns of a leader other than `node`. That is faster than the channel's timeout.
+async fn replaced(local: &Local, node: sinew_wire::PeerId) {
+    let mut view = local.view.clone();
+    let _ = view.wait_for(|view| view.leader.is_some_and(|leader| leader != node)).await;
+}

@@ -1,0 +1,306 @@
+//! Serves the stream requests of one connection, on the client's node.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sinew_access::Permit;
+use sinew_connection::Outgoing;
+use sinew_core::{Budget, Reservation};
+use sinew_pubsub::PubSub;
+use sinew_stream::{ClientId, Item};
+use sinew_wire::entry::{self, EntryLimits, Summary};
+use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
+use sinew_wire::{DecodeError, Refusal};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::authorize::{check_request, filter_answer};
+use super::call::{Answer, Call, Reply};
+use super::live::LivePublisher;
+use super::outbox::Outbox;
+use super::route::Router;
+
+/// The memory of one client's open requests. Further requests are declined, and the client repeats them.
+const WINDOW_BYTES: usize = 16 << 20;
+
+/// What a request counts in addition to its size.
+const REQUEST_OVERHEAD: usize = 2 << 10;
+
+const MAX_OPEN: usize = WINDOW_BYTES / REQUEST_OVERHEAD;
+
+/// Workers whose messages are released when the connection ends. Those of further workers time out instead.
+const MAX_WORKERS: usize = 4_096;
+
+/// How long a session tries to finish its work after its connection has ended.
+const CLEANUP_TIME: Duration = Duration::from_secs(10);
+
+/// What the sessions of a node share.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) router: Router,
+    pub(super) pubsub: PubSub,
+    pub(super) budget: Arc<Budget>,
+    pub(super) stopped: CancellationToken,
+}
+
+#[derive(Debug)]
+struct Open {
+    id: u64,
+    request: Request,
+    entries: Bytes,
+    summary: Option<Summary>,
+    received: Instant,
+    /// The version of the permissions that allowed it.
+    generation: u64,
+    /// Its share of the client's window and of the node's queue memory.
+    _memory: (Reservation, Reservation),
+}
+
+#[derive(Debug)]
+enum Event {
+    Request(Box<Open>),
+    PermissionsChanged,
+    /// The client has closed, and will not reconnect.
+    Closed,
+}
+
+/// The stream requests of one connection. Dropping it gives the messages of the client's workers to other workers.
+#[derive(Debug)]
+pub struct StreamSession {
+    events: mpsc::Sender<Event>,
+    outbox: Outbox,
+    limits: EntryLimits,
+    window: Arc<Budget>,
+    budget: Arc<Budget>,
+}
+
+impl StreamSession {
+    pub(super) fn start(
+        context: &Arc<Context>,
+        client: ClientId,
+        permit: Permit,
+        outgoing: Arc<Outgoing>,
+        limits: EntryLimits,
+    ) -> Self {
+        let ((events, received), (answers, answered)) = (mpsc::channel(MAX_OPEN), mpsc::channel(MAX_OPEN));
+        let deferred = context.router.executor.local.metrics.deferred.clone();
+        let outbox = Outbox::new(outgoing, Arc::clone(&context.budget), deferred);
+        let task = Task {
+            context: Arc::clone(context),
+            client,
+            session: rand::random(),
+            permit,
+            outbox: outbox.clone(),
+            live: LivePublisher::new(&context.pubsub, client.peer),
+            answers,
+            answered,
+            open: HashMap::new(),
+            last_call: 0,
+            workers: HashMap::new(),
+            has_written: false,
+        };
+        tokio::spawn(context.stopped.clone().run_until_cancelled_owned(task.run(received)));
+        Self {
+            events,
+            outbox,
+            limits,
+            window: Arc::new(Budget::new(WINDOW_BYTES)),
+            budget: Arc::clone(&context.budget),
+        }
+    }
+
+    /// Handles the body of a stream frame. Never waits.
+    ///
+    /// # Errors
+    /// The frame is malformed, so the connection has to be closed.
+    pub fn frame(&self, body: &[u8], received: Instant) -> Result<(), Refusal> {
+        let (id, request, entries) = stream::decode(body)?;
+        let summary = match entry_summary(&request, entries, &self.limits) {
+            // After a reconnect, the client repeats messages that its previous node allowed.
+            Err(error @ DecodeError::TooLarge { .. }) => {
+                self.outbox.send(id, &Response::NotExecuted(Rejection::Invalid(error.to_string())), &[]);
+                return Ok(());
+            }
+            summary => summary?,
+        };
+        if body.len() - entries.len() > MAX_REQUEST_HEAD {
+            return Err(Refusal::Protocol("the head of a stream request is too large".to_owned()));
+        }
+        let cost = body.len() + REQUEST_OVERHEAD;
+        let queued = self.window.try_reserve(cost).zip(self.budget.try_reserve(cost)).is_some_and(|memory| {
+            let entries = Bytes::copy_from_slice(entries);
+            let open = Open { id, request, entries, summary, received, generation: 0, _memory: memory };
+            self.events.try_send(Event::Request(Box::new(open))).is_ok()
+        });
+        if !queued {
+            self.outbox.defer(id);
+        }
+        Ok(())
+    }
+
+    /// Ends the waiting reads that are no longer allowed. Each response is checked in any case.
+    pub fn permissions_changed(&self) {
+        let _full = self.events.try_send(Event::PermissionsChanged);
+    }
+
+    /// Ends the session of a client that will not reconnect.
+    pub fn close(self) {
+        let _full = self.events.try_send(Event::Closed);
+    }
+}
+
+/// Validates the entries of a request. The state trusts an append's description of them.
+fn entry_summary(request: &Request, entries: &[u8], limits: &EntryLimits) -> Result<Option<Summary>, DecodeError> {
+    match request {
+        Request::Write(_, Operation::Append(append)) => {
+            let summary = entry::validate(entries, limits)?;
+            let is_described = (summary.messages, summary.any_id) == (append.messages as usize, append.any_id)
+                && (summary.messages == 1 || (!append.any_id && append.if_revision.is_none()))
+                && (!append.delete || entries.len() == entry::FIXED_LEN);
+            is_described
+                .then_some(Some(summary))
+                .ok_or(DecodeError::Invalid { field: "append", problem: "does not match its entries" })
+        }
+        _ if entries.is_empty() || *request == Request::Store => Ok(None),
+        _ => Err(DecodeError::Trailing(entries.len())),
+    }
+}
+
+struct Task {
+    context: Arc<Context>,
+    client: ClientId,
+    session: u64,
+    permit: Permit,
+    outbox: Outbox,
+    live: LivePublisher,
+    answers: mpsc::Sender<(u64, Answer)>,
+    answered: mpsc::Receiver<(u64, Answer)>,
+    /// By the number of the call, because a client could reuse its ids.
+    open: HashMap<u64, Box<Open>>,
+    last_call: u64,
+    workers: HashMap<u64, ConsumerRef>,
+    has_written: bool,
+}
+
+impl Task {
+    async fn run(mut self, mut events: mpsc::Receiver<Event>) {
+        let closed = loop {
+            tokio::select! {
+                biased;
+                Some((call, answer)) = self.answered.recv() => self.answer(call, answer),
+                () = self.live.advance(), if self.live.is_blocked() => {}
+                event = events.recv() => match event {
+                    Some(Event::Request(open)) => self.request(open),
+                    Some(Event::PermissionsChanged) => self.recheck(),
+                    Some(Event::Closed) => break true,
+                    None => break false,
+                },
+            }
+        };
+        let _timed_out = tokio::time::timeout(CLEANUP_TIME, self.clean_up(closed)).await;
+    }
+
+    fn request(&mut self, mut open: Box<Open>) {
+        open.generation = self.permit.generation();
+        if let Err(rejection) = check_request(&self.permit, &open.request) {
+            return self.outbox.send(open.id, &Response::NotExecuted(rejection), &[]);
+        }
+        self.last_call += 1;
+        let (request, entries, reply) =
+            (open.request.clone(), open.entries.clone(), Reply::new(self.last_call, &self.answers));
+        self.open.insert(self.last_call, open);
+        let log = || self.context.router.executor.local.log.clone();
+        let call = match request {
+            Request::Write(sequence, operation) => {
+                Call::Propose(Item::Write { client: self.client, session: self.session, sequence, operation })
+            }
+            Request::Pull(pull) => {
+                if self.workers.len() < MAX_WORKERS {
+                    self.workers.entry(pull.worker).or_insert_with(|| pull.consumer.clone());
+                }
+                Call::Propose(Item::Pull(pull))
+            }
+            Request::Prepare { replicas, without, .. } => {
+                let log = log();
+                return reply
+                    .spawn(async move { Ok(Response::Replicas(log.ensure(replicas, &without).await?).into()) });
+            }
+            Request::Store => {
+                let log = log();
+                return reply.spawn(async move { Ok(Answer::new(Response::Done, log.manage(&entries).await?.into())) });
+            }
+            read => Call::Read(read),
+        };
+        self.context.router.send(call, entries, reply);
+    }
+
+    fn answer(&mut self, call: u64, mut answer: Answer) {
+        let Some(open) = self.open.remove(&call) else { return };
+        let allowed =
+            still_allowed(&self.permit, &open).and_then(|()| filter_answer(&self.permit, &open.request, &mut answer));
+        let answer = allowed.map_or_else(Answer::from, |()| answer);
+        self.outbox.send(open.id, &answer.response, &answer.entries);
+        let Request::Write(_, operation) = &open.request else { return };
+        self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
+        match (operation, answer.response, open.summary) {
+            (Operation::Append(append), Response::Appended(stored), Some(summary)) => {
+                let (now, metrics) = (Instant::now(), &self.context.router.executor.local.metrics);
+                metrics.durable.observe(now.saturating_duration_since(open.received), stored.messages.into());
+                if stored.session == self.session && !stored.duplicate {
+                    self.live.publish(append, stored, open.entries, summary, now);
+                }
+            }
+            (Operation::Release { worker, .. }, Response::Done | Response::Rejected(_), _) => {
+                drop(self.workers.remove(worker))
+            }
+            _ => {}
+        }
+    }
+
+    fn recheck(&mut self) {
+        for (call, open) in std::mem::take(&mut self.open) {
+            let Err(rejection) = still_allowed(&self.permit, &open) else {
+                self.open.insert(call, open);
+                continue;
+            };
+            self.outbox.send(open.id, &Response::NotExecuted(rejection), &[]);
+            if let Request::Pull(pull) = open.request {
+                let release = self.release(pull.worker, pull.consumer, false);
+                self.context.router.send(Call::Propose(release), Bytes::new(), Reply::new(0, &self.answers));
+            }
+        }
+    }
+
+    const fn release(&self, worker: u64, consumer: ConsumerRef, failed: bool) -> Item {
+        Item::Unnumbered(self.client.peer, Operation::Release { consumer, worker, failed })
+    }
+
+    /// Finishes the open writes for the live subscribers, and releases the client's workers.
+    async fn clean_up(&mut self, closed: bool) {
+        self.open.retain(|_, open| matches!(open.request, Request::Write(..)));
+        while !self.open.is_empty()
+            && let Some((call, answer)) = self.answered.recv().await
+        {
+            self.answer(call, answer);
+        }
+        self.answered.close();
+        // The queued pages hold read slots.
+        while self.answered.try_recv().is_ok() {}
+        let workers = std::mem::take(&mut self.workers).into_iter();
+        let items = workers.map(|(worker, consumer)| self.release(worker, consumer, !closed));
+        let items: Vec<_> = items.chain((closed && self.has_written).then_some(Item::Closed(self.client))).collect();
+        let router = &self.context.router;
+        futures::future::join_all(items.into_iter().map(|item| router.propose_until_applied(item))).await;
+        while self.live.is_blocked() {
+            self.live.advance().await;
+        }
+    }
+}
+
+/// Checks a read again if the permissions have changed since it arrived.
+fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
+    let is_read = matches!(open.request, Request::Fetch(_) | Request::Pull(_) | Request::Get { .. });
+    if is_read && open.generation != permit.generation() { check_request(permit, &open.request) } else { Ok(()) }
+}

@@ -1,0 +1,149 @@
+//! The streams of one node, as the log and the rest of the node see them.
+
+use std::sync::Arc;
+
+use sinew_access::Permit;
+use sinew_connection::Outgoing;
+use sinew_core::Budget;
+use sinew_observe::Readings;
+use sinew_pubsub::{Origin, PubSub};
+use sinew_stream::{ClientId, Location, State};
+use sinew_wire::entry::EntryLimits;
+use sinew_wire::stream::{ConsumerInfo, StreamInfo};
+use tokio::runtime::Handle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::capture::Settle;
+use super::execute::Executor;
+use super::local::Local;
+use super::metrics::{consumer_lag, table_sizes};
+use super::route::Router;
+use super::session::{Context, StreamSession};
+use crate::channel::Channel;
+use crate::log::Log;
+use crate::machine::{Application, Batch, Machine};
+
+/// Serves stream requests on one node, with or without a replica. Its tasks end when the last clone is dropped.
+#[derive(Debug, Clone)]
+pub struct Streams {
+    context: Arc<Context>,
+    _stop: Arc<DropGuard>,
+}
+
+impl Streams {
+    /// Needs a tokio runtime. Open requests and unsent responses count against `budget`.
+    pub fn start(log: Log, pubsub: PubSub, budget: Arc<Budget>, mesh: Option<Box<dyn Settle>>) -> Self {
+        let executor = Arc::new(Executor::new(Arc::new(Local::new(log)), pubsub.clone(), mesh));
+        let stopped = CancellationToken::new();
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
+        let context = Context { router: Router::start(executor, &stopped), pubsub, budget, stopped: stopped.clone() };
+        Self { context: Arc::new(context), _stop: Arc::new(stopped.drop_guard()) }
+    }
+
+    /// What the log applies its batches to. Needs a tokio runtime.
+    pub fn application(&self) -> Arc<dyn Application> {
+        let executor = Arc::downgrade(&self.context.router.executor);
+        Arc::new(Applier { executor, runtime: Handle::current(), stopped: self.context.stopped.clone() })
+    }
+
+    /// Starts serving a connection, with a task of its own. Call it when the first stream frame arrives.
+    pub fn session(
+        &self,
+        origin: &Origin,
+        permit: Permit,
+        outgoing: Arc<Outgoing>,
+        limits: EntryLimits,
+    ) -> StreamSession {
+        let client = ClientId { peer: origin.peer, instance: origin.instance };
+        StreamSession::start(&self.context, client, permit, outgoing, limits)
+    }
+
+    /// The streams in this node's replica, sorted by name. Empty without a replica.
+    pub fn streams(&self) -> Vec<StreamInfo> {
+        self.local().state.read().streams().collect()
+    }
+
+    /// The consumers of one of [`Streams::streams`], sorted by name.
+    pub fn consumers(&self, stream: &str) -> Vec<ConsumerInfo> {
+        self.local().state.read().consumers(stream).collect()
+    }
+
+    /// Registers the metrics.
+    pub fn export(&self, readings: &Readings) {
+        self.local().metrics.export(readings);
+        let help = "Messages that a consumer has not acknowledged yet";
+        readings.gauges_by("consumer_lag", help, ["stream", "consumer"], self.reading(consumer_lag));
+        readings.gauges_by(
+            "stream_table_entries",
+            "Entries in the bounded tables of the streams",
+            ["table"],
+            self.reading(table_sizes),
+        );
+    }
+
+    fn reading<T: 'static>(&self, read: fn(&State) -> Vec<T>) -> impl Fn() -> Vec<T> + Send + Sync + use<T> {
+        let local = Arc::downgrade(self.local());
+        move || local.upgrade().map(|local| read(&local.state.read())).unwrap_or_default()
+    }
+
+    fn local(&self) -> &Arc<Local> {
+        &self.context.router.executor.local
+    }
+}
+
+struct Applier {
+    /// Weak, because the executor owns the log, which owns this.
+    executor: std::sync::Weak<Executor>,
+    runtime: Handle,
+    stopped: CancellationToken,
+}
+
+fn decode(snapshot: Option<&[u8]>) -> Result<State, String> {
+    snapshot.map_or_else(|| Ok(State::default()), State::restore).map_err(|error| error.to_string())
+}
+
+impl Application for Applier {
+    fn load(&self, snapshot: Option<&[u8]>) -> Result<Box<dyn Machine>, String> {
+        Ok(Box::new(decode(snapshot)?))
+    }
+
+    fn restore(&self, _index: u64, snapshot: Option<&[u8]>) -> Result<(), String> {
+        let state = decode(snapshot)?;
+        if let Some(executor) = self.executor.upgrade() {
+            *executor.local.state.write() = state;
+            executor.local.wake_all();
+        }
+        Ok(())
+    }
+
+    fn apply(&self, batch: &Batch) -> Result<(), String> {
+        self.executor
+            .upgrade()
+            .map_or(Ok(()), |executor| executor.local.apply(batch))
+            .map_err(|error| error.to_string())
+    }
+
+    fn next_due(&self) -> Option<u64> {
+        self.executor.upgrade()?.local.state.read().next_due()
+    }
+
+    fn accept(&self, channel: Channel) {
+        if let Some(executor) = self.executor.upgrade() {
+            self.runtime.spawn(self.stopped.clone().run_until_cancelled_owned(executor.serve(channel)));
+        }
+    }
+}
+
+impl Machine for State {
+    fn apply(&mut self, batch: &Batch) -> Result<(), String> {
+        Self::apply(self, batch.index, batch.time, &batch.data).map(drop).map_err(|error| error.to_string())
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Self::snapshot(self)
+    }
+
+    fn live(&self, visit: &mut dyn FnMut(Location)) {
+        Self::live(self).for_each(visit);
+    }
+}
