@@ -59,7 +59,8 @@ impl Core {
 
     /// Does nothing while another change is in progress.
     pub(crate) fn change_members(&mut self, members: &Members) {
-        if self.may_append() && !self.node.raft.has_pending_conf() {
+        let stays_joint = !self.members().outgoing.is_empty() && !members.outgoing.is_empty();
+        if self.may_append() && !self.node.raft.has_pending_conf() && !stays_joint {
             self.append(Kind::Members, json(members).into());
             self.node.raft.pending_conf_index = self.node.raft.raft_log.last_index();
         }
