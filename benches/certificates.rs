@@ -66,7 +66,7 @@ fn gateway() -> Gateway {
     let pubsub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics.clone());
     let (discovery, _changes) = Discovery::start(DiscoveryConfig::default(), node, None, None, metrics.clone());
     let calls = Calls::start(CallsConfig::default(), node, discovery.clone(), budget, metrics.clone());
-    Gateway::new(GatewayConfig::new(node), Services { pubsub, discovery, calls, mesh: None }, metrics)
+    Gateway::new(GatewayConfig::new(node), Services { pubsub, discovery, calls, streams: None, mesh: None }, metrics)
 }
 
 fn resident_kib() -> Result<u64> {
