@@ -154,6 +154,7 @@ mod publisher;
 mod received;
 mod reconnect;
 mod report;
+mod request;
 mod results;
 mod search;
 mod serve;

@@ -23,6 +23,7 @@ mod overflow;
 mod pacer;
 mod policy;
 mod queue;
+pub mod request;
 pub mod session;
 mod window;
 

@@ -13,10 +13,6 @@ use sinew_core::session::{CORRELATION_ID, MISSED, MQTT_FIELDS, REPLY_TO, STATUS}
 use sinew_topic::validate_topic;
 use sinew_wire::{Headers, encode_header};
 
-/// The header with the text of a service's error.
-pub const SERVICE_ERROR: &str = "Nats-Service-Error";
-/// The header with the code of a service's error.
-pub const SERVICE_ERROR_CODE: &str = "Nats-Service-Error-Code";
 /// The header that names the subject of a request without responders.
 pub const SUBJECT: &str = "Nats-Subject";
 

@@ -22,4 +22,4 @@ pub use error::{Violation, write_goodbye};
 #[doc(hidden)]
 pub use fuzzing::fuzz;
 pub use handshake::{Connect, Info};
-pub use headers::{SERVICE_ERROR, SERVICE_ERROR_CODE, SUBJECT, header_text};
+pub use headers::{SUBJECT, header_text};

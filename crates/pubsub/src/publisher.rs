@@ -1,6 +1,7 @@
 //! Processes the runs of one publisher in order.
 
 mod access;
+mod lag;
 mod requests;
 mod results;
 

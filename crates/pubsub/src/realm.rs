@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use sinew_core::request::node_tag;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 
 use crate::hub::PubSub;
 use crate::node::Remote;
 use crate::reach::NodeInterest;
-use crate::reply::node_tag;
 
 impl PubSub {
     /// Sets this node's id, which reply addresses and demand messages carry. Only the first call counts.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use sinew_core::request::{ROUTE_PREFIX, route_to};
 use sinew_core::session::REPLY_TO;
 use sinew_core::{Batch, Budget};
 use sinew_topic::{Topic, validate_topic};
@@ -14,17 +15,10 @@ use sinew_wire::{Headers, PeerId, encode_header};
 
 use crate::run::Slice;
 
-pub(crate) const PREFIX: &str = "_R.";
-
-/// The short form of a node's id in a reply address.
-pub(crate) const fn node_tag(node: PeerId) -> u64 {
-    let [a, b, c, d, e, f, g, h, ..] = *node.public_key();
-    u64::from_be_bytes([a, b, c, d, e, f, g, h])
-}
-
 /// Splits `_R.NODE.address` into the node's tag and the address.
 pub(crate) fn parse(topic: &Topic) -> Option<(u64, Topic)> {
-    let (tag, address) = topic.as_str().strip_prefix(PREFIX)?.split_once('.').filter(|(tag, _)| tag.len() == 16)?;
+    let (tag, address) =
+        topic.as_str().strip_prefix(ROUTE_PREFIX)?.split_once('.').filter(|(tag, _)| tag.len() == 16)?;
     Some((u64::from_str_radix(tag, 16).ok()?, Topic::parse(address).ok()?))
 }
 
@@ -35,7 +29,7 @@ pub(crate) fn address<'a>(entry: &Entry<'a>) -> Option<&'a str> {
 
 /// Copies requests, with this node's prefix before each reply address that has room for it.
 pub(crate) fn with_prefix(requests: &Slice, node: PeerId, max_headers: usize, budget: &Arc<Budget>) -> Slice {
-    let mut address = format!("{PREFIX}{:016x}.", node_tag(node));
+    let mut address = route_to(node);
     let prefix_len = address.len();
     let mut entries = BytesMut::with_capacity(requests.bytes() + requests.messages() * prefix_len);
     let mut headers = BytesMut::new();

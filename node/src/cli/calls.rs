@@ -57,6 +57,9 @@ pub(crate) struct Call {
     /// Expand placeholders in the argument and header values: see below
     #[arg(long)]
     pub(crate) template: bool,
+    /// Set by `sinew req`.
+    #[arg(skip)]
+    pub(crate) asks_subscribers: bool,
     /// How to choose among several providers
     #[arg(long, default_value = "balanced", conflicts_with = "key")]
     pub(crate) strategy: Strategy,

@@ -37,7 +37,7 @@ Commands:
   up       run a node                    top      watch the realm live
   pub      publish messages              peers    list the other nodes
   sub      print messages                clients  list connected clients
-  call     call a procedure (or: req)    topics   list recent topics
+  call     call a procedure (also: req)  topics   list recent topics
   serve    serve a procedure             doctor   diagnose a node
   svc      find and announce services    store    inspect and repair storage
   find     search by description         realm    set up access control
@@ -87,8 +87,9 @@ pub(crate) enum Command {
     /// Subscribe and print messages
     Sub(Subscribe),
     /// Call a procedure and print its result
-    #[command(visible_alias = "req")]
     Call(Call),
+    /// Like call, but if nobody serves the procedure, ask the subscribers of the topic, such as NATS responders
+    Req(Call),
     /// Serve a procedure until interrupted
     Serve(Serve),
     /// Measure throughput and latency
@@ -141,8 +142,9 @@ impl Cli {
     /// Reads the parsed arguments, or exits with a usage error.
     pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
         let mut cli = Self::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
-        if let Command::Pub(Publish { header, short_header, .. }) | Command::Call(Call { header, short_header, .. }) =
-            &mut cli.command
+        if let Command::Pub(Publish { header, short_header, .. })
+        | Command::Call(Call { header, short_header, .. })
+        | Command::Req(Call { header, short_header, .. }) = &mut cli.command
         {
             // Like --header, -H overrides SINEW_HEADER.
             let source = matches.subcommand().and_then(|(_, inner)| inner.value_source("header"));

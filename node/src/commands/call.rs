@@ -115,7 +115,10 @@ impl Job<'_> {
     }
 
     async fn unary(&mut self, call: &Call) -> io::Result<()> {
-        let one = |index| self.requests.builder(index).send(self.requests.body.render(index));
+        let one = |index| {
+            let (builder, body) = (self.requests.builder(index), self.requests.body.render(index));
+            async move { if call.asks_subscribers { builder.request(body).await } else { builder.send(body).await } }
+        };
         let mut replies = pin!(stream::iter(0..call.count).map(one).buffered(call.parallel.into()));
         while let Some(reply) = replies.next().await {
             match reply {

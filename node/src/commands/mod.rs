@@ -57,6 +57,10 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Config(command) => config::run(command, matches, output),
         Command::Pub(publish) => block_on(publish::run(publish, common, output)),
         Command::Sub(subscribe) => block_on(subscribe::run(subscribe, common, output)),
+        Command::Req(mut call) => {
+            call.asks_subscribers = true;
+            block_on(call::run(call, common, output))
+        }
         Command::Call(call) => block_on(call::run(call, common, output)),
         Command::Serve(serve) => block_on(serve::run(serve, common, output)),
         Command::Bench(Bench::Call(call)) => block_on(bench::call::run(&call, &common, output)),

@@ -1,14 +1,12 @@
 //! Reads payloads, and converts payloads and headers to JSON.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::Serialize;
 use sinew_client::Headers;
+use sinew_protocols::json;
+pub(super) use sinew_protocols::json::{Payload, Values};
 use tokio::io::AsyncReadExt;
 
 /// No node or provider accepts more, so larger input is refused before it fills memory.
@@ -37,46 +35,8 @@ async fn read_all(from: impl AsyncReadExt + Unpin) -> anyhow::Result<Vec<u8>> {
     Ok(payload)
 }
 
-/// A payload in JSON: text, or base64 if it is not UTF-8.
-#[derive(Debug, Serialize)]
-pub(super) enum Payload<'a> {
-    #[serde(rename = "payload")]
-    Text(&'a str),
-    #[serde(rename = "payload_b64")]
-    Bytes(String),
-}
-
-impl<'a> Payload<'a> {
-    pub(super) fn of(bytes: &'a [u8]) -> Self {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Self::Text(text),
-            Err(_) => Self::Bytes(BASE64.encode(bytes)),
-        }
-    }
-}
-
-/// The value of a header, or all of them where the key is repeated.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-#[serde(untagged)]
-pub(super) enum Values<'a> {
-    One(Cow<'a, str>),
-    Many(Vec<Cow<'a, str>>),
-}
-
 pub(super) fn headers(headers: Headers<'_>) -> BTreeMap<&str, Values<'_>> {
-    let mut map = BTreeMap::new();
-    for (key, value) in headers {
-        let value = String::from_utf8_lossy(value);
-        match map.remove(key) {
-            None => map.insert(key, Values::One(value)),
-            Some(Values::One(first)) => map.insert(key, Values::Many(vec![first, value])),
-            Some(Values::Many(mut values)) => {
-                values.push(value);
-                map.insert(key, Values::Many(values))
-            }
-        };
-    }
-    map
+    json::headers(headers.iter().map(|(key, value)| (key, String::from_utf8_lossy(value))))
 }
 
 #[cfg(test)]

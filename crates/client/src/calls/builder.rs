@@ -42,10 +42,10 @@ const MAX_WINDOW: u32 = 1 << 20;
 #[derive(Clone)]
 pub struct CallBuilder {
     pub(crate) client: Client,
-    name: String,
-    options: CallOptions,
+    pub(crate) name: String,
+    pub(crate) options: CallOptions,
     key: Bytes,
-    headers: BytesMut,
+    pub(crate) headers: BytesMut,
     /// The first invalid option, reported when the call is sent.
     invalid: Option<CallError>,
 }
@@ -63,7 +63,7 @@ impl Client {
     /// ```
     ///
     /// See [`CallBuilder::send`] for waiting, errors and cancellation.
-    #[doc(alias = "request", alias = "rpc")]
+    #[doc(alias = "rpc")]
     pub async fn call(&self, name: impl AsRef<str> + Send, body: impl Into<Bytes> + Send) -> Result<Reply, CallError> {
         let name = name.as_ref();
         check_procedure(name)?;

@@ -391,7 +391,7 @@ impl Session {
             context.pubsub.set_silent(&subscriptions.state, true);
         }
         subscriptions.end(may_resume).await;
-        drain_publisher(publisher, &context).await;
+        context.abort.run_until_cancelled(publisher.drain()).await;
         let reason = if let End::Broken(error) = end { Refusal::Protocol(error.to_string()) } else { end.goodbye() };
         outgoing.close(context.counted(reason), false);
         connection.close(if matches!(end, End::Silent(_)) { SHORT_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT }).await;
@@ -414,20 +414,6 @@ impl Handler for Session {
 
     fn was_expensive(&mut self) -> bool {
         self.publisher.has_searched()
-    }
-}
-
-/// Delivers the blocked runs of a client that has left. Each waits no longer than its own deadline.
-async fn drain_publisher(mut publisher: Publisher, context: &Context) {
-    let unblocked = publisher.woken();
-    while publisher.is_blocked() {
-        tokio::select! {
-            () = context.abort.cancelled() => return,
-            () = unblocked.notified() => {}
-            () = sleep_until(publisher.deadline()) => {}
-        }
-        publisher.advance(Instant::now());
-        tokio::task::yield_now().await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod copies;
 mod login;
+mod pace;
 mod requests;
 mod runs;
 mod subscriptions;
@@ -280,7 +281,7 @@ impl ClientSession {
     /// When to call [`ClientSession::advance`].
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let leaving = if let Phase::LeavingAt(at) = self.phase { Some(at) } else { None };
-        [self.runs.publisher.deadline(), leaving].into_iter().flatten().min()
+        [self.runs.publisher.deadline(), self.runs.pace.paused_until, leaving].into_iter().flatten().min()
     }
 
     /// Applies the timeouts that are due.
@@ -288,6 +289,7 @@ impl ClientSession {
         if self.runs.publisher.deadline().is_some_and(|at| at <= now) {
             self.runs.publisher.advance(now);
         }
+        self.runs.pace.paused_until.take_if(|until| *until <= now);
         if matches!(self.phase, Phase::LeavingAt(at) if at <= now) {
             self.phase = Phase::Flushing;
             self.subscriptions.end_all();

@@ -10,6 +10,7 @@ use sinew_topic::Topic;
 use sinew_wire::entry::{Entry, Summary};
 use sinew_wire::{Limit, MAX_RUN_BYTES, Refusal};
 
+use super::pace::Pace;
 use crate::context::Context;
 
 /// The deadline of a delivery report. It is longer than a full queue can block the publisher.
@@ -37,6 +38,7 @@ pub(super) struct Runs {
     unprocessed: u64,
     /// Runs that wait for their result. `None` until the client has asked for one.
     open_reports: Option<usize>,
+    pub(super) pace: Pace,
 }
 
 impl Runs {
@@ -50,6 +52,7 @@ impl Runs {
             first_seq: 1,
             unprocessed: 0,
             open_reports: None,
+            pace: Pace::default(),
         }
     }
 
@@ -118,7 +121,8 @@ impl Runs {
         let Some((topic, PublishOptions { report, retain, ttl_ms })) = self.open.take() else { return };
         let summary = std::mem::replace(&mut self.summary, EMPTY);
         let entries = self.take_entries();
-        self.unprocessed += entries.len() as u64;
+        let bytes = entries.len();
+        self.unprocessed += bytes as u64;
         let run = self.publisher.run(topic, entries, summary, self.first_seq, ttl_ms, now);
         self.first_seq += summary.messages as u64;
         if report {
@@ -128,6 +132,7 @@ impl Runs {
         let mut submission = Submission { run, wants, deadline: REPORT_DEADLINE, retain, require_subscribers: false };
         adjust(&mut submission);
         self.publisher.submit(submission, now);
+        self.pace.published(bytes, now, || self.publisher.fullest_queue(now));
     }
 
     /// Queue memory counts a run's length, not its capacity. So the buffer itself is used only if it is nearly full.
@@ -156,7 +161,8 @@ impl Runs {
     pub(super) fn input_room(&mut self) -> usize {
         let limits = &self.context.limits;
         self.unprocessed = self.unprocessed.saturating_sub(self.publisher.take_processed());
-        if self.unprocessed >= limits.publish_window || self.publisher.backlog() >= MAX_BACKLOG {
+        let is_blocked = self.unprocessed >= limits.publish_window || self.publisher.backlog() >= MAX_BACKLOG;
+        if is_blocked || self.pace.paused_until.is_some() {
             return 0;
         }
         let room = |open| limits.max_open_acks.saturating_sub(open).saturating_mul(SMALLEST_REPORTED);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sinew_core::request::{ROUTE_PREFIX, node_tag};
 use sinew_topic::Topic;
 
 use super::{Publisher, Sender};
@@ -22,7 +23,7 @@ impl Publisher {
 
     /// The route of a reply to another node. `None` if `node` is the tag of this one.
     pub(super) fn reply_route(&self, node: u64, address: &Topic) -> Option<Arc<Route>> {
-        if self.hub.shared.node.get().is_some_and(|this| reply::node_tag(*this) == node) {
+        if self.hub.shared.node.get().is_some_and(|this| node_tag(*this) == node) {
             return None;
         }
         let remote = self.hub.nodes.read().get(&node).cloned();
@@ -37,7 +38,7 @@ impl Publisher {
         let is_subscribed = |topic: Topic| self.hub.route(&topic).direct.iter().any(|s| Arc::ptr_eq(&s.client, client));
         let is_own = |address: &str| {
             sinew_topic::is_inbox(address)
-                || (!address.starts_with(reply::PREFIX) && Topic::parse(address).is_ok_and(is_subscribed))
+                || (!address.starts_with(ROUTE_PREFIX) && Topic::parse(address).is_ok_and(is_subscribed))
         };
         let parts = slices.iter().flat_map(|slice| slice.split_by(|entry| reply::address(entry).is_some_and(is_own)));
         Some(parts.map(|(part, is_own)| if is_own { part.into_requests() } else { part }).collect())

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use sinew_core::Interval;
+use sinew_core::request::SDK_INBOX;
 use sinew_topic::Pattern;
 use sinew_wire::Policy;
 
@@ -50,10 +51,11 @@ impl SubscriptionSpec {
         every.is_zero() || (self.group.is_none() && matches!(self.policy, Policy::DropOldest | Policy::Latest))
     }
 
-    /// `shares_queue` is false for clients of Sinew's own protocol, for which `_INBOX.` has no special meaning.
+    /// `shares_queue` is false for clients of Sinew's own protocol, whose only inboxes start with [`SDK_INBOX`].
     pub(crate) fn kind(&self, shares_queue: bool) -> Kind<'_> {
         let pattern = self.pattern.as_str();
-        let inbox = sinew_topic::inbox(pattern).filter(|_| shares_queue && self.group.is_none()).map(Kind::Inbox);
+        let has_inboxes = shares_queue || pattern.starts_with(SDK_INBOX);
+        let inbox = sinew_topic::inbox(pattern).filter(|_| has_inboxes && self.group.is_none()).map(Kind::Inbox);
         inbox.or_else(|| pattern.strip_prefix(sinew_topic::DEMAND_PREFIX).map(Kind::Demand)).unwrap_or(Kind::Topics)
     }
 }

@@ -1,15 +1,13 @@
 //! Messages on standard output.
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 
 use futures::{FutureExt, Stream, StreamExt};
-use serde::Serialize;
 use serde_json::json;
 use sinew_client::{Event, Headers, Message, PeerId, Run, RunEvent, SubscribeError};
 
 use crate::cli::{Field, Format, Subscribe};
-use crate::commands::payload::{Payload, Values, headers};
+use crate::commands::payload::{Payload, headers};
 use crate::exit::{Code, failure};
 use crate::output::Output;
 use crate::stdout::Stdout;
@@ -164,7 +162,7 @@ impl Printer {
             None => {}
         }
         match &self.style {
-            Style::Json => self.out.json(&Line::of(message))?,
+            Style::Json => print_json(&mut self.out, message)?,
             Style::Raw => self.out.put(message.payload),
             Style::Line(format) => print_line(&mut self.out, format, message),
         }
@@ -188,31 +186,14 @@ fn print_line(out: &mut Stdout, Format(parts): &Format, message: &Fields<'_>) {
     out.put(b"\n");
 }
 
-/// A message as JSON.
-#[derive(Debug, Serialize)]
-struct Line<'a> {
-    topic: &'a str,
-    #[serde(flatten)]
-    payload: Payload<'a>,
-    headers: BTreeMap<&'a str, Values<'a>>,
-    publisher: String,
-    seq: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    retained: bool,
-}
-
-impl<'a> Line<'a> {
-    fn of(message: &Fields<'a>) -> Self {
-        Self {
-            topic: message.topic,
-            payload: Payload::of(message.payload),
-            headers: headers(message.headers),
-            publisher: message.publisher.to_string(),
-            seq: message.seq,
-            id: message.id.map(|id| String::from_utf8_lossy(id).into_owned()),
-            retained: message.retained,
-        }
-    }
+fn print_json(out: &mut Stdout, message: &Fields<'_>) -> io::Result<()> {
+    out.json(&sinew_protocols::json::Message {
+        topic: message.topic,
+        payload: Payload::of(message.payload),
+        headers: headers(message.headers),
+        publisher: &message.publisher.to_string(),
+        seq: message.seq,
+        id: message.id.map(String::from_utf8_lossy),
+        retained: message.retained,
+    })
 }
