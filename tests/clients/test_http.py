@@ -1,0 +1,106 @@
+"""curl, and nats.js and EventSource in Node and Chromium."""
+
+import asyncio
+import json
+import subprocess
+
+import pytest
+
+from nats_support import connect, curl, curl_subscribe, json_lines, serve, settle, upper
+from nodes import HERE, SINEW, environment, sinew
+
+
+async def test_curl_publishes_and_subscribes_across_nodes(mesh, name):
+    subscriber = curl_subscribe(mesh[1], f"/sub/{name}.**?count=2")
+    await settle(mesh[1])
+    report = curl(mesh[0], f"/pub/{name}.k%C3%BCche?level=acked&id=1", "--json", "21.5", "-H", "Msg-Unit: °C").json()
+    assert report == {"topic": f"{name}.küche", "matched": 1, "delivered": 1, "dropped": 0}
+    curl(mesh[2], f"/pub/{name}.raw", "--data-binary", "@-", input=b"\xff\0")
+    text, binary = json_lines(subscriber)
+    assert (text["topic"], text["payload"], text["id"]) == (f"{name}.küche", "21.5", "1")
+    assert text["headers"] == {"Content-Type": "application/json", "unit": "°C"}
+    assert binary["payload_b64"] == "/wA="
+
+
+def test_a_retained_value_is_set_read_and_cleared(mesh, name):
+    curl(mesh[0], f"/pub/{name}?retain=true", "-d", "<b>", "-H", "Content-Type: text/html")
+    value = curl(mesh[0], f"/last/{name}")
+    assert (value.body, value.headers["Content-Type"], value.headers["Content-Security-Policy"]) == (b"<b>", "text/html", "sandbox")
+    assert curl(mesh[0], f"/sub/{name}?last&count=1").json()["retained"]
+    curl(mesh[0], f"/pub/{name}?clear", "-X", "POST")
+    assert curl(mesh[0], f"/last/{name}").status == 404
+
+
+def test_an_interval_skips_to_the_newest_message(mesh, name):
+    with curl_subscribe(mesh[0], f"/sub/{name}?every=200ms") as subscriber:
+        mesh[0].sinew("pub", name, "{{n}}", "--template", "--count", 1_000)
+        before_last = next(count for count, line in enumerate(subscriber.stdout) if json.loads(line)["payload"] == "1000")
+        subscriber.kill()
+    assert before_last < 100
+
+
+async def test_requests_reach_services_and_nats_responders(mesh, connect, serve, name):
+    serve(mesh[1], f"{name}.service", "tr a-z A-Z", mesh[0])
+    serve(mesh[1], f"{name}.fail", "exit 7", mesh[0])
+    responder = await connect(mesh[2])
+    await responder.subscribe(f"{name}.nats", cb=upper)
+    await responder.subscribe(f"{name}.silent")
+    await settle(mesh[2], responder)
+    for target, status in [("service", 200), ("nats", 200), ("fail", 502), ("silent?timeout=50ms", 504), ("nobody", 404)]:
+        response = await asyncio.to_thread(curl, mesh[0], f"/req/{name}.{target}", "-d", "hello")
+        assert response.status == status and (status != 200 or response.body == b"HELLO"), response
+
+
+@pytest.mark.parametrize("path, arguments, status, cause", [
+    ("/", [], 404, "POST /pub/TOPIC"),
+    ("/pub/a", [], 405, "POST"),
+    ("/pub/a..b", ["-d", "x"], 400, "empty"),
+    ("/pub/a?retian=1", ["-d", "x"], 400, "retain"),
+    ("/pub/a?ttl=5", ["-d", "x"], 400, "5s"),
+    ("/pub/nobody?require-subscribers", ["-d", "x"], 404, "no subscribers"),
+    ("/pub/$node.a", ["-d", "x"], 403, "reserved"),
+    ("/pub/a", ["--data-binary", "@-"], 413, "max_message_bytes"),
+    ("/pub/a", ["-d", "x", "-H", "Msg-Large: " + "x" * 40_000], 431, "max_header_bytes"),
+    ("/sub/a?queue=q&every=1s", [], 400, "queue group"),
+    ("/sub/a", ["-H", "Origin: https://other.example"], 403, "http.origins"),
+    ("/sub/a", ["-H", "Host: rebound.example"], 403, "http.origins"),
+    ("/sub/a", ["-H", "Sec-Fetch-Site: cross-site"], 403, "another site"),
+])
+def test_an_error_has_its_status_and_names_the_cause(mesh, path, arguments, status, cause):
+    response = curl(mesh[0], path, *arguments, input=bytes(2 << 20))
+    assert response.status == status and cause in response.json()["error"], response
+
+
+def test_an_event_stream_reports_a_reconnect_and_a_drain(nodes):
+    node = nodes.node()
+    stream = curl_subscribe(node, "/sub/a", "-H", "Accept: text/event-stream", "-H", "Last-Event-ID: 0")
+    node.stop()
+    assert [line for line in stream.communicate()[0].splitlines() if line.startswith("event:")] == ["event: lagged", "event: closed"]
+    assert stream.returncode == 0
+
+
+def test_http_is_on_by_default_unless_the_node_has_its_own_listeners(nodes):
+    command = [SINEW, "up", "--json", "--nodes", "2", "--listen", "nats://127.0.0.1"]
+    with subprocess.Popen(command, env=environment(nodes.home), stdout=subprocess.PIPE) as default:
+        try:
+            _, second = [json.loads(default.stdout.readline()) for _ in range(2)]
+            assert second["protocols"] == ["nats://127.0.0.1:4223", "http://127.0.0.1:4701"]
+            assert "quic://127.0.0.1:4401" in second["client"]
+            assert "starting without HTTP" in nodes.node("--set", "http.local_port=4700", listen=()).log.read_text()
+        finally:
+            default.kill()
+    assert "protocols" not in nodes.node(listen=()).ready
+
+
+@pytest.mark.parametrize("url, cause", [("nats://0.0.0.0", b"--open"), ("https://127.0.0.1", b"tls.certificate"), ("ws://127.0.0.1", b"http://")])
+def test_an_unusable_listener_is_refused_with_the_remedy(tmp_path, url, cause):
+    checked = sinew(tmp_path, "config", "check", "--listen", url, check=False)
+    assert checked.returncode == 2 and cause in checked.stderr
+
+
+def test_nats_js_in_node(mesh):
+    subprocess.run(["node", HERE / "web/node.js", *(node.url("nats") for node in mesh)], check=True)
+
+
+def test_nats_js_fetch_and_event_source_in_chromium(mesh):
+    subprocess.run(["node", HERE / "web/chromium.js", *(node.url("http") for node in mesh)], check=True)

@@ -1,0 +1,188 @@
+"""nats-py and async-nats on a mesh of three nodes."""
+
+import asyncio
+import json
+import os
+import socket
+import subprocess
+
+import nats
+import nats.micro
+import pytest
+
+from nats_support import connect, eventually, serve, settle, upper
+from nodes import PATIENCE
+
+
+async def received(subscription, count):
+    return [await subscription.next_msg(PATIENCE) for _ in range(count)]
+
+
+@pytest.mark.parametrize("scheme", ["nats", "http"])
+async def test_messages_cross_nodes_in_order_with_their_headers(mesh, connect, name, scheme):
+    publisher, subscriber = [await connect(node.url(scheme).replace("http", "ws"), name=name) for node in mesh[:2]]
+    overlapping = [await subscriber.subscribe(f"{name}.{wildcard}") for wildcard in "*>"]
+    await settle(mesh[1], subscriber)
+    payloads = [b"", bytes(range(256)), os.urandom(publisher.max_payload), *(b"%d" % n for n in range(500))]
+    headers = {"City": "Zurich", "Token": "x" * 20_000}
+    for payload in payloads:
+        await publisher.publish(f"{name}.a", payload)
+    await publisher.publish(f"{name}.a", headers=headers)
+    for subscription in overlapping:
+        *plain, last = await received(subscription, len(payloads) + 1)
+        assert [message.data for message in plain] == payloads
+        assert last.headers == headers
+    listed = next(client for client in mesh[1].api("clients") if client["name"] == name)
+    assert (listed["protocol"], listed["subscriptions"]) == ("nats", 2)
+
+
+async def test_a_new_connection_never_loses_its_first_reply(mesh, connect, name):
+    responder = await connect(mesh[1])
+    await responder.subscribe(name, cb=upper)
+    await settle(mesh[1], responder)
+    for number in range(1_000):
+        client = await nats.connect(mesh[0].url("nats"), inbox_prefix="_INBOX" if number % 2 else "replies")
+        assert (await client.request(name, b"a", PATIENCE, old_style=number % 3 == 0)).data == b"A"
+        await client.close()
+
+
+async def test_requests_without_responders_fail_at_once(mesh, connect, name):
+    client = await connect(mesh[0], no_echo=True)
+    await client.subscribe(name, cb=upper)
+    for subject in (name, f"{name}.nobody", "$SYS.REQ.SERVER.PING"):
+        with pytest.raises(nats.errors.NoRespondersError):
+            await client.request(subject, timeout=PATIENCE)
+    with pytest.raises(nats.js.errors.ServiceUnavailableError):
+        await client.jetstream().account_info()
+    assert client.errors.empty()
+
+
+async def test_a_request_reaches_a_sinew_service_and_the_subscribers(mesh, connect, serve, name):
+    serve(mesh[2], f"{name}.upper", "tr a-z A-Z", mesh[0])
+    serve(mesh[2], f"{name}.fail", "echo broken >&2; exit 7", mesh[0])
+    client = await connect(mesh[0])
+    watcher = await client.subscribe(f"{name}.>")
+    reply = await client.request(f"{name}.upper", b"hello", PATIENCE, headers={"Correlation-Id": "7"})
+    assert (reply.data, reply.headers) == (b"HELLO", {"Correlation-Id": "7"})
+    assert (await watcher.next_msg(PATIENCE)).data == b"hello"
+    reply = await client.request(f"{name}.fail", timeout=PATIENCE)
+    assert reply.headers == {"Nats-Service-Error": "broken", "Nats-Service-Error-Code": "7"}
+
+
+async def test_sinew_req_reaches_a_nats_micro_service(mesh, connect, name):
+    async def fail(request):
+        await request.respond_error("409", "taken")
+
+    client = await connect(mesh[1])
+    service = await nats.micro.add_service(client, name=name, version="1.0.0")
+    await service.add_endpoint(name="upper", subject=f"{name}.upper", handler=upper)
+    await service.add_endpoint(name="fail", subject=f"{name}.fail", handler=fail)
+    await settle(mesh[1], client)
+    for node in mesh[:2]:
+        assert (await asyncio.to_thread(node.sinew, "req", f"{name}.upper", "hello")).stdout == b"HELLO\n"
+    assert json.loads((await asyncio.to_thread(mesh[0].sinew, "req", f"$SRV.PING.{name}")).stdout)["name"] == name
+    failed = await asyncio.to_thread(mesh[0].sinew, "req", f"{name}.fail", check=False)
+    assert failed.returncode == 1 and b"409: taken" in failed.stderr
+    assert mesh[0].sinew("req", f"{name}.nobody", check=False).returncode == 4
+    assert mesh[0].sinew("call", f"{name}.upper", check=False).returncode == 4
+
+
+async def test_a_queue_group_loses_nothing_when_members_drain_or_reach_their_maximum(mesh, connect, name):
+    jobs = []
+
+    async def work(message):
+        jobs.append(int(message.data))
+
+    publisher, leaving, limited = [await connect(mesh[0]) for _ in range(3)]
+    staying = await connect(mesh[1])
+    members = [await client.subscribe(name, queue="workers", cb=work) for client in (limited, leaving, staying)]
+    await members[0].unsubscribe(limit=3)
+    await settle(mesh[1], limited, leaving, staying)
+    for number in range(10_000):
+        await publisher.publish(name, b"%d" % number)
+        if number == 3_000:
+            drained = asyncio.create_task(leaving.drain())
+        if number % 100 == 99:
+            await publisher.flush()
+    await drained
+    await eventually(lambda: len(jobs) >= 10_000, "all jobs are done")
+    assert sorted(jobs) == list(range(10_000))
+
+
+async def test_an_interval_delivers_the_newest_message(mesh, connect, name):
+    client = await connect(mesh[0])
+    subscription = await client.subscribe(f"$every.200ms.{name}.>")
+    for number in range(1_000):
+        await client.publish(f"{name}.a", b"%d" % number)
+    while (message := await subscription.next_msg(PATIENCE)).data != b"999":
+        pass
+    assert message.subject == f"{name}.a" and subscription.delivered < 100
+
+
+async def test_a_stalled_subscriber_stays_connected_and_learns_what_it_missed(nodes, connect):
+    node = nodes.node("--set", "limits.queue_memory=8MiB")
+    subscriber = await connect(node)
+    subscription = await subscriber.subscribe("flood")
+    await settle(node, subscriber)
+    # The blocking socket stalls the event loop, and the subscriber with it.
+    with socket.create_connection(("127.0.0.1", node.port("nats"))) as publisher:
+        publisher.sendall(b'CONNECT {"verbose":false}\r\n' + b"PUB flood 10000\r\n%s\r\n" % bytes(10_000) * 3_000 + b"PING\r\n")
+        assert b"PONG\r\n" in publisher.makefile("rb")
+    count = missed = 0
+    while count + missed < 3_000:
+        missed += int(((await subscription.next_msg(PATIENCE)).headers or {}).get("Sinew-Missed", 0))
+        count += 1
+    assert count + missed == 3_000 and 0 < missed == node.metric("sinew_dropped_total")
+
+
+async def test_limits_are_reported_in_words_that_the_client_knows(nodes, connect):
+    node = nodes.node("--set", "limits.max_clients=1", "--set", "limits.max_subscriptions_per_client=1")
+    client = await connect(node)
+    first, _ = [await client.subscribe(subject) for subject in "ab"]
+    assert "max_subscriptions_per_client" in str(await client.errors.get())
+    await client.publish("a", headers={"Large": "x" * 40_000})
+    assert "32768" in str(await client.errors.get())
+    with pytest.raises(nats.errors.Error, match="maximum connections exceeded"):
+        await connect(node)
+    await client.publish("a", b"still here")
+    assert (await first.next_msg(PATIENCE)).data == b"still here"
+
+
+async def test_the_clients_of_a_drained_node_move_to_another(nodes, connect):
+    first, warned = nodes.node(), []
+
+    async def warn():
+        warned.append(True)
+
+    clients = [await connect(first, allow_reconnect=True, reconnect_time_wait=0.05, lame_duck_mode_cb=warn) for _ in range(200)]
+    subscriptions = [await client.subscribe("news") for client in clients]
+    second = nodes.node("--bootstrap", first.ready["mesh"][0])
+    await eventually(lambda: all(client.discovered_servers for client in clients), "the clients know the second node")
+    await asyncio.to_thread(first.stop)
+    await eventually(lambda: second.metric("sinew_subscriptions") == 200, "all clients have moved")
+    second.sinew("pub", "news", "moved", "--level", "acked")
+    assert [(await subscription.next_msg(PATIENCE)).data for subscription in subscriptions] == [b"moved"] * 200
+    assert len(warned) == 200
+
+
+@pytest.mark.skipif("ASYNC_NATS" not in os.environ, reason="ASYNC_NATS must name the program nats-client of benches/peers")
+async def test_async_nats_publishes_subscribes_and_requests(mesh, name):
+    def start(action, node, subject, *arguments):
+        command = [os.environ["ASYNC_NATS"], action, subject, "--server", node.url("nats"), *arguments]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+    def result(process):
+        return json.loads(process.communicate(timeout=PATIENCE)[0])
+
+    waiting = [start("sub", mesh[1], name, "--count", "5000"), start("serve", mesh[2], f"{name}.echo")]
+    try:
+        for process, node in zip(waiting, mesh[1:]):
+            assert process.stdout.readline().startswith("ready")
+            await settle(node)
+        result(start("pub", mesh[0], name, "--count", "5000"))
+        assert result(waiting[0]).items() >= {"received": 5_000, "lost": 0, "duplicated": 0, "reordered": 0}.items()
+        assert result(start("call", mesh[0], f"{name}.echo", "--count", "500", "--parallel", "16"))["calls"] == 500
+    finally:
+        for process in waiting:
+            process.kill()
+            process.wait()
