@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use sinew_access::Permit;
+use sinew_access::{Login, Permit, Timestamp};
 use sinew_connection::{Next, WriteBatch};
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Registry};
@@ -15,6 +15,16 @@ use sinew_pubsub::{
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::entry::Entry;
 use sinew_wire::{Features, PeerId, Policy};
+
+/// The permit of a client with a role in a signed list.
+pub(crate) fn restricted() -> Result<Permit, Box<dyn std::error::Error>> {
+    let ((access, invite), key) = (crate::access_list::access_list()?, PeerId::from_public_key([1; 32]));
+    let certificate = invite.certify("dev-1".parse()?, key, None);
+    Ok(Permit::new(
+        access.admit(&Login::Key(key, Some(&certificate)), sinew_access::Origin::Encrypted, Timestamp::from_unix(0))?,
+        None,
+    ))
+}
 
 /// A publisher and one subscriber of a pattern, and a block of entries to publish.
 pub(crate) struct Pair {
@@ -27,11 +37,7 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    pub(crate) fn new(pattern: &str, messages: u32) -> Self {
-        Self::with_permit(pattern, messages, Permit::unrestricted())
-    }
-
-    pub(crate) fn with_permit(pattern: &str, messages: u32, permit: Permit) -> Self {
+    pub(crate) fn new(pattern: &str, messages: u32, permit: Permit) -> Self {
         let metrics = Metrics::new(&mut Registry::default());
         let budget = Arc::new(Budget::new(256 << 20));
         let hub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics);

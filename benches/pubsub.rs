@@ -8,13 +8,13 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use sinew_access::{Login, Origin, Permit, Timestamp};
+use sinew_access::Permit;
 use sinew_connection::WriteBatch;
 use sinew_topic::Topic;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
-use self::pair::Pair;
+use self::pair::{Pair, restricted};
 
 fn pass(c: &mut Criterion) {
     let runtime = Runtime::new().expect("a runtime");
@@ -22,25 +22,16 @@ fn pass(c: &mut Criterion) {
     let topic = Topic::parse("a").expect("a valid topic");
     let mut group = c.benchmark_group("pubsub/pass");
     for messages in [1, 16, 480] {
-        let mut pair = Pair::new("a", messages);
+        let mut pair = Pair::new("a", messages, Permit::unrestricted());
         let mut batch = WriteBatch::default();
         let now = Instant::now();
         group.throughput(Throughput::Elements(messages.into()));
         group.bench_function(BenchmarkId::from_parameter(messages), |b| b.iter(|| pair.pass(&topic, &mut batch, now)));
-        let mut pair = Pair::with_permit("a", messages, restricted().expect("the list admits the client"));
+        let mut pair = Pair::new("a", messages, restricted().expect("the list admits the client"));
         group.bench_function(BenchmarkId::new("access-list", messages), |b| {
             b.iter(|| pair.pass(&topic, &mut batch, now))
         });
     }
-}
-
-fn restricted() -> Result<Permit, Box<dyn std::error::Error>> {
-    let ((access, invite), key) = (access_list::access_list()?, sinew_wire::PeerId::from_public_key([1; 32]));
-    let certificate = invite.certify("dev-1".parse()?, key, None);
-    Ok(Permit::new(
-        access.admit(&Login::Key(key, Some(&certificate)), Origin::Encrypted, Timestamp::from_unix(0))?,
-        None,
-    ))
 }
 
 /// A call into a locked table against a message to the task that owns it, with and without waiting for the answer.

@@ -2,6 +2,8 @@
 //!
 //! Each is repeated, so that one cache that grows or one random seed of a hash map is lost in the count.
 
+#[path = "../access_list.rs"]
+mod access_list;
 #[path = "../pair.rs"]
 mod pair;
 
@@ -10,6 +12,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use gungraun::prelude::*;
+use sinew_access::Permit;
 use sinew_connection::WriteBatch;
 use sinew_topic::{Pattern, PatternTrie, Topic};
 use sinew_wire::entry::{self, Entries, Entry, EntryLimits};
@@ -17,7 +20,7 @@ use sinew_wire::publish::{self, PublishHeader};
 use sinew_wire::{FrameHeader, FrameLimits, HEADER_LEN};
 use tokio::runtime::Runtime;
 
-use self::pair::Pair;
+use self::pair::{Pair, restricted};
 
 const REPEAT: usize = 200;
 
@@ -30,10 +33,10 @@ struct Node {
 }
 
 /// Runs of so many messages, on one topic again and again or each on a new one.
-fn node(messages: u32, topics: usize) -> Node {
+fn node(messages: u32, topics: usize, permit: Permit) -> Node {
     let runtime = Runtime::new().expect("a runtime");
     let guard = runtime.enter();
-    let mut pair = Pair::new("sensors.*.temperature", messages);
+    let mut pair = Pair::new("sensors.*.temperature", messages, permit);
     drop(guard);
     let topic = |number| Topic::parse(&format!("sensors.room-{number}.temperature")).expect("a valid topic");
     let mut batch = WriteBatch::default();
@@ -47,9 +50,10 @@ fn node(messages: u32, topics: usize) -> Node {
 
 // From the reader to the writer: plan, match where the topic is new, queue, header, batch.
 #[library_benchmark]
-#[bench::one_message(node(1, 1))]
-#[bench::run_of_480(node(480, 1))]
-#[bench::new_topics(node(1, REPEAT))]
+#[bench::one_message(node(1, 1, Permit::unrestricted()))]
+#[bench::with_access_list(node(1, 1, restricted().expect("the list admits the client")))]
+#[bench::run_of_480(node(480, 1, Permit::unrestricted()))]
+#[bench::new_topics(node(1, REPEAT, Permit::unrestricted()))]
 fn publish_to_deliver(mut node: Node) -> Node {
     let now = Instant::now();
     let guard = node.runtime.enter();

@@ -1,29 +1,34 @@
-//! A subscription as a subscriber: queueing runs for it.
+//! A subscription as a subscriber: queueing runs for it, and writing them to its client.
 
 pub(crate) mod absence;
 pub(crate) mod access;
 pub(crate) mod closing;
+mod create;
 mod local;
 pub(crate) mod merge;
 mod pressure;
 pub(crate) mod spec;
 mod thinning;
 mod untaken;
-mod write;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use sinew_core::{Batch, Limits, Overgranted, Queue, SendWindow};
+use sinew_connection::{Outgoing, Source, WriteBatch};
+use sinew_core::{Batch, Overgranted, Queue, SendWindow};
 use sinew_observe::DropReason;
 use sinew_topic::{Pattern, Topic};
-use sinew_wire::{Headers, Policy};
+use sinew_wire::deliver::{DeliverHeader, Flags};
+use sinew_wire::{Control, Headers, Policy, encode_control};
 use tokio::sync::Notify;
 
 use crate::attention::throttle::Throttle;
 use crate::client::ClientState;
 use crate::confirm::Ack;
+use crate::large_headers;
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
 use crate::shared_queue::item::Feed;
@@ -31,6 +36,7 @@ use crate::subscriber::{Backlog, Lag, Load, Shared, wake_all};
 use crate::subscription::absence::MissedCounters;
 use crate::subscription::spec::{Kind, SubscriptionSpec};
 use crate::subscription::untaken::Untaken;
+use crate::trace::trace_delivery;
 
 /// Topic and `key` header. Policy `latest` keeps one message for each.
 type LatestKey = (Topic, Box<[u8]>);
@@ -88,64 +94,6 @@ struct Suspension {
 }
 
 impl Subscription {
-    pub(crate) fn new(
-        key: u64,
-        since_version: u64,
-        position: u64,
-        spec: SubscriptionSpec,
-        shared: Arc<Shared>,
-        client: Arc<ClientState>,
-    ) -> Self {
-        let config = &shared.config;
-        let buffer = match spec.buffer {
-            0 => config.max_queue_messages,
-            asked => asked,
-        };
-        let limits = Limits { messages: buffer, bytes: config.max_queue_bytes };
-        let policy = match spec.policy {
-            // `offer` implements blocking. After a timeout the queue drops its oldest messages.
-            Policy::DropOldest | Policy::Block => sinew_core::Policy::DropOldest,
-            Policy::DropNewest => sinew_core::Policy::DropNewest,
-            Policy::Latest => sinew_core::Policy::Latest,
-        };
-        let window = SendWindow::new(spec.window.clamp(1, config.max_window));
-        let queue = Queue::new(limits, policy);
-        let untaken = spec.group.is_some().then(Box::default);
-        let (missed, backlog) = (Lag::default(), Backlog::default());
-        let state = State {
-            queue,
-            window,
-            missed,
-            backlog,
-            unsent: false,
-            untaken,
-            silent: false,
-            position,
-            filter: (0, true),
-            absence: None,
-        };
-        let feed = client.queue.clone().map(|queue| {
-            let is_checked = spec.kind(true) == Kind::Topics;
-            (queue, Arc::new(Feed { numbers: Arc::new([spec.number]), group: spec.group.clone(), is_checked }))
-        });
-        let worker = client.queue.as_ref().map_or(key, |queue| queue.key) % config.workers as u64;
-        Self {
-            key,
-            since_version,
-            worker: (spec.policy != Policy::Block).then_some(worker as u32),
-            spec,
-            shared,
-            client,
-            feed,
-            throttle: OnceLock::new(),
-            refused_generation: AtomicU64::new(0),
-            load: Load::default(),
-            counted_silent: AtomicBool::new(false),
-            suspended: AtomicBool::new(false),
-            state: Mutex::new(state),
-        }
-    }
-
     /// The client's number for it.
     pub const fn number(&self) -> u32 {
         self.spec.number
@@ -308,19 +256,67 @@ impl Subscription {
         Ok(())
     }
 
-    /// For a suspended subscription whose client has resumed: passes the missed count to the new subscription.
-    #[cold]
-    fn report_to_successor(&self, mut state: MutexGuard<'_, State>) {
-        let State { absence, missed, .. } = &mut *state;
-        let Some(absence) = absence else { return };
-        let Some(successor) = absence.successor.upgrade() else { return };
-        let passed = absence.counts.take();
-        let missed = missed.take_unreported() + passed;
-        drop(state);
-        if missed > 0 {
-            self.shared.metrics.dropped(DropReason::SubscriberGone).inc_by(passed);
-            successor.missed_elsewhere(missed);
+    #[inline(always)]
+    fn write_missed(&self, state: &mut State, batch: &mut WriteBatch) {
+        if state.missed.has_unreported() {
+            let missed = state.missed.take_unreported();
+            state.position = state.position.wrapping_add(missed);
+            encode_control(&Control::Lagged { subscription: self.spec.number, missed }, batch.head());
         }
+    }
+
+    /// Returns the number of messages written.
+    #[inline(always)]
+    fn write_slice(&self, state: &mut State, slice: Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
+        let messages = slice.messages() as u64;
+        state.window.spend(slice.bytes());
+        if slice.run().any_headers {
+            trace_delivery(&slice, &self.shared.metrics.spans);
+        }
+        let token = self.encode(&slice, now, batch);
+        if let Some(untaken) = &mut state.untaken {
+            untaken.push(slice, token);
+            if self.shared.is_memory_short() {
+                // Free two shares for each one added, so that their memory use falls.
+                untaken.forget();
+                untaken.forget();
+            }
+        }
+        messages
+    }
+
+    /// Writes a deliver frame. Returns the token that the client must confirm, or 0 for none.
+    #[inline(always)]
+    fn encode(&self, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
+        let run = slice.run();
+        let ack = self.client.token_for(slice, now).unwrap_or(0);
+        let packed = slice.packed(self.client.features);
+        let mut flags = Flags::default();
+        if run.retained {
+            flags = flags.with(Flags::RETAINED);
+        }
+        if packed.is_some() {
+            flags = flags.with(Flags::PACKED);
+        }
+        let header = DeliverHeader {
+            flags,
+            topic: run.topic.as_str(),
+            messages: slice.messages() as u32,
+            first_seq: slice.first_seq(),
+            subscription: self.spec.number,
+            entries_len: slice.bytes() as u32,
+            ack,
+            instance: run.origin.instance,
+            publisher: run.origin.peer,
+        };
+        let len = packed.map_or_else(|| slice.bytes(), Bytes::len);
+        match self.spec.group {
+            // Shares keep separate frames, because they fail over one by one.
+            Some(_) => header.encode(len, batch.head()),
+            None => batch.run_head(&header, len),
+        }
+        slice.write_body(packed, batch);
+        ack
     }
 
     /// Schedules the subscription in the outgoing queue if it has something to send and the credit for it.
@@ -369,5 +365,50 @@ impl State {
     fn has_work(&self) -> bool {
         !self.backlog.closed
             && (self.missed.has_unreported() || (!self.queue.is_empty() && self.window.available() > 0 && !self.silent))
+    }
+}
+
+impl Source for Subscription {
+    fn write(&self, _: &Outgoing, now: Instant, max_bytes: usize, batch: &mut WriteBatch) -> bool {
+        let mut state = self.state.lock();
+        let until = batch.gathered() + max_bytes;
+        let needs_filter = self.needs_filter(&mut state);
+        let mut sent = 0;
+        let mut oldest = None;
+        while !state.backlog.closed {
+            self.write_missed(&mut state, batch);
+            let room = until.saturating_sub(batch.gathered());
+            let allowed = usize::try_from(state.window.available()).unwrap_or(0).min(room);
+            if allowed == 0 || state.silent {
+                break;
+            }
+            let Some(slice) = state.queue.pop(allowed) else { break };
+            if needs_filter && !self.may_receive(&slice.run().topic) {
+                // No `Lagged`: the client must not learn of these messages.
+                self.shared.drop_slice(&slice.requeued(), 1, DropReason::Denied);
+                continue;
+            }
+            if slice.is_expired(now) {
+                self.drop_queued(&mut state.missed, slice, DropReason::Expired);
+                continue;
+            }
+            oldest.get_or_insert(slice.run().received);
+            sent += match large_headers::exceed(&slice, self.client.features) {
+                true => self.write_small(&mut state, &slice, now, batch),
+                false => self.write_slice(&mut state, slice, now, batch),
+            };
+        }
+        state.position = state.position.wrapping_add(sent);
+        if state.queue.is_empty() {
+            state.backlog.lagging = false;
+        }
+        state.backlog.scheduled = state.has_work();
+        let again = state.backlog.scheduled;
+        self.after_pop(state);
+        if let Some(received) = oldest {
+            self.shared.metrics.delivered.inc_by(sent);
+            self.shared.metrics.deliver_seconds.observe(now.saturating_duration_since(received), sent);
+        }
+        again
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hashbrown::HashSet;
+use parking_lot::MutexGuard;
 use sinew_core::Batch;
 use sinew_observe::DropReason;
 use sinew_topic::Topic;
@@ -164,6 +165,21 @@ impl Subscription {
     /// Passes on messages that were counted after the client had resumed.
     pub(crate) fn report_missed(&self) {
         self.report_to_successor(self.state.lock());
+    }
+
+    /// For a suspended subscription whose client has resumed: passes the missed count to the new subscription.
+    #[cold]
+    pub(super) fn report_to_successor(&self, mut state: MutexGuard<'_, State>) {
+        let State { absence, missed, .. } = &mut *state;
+        let Some(absence) = absence else { return };
+        let Some(successor) = absence.successor.upgrade() else { return };
+        let passed = absence.counts.take();
+        let missed = missed.take_unreported() + passed;
+        drop(state);
+        if missed > 0 {
+            self.shared.metrics.dropped(DropReason::SubscriberGone).inc_by(passed);
+            successor.missed_elsewhere(missed);
+        }
     }
 
     pub(crate) fn is_suspended(&self) -> bool {

@@ -1,12 +1,15 @@
 //! A subscription's queue under pressure: partial pushes, waiting for room, timeouts and drops.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use sinew_connection::WriteBatch;
 use sinew_observe::DropReason;
 use sinew_wire::Policy;
 use tokio::sync::Notify;
 
-use super::Subscription;
+use super::{State, Subscription};
+use crate::large_headers;
 use crate::run::Slice;
 use crate::subscriber::Load;
 
@@ -64,6 +67,21 @@ impl Subscription {
         let mut state = self.state.lock();
         self.miss_locked(&mut state, slice, reason);
         self.after_push(state);
+    }
+
+    /// As [`Self::write_slice`], but reports the messages with large headers as missed.
+    #[cold]
+    pub(super) fn write_small(&self, state: &mut State, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
+        let mut sent = 0;
+        for (part, is_large) in slice.split_by(large_headers::is_large) {
+            if is_large {
+                self.drop_queued(&mut state.missed, part, DropReason::HeadersTooLarge);
+                self.write_missed(state, batch);
+            } else {
+                sent += self.write_slice(state, part, now, batch);
+            }
+        }
+        sent
     }
 
     pub(crate) fn is_closed(&self) -> bool {

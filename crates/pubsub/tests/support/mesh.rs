@@ -16,6 +16,8 @@ use super::Service;
 pub(crate) struct Mesh {
     pub(crate) nodes: Vec<Node>,
     pub(crate) now: Instant,
+    /// The features of new links.
+    pub(crate) features: Features,
 }
 
 pub(crate) struct Node {
@@ -63,8 +65,9 @@ impl Mesh {
             peers: Vec::new(),
             version: 0,
         };
-        let mut mesh = Self { nodes: (0..nodes).map(node).collect(), now: Instant::now() };
+        let mut mesh = Self { nodes: (0..nodes).map(node).collect(), now: Instant::now(), features: Features::OURS };
         for a in 0..nodes {
+            mesh.nodes[a].service.hub.set_node(node_id(a));
             mesh.nodes[a].peers.resize_with(nodes, || None);
             for b in (0..nodes).filter(|b| *b != a) {
                 mesh.meet(a, b);
@@ -155,8 +158,9 @@ impl Mesh {
         self.disconnect(a, b);
         for (near, far) in [(a, b), (b, a)] {
             let (received, window) = (self.inbound(far, near).received(), self.inbound(far, near).window());
+            let features = self.features;
             let peer = self.peer_mut(near, far);
-            peer.outgoing = Some(peer.remote.link_up(received, window, Features::OURS));
+            peer.outgoing = Some(peer.remote.link_up(received, window, features));
         }
     }
 

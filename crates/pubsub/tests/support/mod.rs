@@ -49,8 +49,11 @@ impl Service {
     }
 
     pub(crate) fn client_with(&self, instance: u64, features: Features) -> Client {
-        let state = ClientState::new(features, Permit::unrestricted());
-        let origin = Arc::new(Origin { peer: PeerId::from_public_key([7; 32]), instance });
+        self.client_of(ClientState::new(features, Permit::unrestricted()), PeerId::from_public_key([7; 32]), instance)
+    }
+
+    pub(crate) fn client_of(&self, state: Arc<ClientState>, peer: PeerId, instance: u64) -> Client {
+        let origin = Arc::new(Origin { peer, instance });
         let publisher = self.hub.publisher(origin, Arc::clone(&state));
         Client { hub: self.hub.clone(), budget: Arc::clone(&self.budget), state, publisher, next_seq: 1 }
     }
@@ -84,6 +87,8 @@ pub(crate) struct Options {
     pub(crate) deadline: Option<Duration>,
     pub(crate) ids: Vec<&'static str>,
     pub(crate) keys: Vec<&'static str>,
+    /// A header for each message.
+    pub(crate) headers: Vec<(&'static str, String)>,
     pub(crate) pack: bool,
 }
 
@@ -141,6 +146,9 @@ impl Client {
             if let Some(key) = options.keys.get(i) {
                 encode_header("key", key.as_bytes(), &mut headers).expect("a small header");
             }
+            if let Some((key, value)) = options.headers.get(i) {
+                encode_header(key, value.as_bytes(), &mut headers).expect("within the limit");
+            }
             let id = options.ids.get(i).map_or(&[][..], |id| id.as_bytes());
             Entry { id, headers: &headers, payload: payload.as_bytes() }.encode(&mut block);
         }
@@ -152,7 +160,7 @@ impl Client {
             origin: Arc::clone(self.publisher.origin()),
             messages: payloads.len() as u32,
             first_seq,
-            any_headers: !options.keys.is_empty(),
+            any_headers: !options.keys.is_empty() || !options.headers.is_empty(),
             any_id: !options.ids.is_empty(),
             received: now,
             expires: options.ttl.map(|ttl| now + ttl),

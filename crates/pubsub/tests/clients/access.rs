@@ -1,0 +1,216 @@
+use parking_lot::Mutex;
+use sinew_access::{
+    Access, Decision, DenialSink, List, Login, Note, Origin, Permissions, RecoveryCode, SecretKey, SharedAccess,
+    Spread, Timestamp, Verb, Version,
+};
+use sinew_observe::DropReason;
+use sinew_pubsub::ClientState;
+use sinew_wire::{Features, Policy};
+
+use super::*;
+
+const ALL: &str = r#"publish = [">"], subscribe = [">"]"#;
+const NOT_SECRET: &str = r#"publish = ["a.open"], subscribe = ["a.>"], deny = { subscribe = ["a.secret"] }"#;
+
+fn key() -> PeerId {
+    SecretKey::from_seed([1; 32]).public()
+}
+
+fn today() -> Timestamp {
+    Timestamp::from_unix(1_800_000_000)
+}
+
+/// A list with one client, on line 3.
+fn list(rules: &str) -> List {
+    let text = format!("version = 0\nrealm = \"plant\"\nclients.hall = {{ key = \"{}\", {rules} }}\n", key());
+    text.parse().expect("a list")
+}
+
+fn sign(list: &List) -> Access {
+    let realm_key = RecoveryCode::from_seed([2; 32]).realm_key("plant", 1, [3; 32]).expect("a key");
+    let signed = realm_key.sign_first(list, &Note::new("test", today(), "test")).expect("signed");
+    let mut node = Spread::new(key(), realm_key.realm().clone(), Version::default());
+    node.offer(&signed.head().to_string(), &signed.list().to_string()).expect("accepted");
+    node.access().clone()
+}
+
+fn admit(rules: &str) -> Arc<Permissions> {
+    sign(&list(rules)).admit(&Login::Key(key(), None), Origin::Encrypted, today()).expect("admitted")
+}
+
+#[derive(Debug, Clone, Default)]
+struct Refusals(Arc<Mutex<Vec<String>>>);
+
+impl DenialSink for Refusals {
+    fn record(&self, _: &Arc<Permissions>, verb: Verb, subject: &str, decision: Decision<'_>) {
+        self.0.lock().push(format!("{verb} {subject}: {}", decision.reason));
+    }
+}
+
+/// The client of the list.
+struct Hall {
+    client: Client,
+    permit: Permit,
+    access: SharedAccess,
+    refusals: Refusals,
+}
+
+impl Hall {
+    fn new(service: &Service, rules: &str) -> Self {
+        let refusals = Refusals::default();
+        let permit = Permit::new(admit(rules), Some(Box::new(refusals.clone())));
+        let client = service.client_of(ClientState::new(Features::OURS, permit.clone()), key(), 1);
+        Self { client, permit, access: SharedAccess::unrestricted(), refusals }
+    }
+
+    fn change(&self, service: &Service, rules: &str) {
+        self.permit.replace(admit(rules));
+        self.access.replace(sign(&list(rules)));
+        service.hub.access_changed(&self.access);
+    }
+
+    fn refusals(&self) -> Vec<String> {
+        self.refusals.0.lock().clone()
+    }
+}
+
+fn retained() -> Options {
+    Options { retain: true, ..Options::default() }
+}
+
+#[tokio::test]
+async fn a_denied_run_is_dropped_reported_and_credited() {
+    let service = service();
+    let (mut hall, (all, _)) = (Hall::new(&service, NOT_SECRET), viewer(&service, ">", "0"));
+    hall.client.publish_with("b", &["1"], Options { retain: true, ..wants(Wants::Confirmed) });
+    assert_eq!(received(&hall.client), ["denied b", "Denied"]);
+    assert_eq!(hall.refusals(), ["publish b: line 3 does not allow it"]);
+    assert_eq!((hall.client.publisher.take_processed(), service.hub.retained_values()), (9, 0));
+
+    hall.client.publisher.barrier(1);
+    (0..3).for_each(|_| hall.client.publish("b", &["2"]));
+    assert_eq!(received(&hall.client), ["Pong { nonce: 1 }", "denied b"], "once for each flush");
+
+    let mut old = service.client_of(ClientState::new(Features::default(), hall.permit.clone()), key(), 2);
+    old.publish_with("b", &["3"], wants(Wants::Queued));
+    assert_eq!(received(&old), ["0 of 1"]);
+    old.publish("_R.6464646464646464.b", &["4"]);
+    old.publish("a.open", &["5"]);
+    assert_eq!(received(&all), ["5"]);
+    assert_eq!(service.dropped(DropReason::Denied), 6);
+}
+
+#[tokio::test]
+async fn a_deny_filters_retained_live_and_forwarded_messages() {
+    let mut mesh = Mesh::new(2);
+    let hall = Hall::new(&mesh.nodes[0].service, NOT_SECRET);
+    let [mut near, mut far] = [0, 1].map(|node| mesh.nodes[node].service.client(1));
+    near.publish_with("a.secret", &["retained"], retained());
+    hall.client.subscribe_with(1, "a.>", |spec| spec.last = true);
+    mesh.join();
+    near.publish("a.secret", &["live"]);
+    far.publish_with("a.secret", &["forwarded"], wants(Wants::Confirmed));
+    far.publish("a.open", &["open"]);
+    mesh.settle();
+    assert_eq!(received(&hall.client), ["open"]);
+    assert_eq!(received(&far), ["0 of 0"]);
+    assert_eq!(hall.refusals(), ["subscribe a.secret: line 3 denies a.secret"]);
+
+    hall.change(&mesh.nodes[0].service, ALL);
+    near.publish("a.secret", &["allowed now"]);
+    assert_eq!(received(&hall.client), ["allowed now"]);
+}
+
+#[tokio::test]
+async fn a_subscription_needs_a_covering_pattern_and_a_group_no_overlapping_deny() {
+    let service = service();
+    let hall = Hall::new(&service, NOT_SECRET);
+    for pattern in [">", "a.secret", "_INBOX.>", "$demand.a.secret"] {
+        assert!(matches!(try_subscribe(&service, &hall.client, pattern, |_| {}), Err(SubscribeError::Denied(_))));
+    }
+    assert!(try_subscribe(&service, &hall.client, "a.*", in_group).is_err());
+    assert_eq!(hall.refusals().iter().filter(|refusal| refusal.contains("line 3")).count(), 5);
+    hall.client.subscribe(1, "$demand.a.open");
+    assert_eq!(received(&hall.client), ["5000 20 nobody"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn narrowed_permissions_stop_queued_held_and_blocked_messages() {
+    let service = service();
+    let (hall, mut publisher) = (Hall::new(&service, ALL), service.client(1));
+    let (queue, shared) = session_as(&service, hall.permit.clone(), 100);
+    shared.subscribe(1, "a.>");
+    hall.client.subscribe_with(1, "a.>", |spec| (spec.policy, spec.buffer) = (Policy::Block, 1));
+    hall.client.subscribe_with(2, "a.>", |spec| spec.every = interval("1s"));
+    publisher.publish("a.secret", &["1", "2"]);
+    hall.change(&service, NOT_SECRET);
+    assert_eq!(received(&hall.client), NOTHING);
+    publisher.publisher.advance(Instant::now());
+    wait(2_000).await;
+    assert_eq!(received(&hall.client), NOTHING);
+    publisher.publish("a.open", &["3"]);
+    assert_eq!(received(&hall.client), ["3", "3"]);
+    assert_eq!(drain(&queue), ["3[1]"]);
+}
+
+#[tokio::test]
+async fn jobs_fail_over_only_to_members_that_may_receive_them() {
+    let service = service();
+    let (hall, mut first, last) = (Hall::new(&service, ALL), service.client(1), service.client(2));
+    let member = hall.client.subscribe_with(1, "a.*", in_group);
+    let leaving = first.subscribe_with(1, "a.*", in_group);
+    first.publish("a.secret", &["job", "job"]);
+    last.subscribe_with(1, "a.*", in_group);
+    hall.change(&service, NOT_SECRET);
+    service.hub.unsubscribe(&leaving);
+    assert_eq!(received(&last), ["job"]);
+    assert!(member.recheck().is_err());
+    service.hub.end(&member);
+    assert_eq!(received(&last), ["job"]);
+    assert_eq!(received(&hall.client), NOTHING);
+}
+
+#[tokio::test]
+async fn a_narrowed_publisher_loses_its_blocked_runs_and_retained_values() {
+    let service = service();
+    let (mut hall, slow) = (Hall::new(&service, ALL), service.client(1));
+    slow.subscribe_with(1, "b", |spec| (spec.policy, spec.buffer) = (Policy::Block, 1));
+    hall.client.publish_with("a.open", &["stays"], retained());
+    hall.client.publish_with("b", &["1", "blocked"], retained());
+    hall.client.publish("b", &["waiting"]);
+    hall.change(&service, NOT_SECRET);
+    assert_eq!(received(&slow), ["1"]);
+    hall.client.publisher.advance(Instant::now());
+    assert_eq!(received(&slow), ["missed 1"]);
+    slow.subscribe_with(2, ">", |spec| spec.last = true);
+    assert_eq!(received(&slow), ["stays"]);
+}
+
+#[tokio::test]
+async fn a_revoked_publisher_on_an_outdated_node_reaches_nobody_here() {
+    let mut mesh = Mesh::new(2);
+    let (mut hall, (all, _)) = (Hall::new(&mesh.nodes[0].service, ALL), viewer(&mesh.nodes[1].service, ">", "0"));
+    mesh.join();
+    let revoked = sign(&list(ALL).revoke("hall", today()).expect("revoked"));
+    mesh.nodes[1].service.hub.access_changed(&SharedAccess::new(revoked));
+    hall.client.publish_with("a", &["1"], wants(Wants::Queued));
+    mesh.nodes[0].service.client(1).publish("a", &["2"]);
+    mesh.settle();
+    assert_eq!(received(&all), ["2"]);
+    assert_eq!(received(&hall.client), ["0 of 1"]);
+}
+
+#[tokio::test]
+async fn an_inbox_needs_no_permission_and_belongs_to_its_first_login() {
+    let service = service();
+    let (queue, mut owner) = session_as(&service, Permit::new(admit(NOT_SECRET), None), 100);
+    let (_other_queue, other) = session(&service, 100);
+    let inbox = owner.subscribe(1, "_INBOX.me.*");
+    assert!(matches!(try_subscribe(&service, &other, "_INBOX.me.1", |_| {}), Err(SubscribeError::Denied(_))));
+    assert!(try_subscribe(&service, &owner, "_INBOX.*.1", |_| {}).is_err());
+    owner.publish("_INBOX.me.1", &["reply"]);
+    owner.publish_with("_INBOX.me.1", &["stored"], retained());
+    assert_eq!(drain(&queue), ["reply[1]"]);
+    service.hub.unsubscribe(&inbox);
+    assert!(try_subscribe(&service, &other, "_INBOX.me.1", |_| {}).is_ok());
+}
