@@ -8,7 +8,7 @@ pub(crate) fn access_list() -> Result<(Access, Invite), Error> {
         (RecoveryCode::from_seed([1; 32]).realm_key("bench", 1, [2; 32])?, SecretKey::from_seed([3; 32]));
     let list = format!(
         "version = 0\nrealm = 'bench'\nrevoked.dev-lost = {{}}\ninvites.dev = {{ key = '{}', role = 'r' }}\n\
-         roles.r = {{ publish = ['own.{{name}}.>', '*'], subscribe = ['*'], deny.publish = ['secret'] }}",
+         roles.r = {{ publish = ['own.{{name}}.>', 'sensors.>', '*'], subscribe = ['>'], deny.publish = ['secret'] }}",
         secret.public()
     );
     let signed = key.sign_first(&list.parse()?, &Note::new("bench", Timestamp::from_unix(0), "new"))?;

@@ -162,19 +162,19 @@ fn level(random: &mut StdRng) -> Duration {
     level.every()
 }
 
-/// Changes random tiles. Returns the longest call.
-async fn change(tiles: &[Subscription], per_second: u64, seconds: u64, random: &mut StdRng) -> Result<Duration> {
-    let (mut ticks, mut longest) = (interval(ms(10)), Duration::ZERO);
+/// Changes random tiles. Returns the duration of each call.
+async fn change(tiles: &[Subscription], per_second: u64, seconds: u64, random: &mut StdRng) -> Result<Vec<Duration>> {
+    let (mut ticks, mut calls) = (interval(ms(10)), Vec::new());
     for _ in 0..seconds * 100 {
         ticks.tick().await;
         for _ in 0..per_second / 100 {
             let (tile, every) = (&tiles[random.random_range(0..tiles.len())], level(random));
             let begun = Instant::now();
             tile.set_every(every)?;
-            longest = longest.max(begun.elapsed());
+            calls.push(begun.elapsed());
         }
     }
-    Ok(longest)
+    Ok(calls)
 }
 
 /// Twice as many viewers as sources, both spread over the two nodes. Tile `n` shows source `n % sources`.
@@ -196,8 +196,8 @@ async fn crowd(servers: [&str; 2], seconds: u64, sources: usize) -> Result<Value
         demands.push(try_join_all((0..TOPICS_PER_SOURCE).map(follow)).await?);
     }
     println!("changing");
-    let steady = change(&tiles, 1_000, seconds, &mut random).await?;
-    let burst = change(&tiles, 10_000, 1, &mut random).await?;
+    let mut calls = change(&tiles, 1_000, seconds, &mut random).await?;
+    calls.extend(change(&tiles, 10_000, 1, &mut random).await?);
     sleep(ms(200)).await;
     let found: Vec<Vec<_>> = demands.iter().map(|topics| topics.iter().map(Demand::every).collect()).collect();
     println!("changed");
@@ -205,7 +205,9 @@ async fn crowd(servers: [&str; 2], seconds: u64, sources: usize) -> Result<Value
         let expected = tiles.iter().skip(number).step_by(sources).map(Subscription::every).min();
         topics.iter().filter(|every| Some(**every) != expected).count()
     });
-    let result = json!({ "longest_call_ms": in_ms(steady.max(burst)), "wrong": wrong.sum::<usize>() });
+    calls.sort();
+    let [p999, longest] = [calls.len() * 999 / 1_000, calls.len() - 1].map(|rank| in_ms(calls[rank]));
+    let result = json!({ "p999_call_ms": p999, "longest_call_ms": longest, "wrong": wrong.sum::<usize>() });
     // The script reads the nodes' counters before the clients leave.
     sleep(ms(1_000)).await;
     Ok(result)
