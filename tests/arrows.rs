@@ -41,7 +41,6 @@ const HOMES: &[(&str, &[&str])] = &[
     ("prometheus-client", &["sinew-observe"]),
     ("axum", &["sinew-observe", "sinew-protocols"]),
     ("raft", &["sinew-replica"]),
-    ("mqtt-protocol-core", &["sinew-mqtt"]),
     ("clap", &["sinew"]),
     ("anyhow", &["sinew"]),
 ];

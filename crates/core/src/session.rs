@@ -78,6 +78,11 @@ pub trait Session {
     /// Starts a subscription.
     fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal>;
 
+    /// Whether the client's permissions allow a subscription to this pattern. Nothing is counted or logged.
+    fn may_subscribe(&self, _pattern: &str) -> bool {
+        true
+    }
+
     /// Ends a subscription. Its queued messages are still delivered. An unknown number is ignored.
     fn unsubscribe(&mut self, number: u32, now: Instant);
 

@@ -1,1 +1,27 @@
-//! MQTT 3.1.1 and 5 for a server, without I/O.
+//! The server side of MQTT 3.1.1 and 5, without I/O.
+//!
+//! A connection begins with [`Connect::read`]. Once the node has checked the login, [`MqttCodec::accept`] translates
+//! between packets and the client's [`Session`](sinew_core::session::Session). The codec holds the MQTT session state,
+//! so a persistent session keeps its codec from one connection to the next.
+//!
+//! Packets are parsed in place. PUBLISH and its acknowledgements allocate nothing, except that a persistent session
+//! copies each message of QoS 1 or 2 in order to resend it.
+
+#![warn(missing_docs)]
+
+mod codec;
+mod connect;
+mod error;
+mod headers;
+mod inbound;
+mod message;
+pub mod names;
+mod outbound;
+mod packet;
+mod subscriptions;
+
+pub use codec::{MqttCodec, MqttConfig};
+pub use connect::{Connect, Will};
+pub use error::{Reason, Violation};
+pub use outbound::OfflineLimits;
+pub use packet::Version;

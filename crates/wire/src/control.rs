@@ -540,4 +540,6 @@ pub enum RefusedRun {
     Draining,
     /// The access list does not allow the client to publish on this topic.
     Denied,
+    /// The messages were delivered, but there is no room to retain the last one. Only for MQTT and HTTP clients.
+    RetainedFull,
 }

@@ -45,6 +45,7 @@ mod peer;
 mod procedure;
 pub mod publish;
 mod refusal;
+pub mod retained;
 mod service;
 pub mod stream;
 mod trace;

@@ -1,0 +1,179 @@
+//! Messages from the client, and their acknowledgements.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Instant;
+
+use bytes::BytesMut;
+use sinew_core::session::Session;
+use sinew_wire::{Limit, PublishResult};
+
+use crate::error::{Reason, Violation};
+use crate::headers::Envelope;
+use crate::names;
+use crate::packet::properties::{self, Properties};
+use crate::packet::read::{self, Packet};
+use crate::packet::{self, Qos, Version, write};
+
+/// How many messages of QoS 1 and 2 a client of MQTT 5 may have in flight.
+pub(crate) const RECEIVE_MAXIMUM: u16 = 1024;
+/// How many topic aliases a client may define.
+pub(crate) const MAX_ALIASES: u16 = 64;
+
+#[derive(Debug)]
+pub(crate) struct Inbound {
+    version: Version,
+    max_payload: usize,
+    /// The topic of the last message and its Sinew name, so that a repeated topic costs only a comparison.
+    topic: Vec<u8>,
+    name: String,
+    envelope: Envelope,
+    aliases: BTreeMap<u32, String>,
+    /// Acknowledgements must leave in the order of their messages, but results arrive in any order.
+    pending: VecDeque<PendingAck>,
+    /// The identifiers of QoS 2 messages that are published and await their PUBREL.
+    unreleased: BTreeSet<u16>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct PendingAck {
+    id: u16,
+    qos: Qos,
+    /// The message's sequence number. One that was not published repeats the previous number, to keep them sorted.
+    seq: u64,
+    outcome: Option<Reason>,
+}
+
+impl Inbound {
+    pub(crate) fn new(version: Version, max_payload: usize) -> Self {
+        Self {
+            version,
+            max_payload,
+            topic: Vec::new(),
+            name: String::new(),
+            envelope: Envelope::default(),
+            aliases: BTreeMap::new(),
+            pending: VecDeque::new(),
+            unreleased: BTreeSet::new(),
+        }
+    }
+
+    /// Forgets everything that belongs to a connection rather than to the session.
+    pub(crate) fn reset(&mut self, version: Version) {
+        *self = Self { unreleased: std::mem::take(&mut self.unreleased), ..Self::new(version, self.max_payload) };
+    }
+
+    #[inline]
+    pub(crate) fn publish(
+        &mut self,
+        packet: Packet<'_>,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) -> Result<(), Violation> {
+        let Packet { first, mut body, .. } = packet;
+        let (qos, topic) = (read::qos(first >> 1)?, body.binary()?);
+        let id = if qos == Qos::Zero { 0 } else { body.packet_id()? };
+        let properties = Properties::read(&mut body, self.version, properties::OF_PUBLISH)?;
+        match properties.number(properties::TOPIC_ALIAS) {
+            Some(alias) => self.use_alias(alias, topic)?,
+            None if !topic.is_empty() && topic == self.topic => {}
+            None => self.use_topic(topic)?,
+        }
+        if body.0.len() > self.max_payload {
+            return Err(Violation::too_large(Limit::MessageBytes, self.max_payload));
+        }
+        if qos != Qos::Zero && !self.admit(id, qos)? {
+            self.settle_now(id, qos, Reason::Success, out);
+            return Ok(());
+        }
+        let prepared =
+            self.envelope.set(qos, first & packet::RETAIN != 0, &properties).inspect_err(|_| session.count_dropped(1));
+        match prepared.and_then(|()| session.publish(self.envelope.message(&self.name, body.0), now)) {
+            _ if qos == Qos::Zero => {}
+            Ok(seq) => self.pending.push_back(PendingAck { id, qos, seq, outcome: None }),
+            Err(refusal) => self.settle_now(id, qos, Reason::of_refusal(&refusal), out),
+        }
+        Ok(())
+    }
+
+    fn use_topic(&mut self, topic: &[u8]) -> Result<(), Violation> {
+        let text = read::text(topic)?;
+        if !names::is_topic(text) {
+            return Err(Violation::new(Reason::TopicNameInvalid, "the topic of a PUBLISH is empty or has a wildcard"));
+        }
+        topic.clone_into(&mut self.topic);
+        names::to_sinew(text, &mut self.name);
+        Ok(())
+    }
+
+    fn use_alias(&mut self, alias: u32, topic: &[u8]) -> Result<(), Violation> {
+        if alias == 0 || alias > MAX_ALIASES.into() {
+            return Err(Violation::new(
+                Reason::TopicAliasInvalid,
+                &format!("topic aliases range from 1 to {MAX_ALIASES}"),
+            ));
+        }
+        if topic.is_empty() {
+            self.name
+                .clone_from(self.aliases.get(&alias).ok_or_else(|| Violation::protocol("a topic alias is undefined"))?);
+            self.topic.clear();
+        } else {
+            self.use_topic(topic)?;
+            let name = self.aliases.entry(alias).or_default();
+            name.clear();
+            // Cutting bounds the table. A name that is too long stays too long.
+            name.extend(self.name.chars().take(sinew_topic::MAX_NAME_BYTES + 1));
+        }
+        Ok(())
+    }
+
+    /// Returns `false` for the repetition of a QoS 2 message that is already published.
+    #[inline]
+    fn admit(&mut self, id: u16, qos: Qos) -> Result<bool, Violation> {
+        let is_new = qos == Qos::One || !self.unreleased.contains(&id);
+        let is_recorded = is_new && qos == Qos::Two;
+        // Many clients ignore the Receive Maximum, so QoS 1 is limited only by the number of identifiers.
+        let is_full = is_recorded && self.version == Version::V5 && self.unreleased.len() >= RECEIVE_MAXIMUM.into();
+        if is_full || self.pending.len() >= u16::MAX.into() {
+            return Err(Violation::new(Reason::ReceiveMaximumExceeded, "the client has too many messages in flight"));
+        }
+        if is_recorded {
+            self.unreleased.insert(id);
+        }
+        Ok(is_new)
+    }
+
+    fn settle_now(&mut self, id: u16, qos: Qos, outcome: Reason, out: &mut BytesMut) {
+        let seq = self.pending.back().map_or(0, |last| last.seq);
+        self.pending.push_back(PendingAck { id, qos, seq, outcome: Some(outcome) });
+        self.write_settled(out);
+    }
+
+    /// Acknowledges the messages of a run.
+    pub(crate) fn settle(&mut self, result: &PublishResult, out: &mut BytesMut) {
+        // A message without subscribers is a success too: some clients treat code 0x10 as an error.
+        let outcome = result.refusal.map_or(Reason::Success, Reason::of_refused_run);
+        let start = self.pending.partition_point(|ack| ack.seq < result.first_seq);
+        let end = result.first_seq + u64::from(result.messages);
+        for ack in self.pending.range_mut(start..).take_while(|ack| ack.seq < end) {
+            ack.outcome.get_or_insert(outcome);
+        }
+        self.write_settled(out);
+    }
+
+    fn write_settled(&mut self, out: &mut BytesMut) {
+        while let Some(&PendingAck { id, qos, outcome: Some(outcome), .. }) = self.pending.front() {
+            self.pending.pop_front();
+            write::ack(if qos == Qos::One { packet::PUBACK } else { packet::PUBREC }, self.version, id, outcome, out);
+            if qos == Qos::Two && outcome != Reason::Success {
+                self.unreleased.remove(&id);
+            }
+        }
+    }
+
+    /// Handles a PUBREL.
+    pub(crate) fn release(&mut self, id: u16, out: &mut BytesMut) {
+        let reason = if self.unreleased.remove(&id) { Reason::Success } else { Reason::PacketIdentifierNotFound };
+        write::ack(packet::PUBCOMP, self.version, id, reason, out);
+    }
+}

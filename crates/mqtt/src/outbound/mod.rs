@@ -1,0 +1,204 @@
+//! Messages to the client: flow control, resending, and storage while the client is offline.
+
+mod confirmations;
+mod window;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use sinew_core::Budget;
+use sinew_core::session::Session;
+
+use self::confirmations::Confirmations;
+use self::window::{InFlight, Window};
+use crate::connect::Connect;
+use crate::error::Reason;
+use crate::message::{Encoder, Message, Stored};
+use crate::packet::{self, Qos, write};
+
+/// The most messages in flight, whatever Receive Maximum the client states.
+const MAX_IN_FLIGHT: usize = 1024;
+/// A persistent session gets no further messages while its copies of those in flight exceed this.
+const MAX_IN_FLIGHT_BYTES: usize = 1 << 20;
+
+/// What a persistent session stores while its client is offline. Beyond either limit the oldest messages are dropped.
+#[derive(Debug, Clone, Copy)]
+pub struct OfflineLimits {
+    /// Messages of QoS 1 and 2.
+    pub messages: usize,
+    /// Their bytes. A single message may be larger.
+    pub bytes: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Outbound {
+    pub(crate) encoder: Encoder,
+    budget: Arc<Budget>,
+    limits: OfflineLimits,
+    is_online: bool,
+    is_persistent: bool,
+    receive_maximum: usize,
+    window: Window,
+    /// Messages that were in flight on an earlier connection. They go first, with their old identifiers.
+    to_resend: VecDeque<InFlight>,
+    /// Messages that arrived while the client was offline, with their confirmation tokens.
+    backlog: VecDeque<(Box<Stored>, Option<u64>)>,
+    backlog_bytes: usize,
+    confirmations: Confirmations,
+}
+
+impl Outbound {
+    /// Starts offline.
+    pub(crate) fn new(connect: &Connect, budget: Arc<Budget>, limits: OfflineLimits) -> Self {
+        Self {
+            encoder: Encoder::new(connect, 0),
+            budget,
+            limits,
+            is_online: false,
+            is_persistent: false,
+            receive_maximum: 0,
+            window: Window::default(),
+            to_resend: VecDeque::new(),
+            backlog: VecDeque::new(),
+            backlog_bytes: 0,
+            confirmations: Confirmations::default(),
+        }
+    }
+
+    pub(crate) fn go_online(&mut self, connect: &Connect) {
+        self.encoder = Encoder::new(connect, self.encoder.missed);
+        self.is_online = true;
+        self.is_persistent = !connect.session_expiry.is_zero();
+        self.receive_maximum = connect.receive_maximum.min(MAX_IN_FLIGHT);
+    }
+
+    pub(crate) fn go_offline(&mut self, is_persistent: bool) {
+        (self.is_online, self.is_persistent) = (false, is_persistent);
+        let mut sent = self.window.take_all();
+        sent.append(&mut self.to_resend);
+        self.to_resend = sent;
+    }
+
+    /// The messages that were never sent.
+    pub(crate) fn stored(&self) -> usize {
+        self.backlog.len()
+    }
+
+    /// How many new messages [`Self::send`] can take. While older ones wait, [`Self::catch_up`] keeps the window full.
+    pub(crate) fn room(&self) -> usize {
+        match self.is_online {
+            true if self.window.bytes() < MAX_IN_FLIGHT_BYTES => self.receive_maximum.saturating_sub(self.window.len()),
+            false if self.is_persistent => usize::MAX,
+            _ => 0,
+        }
+    }
+
+    /// Announces that the next `messages` calls of [`Self::send`] have this confirmation token.
+    pub(crate) fn begin_run(&mut self, confirm: Option<u64>, messages: usize) {
+        self.confirmations.open(confirm, messages);
+    }
+
+    #[inline]
+    pub(crate) fn send(
+        &mut self,
+        message: &Message<'_>,
+        confirm: Option<u64>,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) {
+        if !self.is_online {
+            return self.store(message, confirm, session);
+        }
+        let id = if message.qos == Qos::Zero { 0 } else { self.window.next_id() };
+        if !self.encoder.write(message, id, false, out, now) {
+            return self.drop_one(confirm, session);
+        }
+        let awaits = match message.qos {
+            Qos::Zero => return self.confirmations.settle(confirm, true, session),
+            Qos::One => packet::PUBACK,
+            Qos::Two => packet::PUBREC,
+        };
+        let copy = if self.is_persistent { Stored::new(message, &self.budget) } else { None };
+        self.window.push(InFlight { id, awaits, confirm, copy });
+    }
+
+    fn store(&mut self, message: &Message<'_>, confirm: Option<u64>, session: &mut impl Session) {
+        // Offline sessions leave half of the queue memory to the connected clients.
+        let is_kept = message.qos != Qos::Zero && self.budget.free() > self.budget.limit() / 2;
+        let Some(copy) = is_kept.then(|| Stored::new(message, &self.budget)).flatten() else {
+            return self.drop_one(confirm, session);
+        };
+        while (self.backlog.len() >= self.limits.messages || self.backlog_bytes + copy.bytes() > self.limits.bytes)
+            && let Some((_, confirm)) = self.pop_backlog()
+        {
+            self.drop_one(confirm, session);
+        }
+        self.backlog_bytes += copy.bytes();
+        self.backlog.push_back((copy, confirm));
+    }
+
+    fn pop_backlog(&mut self) -> Option<(Box<Stored>, Option<u64>)> {
+        self.backlog.pop_front().inspect(|(copy, _)| self.backlog_bytes -= copy.bytes())
+    }
+
+    fn drop_one(&mut self, confirm: Option<u64>, session: &mut impl Session) {
+        self.encoder.missed = self.encoder.missed.saturating_add(1);
+        self.confirmations.settle(confirm, false, session);
+        session.count_dropped(1);
+    }
+
+    /// Fills the window with the messages from before this connection.
+    pub(crate) fn catch_up(&mut self, session: &mut impl Session, out: &mut BytesMut, now: Instant) {
+        while self.is_online && self.room() > 0 {
+            if let Some(message) = self.to_resend.pop_front() {
+                self.resend(message, session, out, now);
+                continue;
+            }
+            let Some((copy, confirm)) = self.pop_backlog() else { return };
+            match copy.message() {
+                Message { expires: Some(at), .. } if at <= now => self.drop_one(confirm, session),
+                message => self.send(&message, confirm, session, out, now),
+            }
+        }
+    }
+
+    fn resend(&mut self, message: InFlight, session: &mut impl Session, out: &mut BytesMut, now: Instant) {
+        if message.awaits == packet::PUBCOMP {
+            write::ack(packet::PUBREL, self.encoder.version, message.id, Reason::Success, out);
+        } else if !message
+            .copy
+            .as_ref()
+            .is_some_and(|copy| self.encoder.write(&copy.message(), message.id, true, out, now))
+        {
+            return self.drop_one(message.confirm, session);
+        }
+        self.window.push(message);
+    }
+
+    /// Handles a PUBACK, PUBREC or PUBCOMP. `accepted` is false if its reason code is an error.
+    #[inline]
+    pub(crate) fn acknowledge(
+        &mut self,
+        kind: u8,
+        id: u16,
+        accepted: bool,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+    ) {
+        let message = self.window.remove(kind, id);
+        if let Some(message) = &message {
+            self.confirmations.settle(message.confirm, accepted, session);
+        }
+        if kind == packet::PUBREC && accepted {
+            let is_known = message.or_else(|| self.window.remove(packet::PUBCOMP, id)).is_some();
+            if is_known {
+                self.window.push(InFlight { id, awaits: packet::PUBCOMP, confirm: None, copy: None });
+            }
+            let reason = if is_known { Reason::Success } else { Reason::PacketIdentifierNotFound };
+            write::ack(packet::PUBREL, self.encoder.version, id, reason, out);
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The messages of QoS 1 and 2 that the client has not fully acknowledged.
+
+use std::collections::VecDeque;
+
+use crate::message::Stored;
+
+#[derive(Debug)]
+pub(super) struct InFlight {
+    pub(super) id: u16,
+    /// The type of the packet that the client must send next.
+    pub(super) awaits: u8,
+    pub(super) confirm: Option<u64>,
+    /// Only in a persistent session, and only until the PUBREC.
+    pub(super) copy: Option<Box<Stored>>,
+}
+
+impl InFlight {
+    fn bytes(&self) -> usize {
+        self.copy.as_ref().map_or(0, |copy| copy.bytes())
+    }
+}
+
+/// Messages in the order in which they were sent. Clients acknowledge in that order, so a search ends at the front.
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    messages: VecDeque<InFlight>,
+    bytes: usize,
+    last_id: u16,
+    /// The identifiers that were in use when the numbering last wrapped around, in descending order.
+    skipped: Vec<u16>,
+}
+
+impl Window {
+    pub(super) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// The bytes of all copies.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// A packet identifier that is not in use. One exists because the window is far smaller than their range.
+    #[inline]
+    pub(super) fn next_id(&mut self) -> u16 {
+        loop {
+            if self.last_id == u16::MAX {
+                self.last_id = 0;
+                self.skipped.extend(self.messages.iter().map(|message| message.id));
+                self.skipped.sort_unstable_by(|a, b| b.cmp(a));
+            }
+            self.last_id += 1;
+            if self.skipped.pop_if(|id| *id == self.last_id).is_none() {
+                return self.last_id;
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, message: InFlight) {
+        self.bytes += message.bytes();
+        self.messages.push_back(message);
+    }
+
+    /// Removes the message that awaits this packet.
+    #[inline]
+    pub(super) fn remove(&mut self, packet: u8, id: u16) -> Option<InFlight> {
+        let index = self.messages.iter().position(|message| message.id == id && message.awaits == packet)?;
+        self.messages.remove(index).inspect(|message| self.bytes -= message.bytes())
+    }
+
+    pub(super) fn take_all(&mut self) -> VecDeque<InFlight> {
+        self.bytes = 0;
+        std::mem::take(&mut self.messages)
+    }
+}

@@ -1,0 +1,192 @@
+//! SUBSCRIBE, UNSUBSCRIBE, and the options of a session's subscriptions.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+use bytes::BytesMut;
+use sinew_core::session::{Session, Subscribe};
+use sinew_wire::Refusal;
+
+use crate::error::{Reason, Violation};
+use crate::names::Filter;
+use crate::packet::properties::{self, Properties};
+use crate::packet::read::{self, Reader};
+use crate::packet::{self, Qos, Version, write};
+
+/// How many replaced subscriptions keep their options, for the messages that are still queued for them.
+const MAX_REPLACED: usize = 1024;
+/// The longest filter, in bytes: a name and its prefixes.
+const MAX_FILTER: usize = 1024;
+
+// The subscription options besides the QoS.
+const NO_LOCAL: u8 = 0x04;
+const RETAIN_AS_PUBLISHED: u8 = 0x08;
+const RETAINED_IF_NEW: u8 = 0x10;
+const NO_RETAINED: u8 = 0x20;
+
+#[derive(Debug, Clone, Copy)]
+struct Options {
+    qos: Qos,
+    flags: u8,
+    id: Option<u32>,
+}
+
+impl Options {
+    const fn has(self, flag: u8) -> bool {
+        self.flags & flag != 0
+    }
+}
+
+/// The combined options of all subscriptions that match a message.
+#[derive(Debug, Default)]
+pub(crate) struct Matched {
+    pub(crate) qos: Qos,
+    pub(crate) retain_as_published: bool,
+    pub(crate) ids: Vec<u32>,
+}
+
+/// Each filter has an even subscription number. The next number belongs to its [parent](Filter::parent).
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions {
+    numbers: BTreeMap<Box<str>, u32>,
+    options: BTreeMap<u32, Options>,
+    replaced: VecDeque<u32>,
+    last_number: u32,
+    matched: Matched,
+    /// A bridge expects two options that MQTT 3.1.1 cannot express. Without them it would loop messages.
+    pub(crate) is_bridge: bool,
+}
+
+impl Subscriptions {
+    pub(crate) fn subscribe(
+        &mut self,
+        mut body: Reader<'_>,
+        version: Version,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) -> Result<(), Violation> {
+        let packet_id = body.packet_id()?;
+        let id = Properties::read(&mut body, version, properties::OF_SUBSCRIBE)?.number(properties::SUBSCRIPTION_ID);
+        let implied = if self.is_bridge { NO_LOCAL | RETAIN_AS_PUBLISHED } else { 0 };
+        let mut codes = Vec::new();
+        while codes.is_empty() || !body.is_empty() {
+            let (filter, flags) = (body.text()?, body.u8()?);
+            check_options(filter, flags, version)?;
+            let options = Options { qos: read::qos(flags)?, flags: flags | implied, id };
+            codes.push(match self.add(filter, options, session, now) {
+                Ok(()) => options.qos as u8,
+                Err(_) if version == Version::V3 => Reason::UnspecifiedError as u8,
+                Err(Refusal::InvalidName(_)) => Reason::TopicFilterInvalid as u8,
+                Err(refusal) => Reason::of_refusal(&refusal) as u8,
+            });
+        }
+        write::packet(packet::SUBACK, version, [&packet_id.to_be_bytes(), &[], &codes], out);
+        Ok(())
+    }
+
+    fn add(&mut self, text: &str, options: Options, session: &mut impl Session, now: Instant) -> Result<(), Refusal> {
+        if text.len() > MAX_FILTER {
+            return Err(Refusal::InvalidName(format!("a topic filter is longer than {MAX_FILTER} bytes")));
+        }
+        let filter = Filter::parse(text)?;
+        if filter.is_statistics() {
+            // Monitoring tools subscribe to `$SYS/#` unasked, and some disconnect if that fails.
+            return Ok(());
+        }
+        let skips_retained =
+            options.has(NO_RETAINED) || (options.has(RETAINED_IF_NEW) && self.numbers.contains_key(text));
+        let number = self.last_number.checked_add(2);
+        let number = number
+            .ok_or_else(|| Refusal::Unavailable("the session has used up its subscription numbers".to_owned()))?;
+        self.last_number = number;
+        let subscribe = Subscribe {
+            number,
+            pattern: &filter.pattern,
+            group: filter.group,
+            last: !skips_retained && filter.group.is_none(),
+            no_local: options.has(NO_LOCAL),
+            every: filter.every,
+        };
+        session.subscribe(subscribe, now)?;
+        if let Some(pattern) = filter.parent().filter(|parent| session.may_subscribe(parent)) {
+            let parent = Subscribe { number: number + 1, pattern, ..subscribe };
+            if let Err(full @ Refusal::Limit { .. }) = session.subscribe(parent, now) {
+                session.unsubscribe(number, now);
+                return Err(full);
+            }
+        }
+        self.options.insert(number, options);
+        // The replaced subscription ends last, so that no message falls between the two.
+        if let Some(replaced) = self.numbers.insert(text.into(), number) {
+            end(replaced, session, now);
+            self.replaced.push_back(replaced);
+            if self.replaced.len() > MAX_REPLACED
+                && let Some(oldest) = self.replaced.pop_front()
+            {
+                self.options.remove(&oldest);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn unsubscribe(
+        &mut self,
+        mut body: Reader<'_>,
+        version: Version,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) -> Result<(), Violation> {
+        let packet_id = body.packet_id()?;
+        Properties::read(&mut body, version, &[])?;
+        let mut codes = Vec::new();
+        while codes.is_empty() || !body.is_empty() {
+            let ended = self.numbers.remove(body.text()?);
+            if let Some(number) = ended {
+                end(number, session, now);
+                self.options.remove(&number);
+            }
+            codes.push(if ended.is_some() { Reason::Success } else { Reason::NoSubscriptionExisted } as u8);
+        }
+        let codes = if version == Version::V5 { &codes[..] } else { &[] };
+        write::packet(packet::UNSUBACK, version, [&packet_id.to_be_bytes(), &[], codes], out);
+        Ok(())
+    }
+
+    /// Whether this is the main subscription of a current filter.
+    pub(crate) fn is_filter(&self, number: u32) -> bool {
+        self.numbers.values().any(|&current| current == number)
+    }
+
+    /// Returns `None` if all these subscriptions have ended.
+    pub(crate) fn matched(&mut self, numbers: &[u32]) -> Option<&Matched> {
+        let mut all = numbers.iter().filter_map(|number| self.options.get(&(number & !1))).peekable();
+        all.peek()?;
+        let matched = &mut self.matched;
+        (matched.qos, matched.retain_as_published) = (Qos::Zero, false);
+        matched.ids.clear();
+        for options in all {
+            matched.qos = matched.qos.max(options.qos);
+            matched.retain_as_published |= options.has(RETAIN_AS_PUBLISHED);
+            matched.ids.extend(options.id);
+        }
+        Some(matched)
+    }
+}
+
+fn end(number: u32, session: &mut impl Session, now: Instant) {
+    session.unsubscribe(number, now);
+    session.unsubscribe(number + 1, now);
+}
+
+fn check_options(filter: &str, flags: u8, version: Version) -> Result<(), Violation> {
+    let first_reserved = if version == Version::V5 { RETAINED_IF_NEW | NO_RETAINED } else { NO_LOCAL };
+    if flags >= first_reserved {
+        return Err(Violation::malformed("a subscription has reserved options"));
+    }
+    if flags & NO_LOCAL != 0 && filter.starts_with("$share/") {
+        return Err(Violation::protocol("a shared subscription cannot have the option No Local"));
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Runs arbitrary input through a whole session. The fuzz target `mqtt` and a property test share it.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use sinew_core::Budget;
+use sinew_core::session::{Codec, Item, Messages, Publish, Session, Subscribe};
+use sinew_mqtt::{Connect, MqttCodec, MqttConfig, OfflineLimits};
+use sinew_wire::entry::{Entry, EntryLimits};
+use sinew_wire::{Headers, Refusal};
+
+/// Records what the codec asks of the node, and denies the name `denied`.
+#[derive(Debug, Default)]
+pub(crate) struct Recorder {
+    /// Names and encoded entries.
+    pub(crate) published: Vec<(String, BytesMut)>,
+    pub(crate) subscriptions: Vec<u32>,
+    pub(crate) confirmed: Vec<u64>,
+    pub(crate) dropped: u64,
+}
+
+impl Session for Recorder {
+    fn publish(&mut self, Publish { topic, headers, payload, .. }: Publish<'_>, _: Instant) -> Result<u64, Refusal> {
+        Headers::decode(headers).expect("the codec encodes valid headers");
+        let (name, mut entry) = (String::from_utf8(topic.to_vec()).expect("a name is UTF-8"), BytesMut::new());
+        sinew_topic::validate_topic(&name).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+        if name == "denied" {
+            return Err(Refusal::Denied(name));
+        }
+        Entry { id: &[], headers, payload }.encode(&mut entry);
+        self.published.push((name, entry));
+        Ok(self.published.len() as u64)
+    }
+
+    fn subscribe(&mut self, subscribe: Subscribe<'_>, _: Instant) -> Result<(), Refusal> {
+        self.subscriptions.push(subscribe.number);
+        Ok(())
+    }
+
+    fn unsubscribe(&mut self, number: u32, _: Instant) {
+        self.subscriptions.retain(|&other| other != number);
+    }
+
+    fn barrier(&mut self, _: u64, _: Instant) {}
+
+    fn confirm(&mut self, token: u64) {
+        self.confirmed.push(token);
+    }
+
+    fn count_dropped(&mut self, messages: u64) {
+        self.dropped += messages;
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    pub(crate) codec: MqttCodec,
+    pub(crate) session: Recorder,
+    pub(crate) output: BytesMut,
+    pub(crate) now: Instant,
+}
+
+impl Server {
+    /// Accepts the CONNECT at the start of `input`. Also returns its length.
+    #[allow(clippy::disallowed_methods, reason = "a test needs a first instant")]
+    pub(crate) fn start(input: &[u8]) -> Option<(Self, usize)> {
+        let (mut output, now) = (BytesMut::new(), Instant::now());
+        let (connect, len) = Connect::read(input, &mut output).ok()??;
+        let (message, offline) =
+            (EntryLimits { payload: 1000, headers: 1000 }, OfflineLimits { messages: 2, bytes: 4096 });
+        let codec =
+            MqttCodec::new(&connect, &MqttConfig { message, offline, budget: Arc::new(Budget::new(1 << 20)) }, now);
+        let mut server = Self { codec, session: Recorder::default(), output, now };
+        server.resume(input);
+        Some((server, len))
+    }
+
+    pub(crate) fn resume(&mut self, connect: &[u8]) {
+        let (connect, _) = Connect::read(connect, &mut self.output).expect("valid").expect("complete");
+        self.codec.accept(connect, "id", &mut self.session, &mut self.output, self.now);
+    }
+
+    pub(crate) fn read(&mut self, input: &[u8]) -> Result<usize, Refusal> {
+        self.codec.read(input, &mut self.session, &mut self.output, self.now)
+    }
+
+    /// Delivers one message to all subscriptions.
+    pub(crate) fn deliver(&mut self, topic: &str, entries: &[u8], confirm: Option<u64>) {
+        let subscriptions = &self.session.subscriptions.clone();
+        let messages = Messages { topic, subscriptions, entries, count: 1, confirm, ..Messages::default() };
+        self.codec.write(Item::Messages(messages), &mut self.session, &mut self.output, self.now);
+    }
+}
+
+/// Sends each published message back to the client, and checks that the output consists of whole packets.
+pub(crate) fn exercise(input: &[u8]) {
+    let Some((mut server, mut used)) = Server::start(input) else { return };
+    for end in used..=input.len() {
+        let Ok(len) = server.read(&input[used..end]) else { break };
+        used += len;
+        while server.codec.room() > 0
+            && let Some((name, entry)) = server.session.published.pop()
+        {
+            server.deliver(&name, &entry, Some(end as u64));
+        }
+    }
+    server.codec.go_offline();
+    server.codec.publish_will(&mut server.session, server.now);
+    server.resume(input);
+    let mut rest = &server.output[..];
+    while let Some(packet) = rest.get(1..) {
+        let (digits, body) = packet.split_at(packet.iter().position(|digit| digit & 0x80 == 0).expect("a length") + 1);
+        rest = &body[digits.iter().rev().fold(0, |len, digit| len << 7 | usize::from(digit & 0x7f))..];
+    }
+}

@@ -1,0 +1,8 @@
+//! The codec at the level of bytes. `tests/clients` runs real clients against real nodes.
+
+mod connecting;
+mod delivering;
+mod exercise;
+mod naming;
+mod publishing;
+mod support;

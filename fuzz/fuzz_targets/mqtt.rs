@@ -1,0 +1,10 @@
+//! A whole MQTT session, and the record of a retained value. The codec's property test runs the same function.
+#![no_main]
+
+#[path = "../../crates/mqtt/tests/mqtt/exercise.rs"]
+mod exercise;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    exercise::exercise(input);
+    let _ = sinew_wire::retained::Record::decode(&mut &input[..]);
+});
