@@ -5,6 +5,7 @@ import uuid
 
 import pytest
 
+from mqtt_client import Client
 from nodes import Nodes
 
 
@@ -42,3 +43,17 @@ def certificate(tmp_path_factory):
     names = "subjectAltName=DNS:localhost,IP:127.0.0.1"
     subprocess.run(["openssl", *request.split(), "-addext", names], cwd=directory, check=True, capture_output=True)
     return directory / "cert.pem", directory / "key.pem"
+
+
+@pytest.fixture
+def mqtt():
+    """Connects a `mqtt_client.Client`, which is disconnected after the test."""
+    clients = []
+
+    def connect(*arguments, **options):
+        clients.append(Client(*arguments, **options))
+        return clients[-1]
+
+    yield connect
+    for client in clients:
+        client.paho.disconnect()

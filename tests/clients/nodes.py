@@ -1,5 +1,6 @@
 """Starts nodes and runs the `sinew` command."""
 
+import contextlib
 import json
 import os
 import subprocess
@@ -96,6 +97,19 @@ class Node:
         """Starts a client command against this node. The caller must end it."""
         command = [SINEW, *map(str, arguments), "--server", self.url("tls")]
         return subprocess.Popen(command, env=environment(self.home), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+    @contextlib.contextmanager
+    def running(self, *arguments):
+        """Runs a client command for the duration of a `with` block."""
+        with self.spawn(*arguments) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def settle(self, *arguments):
+        """Waits until all nodes know the current subscriptions of this one."""
+        self.sinew("sub", "settle", "--settle", "--for", "1ms", *arguments)
 
 
 class Nodes:

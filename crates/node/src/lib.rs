@@ -49,6 +49,7 @@ mod otlp;
 mod processors;
 mod protocols;
 mod realm;
+mod retained;
 mod storage;
 mod store;
 mod views;

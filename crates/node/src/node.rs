@@ -29,6 +29,7 @@ use crate::live::{Live, LiveProbe};
 use crate::otlp::Otlp;
 use crate::protocols::ProtocolListeners;
 use crate::realm::Realm;
+use crate::retained::RetainedValues;
 use crate::storage::Storage;
 use crate::{Config, Settings, StartError, compose, format_size, memory, processors, store, views};
 
@@ -52,6 +53,7 @@ pub struct Node {
     admin: Option<Admin>,
     tasks: Tasks,
     live: Live,
+    retained: RetainedValues,
     #[cfg(feature = "otlp")]
     traces: Option<Otlp>,
     _access: AccessService,
@@ -111,6 +113,7 @@ impl Node {
         let forward = compose::forward(&config);
         let pubsub = PubSub::start_with(compose::pubsub(&config), forward, Arc::clone(&budget), metrics.clone());
         pubsub.set_node(peer);
+        let mut retained = RetainedValues::load(&config, &pubsub).await?;
         let realm =
             Realm::start(&config, &storage.identity, &addresses, &pubsub, &access.control, (&budget, &metrics)).await?;
         let log = store::log(&config, peer, &realm);
@@ -130,6 +133,7 @@ impl Node {
         tasks.add(&health, "delivery workers", pubsub.pulses().to_vec());
         tasks.add_realm(&health, &realm);
         let readings = Readings::new(&mut registry);
+        retained.start(&config, realm.others.as_ref().map(|others| &others.mesh), &readings);
         let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
         usage.export(&mut registry);
         let access = access.start(&config, &storage.identity, &gateway, (&health, &readings)).await;
@@ -185,6 +189,7 @@ impl Node {
             admin,
             tasks,
             live,
+            retained,
             #[cfg(feature = "otlp")]
             traces,
             _access: access,
@@ -302,6 +307,7 @@ impl Node {
         if timeout(links.max(GOODBYES), self.handles.realm.leave(links.saturating_sub(GOODBYES))).await.is_err() {
             warn!("the drain timed out with messages still queued for other nodes");
         }
+        self.retained.save().await;
         // Traces go last, to include the deliveries made during the drain.
         #[cfg(feature = "otlp")]
         if let Some(traces) = &self.traces {

@@ -1,21 +1,23 @@
 //! Opens the listeners for NATS, MQTT and HTTP clients.
 
 use std::io;
+use std::sync::Arc;
 
 use sinew_link::ServerTls;
 use sinew_observe::Readings;
-use sinew_protocols::{ListenAddress, Listener, Server, ServerConfig, TlsConfig};
+use sinew_protocols::{ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, TlsConfig};
 use tracing::warn;
 
 use crate::handles::Handles;
 use crate::health::Tasks;
-use crate::{Settings, StartError};
+use crate::{Settings, StartError, compose};
 
 /// Bound listeners that do not accept yet.
 #[derive(Debug)]
 pub(crate) struct ProtocolListeners {
     listeners: Vec<Listener>,
     config: ServerConfig,
+    offline: OfflineLimits,
 }
 
 impl ProtocolListeners {
@@ -35,14 +37,20 @@ impl ProtocolListeners {
             }
         }
         let config = ServerConfig { name: settings.node_name(), advertise, origins: settings.http_origins.clone() };
-        Ok(Self { listeners, config })
+        let offline = OfflineLimits {
+            messages: settings.mqtt_offline_messages,
+            bytes: compose::bytes(settings.mqtt_offline_bytes),
+        };
+        Ok(Self { listeners, config, offline })
     }
 
     /// Starts accepting. Returns the addresses, with the real ports.
     pub(crate) fn serve(self, handles: &Handles, readings: &Readings, tasks: &mut Tasks) -> Vec<ListenAddress> {
         let addresses: Vec<_> = self.listeners.iter().map(|listener| listener.address().clone()).collect();
         if !addresses.is_empty() {
-            let server = Server::new(&handles.gateway, self.config);
+            let (message, budget) = (handles.gateway.config().message, Arc::clone(&handles.budget));
+            let server =
+                Server::new(&handles.gateway, self.config, MqttConfig { message, offline: self.offline, budget });
             server.export(readings);
             for (listener, address) in self.listeners.into_iter().zip(&addresses) {
                 tasks.add_listener(&handles.health, address, server.serve(listener));

@@ -41,6 +41,14 @@ pub enum StorageError {
     /// The identity can't be read or made.
     #[error("identity: {0}")]
     Identity(IdentityError),
+    /// The saved retained values can't be read.
+    #[error("retained values in {}: {source}; move the file away to start without them", path.display())]
+    Retained {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        r#source: io::Error,
+    },
     /// The join file is missing or unusable.
     #[error("{0}")]
     Access(io::Error),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sinew_mqtt::MqttConfig;
 use sinew_observe::{Pulse, Readings};
 use sinew_peers::Gateway;
 use tokio::task::JoinHandle;
@@ -10,6 +11,7 @@ use crate::address::{ListenAddress, Protocol};
 use crate::context::Context;
 use crate::http::HttpServer;
 use crate::listener::{Accepted, Listener};
+use crate::mqtt::MqttServer;
 use crate::nats::NatsServer;
 
 /// The settings of a [`Server`]. Limits and timeouts are those of the [`Gateway`].
@@ -28,27 +30,34 @@ pub struct ServerConfig {
 pub struct Server {
     context: Arc<Context>,
     nats: Arc<NatsServer>,
+    mqtt: Arc<MqttServer>,
     http: Arc<HttpServer>,
 }
 
 impl Server {
     /// Creates a server without listeners. Needs a tokio runtime.
-    pub fn new(gateway: &Gateway, config: ServerConfig) -> Self {
+    pub fn new(gateway: &Gateway, config: ServerConfig, mqtt: MqttConfig) -> Self {
         let context = Arc::new(Context::new(gateway));
         let nats = NatsServer::new(&context, config.name, &config.advertise);
-        let (tasks, nats_server) = (context.tasks.clone(), Arc::clone(&nats));
+        let mqtt = MqttServer::new(&context, mqtt);
+        let (tasks, nats_server, mqtt_server) = (context.tasks.clone(), Arc::clone(&nats), Arc::clone(&mqtt));
         let upgraded = move |protocol, connection| {
             if protocol == Protocol::Nats {
                 tasks.spawn(Arc::clone(&nats_server).serve_websocket(connection));
+            } else {
+                tasks.spawn(Arc::clone(&mqtt_server).serve(connection));
             }
         };
         let http = HttpServer::new(&context, &config.origins, Box::new(upgraded));
-        Self { context, nats, http }
+        Self { context, nats, mqtt, http }
     }
 
     /// Accepts the clients of a listener. Returns the accept task and its heartbeat, for health checks.
     pub fn serve(&self, listener: Listener) -> (JoinHandle<()>, Pulse) {
         let (server, protocol, pulse) = (self.clone(), listener.address().scheme.protocol, Pulse::new());
+        if protocol == Protocol::Mqtt {
+            self.mqtt.join_realm();
+        }
         let serve = move |accepted| server.spawn(protocol, accepted);
         (self.context.tasks.spawn(listener.accept(Arc::clone(&self.context), pulse.beats(), serve)), pulse)
     }
@@ -58,13 +67,14 @@ impl Server {
         let refused = self.context.refused_messages.clone();
         let help = "Messages of NATS and MQTT clients that were refused for their topic, size or permissions";
         readings.counter("protocol_refused", help, move || refused.get());
+        self.mqtt.export(readings);
     }
 
     fn spawn(&self, protocol: Protocol, accepted: Accepted) {
         let tasks = &self.context.tasks;
         match protocol {
             Protocol::Nats => tasks.spawn(Arc::clone(&self.nats).serve_tcp(accepted)),
-            Protocol::Mqtt => return,
+            Protocol::Mqtt => tasks.spawn(Arc::clone(&self.mqtt).serve_tcp(accepted)),
             Protocol::Http => tasks.spawn(Arc::clone(&self.http).serve(accepted)),
         };
     }

@@ -5,6 +5,7 @@
 use sinew_access::SharedAccess;
 
 use crate::hub::PubSub;
+use crate::run::Run;
 
 impl PubSub {
     /// Rebuilds all routes, and removes the retained values that their publishers may no longer publish.
@@ -15,7 +16,10 @@ impl PubSub {
         self.0.shared.access.get_or_init(|| access.clone());
         for shard in &self.0.shards {
             shard.invalidate_routes();
-            shard.state.lock().retained.retain(|run| access.may_retain(run.origin.peer, run.topic.as_str()));
+            let is_allowed = |run: &Run| access.may_retain(run.origin.peer, run.topic.as_str());
+            let mut state = shard.state.lock();
+            state.retained.retain(is_allowed);
+            state.persistent.retain(is_allowed);
         }
         self.0.followers.touch_all();
     }

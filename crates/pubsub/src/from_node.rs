@@ -15,6 +15,7 @@ use tracing::warn;
 use crate::confirm::{Outcome, Wants};
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
+use crate::persistent::merge::Source;
 use crate::publisher::{Publisher, Sender, Submission};
 use crate::route::Audience;
 use crate::run::{Block, Origin};
@@ -123,10 +124,16 @@ impl Inbound {
         if header.ack != 0 {
             self.remote.check_controls()?;
         }
-        if sinew_topic::is_read_only(header.topic) && header.publisher != self.remote.node() {
-            // A node may publish on internal topics only under its own id.
-            self.hub.shared.metrics.live_forged.inc_by(header.messages.into());
-            return Ok(());
+        if sinew_topic::is_read_only(header.topic) {
+            if header.publisher != self.remote.node() {
+                // A node may publish on internal topics only under its own id.
+                self.hub.shared.metrics.live_forged.inc_by(header.messages.into());
+                return Ok(());
+            }
+            if let Some(source) = Source::of_topic(header.topic) {
+                self.searched = true;
+                return self.hub.merge_copies(entries, source, now);
+            }
         }
         let origin = Origin { peer: header.publisher, instance: header.instance };
         if !self.origins.contains(&origin) {

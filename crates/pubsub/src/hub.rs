@@ -22,6 +22,7 @@ use crate::dedup::Dedup;
 use crate::inbox::InboxOwners;
 use crate::interest::InterestFeed;
 use crate::node::Remote;
+use crate::persistent::table::Persistence;
 use crate::retained::RetainedTotals;
 use crate::route::Route;
 use crate::route_cache::RouteTotals;
@@ -41,6 +42,7 @@ pub(crate) struct Hub {
     pub(crate) shared: Arc<Shared>,
     pub(crate) shards: Vec<Shard>,
     retained: Arc<RetainedTotals>,
+    pub(crate) persistence: Arc<Persistence>,
     /// Locked after a shard's state, and only for runs with ids.
     pub(crate) dedup: Mutex<Dedup>,
     pub(crate) workers: Vec<Arc<Worker>>,
@@ -104,7 +106,8 @@ impl PubSub {
         let config = PubSubConfig { shards: config.shards.max(1), workers: config.workers.max(1), ..config };
         let routes = Arc::new(RouteTotals::new(config.plan_cache, config.shards));
         let retained = Arc::new(RetainedTotals::new(config.retained_values, config.retained_bytes));
-        let shards = (0..config.shards).map(|_| Shard::new(&routes, &retained)).collect();
+        let persistence = Arc::new(Persistence::new(&config));
+        let shards = (0..config.shards).map(|_| Shard::new(&routes, &retained, &persistence)).collect();
         let workers: Vec<Arc<Worker>> = (0..config.workers).map(|_| Arc::default()).collect();
         let pulses: Vec<Pulse> = workers.iter().map(|_| Pulse::new()).collect();
         let mut tasks: Vec<_> = workers
@@ -133,6 +136,7 @@ impl PubSub {
             }),
             shards,
             retained,
+            persistence,
             dedup,
             workers,
             tasks,
@@ -166,6 +170,11 @@ impl PubSub {
         self.0.find(topic).route.matched() > 0
     }
 
+    /// The number of other nodes with a subscriber for a topic.
+    pub fn interested_nodes(&self, topic: &Topic) -> usize {
+        self.0.find(topic).route.remotes.len()
+    }
+
     /// Topics that clients have recently published on, with their subscription counts.
     pub fn topics(&self) -> Vec<TopicInfo> {
         let mut topics = Vec::new();
@@ -185,7 +194,7 @@ impl PubSub {
         topics
     }
 
-    /// Messages kept as retained values now.
+    /// The number of local retained values.
     pub fn retained_values(&self) -> usize {
         self.0.shards.iter().map(|shard| shard.state.lock().retained.len()).sum()
     }

@@ -480,7 +480,8 @@ impl Publisher {
             false => (vec![slice], 0),
         };
         if retain && let Some(last) = slices.last() {
-            state.retained.keep(last, &self.hub.shared.budget);
+            let from_sdk = matches!(&self.sender, Sender::Client(client) if client.queue.is_none());
+            self.hub.retain(last, from_sdk, &route, &mut state, now);
             drop(state);
             self.hub.bound_retained(now);
         }

@@ -1,4 +1,4 @@
-//! Retained values.
+//! Local retained values: in the memory of one node, and evicted at the limit. See also `persistent`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -84,9 +84,7 @@ impl Retained {
     /// Retains the last message of a slice. An empty payload clears the topic. Call `Hub::bound_retained` afterwards.
     pub(crate) fn keep(&mut self, slice: &Slice, budget: &Arc<Budget>) {
         let topic = slice.run().topic.clone();
-        if let Some(old) = self.values.pop(&topic) {
-            self.forget(&old);
-        }
+        self.remove(&topic);
         let last = slice.last();
         if Entries::new(last.block()).next().is_none_or(|(_, entry)| entry.payload.is_empty()) {
             return;
@@ -99,11 +97,17 @@ impl Retained {
         self.values.put(topic, Value { slice, serial });
     }
 
+    pub(crate) fn remove(&mut self, topic: &Topic) {
+        if let Some(old) = self.values.pop(topic) {
+            self.forget(&old);
+        }
+    }
+
     /// Removes the values that `keep` rejects.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Run) -> bool) {
         let rejected = self.values.iter().filter(|(_, value)| !keep(value.slice.run()));
         for topic in rejected.map(|(topic, _)| topic.clone()).collect::<Vec<_>>() {
-            self.values.pop(&topic).inspect(|old| self.forget(old));
+            self.remove(&topic);
         }
     }
 

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use sinew_topic::{Pattern, PatternTrie, Topic};
 
 use crate::node::Remote;
+use crate::persistent::table::{Persistence, Table};
 use crate::reach::NodeInterest;
 use crate::retained::{Retained, RetainedTotals};
 use crate::route::{Interested, Matched, Route};
@@ -39,6 +40,7 @@ struct Patterns {
 pub(crate) struct ShardState {
     pub(crate) routes: RouteCache,
     pub(crate) retained: Retained,
+    pub(crate) persistent: Table,
 }
 
 /// A route that stays current while `state` is locked.
@@ -50,10 +52,17 @@ pub(crate) struct LockedRoute<'a> {
 }
 
 impl Shard {
-    pub(crate) fn new(routes: &Arc<RouteTotals>, retained: &Arc<RetainedTotals>) -> Self {
+    pub(crate) fn new(
+        routes: &Arc<RouteTotals>,
+        retained: &Arc<RetainedTotals>,
+        persistence: &Arc<Persistence>,
+    ) -> Self {
         let patterns = Patterns { trie: PatternTrie::new(), subscriptions: HashMap::new(), interests: HashMap::new() };
-        let state =
-            ShardState { routes: RouteCache::new(Arc::clone(routes)), retained: Retained::new(Arc::clone(retained)) };
+        let state = ShardState {
+            routes: RouteCache::new(Arc::clone(routes)),
+            retained: Retained::new(Arc::clone(retained)),
+            persistent: Table::new(Arc::clone(persistence)),
+        };
         Self { generation: Arc::default(), patterns: RwLock::new(patterns), state: Mutex::new(state) }
     }
 
@@ -84,7 +93,8 @@ impl Shard {
                 patterns.remove(former);
             }
             if subscription.spec.last {
-                let values = state.retained.matching(subscription.pattern(), now).into_iter();
+                let pattern = subscription.pattern();
+                let values = state.persistent.matching(pattern, now).chain(state.retained.matching(pattern, now));
                 subscription.push(values.filter(|value| subscription.may_receive(&value.run().topic)));
             }
             patterns.trie.insert(subscription.pattern(), subscription.key);

@@ -17,6 +17,11 @@ impl Settings {
         self.http_local_port.filter(|_| !is_configured).map(ListenAddress::local_http)
     }
 
+    /// Whether the retained values of SDK clients are persistent.
+    pub(crate) fn persists_retained(&self) -> bool {
+        self.persist_retained || self.protocol_listeners.iter().any(|address| address.scheme().starts_with("mqtt"))
+    }
+
     pub(super) fn validate_protocols(&self) -> Result<(), Invalid> {
         let lacks_certificate = self.tls_certificate.is_none() || self.tls_key.is_none();
         if let Some(address) = self.protocol_listeners.iter().find(|address| address.is_tls() && lacks_certificate) {

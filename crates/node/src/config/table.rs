@@ -89,6 +89,9 @@ declare! {
         /// File with an invite to a realm, as `sinew realm new --dir` writes it. If unset, the invite that `sinew realm
         /// join` has stored in the data directory. A node with an invite listens on all interfaces by default.
         join_file: Option<PathBuf> = None, PATH;
+        /// Save and replicate the retained values of SDK clients, like those of MQTT and HTTP clients. A node with an
+        /// MQTT listener always does.
+        persist_retained: bool = false, SWITCH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
@@ -108,6 +111,10 @@ declare! {
         http_local_port as "http.local_port": Option<u16> = None, PORT;
         /// Web origins and host names that HTTP and WebSocket accept, besides `localhost` and the node's IP addresses.
         http_origins as "http.origins": Vec<String> = Vec::new(), ORIGINS;
+        /// Messages of QoS 1 and 2 that an MQTT session stores while its client is offline. The oldest are dropped.
+        mqtt_offline_messages as "mqtt.offline_messages": usize = 1_000, COUNT in 1..=MAX_TABLE;
+        /// Bytes of the messages that one offline MQTT session stores.
+        mqtt_offline_bytes as "mqtt.offline_bytes": u64 = MIB, SIZE;
     }
 
     /// The basic keys of a node. Its fields are the same in every release; [`Settings`] has the other keys.
@@ -240,9 +247,9 @@ declare! {
         dedup_ids: usize = 100_000, COUNT;
         /// How long a message id is remembered.
         dedup_window: Duration = secs(120), TIME in TIMEOUTS;
-        /// Topics whose last value is retained.
+        /// Topics whose last value is retained. Persistent and local values each have this limit.
         retained_values: usize = 10_000, COUNT in ..=MAX_TABLE;
-        /// Bytes of all retained values together.
+        /// Bytes of all persistent retained values, and of all local ones.
         retained_bytes: u64 = scaled(32 * MIB, MIB), SCALED_SIZE;
         /// Topics whose route (the list of matching subscribers) is cached.
         plan_cache: usize = 16_384, COUNT in 1..=MAX_TABLE;

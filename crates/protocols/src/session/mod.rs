@@ -3,7 +3,9 @@
 mod copies;
 mod login;
 mod pace;
+mod presence;
 mod requests;
+mod resume;
 mod runs;
 mod subscriptions;
 
@@ -19,13 +21,14 @@ use sinew_observe::{CloseReason, DropReason};
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_pubsub::{Origin, Queued, SessionQueue, Slice, Submission};
 use sinew_wire::entry::Entry;
-use sinew_wire::{Limit, PeerId, Refusal};
+use sinew_wire::{Limit, Refusal};
 use tokio::sync::Notify;
 use tracing::warn;
 
 use self::copies::Copies;
 use self::login::access_refused;
 pub(crate) use self::login::{Credentials, Hello};
+use self::presence::Presence;
 use self::requests::Requests;
 pub(crate) use self::requests::{NO_RESPONDERS, find_header};
 use self::runs::Runs;
@@ -60,7 +63,7 @@ pub(crate) struct ClientSession {
     phase: Phase,
     /// A message with an unusable topic was logged. Further ones are only counted.
     warned: bool,
-    entry: ClientEntry,
+    presence: Presence,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +96,7 @@ impl ClientSession {
             declined: 0,
             phase: Phase::Serving,
             warned: false,
-            entry,
+            presence: Presence::new(entry),
         })
     }
 
@@ -107,16 +110,6 @@ impl ClientSession {
 
     pub(crate) const fn requests(&mut self) -> &mut Requests {
         &mut self.requests
-    }
-
-    /// The id of the client's login, if it has one.
-    pub(crate) fn login(&self) -> Option<PeerId> {
-        self.entry.permit().permissions().id()
-    }
-
-    /// Whether the access list still admits the client.
-    pub(crate) fn is_admitted(&self) -> bool {
-        self.entry.admission().refusal().is_none()
     }
 
     pub(crate) fn may_publish(&mut self, topic: &str) -> Result<(), Refusal> {
@@ -224,7 +217,7 @@ impl ClientSession {
     pub(crate) async fn next(&mut self, max_messages: usize) -> Result<Queued, Refusal> {
         loop {
             // A queue that is never empty must not hide a revocation or a drain.
-            if let Some(event) = self.entry.changed().now_or_never() {
+            if let Some(event) = self.presence.changed().now_or_never() {
                 self.apply(event)?;
             }
             let now = Instant::now();
@@ -250,7 +243,7 @@ impl ClientSession {
     pub(crate) async fn changed(&mut self) -> Result<(), Refusal> {
         tokio::select! {
             () = self.queue.ready() => {}
-            event = self.entry.changed() => self.apply(event)?,
+            event = self.presence.changed() => self.apply(event)?,
             () = self.unblocked.notified(), if self.runs.publisher.is_blocked() => {
                 self.runs.publisher.advance(Instant::now());
             }
@@ -333,7 +326,9 @@ impl ClientSession {
             End::Goodbye(reason) | End::Closed(reason) | End::Refused(reason) => (reason.into(), reason.to_string()),
             End::Eof | End::Broken(_) | End::Silent(_) => (CloseReason::Lost, end.to_string()),
         };
-        self.entry.set_close_reason(close, text);
+        if let Some(entry) = &mut self.presence.entry {
+            entry.set_close_reason(close, text);
+        }
     }
 
     /// Ends the session after delivering the client's blocked messages.
@@ -352,7 +347,8 @@ impl ClientSession {
             && !std::mem::replace(&mut self.warned, true)
         {
             let topic = String::from_utf8_lossy(message.topic);
-            warn!(session = self.entry.session(), ?topic, %reason, "message refused; further ones are only counted");
+            let session = self.presence.entry.as_ref().map(ClientEntry::session);
+            warn!(session, ?topic, %reason, "message refused; further ones are only counted");
         }
         self.context.refused_messages.inc();
     }
@@ -373,6 +369,11 @@ impl Session for ClientSession {
         self.flush(now);
         // After a refusal, the client would not repeat the subscription on its next node.
         if self.phase == Phase::Flushing { Ok(()) } else { self.subscriptions.start(subscribe, &self.queue, now) }
+    }
+
+    fn may_subscribe(&self, pattern: &str) -> bool {
+        let permissions = self.presence.admission.permit().permissions();
+        pattern.parse().is_ok_and(|pattern| permissions.check_subscription(&pattern, false).allowed)
     }
 
     fn unsubscribe(&mut self, number: u32, now: Instant) {

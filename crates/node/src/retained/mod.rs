@@ -1,0 +1,145 @@
+//! Saves the persistent retained values, and keeps them equal on all nodes.
+
+mod file;
+mod repair;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sinew_observe::{Counter, Readings};
+use sinew_peers::Mesh;
+use sinew_pubsub::{PubSub, RetainedStats};
+use tokio::task::{JoinSet, spawn_blocking};
+use tracing::warn;
+
+use self::file::RetainedFile;
+use crate::storage::StorageError;
+use crate::{Settings, compose};
+
+/// The shortest and the longest pause between two saves.
+const MIN_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// The pause grows with the file, to keep the average below this many bytes a second. Many brokers run on SD cards.
+const WRITE_RATE: u64 = 16 << 10;
+/// How often expired values are removed and refusals are logged.
+const SWEEP: Duration = Duration::from_secs(10);
+
+/// Dropping it stops its tasks.
+#[derive(Debug)]
+pub(crate) struct RetainedValues {
+    pubsub: PubSub,
+    /// `None` without a data directory.
+    saver: Option<Arc<Saver>>,
+    tasks: JoinSet<()>,
+}
+
+impl RetainedValues {
+    /// Loads the saved values. Call it before clients or other nodes can connect.
+    pub(crate) async fn load(config: &Settings, pubsub: &PubSub) -> Result<Self, StorageError> {
+        if config.persists_retained() {
+            pubsub.persist_sdk_values();
+        }
+        let mut values = Self { pubsub: pubsub.clone(), saver: None, tasks: JoinSet::new() };
+        if let Some(path) = config.data_dir.as_ref().map(|directory| directory.join(file::NAME)) {
+            let (opened, pubsub) = (path.clone(), pubsub.clone());
+            let file =
+                spawn_blocking(|| RetainedFile::open(opened, pubsub)).await.unwrap_or_else(|failed| Err(failed.into()));
+            let file = file.map_err(|source| StorageError::Retained { path, source })?;
+            values.saver = Some(Arc::new(Saver { file: Mutex::new(file), failures: Counter::default() }));
+        }
+        Ok(values)
+    }
+
+    pub(crate) fn start(&mut self, config: &Settings, mesh: Option<&Mesh>, readings: &Readings) {
+        self.export(readings);
+        self.tasks.spawn(sweep(self.pubsub.clone()));
+        if let Some(saver) = &self.saver {
+            self.tasks.spawn(Arc::clone(saver).run(self.pubsub.clone()));
+        }
+        if let Some(mesh) = mesh {
+            let max_payload = compose::bytes(config.limits.max_message_bytes);
+            self.tasks.spawn(repair::receive_repairs(mesh.clone(), self.pubsub.clone(), max_payload));
+            self.tasks.spawn(repair::send_repairs(mesh.clone(), self.pubsub.clone()));
+        }
+    }
+
+    /// Saves the last changes, at the end of a drain.
+    pub(crate) async fn save(&self) {
+        if let Some(saver) = &self.saver {
+            Arc::clone(saver).save().await;
+        }
+    }
+
+    fn export(&self, readings: &Readings) {
+        let read = |field: fn(RetainedStats) -> u64| {
+            let pubsub = self.pubsub.clone();
+            move || field(pubsub.retained_stats())
+        };
+        readings.gauge("retained_persistent_values", "Persistent retained values", read(|stats| stats.values as u64));
+        readings.gauge(
+            "retained_persistent_bytes",
+            "Bytes of persistent retained values",
+            read(|stats| stats.bytes as u64),
+        );
+        readings.counter(
+            "retained_refused",
+            "Persistent retained values refused at a limit",
+            read(|stats| stats.refused),
+        );
+        let failures = self.saver.as_ref().map(|saver| saver.failures.clone()).unwrap_or_default();
+        readings
+            .counter("retained_save_failures", "Failed attempts to save the retained values", move || failures.get());
+    }
+}
+
+#[derive(Debug)]
+struct Saver {
+    file: Mutex<RetainedFile>,
+    failures: Counter,
+}
+
+impl Saver {
+    async fn run(self: Arc<Self>, pubsub: PubSub) {
+        let mut pause = MIN_PAUSE;
+        loop {
+            tokio::time::sleep(pause).await;
+            // A node without persistent values needs no blocking thread.
+            if pubsub.retained_stats().changes > 0 {
+                pause = Arc::clone(&self).save().await;
+            }
+        }
+    }
+
+    /// Returns the pause before the next save.
+    async fn save(self: Arc<Self>) -> Duration {
+        let saving = spawn_blocking(move || {
+            let mut file = self.file.lock();
+            file.save().inspect_err(|error| {
+                self.failures.inc();
+                warn!(file = %file.path.display(), %error, "could not save the retained values");
+            })
+        });
+        match saving.await {
+            Ok(Ok(bytes)) => Duration::from_secs(bytes / WRITE_RATE).clamp(MIN_PAUSE, MAX_PAUSE),
+            _ => SWEEP,
+        }
+    }
+}
+
+async fn sweep(pubsub: PubSub) {
+    let mut logged = 0;
+    loop {
+        tokio::time::sleep(SWEEP).await;
+        pubsub.sweep_retained(Instant::now());
+        let RetainedStats { values, bytes, refused, .. } = pubsub.retained_stats();
+        if refused > logged {
+            let advice = "raise limits.retained_values or limits.retained_bytes on all nodes";
+            warn!(
+                refused = refused - logged,
+                values, bytes, "refused retained values because a limit is reached: {advice}"
+            );
+            logged = refused;
+        }
+    }
+}

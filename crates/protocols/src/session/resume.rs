@@ -1,0 +1,37 @@
+//! Moves a session from one connection to the next.
+
+use sinew_wire::PeerId;
+
+use super::ClientSession;
+
+impl ClientSession {
+    /// The id of the client's login, if it has one.
+    pub(crate) fn login(&self) -> Option<PeerId> {
+        self.presence.admission.permit().permissions().id()
+    }
+
+    /// Whether the access list still admits the client.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.presence.admission.refusal().is_none()
+    }
+
+    /// Whether the permissions of this session are also those of `other`. Without a login they depend on the address.
+    pub(crate) fn has_permissions_of(&self, other: &Self) -> bool {
+        let [ours, theirs] = [self, other].map(|session| session.presence.admission.permit().permissions());
+        (ours.id().is_some() && ours.id() == theirs.id()) || ours.is_equivalent(&theirs)
+    }
+
+    /// Frees the client's slot. The subscriptions stay, but queue groups prefer their other members.
+    pub(crate) fn detach(&mut self) {
+        self.context.pubsub.set_silent(self.queue.client(), true);
+        self.presence.replace(None);
+        self.shrink();
+    }
+
+    /// Continues with the slot of a new login.
+    pub(crate) fn attach(&mut self, mut fresh: Self) {
+        let entry = fresh.presence.entry.take();
+        self.presence.replace(entry.inspect(|entry| entry.on_listing(self.subscriptions.listing(&self.queue))));
+        self.context.pubsub.set_silent(self.queue.client(), false);
+    }
+}

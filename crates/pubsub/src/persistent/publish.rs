@@ -1,0 +1,74 @@
+//! Stores the value that a client of this node publishes, and copies it to the other nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use sinew_topic::Topic;
+use sinew_wire::RefusedRun;
+use sinew_wire::entry::{Entry, Summary};
+use sinew_wire::retained::Stamp;
+
+use super::merge::{COPY_ALONE, COPY_BEFORE_MESSAGE};
+use super::table::Allowance;
+use super::value::{Value, wall_clock};
+use crate::hub::Hub;
+use crate::node_queue::Forwarded;
+use crate::reach::Recipients;
+use crate::route::Route;
+use crate::run::{Origin, Run, Slice};
+use crate::shard::ShardState;
+
+impl Hub {
+    /// Retains the last message of a slice, as a persistent or a local value. Call [`Hub::bound_retained`] afterwards.
+    pub(crate) fn retain(&self, slice: &Slice, from_sdk: bool, route: &Route, state: &mut ShardState, now: Instant) {
+        let (topic, budget) = (&route.topic, &self.shared.budget);
+        let replaces = state.persistent.values.contains_key(topic);
+        let is_persistent = !from_sdk || replaces || self.persistence.includes_sdk.load(Relaxed);
+        let Some(&node) = self.shared.node.get().filter(|_| is_persistent) else {
+            return state.retained.keep(slice, budget);
+        };
+        let earliest = state.persistent.stamp(topic).map_or(0, |last| last.time.saturating_add(1));
+        let value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, budget, now);
+        if state.persistent.put(&value, Allowance::Limit) {
+            state.retained.remove(topic);
+            self.replicate(&value, route, now);
+        } else if from_sdk {
+            // The SDK promises that the newest value is always kept, so it becomes a local one.
+            if replaces {
+                state.persistent.delete(topic, value.stamp);
+            }
+            state.retained.keep(slice, budget);
+        } else if let Some(ack) = &slice.run().ack {
+            ack.refuse(RefusedRun::RetainedFull);
+        }
+    }
+
+    fn replicate(&self, value: &Value, route: &Route, now: Instant) {
+        let replicas = self.persistence.replicas.read();
+        let mut copies = [(COPY_ALONE, None), (COPY_BEFORE_MESSAGE, None)];
+        for replica in replicas.iter() {
+            let follows = route.remotes.iter().any(|to| to.direct.is_some() && Arc::ptr_eq(&to.remote, replica));
+            let (topic, copy) = &mut copies[usize::from(follows)];
+            if let Some(copy) = copy.get_or_insert_with(|| self.wrap(value, topic, now)) {
+                replica.push(Forwarded::clone(copy));
+            }
+        }
+    }
+
+    /// A message of this node whose payload is the value's record. `None` if there is no memory or frame for it; the
+    /// next comparison of digests then transfers the value.
+    fn wrap(&self, value: &Value, topic: &str, now: Instant) -> Option<Forwarded> {
+        let (mut record, mut entries) = (BytesMut::new(), BytesMut::new());
+        value.encode(&mut record);
+        Entry { id: &[], headers: &[], payload: &record }.encode(&mut entries);
+        let origin = Arc::new(Origin { peer: value.stamp.node, instance: 0 });
+        let summary = Summary { messages: 1, any_id: false, any_headers: false };
+        let run = Run::new(Topic::parse(topic).ok()?, &origin, entries.freeze(), summary, 1, now);
+        let run = run.admitted(0, &self.shared.budget);
+        let fits = run.memory.is_some() && run.entries.len() <= self.shared.forwarding.limits.frame.run;
+        let to = Recipients { direct: 1, ..Recipients::default() };
+        fits.then(|| Forwarded::new(Slice::whole(Arc::new(run)), Arc::new(to)))
+    }
+}

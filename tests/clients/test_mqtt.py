@@ -1,0 +1,123 @@
+"""Messages between paho-mqtt and mosquitto's clients, on a mesh of three nodes."""
+
+import json
+import subprocess
+
+import pytest
+
+from mqtt_client import V3, V5
+from nodes import PATIENCE, wait_until
+
+
+@pytest.mark.parametrize("version", [V3, V5])
+def test_a_message_arrives_with_the_lower_qos(mesh, mqtt, name, version):
+    subscribers = [mqtt(node, version) for node in mesh]
+    for qos, subscriber in enumerate(subscribers):
+        assert subscriber.subscribe(f"{name}/+", qos) == qos
+        mesh[qos].settle()
+    publisher = mqtt(mesh[0], version)
+    for qos in range(3):
+        publisher.publish(f"{name}/Living Room v1.0", qos, qos)
+        for granted, subscriber in enumerate(subscribers):
+            message = subscriber.next()
+            assert (message.topic, int(message.payload), message.qos) == (f"{name}/Living Room v1.0", qos, min(qos, granted))
+
+
+def test_overlapping_filters_get_one_copy(mesh, mqtt, name):
+    client = mqtt(mesh[0])
+    client.subscribe(f"{name}/a/#", 0, id=7)
+    client.subscribe(f"{name}/+", 2, id=8)
+    client.publish(f"{name}/a", qos=2)
+    [message] = client.received()
+    assert (message.qos, sorted(message.properties.SubscriptionIdentifier)) == (2, [7, 8])
+    client.unsubscribe(f"{name}/a/#")
+    client.subscribe(f"{name}/+", noLocal=True)
+    client.publish(f"{name}/a")
+    assert client.received() == []
+
+
+def test_a_shared_subscription_spreads_messages_over_nodes(mesh, mqtt, name):
+    members = [mqtt(node) for node in mesh[1:]]
+    for member, node in zip(members, mesh[1:]):
+        member.subscribe(f"$share/workers/{name}/#")
+        node.settle()
+    publisher = mqtt(mesh[0])
+    for number in range(60):
+        publisher.publish(f"{name}/job", number)
+    first, second = ([int(message.payload) for message in member.received()] for member in members)
+    assert first and second and sorted(first + second) == list(range(60))
+
+
+def test_every_delivers_the_first_and_the_newest_message(mesh, mqtt, name):
+    client = mqtt(mesh[0])
+    client.subscribe(f"$every/1s/{name}/#")
+    for number in range(50):
+        client.publish(f"{name}/level", number, qos=0)
+    before_the_last = list(iter(lambda: client.next().payload, b"49"))
+    assert 1 <= len(before_the_last) < 10
+
+
+def test_refusals_keep_the_connection(mesh, mqtt, name):
+    client = mqtt(mesh[0])
+    assert [client.subscribe(filter) for filter in ("$SYS/#", "$mqtt/#", "$every/often/a")] == [1, 0x87, 0x8F]
+    assert [client.publish(topic) for topic in ("$mqtt/claim", "$retained/store", "a/" * 40, "a\nb")] == [0x87, 0x87, 0x90, 0x90]
+    assert client.publish(name, UserProperty=("long", "x" * 40_000)) == 0x97
+    assert client.publish(name) == 0
+
+
+def test_an_acked_publish_is_confirmed_by_the_puback(mesh, mqtt, name):
+    client = mqtt(mesh[2])
+    client.subscribe(name)
+    mesh[2].settle()
+    assert json.loads(mesh[0].sinew("pub", name, "x", "--level", "acked", "--json").stdout)["delivered"] == 1
+    assert client.next().qos == 1
+
+
+def test_a_request_reaches_a_service(mesh, mqtt, name):
+    client = mqtt(mesh[0])
+    client.subscribe(f"{name}/replies")
+    with mesh[1].running("serve", f"{name}.echo", "--echo"):
+        wait_until(lambda: mesh[0].sinew("call", f"{name}.echo", "x", check=False).returncode == 0, "the service is known")
+        client.publish(f"{name}/echo", "hello", ResponseTopic=f"{name}/replies", CorrelationData=b"\0\1")
+        reply = client.next()
+    assert (reply.payload, reply.properties.CorrelationData) == (b"hello", b"\0\1")
+
+
+def test_a_reply_returns_from_another_node(mesh, mqtt, name):
+    asker, responder = mqtt(mesh[0]), mqtt(mesh[2])
+    responder.subscribe(name)
+    mesh[2].settle()
+    asker.subscribe(f"/{name}/replies")
+    asker.publish(name, ResponseTopic=f"/{name}/replies")
+    responder.publish(responder.next().properties.ResponseTopic)
+    assert asker.next().topic == f"/{name}/replies"
+
+
+@pytest.mark.parametrize("version", ["311", "5"])
+def test_mosquitto_pub_and_sub(mesh, name, version):
+    def command(program, node, *arguments):
+        return [program, "-h", "127.0.0.1", "-p", str(node.port("mqtt")), "-V", version, "-q", "2", "-t", name, *arguments]
+
+    lines = "".join(f"{number}\n" for number in range(300)).encode()
+    subprocess.run(command("mosquitto_pub", mesh[0], "-r", "-m", "retained"), check=True)
+    with subprocess.Popen(command("mosquitto_sub", mesh[2], "-C", "301", "-W", str(PATIENCE)), stdout=subprocess.PIPE) as subscriber:
+        assert subscriber.stdout.readline() == b"retained\n"
+        mesh[2].settle()
+        subprocess.run(command("mosquitto_pub", mesh[1], "-l"), input=lines, check=True)
+        assert subscriber.stdout.read() == lines
+
+
+@pytest.mark.parametrize("runtime", ["node", "chromium"])
+def test_mqtt_js(mesh, name, runtime):
+    urls = [node.url("mqtt") if runtime == "node" else node.url("http").replace("http", "ws") + "/mqtt" for node in mesh[::2]]
+    done = subprocess.run(["node", "mqtt.js", runtime, name, *urls], capture_output=True, text=True, timeout=4 * PATIENCE)
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout) == {"4": list(range(2000)), "5": list(range(2000))}
+
+
+def test_tls_and_secure_websocket(nodes, mqtt, certificate):
+    node = nodes.node("--set", f"tls.certificate={certificate[0]}", "--set", f"tls.key={certificate[1]}", listen=("mqtts", "https"))
+    subscriber = mqtt(node, scheme="https", ca=certificate[0])
+    subscriber.subscribe("large")
+    mqtt(node, scheme="mqtts", ca=certificate[0]).publish("large", b"x" * 2**20)
+    assert subscriber.next().payload == b"x" * 2**20

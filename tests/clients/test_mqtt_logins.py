@@ -1,0 +1,85 @@
+"""Logins and permissions of MQTT clients."""
+
+import json
+import subprocess
+
+import pytest
+
+from mqtt_client import V3, V5
+from nodes import Nodes, sinew, wait_until
+
+NOT_AUTHORIZED = 0x87
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """A node that enforces an access list. The realm's key names its address, so its port is fixed."""
+    with Nodes(tmp_path_factory.mktemp("realm")) as nodes:
+        sinew(nodes.home, "realm", "new", "home", "--at", "127.0.0.1:4481", "--dir", nodes.home / "realm")
+        yield nodes.node(f"--set=join_file={nodes.home}/realm/join", listen=("quic://127.0.0.1:4481", "mqtt"))
+
+
+def operate(node, *arguments):
+    return json.loads(sinew(node.home, *arguments, "--json", "--yes").stdout)
+
+
+def user(node, name, *permissions):
+    return name, operate(node, "grant", name, "--secret", *permissions)["secret"]
+
+
+@pytest.fixture(scope="module")
+def admin(node):
+    return user(node, "admin", "--everything")
+
+
+def test_users_of_mosquitto_keep_their_passwords(node, mqtt, tmp_path):
+    subprocess.run(["mosquitto_passwd", "-c", "-b", tmp_path / "passwd", "hall@home", "grün 1"], check=True)
+    operate(node, "grant", "--import", tmp_path / "passwd", "--everything", "--plain")
+    for version in V3, V5:
+        assert mqtt(node, version, login=("hall@home", "grün 1")).reason == 0
+        for wrong in None, ("hall@home", "grün 2"), ("nobody", "grün 1"):
+            assert mqtt(node, version, login=wrong).reason == NOT_AUTHORIZED
+
+
+@pytest.mark.parametrize("version, suback, puback", [(V3, 0x80, 0), (V5, NOT_AUTHORIZED, NOT_AUTHORIZED)])
+def test_permissions_cover_messages_filters_wills_and_retained_values(node, mqtt, admin, name, version, suback, puback):
+    login = user(node, name, "--publish", f"{name}.own", "--subscribe", f"{name}.>", "--deny", f"subscribe={name}.secret")
+    other, client = mqtt(node, login=admin), mqtt(node, version, login=login)
+    for topic in name, f"{name}/secret":
+        other.publish(topic, "hidden", retain=True)
+    assert [client.subscribe(filter) for filter in ("#", "$share/g/#", "$every/1s/#", f"{name}/#")] == [suback] * 3 + [1]
+    assert client.publish(f"{name}/foreign", "refused") == puback
+    client.publish(f"{name}/own", "allowed")
+    assert client.payloads(1) == ["allowed"]
+    assert mqtt(node, version, login=login, will={"topic": f"{name}/foreign"}).reason == NOT_AUTHORIZED
+
+
+def test_a_client_identifier_belongs_to_its_login(node, mqtt, admin, name):
+    first = mqtt(node, V3, name, clean=False, login=admin)
+    assert not mqtt(node, V3, name, clean=False, login=user(node, name, "--everything")).session_present
+    assert first.publish(name) == 0
+
+
+def test_losing_a_subscription_ends_a_resumed_session(node, mqtt, name):
+    options = {"id": name, "clean": False, "SessionExpiryInterval": 60, "login": user(node, name, "--subscribe", name)}
+    mqtt(node, **options).subscribe(name)
+    resumed = mqtt(node, **options)
+    operate(node, "grant", name, "--subscribe", "other")
+    assert resumed.session_present and resumed.closed() == NOT_AUTHORIZED
+    assert not mqtt(node, **options).session_present
+
+
+def test_revoking_removes_connections_sessions_wills_and_retained_values(node, mqtt, admin, name):
+    login = user(node, name, "--everything")
+    before = node.metric("sinew_mqtt_offline_sessions")
+    mqtt(node, V3, "offline", clean=False, login=login).disconnect()
+    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") > before, "the session is offline")
+    offline = node.metric("sinew_mqtt_offline_sessions")
+    client = mqtt(node, login=login, will={"topic": f"{name}/will", "payload": "x", "retain": True})
+    client.publish(f"{name}/value", "x", retain=True)
+    operate(node, "revoke", name)
+    assert client.closed() == NOT_AUTHORIZED
+    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") < offline, "the offline session has ended")
+    reader = mqtt(node, login=admin)
+    reader.subscribe(f"{name}/#")
+    assert reader.received() == []

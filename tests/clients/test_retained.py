@@ -1,0 +1,120 @@
+"""Persistent retained values: limits, restarts and replication."""
+
+import shutil
+
+import pytest
+
+from nodes import HERE, wait_until
+
+
+@pytest.fixture
+def retained(mqtt):
+    """Reads a node's retained values as a new subscriber gets them."""
+
+    def read(node, filter="v/#", **options):
+        client = mqtt(node, **options)
+        client.subscribe(filter)
+        values = {message.topic: message.payload.decode() for message in client.received() if message.retain}
+        client.disconnect()
+        return values
+
+    return read
+
+
+def test_a_subscriber_that_races_with_a_value_from_another_node_gets_it(mesh, mqtt, name):
+    publisher, subscriber = mqtt(mesh[0]), mqtt(mesh[2])
+    for number in range(100):
+        publisher.publish(f"{name}/{number}", number, qos=0, retain=True)
+        subscriber.subscribe(f"{name}/{number}")
+        assert subscriber.payloads(1) == [str(number)]
+
+
+def test_an_existing_subscriber_gets_each_update_once(mesh, mqtt, name):
+    publisher, subscriber = mqtt(mesh[0]), mqtt(mesh[2])
+    subscriber.subscribe(name)
+    mesh[2].settle()
+    for payload in "on", "off", "":
+        publisher.publish(name, payload, retain=True)
+    assert [(message.payload, message.retain) for message in subscriber.received()] == [(b"on", False), (b"off", False), (b"", False)]
+
+
+def test_concurrent_updates_end_with_the_same_value_everywhere(mesh, mqtt, name, retained):
+    publishers = [mqtt(node) for node in mesh]
+    for number in range(150):
+        publishers[number % 3].paho.publish(f"{name}/{number // 3}", number, retain=True)
+
+    def agree():
+        first, second, third = (retained(node, f"{name}/#") for node in mesh)
+        return len(first) == 50 and first == second == third
+
+    wait_until(agree, "all nodes have the same values")
+
+
+def test_values_outlive_their_node_and_a_returning_node_catches_up(nodes, mqtt, retained):
+    staying, returning, dying = nodes.mesh(3)
+    publisher = mqtt(dying)
+    for topic in "v/kept", "v/changed", "v/deleted":
+        publisher.publish(topic, "old", retain=True)
+    wait_until(lambda: len(retained(returning)) == 3, "the values are replicated")
+    returning.stop()
+    large = "x" * 2**20
+    for topic, payload in ("v/changed", "new"), ("v/deleted", ""), ("v/large", large):
+        publisher.publish(topic, payload, retain=True)
+    expected = {"v/kept": "old", "v/changed": "new", "v/large": large}
+    wait_until(lambda: retained(staying) == expected, "the changes are replicated")
+    dying.kill()
+    returning.start()
+    wait_until(lambda: retained(returning) == expected, "the node has caught up")
+    assert retained(staying) == expected
+
+
+def test_values_survive_a_crash_and_a_restart_until_they_expire(nodes, mqtt, retained):
+    node = nodes.node()
+    mqtt(node).publish("v/mqtt", "1", retain=True)
+    wait_until((node.directory / "retained").exists, "the value is saved")
+    node.kill()
+    node.start()
+    node.sinew("pub", "v.sdk", "2", "--retain")
+    mqtt(node).publish("v/brief", "3", retain=True, MessageExpiryInterval=1)
+    node.stop()
+    node.start("--set", "limits.retained_values=1")
+    wait_until(lambda: retained(node) == {"v/mqtt": "1", "v/sdk": "2"}, "only the brief value is gone")
+
+
+def test_a_full_node_refuses_new_topics_and_evicts_only_sdk_values(nodes, mqtt, retained):
+    node = nodes.node("--set", "limits.retained_values=2")
+    client = mqtt(node)
+    assert [client.publish(f"v/{topic}", number, retain=True) for number, topic in enumerate("abca")] == [0, 0, 0x97, 0]
+    assert node.metric("sinew_retained_refused_total") == 1
+    for topic in "xyz":
+        node.sinew("pub", f"v.{topic}", "sdk", "--retain")
+    assert retained(node) == {"v/a": "3", "v/b": "1", "v/y": "sdk", "v/z": "sdk"}
+    client.publish("v/a", "", retain=True)
+    assert client.publish("v/c", "4", retain=True) == 0
+
+
+@pytest.mark.parametrize("persist, expected", [("false", {}), ("true", {"v/a": "1"})])
+def test_without_an_mqtt_listener_sdk_values_persist_only_on_request(nodes, retained, persist, expected):
+    node = nodes.node("--set", f"persist_retained={persist}", listen=["http"])
+    node.sinew("pub", "v.a", "1", "--retain")
+    node.stop()
+    node.start()
+    assert retained(node, scheme="http") == expected
+
+
+def test_a_file_of_format_1_is_read_and_a_damaged_one_stops_the_start(nodes, mqtt):
+    node = nodes.node()
+    node.stop()
+    file, saved = node.directory / "retained", HERE / "data/retained-v1"
+    good = saved.read_bytes()
+    for content, error in (good[:-9], "checksum is wrong"), (good[:8] + b"\2" + good[9:], "has format 2"), (b"", "no valid header"):
+        file.write_bytes(content)
+        with pytest.raises(AssertionError, match=error):
+            node.start()
+        node.kill()
+    shutil.copy(saved, file)
+    node.start()
+    client = mqtt(node)
+    client.subscribe("v/#")
+    [message] = client.received()
+    assert (message.topic, message.payload, message.qos, message.properties.ContentType) == ("v/Living Room", b"21.5", 1, "text/plain")
