@@ -78,7 +78,7 @@ pub struct Recovery {
     pub last_batch: u64,
     /// When that was written, in milliseconds since 1970, or 0.
     pub last_time: u64,
-    /// The first and last batch of each damaged range.
+    /// The first and last batch of each damaged range. `u64::MAX` stands for an unknown end.
     pub lost: Vec<(u64, u64)>,
     /// Reachable replicas that have more, with their last batch.
     pub ahead: Vec<(String, u64)>,

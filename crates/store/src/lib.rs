@@ -10,6 +10,8 @@ mod compact;
 mod directory;
 mod disk;
 mod error;
+#[cfg(any(test, feature = "simulation"))]
+mod fuzz;
 mod header;
 mod import;
 #[cfg(any(test, feature = "simulation"))]
@@ -30,6 +32,8 @@ pub use compact::Compaction;
 pub use directory::Directory;
 pub use disk::{Disk, DiskFile, FileSystem, Space};
 pub use error::{Result, StoreError};
+#[cfg(any(test, feature = "simulation"))]
+pub use fuzz::fuzz_files;
 pub use header::Label;
 pub use import::Import;
 #[cfg(any(test, feature = "simulation"))]

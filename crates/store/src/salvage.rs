@@ -4,9 +4,10 @@ use std::ops::RangeInclusive;
 
 use crate::directory::{Directory, log_name};
 use crate::error::{Result, if_intact};
+use crate::header::Label;
 use crate::import::Import;
 use crate::record::{self, Record, Scan};
-use crate::segment::Segment;
+use crate::segment::{LogFile, Segment};
 use crate::state::State;
 use crate::vote::Vote;
 
@@ -17,7 +18,7 @@ pub struct Salvage {
     pub last: u64,
     /// The time of the newest batch after the state file, or 0.
     pub time: u64,
-    /// Batches that are lost, in whole or in part.
+    /// Batches that are lost, in whole or in part. An end of `u64::MAX` means that it is unknown.
     pub lost: Vec<RangeInclusive<u64>>,
 }
 
@@ -56,7 +57,7 @@ pub fn salvage(directory: &Directory, vote: Option<Vote>) -> Result<Salvage> {
             tail.append(&mut records);
         }
     }
-    let written = firsts.last().map_or(Ok(0), |first| last_written(directory, *first))?;
+    let written = firsts.last().map_or(Ok(0), |first| last_written(directory, label, *first))?;
     lost.extend((next <= written).then_some(next..=written));
     if let Some(vote) = vote {
         import.commit_with(vote, &tail)?;
@@ -75,8 +76,11 @@ fn intact_records(directory: &Directory, first: u64) -> Result<Vec<Record>> {
 }
 
 /// The last index that the active file shows to have existed, not counting a torn write.
-fn last_written(directory: &Directory, first: u64) -> Result<u64> {
+fn last_written(directory: &Directory, label: Label, first: u64) -> Result<u64> {
     let scan = scan(directory, first)?;
+    if scan.prefix.is_empty() && if_intact(LogFile::open(directory, label, first))?.is_none() {
+        return Ok(u64::MAX);
+    }
     let last = if scan.is_damaged() { scan.rest.last() } else { scan.prefix.last() };
     Ok(last.map_or_else(|| first.saturating_sub(1), |found| found.record.index))
 }

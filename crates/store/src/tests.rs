@@ -1,1 +1,177 @@
+use std::sync::Arc;
 
+use crate::backup::backup;
+use crate::compact::Compaction;
+use crate::directory::{Directory, log_name};
+use crate::disk::{FileSystem, Space};
+use crate::error::{Result, StoreError};
+use crate::fuzz::{VOTE, batch, fuzz_files, sample};
+use crate::header;
+use crate::import::Import;
+use crate::memory::MemoryDisk;
+use crate::record::{Extent, Record};
+use crate::recovery::{Opened, open};
+use crate::salvage::salvage;
+use crate::store::Store;
+use crate::vote::Condition;
+use crate::writer::Write;
+
+fn in_memory(len: u64) -> (Arc<MemoryDisk>, Directory, Opened) {
+    let disk = Arc::new(MemoryDisk::default());
+    let directory = Directory::new(disk.clone(), 5);
+    let opened = sample(&directory, len).unwrap();
+    (disk, directory, opened)
+}
+
+fn append(records: &[Record]) -> Write {
+    Write { records: records.to_vec(), ..Write::default() }
+}
+
+fn stored(store: &Store, index: u64) -> Record {
+    store.batches(index..=index, 0).unwrap().remove(0)
+}
+
+fn assert_readable(store: &Store, extents: &[Extent]) {
+    let expected = extents.iter().map(|at| batch(at.index, 1, at.end().into()).data.slice(at.offset as usize..));
+    assert_eq!(store.read(extents).unwrap(), expected.collect::<Vec<_>>());
+}
+
+/// Cuts the power at each sync of `work`, and after it. `check` gets the reopened log, and whether `work` succeeded.
+fn cut_at_every_sync(work: impl Fn(&mut Opened) -> Result<()>, check: impl Fn(&Opened, bool)) {
+    for survivors in [0, u64::MAX, 0xFFFF_FFFF_FFFF_FFEF, 0xAAAA_AAAA_AAAA_AAAA, 0x5555_5555_5555_5555] {
+        for syncs in 0.. {
+            let (disk, directory, mut opened) = in_memory(500);
+            disk.fail_sync_after(Some(syncs));
+            let done = work(&mut opened).is_ok();
+            disk.fail_sync_after(None);
+            let mut bits = (0..64).cycle().map(|bit| (survivors >> bit) & 1 == 1);
+            disk.cut_power(|| bits.next().unwrap());
+            check(&open(&directory).unwrap(), done);
+            if done {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn extents_are_read_across_blocks_and_files() {
+    let extents = [(1, 0, 1), (1, 4_090, 10), (1, 4_000, 5_000), (2, 8_192, 1_808), (5, 10_000, 0), (8, 0, 10_000)];
+    assert_readable(&in_memory(10_000).2.store, &extents.map(|(index, offset, len)| Extent { index, offset, len }));
+}
+
+#[test]
+fn an_interrupted_overwrite_never_mixes_two_terms_out_of_order() {
+    let write = Write { vote: Some((2, 9)), seal: true, ..append(&[batch(6, 2, 100), batch(7, 2, 100)]) };
+    let check = |opened: &Opened, done: bool| {
+        let terms: Vec<u64> = (5..=opened.writer.last()).map(|index| stored(&opened.store, index).term).collect();
+        assert!(!terms.is_empty() && ([1, 1, 1, 1].starts_with(&terms) || [1, 2, 2].starts_with(&terms)), "{terms:?}");
+        assert!(terms.iter().all(|term| *term <= opened.vote.term));
+        assert!(!done || terms == [1, 2, 2]);
+    };
+    cut_at_every_sync(|opened| opened.writer.write(&write), check);
+}
+
+#[test]
+fn a_batch_whose_fsync_failed_is_durable_after_the_next_start() {
+    let (disk, directory, mut opened) = in_memory(20);
+    disk.fail_sync_after(Some(0));
+    assert!(matches!(opened.writer.write(&append(&[batch(9, 1, 20)])), Err(StoreError::Sync(..))));
+    assert_eq!(open(&directory).unwrap().writer.last(), 9);
+    disk.cut_power(|| false);
+    assert_eq!(stored(&open(&directory).unwrap().store, 9), batch(9, 1, 20));
+}
+
+#[test]
+fn an_interrupted_compaction_keeps_the_live_bytes() {
+    let live = [(3, 10, 5), (3, 20, 5), (3, 400, 100)].map(|(index, offset, len)| Extent { index, offset, len });
+    let compact = |opened: &mut Opened| {
+        opened.store.write_state(6, "six".into())?;
+        let compaction = Compaction::new(&opened.store, live.into(), 8);
+        compaction.delete_unused()?;
+        while compaction.rewrite_next(&mut |_| {})? {}
+        Ok(())
+    };
+    cut_at_every_sync(compact, |Opened { store, .. }, done| {
+        assert_readable(store, &live);
+        assert_eq!(stored(store, 7), batch(7, 1, 500));
+        if done {
+            assert!(matches!(store.sealed()[..], [(6, ..500)]));
+            assert!(matches!(store.read(&[Extent { index: 3, offset: 200, len: 1 }]), Err(StoreError::Removed)));
+        }
+    });
+}
+
+#[test]
+fn a_copy_is_atomic_and_reuses_committed_files() {
+    let source = in_memory(500).2.store;
+    source.write_state(6, "six".into()).unwrap();
+    let export = source.export().unwrap();
+    let copy = |opened: &mut Opened| {
+        let mut import = Import::begin(opened.store.directory(), export.state.clone())?;
+        import.reuse_files(true)?;
+        assert_eq!(import.missing(), Some(5..=6));
+        let (records, through) = export.records(5..=6)?;
+        import.add(&records, through)?;
+        import.commit(VOTE)
+    };
+    cut_at_every_sync(copy, |opened, done| {
+        assert!(matches!((opened.state.index, opened.writer.last(), done), (4, 8, false) | (6, 6, _)));
+        assert_readable(&opened.store, &[1, 4, 5, 6].map(|index| Extent { index, offset: 0, len: 500 }));
+    });
+}
+
+#[test]
+fn a_flipped_bit_anywhere_is_repaired_or_reported() {
+    for (file, bytes) in [300, 300, 300, 270, 60, 60, 90].into_iter().enumerate() {
+        for [low, high] in (0..bytes).map(u16::to_le_bytes) {
+            fuzz_files(&[file as u8, low, high, 1 << (low % 8)]).unwrap();
+            fuzz_files(&[file as u8, low, high, 1, 2, 3, 4]).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_salvage_names_the_lost_batches() {
+    let (disk, directory, _) = in_memory(20);
+    disk.flip_bit(&log_name(3), 110).unwrap();
+    disk.flip_bit(&log_name(7), 110).unwrap();
+    directory.remove(&log_name(1)).unwrap();
+    assert_eq!(open(&directory).unwrap_err().to_string(), "0000000000000001.log is damaged: the file is missing");
+    assert_eq!(salvage(&directory, None).unwrap().lost, [1..=2, 3..=3, 7..=8]);
+    assert!(open(&directory).is_err());
+    assert_eq!(salvage(&directory, Some(VOTE)).unwrap().last, 6);
+    assert_eq!(open(&directory).unwrap().writer.last(), 6);
+}
+
+#[test]
+fn a_later_major_version_is_refused() {
+    let directory = in_memory(20).1;
+    let file = directory.open("state-a").unwrap();
+    let mut bytes = file.read(0, header::LEN - 4).unwrap().to_vec();
+    bytes[8] = 2;
+    header::append_checksum(&mut bytes, 0);
+    file.write(0, &bytes).unwrap();
+    assert!(matches!(open(&directory), Err(StoreError::Version(_, 2))));
+}
+
+#[test]
+fn a_backup_is_independent_of_later_changes() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let to = to.path().join("new");
+    let [source, target] = [from.path(), &to].map(|path| Directory::new(Arc::new(FileSystem(path.into())), 5));
+    let mut opened = sample(&source, 500).unwrap();
+    assert_eq!(backup(from.path(), &to).unwrap().linked, 2);
+    assert!(backup(from.path(), &to).is_err());
+    opened.writer.write(&append(&[batch(5, 2, 1)])).unwrap();
+    Compaction::new(&opened.store, Vec::new(), 4).delete_unused().unwrap();
+    let Opened { store, vote, .. } = open(&target).unwrap();
+    assert_eq!(vote.condition, Condition::Backup);
+    (1..=8).for_each(|index| assert_eq!(stored(&store, index), batch(index, 1, 500)));
+}
+
+#[test]
+fn the_reserve_is_a_gibibyte_or_a_quarter_of_a_small_disk() {
+    let is_low = |free: u64, total: u64| Space { free: free << 20, total: total << 20 }.is_low();
+    assert!(is_low(1_023, 1 << 20) && !is_low(1_024, 1 << 20) && is_low(127, 512) && !is_low(128, 512));
+}

@@ -1,0 +1,72 @@
+//! Replicas in virtual time, with seeded faults. It runs the real core, files, recovery, compaction and copying.
+//!
+//! `SINEW_SEEDS=0..20000` selects other seeds than the default ones.
+
+mod checks;
+mod faults;
+mod node;
+mod world;
+
+use std::ops::Range;
+use std::panic::catch_unwind;
+
+use self::world::World;
+use super::bugs::{Bug, PLANTED};
+
+fn seeds() -> Range<u64> {
+    let text = std::env::var("SINEW_SEEDS").unwrap_or_else(|_| "0..100".to_owned());
+    let (from, to) = text.split_once("..").expect("SINEW_SEEDS is FROM..TO");
+    from.parse().expect("a number")..to.parse().expect("a number")
+}
+
+fn simulate(seed: u64) -> Result<checks::Totals, String> {
+    catch_unwind(|| faults::run(World::new(seed))).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+        format!("seed {seed}: {}", text.unwrap_or("panic"))
+    })
+}
+
+#[test]
+fn no_fault_loses_or_changes_a_committed_batch() {
+    let (mut totals, mut failures) = (checks::Totals::new(), Vec::new());
+    for seed in seeds() {
+        match simulate(seed) {
+            Ok(counts) => counts.into_iter().for_each(|(name, count)| *totals.entry(name).or_default() += count),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    println!("{totals:?}");
+    assert!(failures.is_empty(), "{failures:#?}");
+    if seeds().count() >= 100 {
+        for name in ["batches", "catch-ups", "changes", "crashes", "damage", "fetches", "leaders", "reads", "rewrites"]
+        {
+            assert!(totals.contains_key(name), "no seed had {name}");
+        }
+    }
+}
+
+#[test]
+fn a_seed_always_gives_the_same_run() {
+    assert_eq!(simulate(7), simulate(7));
+}
+
+#[test]
+fn every_planted_bug_is_found() {
+    for bug in [
+        Bug::LeaderCountsUnsyncedCopy,
+        Bug::AcknowledgementBeforeSync,
+        Bug::VoteBeforeSync,
+        Bug::SoleVoterSendsBeforeSync,
+        Bug::OnlyNewMajorityCounts,
+        Bug::DamagedReplicaKeepsId,
+        Bug::CommitIndexNotStored,
+        Bug::ReadWithoutLeader,
+    ] {
+        PLANTED.set(Some(bug));
+        let found = (0..300).find_map(|seed| Some((seed, simulate(seed).err()?)));
+        PLANTED.set(None);
+        let (seed, failure) = found.unwrap_or_else(|| panic!("{bug:?} was not found"));
+        println!("{bug:?}: {failure}");
+        simulate(seed).expect("the seed passes without the bug");
+    }
+}
