@@ -1,0 +1,117 @@
+//! `sinew store`: the replicas of the realm's log.
+
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context, Result};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use sinew_client::Reconnect;
+use sinew_replica::{Recovery, ReplicaStatus, Status, StoreRequest, store_directory};
+
+use super::config::node_data_dir;
+use super::connect::connect;
+use super::table::Listing;
+use crate::cli::{Common, HostFlags, Store, StoreCommand};
+use crate::exit::{Code, usage};
+use crate::human;
+use crate::output::Output;
+
+pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<Code> {
+    let request = match store.command.unwrap_or(StoreCommand::Status) {
+        StoreCommand::Status => StoreRequest::Status,
+        StoreCommand::Add { node, read_only } => StoreRequest::Add { node, read_only },
+        StoreCommand::Remove { node } => StoreRequest::Remove { node },
+        StoreCommand::Replace { old, new } => StoreRequest::Replace { old, new },
+        StoreCommand::Backup { dir, host } => return backup(&dir, &host, output),
+        StoreCommand::Recover { force } => return recover(force, &common, output).await,
+    };
+    let status: Status = ask(&common, &request).await?;
+    print_status(&status, output)?;
+    let Some(problem) = status.problem else { return Ok(Code::Ok) };
+    output.error(problem);
+    Ok(if matches!(request, StoreRequest::Status) { Code::Failure } else { Code::Ok })
+}
+
+async fn ask<T: DeserializeOwned>(common: &Common, request: &StoreRequest) -> Result<T> {
+    let client = connect(common, "sinew store", Reconnect::never()).await?;
+    let reply = client.manage_store(serde_json::to_vec(request)?).await;
+    let _the_reply_counts = client.close().await;
+    serde_json::from_slice(&reply?).context("cannot read the node's reply")
+}
+
+fn print_status(status: &Status, output: Output) -> Result<()> {
+    if output.is_json() {
+        return Ok(output.result(status, "")?);
+    } else if status.replicas.is_empty() {
+        return Ok(());
+    }
+    let listing = Listing { head: ["NAME", "ID", "ROLE", "STATE", "BEHIND", "FREE"], nothing: "" };
+    listing.print(output, &status.replicas, |replica| *replica, |replica| cells(replica))?;
+    let tolerance = match status.may_fail {
+        None => "messages cannot be stored".to_owned(),
+        Some(0) => "no voting replica may fail".to_owned(),
+        Some(1) => "1 more replica may fail".to_owned(),
+        Some(count) => format!("{count} more replicas may fail"),
+    };
+    output.say(format_args!("{} up to batch {}; {tolerance}", human::bytes(status.bytes as f64), status.applied));
+    if status.replicas.len() < status.wanted.into() {
+        output.say(format_args!("{} replicas are wanted; the others are added when nodes join", status.wanted));
+    }
+    Ok(())
+}
+
+fn cells(replica: &ReplicaStatus) -> [String; 6] {
+    let state = match (replica.up, replica.full) {
+        (false, _) if replica.role == "joining" => "-",
+        (false, _) => "down",
+        (true, true) => "full",
+        (true, false) => "up",
+    };
+    let free = if replica.up { human::bytes(replica.free_bytes as f64) } else { "-".to_owned() };
+    let id = human::short(&replica.node);
+    [replica.name.clone(), id, replica.role.clone(), state.to_owned(), replica.behind.to_string(), free]
+}
+
+fn backup(dir: &Path, host: &HostFlags, output: Output) -> Result<Code> {
+    let data_dir = node_data_dir(host)?;
+    let (from, to) = (store_directory(&data_dir), store_directory(dir));
+    if !from.try_exists().with_context(|| format!("cannot read {}", from.display()))? {
+        let advice = "run this on the host of a replica, and give that node's --data-dir";
+        return Err(usage(format_args!("{} holds no replica; {advice}", data_dir.display())));
+    } else if to.exists() {
+        return Err(usage(format_args!("{} already holds a backup or a replica; use a new directory", dir.display())));
+    }
+    let backup = sinew_store::backup(&from, &to).with_context(|| format!("cannot back up {}", from.display()))?;
+    let result = json!({ "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked });
+    let size = human::bytes(backup.bytes as f64);
+    output.result(
+        &result,
+        format_args!("{}: {size} up to batch {}, from {}", dir.display(), backup.last, data_dir.display()),
+    )?;
+    if backup.linked > 0 {
+        output.say("the backup shares files with the replica through hard links; copy it to another disk");
+    }
+    Ok(Code::Ok)
+}
+
+async fn recover(force: bool, common: &Common, output: Output) -> Result<Code> {
+    let recovery: Recovery = ask(common, &StoreRequest::Recover { confirm: force }).await?;
+    let Recovery { node, last_batch, last_time, .. } = &recovery;
+    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*last_time));
+    let written = if *last_time > 0 { format!(", written at {time}") } else { String::new() };
+    let mut lines = vec![format!("{node} has the log up to batch {last_batch}{written}")];
+    lines.extend(recovery.lost.iter().map(|&(first, last)| match last {
+        u64::MAX => format!("lost to damage: all batches from {first}"),
+        _ if first == last => format!("lost to damage: batch {first}"),
+        _ => format!("lost to damage: batches {first} to {last}"),
+    }));
+    lines.extend(recovery.ahead.iter().map(|(other, last)| format!("{other} has more: up to batch {last}")));
+    output.result(&recovery, lines.join("\n"))?;
+    if recovery.done {
+        output.say(format_args!("{node} has taken over; `sinew store` shows the replicas"));
+        return Ok(Code::Ok);
+    }
+    output.error(format_args!("nothing was changed; add --force to continue with only what {node} has"));
+    Ok(Code::Failure)
+}

@@ -1,0 +1,213 @@
+//! `sinew store` and the life of replicas, on real processes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use sinew_tests::{Cluster, Finished, Launch, Node, sinew, soon};
+
+const ALONE: &[&str] = &["--mesh", "off"];
+
+async fn run(node: &Node, line: &str) -> Result<Finished> {
+    let url = node.url("quic");
+    sinew(&line.split(' ').chain(["--server", &url, "--json", "--timeout", "40s"]).collect::<Vec<_>>()).await
+}
+
+async fn ok(node: &Node, line: &str) -> Result<Vec<Value>> {
+    run(node, line).await?.ok().with_context(|| line.to_owned())
+}
+
+async fn fails(node: &Node, line: &str, text: &str) -> Result<Finished> {
+    let finished = run(node, line).await?;
+    ensure!(finished.code != Some(0) && finished.stderr.contains(text), "{line}: {finished:?}");
+    Ok(finished)
+}
+
+async fn create(node: &Node, replicas: u8) -> Result<()> {
+    ok(node, &format!("stream create orders --topics orders.> --replicas {replicas}")).await.map(drop)
+}
+
+async fn publish(node: &Node, text: &str) -> Result<()> {
+    ok(node, &format!("pub orders.new {text} --level durable")).await.map(drop)
+}
+
+async fn holds(node: &Node, expected: &[&str]) -> Result<()> {
+    let messages = ok(node, &format!("sub orders.> --from first --count {}", expected.len())).await?;
+    ensure!(messages.iter().map(|message| &message["payload"]).eq(expected), "{messages:?}");
+    Ok(())
+}
+
+async fn status_when(node: &Node, wanted: impl Fn(&Value) -> bool) -> Result<Value> {
+    let mut status = Value::Null;
+    let polling = async {
+        loop {
+            status = run(node, "store").await?.json()?.pop().unwrap_or_default();
+            if wanted(&status) {
+                return anyhow::Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    soon("the status", polling).await.with_context(|| status.to_string())??;
+    Ok(status)
+}
+
+fn replicas(status: &Value) -> impl Iterator<Item = &Value> {
+    status["replicas"].as_array().into_iter().flatten()
+}
+
+/// Waits until exactly these roles are up. Returns the leader's id.
+async fn roles(node: &Node, expected: &[&str]) -> Result<String> {
+    let matches = |status: &Value| {
+        let mut roles: Vec<_> = replicas(status).filter_map(|replica| replica["role"].as_str()).collect();
+        roles.sort_unstable();
+        roles == expected && replicas(status).all(|replica| replica["up"] == true)
+    };
+    let status = status_when(node, matches).await?;
+    let leader = replicas(&status).find(|replica| replica["role"] == "leader").context("no leader")?;
+    Ok(leader["node"].as_str().context("no id")?.to_owned())
+}
+
+const THREE: &[&str] = &["follower", "follower", "leader"];
+
+fn take(nodes: &mut Vec<Node>, id: &str) -> Node {
+    nodes.remove(nodes.iter().position(|node| node.id() == id).expect("a node of the test"))
+}
+
+fn files(data_dir: &Path) -> PathBuf {
+    data_dir.join("store/0")
+}
+
+/// Flips a bit of a stored payload.
+fn corrupt(launch: &Launch, payload: &str) -> Result<()> {
+    let path = files(launch.data.path()).join("0000000000000001.log");
+    let mut bytes = fs::read(&path)?;
+    let position =
+        bytes.windows(payload.len()).position(|window| window == payload.as_bytes()).context("not stored")?;
+    bytes[position] ^= 1;
+    Ok(fs::write(path, bytes)?)
+}
+
+#[tokio::test]
+async fn the_log_survives_a_killed_leader_a_drain_and_a_damaged_disk() -> Result<()> {
+    let mut nodes = Cluster::joined(3, &[]).await?.nodes;
+    // Simultaneous first streams must end up in one log.
+    tokio::try_join!(create(&nodes[0], 3), ok(&nodes[1], "kv put config/a 1"), ok(&nodes[2], "queue push jobs a"))?;
+    let leader = roles(&nodes[0], THREE).await?;
+    publish(&nodes[1], "first-order").await?;
+    let killed = take(&mut nodes, &leader).kill().await?;
+    publish(&nodes[0], "second").await?;
+    nodes.push(killed.start().await?);
+
+    let leader = roles(&nodes[2], THREE).await?;
+    let (_, drained) = take(&mut nodes, &leader).leave().await?;
+    publish(&nodes[0], "third").await?;
+    corrupt(&drained, "first-order")?;
+    let repaired = drained.start().await?;
+    roles(&repaired, THREE).await?;
+    ensure!(repaired.metric(r#"sinew_store_total{count="failures"}"#).await? >= 1.0);
+    holds(&repaired, &["first-order", "second", "third"]).await
+}
+
+#[tokio::test]
+async fn replicas_are_added_replaced_and_removed() -> Result<()> {
+    let nodes = Cluster::joined(4, &[]).await?.nodes;
+    let [a, b, c, d] = &nodes[..] else { unreachable!() };
+    fails(a, "store", "no streams yet").await?;
+    create(a, 1).await?;
+    publish(d, "kept").await?;
+    ensure!(!d.data_dir().join("store").exists());
+    fails(d, &format!("store remove {}", a.id()), "last replica").await?;
+    fails(d, "store add nobody", "not among the nodes that are up").await?;
+    ok(d, &format!("store add {}", b.id())).await?;
+    roles(d, &["leader", "read-only"]).await?;
+    fails(b, "store recover --force", "needs no recovery").await?;
+    ok(b, &format!("store add {}", c.id())).await?;
+    roles(d, THREE).await?;
+
+    ok(b, &format!("store replace {} {}", a.id(), d.id())).await?;
+    status_when(a, |_| !files(a.data_dir()).exists()).await?;
+    roles(a, THREE).await?;
+    ok(d, &format!("store remove {}", b.id())).await?;
+    roles(d, &["leader", "read-only"]).await?;
+    ok(d, &format!("store remove {}", c.id())).await?;
+    ensure!(roles(d, &["leader"]).await? == d.id());
+    holds(a, &["kept"]).await
+}
+
+#[tokio::test]
+async fn a_read_replica_takes_over_and_the_old_leader_returns_as_a_new_replica() -> Result<()> {
+    let mut nodes = Cluster::joined(2, &[]).await?.nodes;
+    let (first, second) = (nodes.remove(0), nodes.remove(0));
+    create(&first, 2).await?;
+    roles(&second, &["leader", "read-only"]).await?;
+    publish(&first, "before").await?;
+    holds(&second, &["before"]).await?;
+    let lost = first.kill().await?;
+    holds(&second, &["before"]).await?;
+    ok(&second, "store recover --force").await?;
+    publish(&second, "after").await?;
+    let first = lost.start().await?;
+    ensure!(roles(&second, &["leader", "read-only"]).await? == second.id());
+    ensure!(fs::read_dir(first.data_dir().join("store"))?.count() == 2, "the old files are kept");
+    holds(&first, &["before", "after"]).await
+}
+
+#[tokio::test]
+async fn a_single_node_reports_damage_and_its_backup_restores_everything() -> Result<()> {
+    let (node, spare) = (Node::start(ALONE).await?, Launch::new(ALONE)?);
+    create(&node, 1).await?;
+    publish(&node, "first").await?;
+    publish(&node, "second-order").await?;
+    let backup = format!("store backup {} --data-dir {}", spare.data.path().display(), node.data_dir().display());
+    ok(&node, &backup).await?;
+    fails(&node, &backup, "already holds a backup").await?;
+
+    let (_, stopped) = node.leave().await?;
+    corrupt(&stopped, "second-order")?;
+    let node = stopped.start().await?;
+    status_when(&node, |status| status["problem"].to_string().contains("checksum mismatch")).await?;
+    ensure!(node.admin("/readyz").await?.0 == 503);
+    ensure!(fails(&node, "store recover", "nothing was changed").await?.json()?[0]["lost"][0].is_array());
+    ok(&node, "store recover --force").await?;
+    publish(&node, "third").await?;
+    holds(&node, &["first", "third"]).await?;
+
+    let restored = spare.start().await?;
+    ok(&restored, "store recover --force").await?;
+    holds(&restored, &["first", "second-order"]).await
+}
+
+#[tokio::test]
+async fn deleted_messages_free_their_space_and_a_new_replica_copies_the_rest() -> Result<()> {
+    let nodes = Cluster::joined(2, &[]).await?.nodes;
+    create(&nodes[0], 1).await?;
+    publish(&nodes[0], "kept").await?;
+    let client = sinew_client::Client::connect(&nodes[0].url("unix")).await?;
+    let (bucket, value) = (client.bucket("bulk").await?, vec![7; 512 << 10]);
+    for _ in 0..132 {
+        bucket.put("key", &value).await?;
+    }
+    status_when(&nodes[0], |status| status["bytes"].as_u64().is_some_and(|bytes| bytes < 8 << 20)).await?;
+    ok(&nodes[0], &format!("store add {}", nodes[1].id())).await?;
+    roles(&nodes[1], &["leader", "read-only"]).await?;
+    ensure!(nodes[1].metric(r#"sinew_store_total{count="copied_bytes"}"#).await? > 0.0);
+    holds(&nodes[1], &["kept"]).await
+}
+
+/// `tests/store-format-1` is never regenerated: see `docs/store-format.md`.
+#[tokio::test]
+async fn files_of_format_1_are_read() -> Result<()> {
+    let launch = Launch::new(ALONE)?;
+    let target = files(launch.data.path());
+    fs::create_dir_all(&target)?;
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-format-1"))? {
+        let file = file?;
+        fs::copy(file.path(), target.join(file.file_name()))?;
+    }
+    let node = launch.start().await?;
+    ensure!(ok(&node, "store recover --force").await?[0]["lost"] == Value::Array(Vec::new()));
+    holds(&node, &["compacted", "sealed", "active"]).await
+}
