@@ -34,6 +34,7 @@ async def test_messages_cross_nodes_in_order_with_their_headers(mesh, connect, n
         assert last.headers == headers
     listed = next(client for client in mesh[1].api("clients") if client["name"] == name)
     assert (listed["protocol"], listed["subscriptions"]) == ("nats", 2)
+    assert mesh[1].metric('sinew_protocol_clients{protocol="nats"}') >= 1
 
 
 async def test_a_new_connection_never_loses_its_first_reply(mesh, connect, name):

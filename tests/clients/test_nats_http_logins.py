@@ -42,7 +42,7 @@ async def test_nats_logs_in_with_a_password_a_token_or_an_nkey_over_tls(node, co
 
 
 async def test_an_imported_token_stays_valid(node, connect):
-    subprocess.run(["mosquitto_passwd", "-cb", node.home / "passwd", "token", "as-before"], check=True)
+    subprocess.run(["mosquitto_passwd", "-c", "-b", node.home / "passwd", "token", "as-before"], check=True)
     sinew(node.home, "grant", "--import", node.home / "passwd", "--everything", "--yes")
     assert (await connect(node, token="as-before")).is_connected
     with pytest.raises(nats.errors.Error, match="Authorization Violation"):

@@ -28,6 +28,8 @@ const PONG: u64 = u64::MAX;
 #[derive(Debug)]
 pub struct NatsCodec {
     info: Info,
+    /// This node's entries in the `connect_urls` of `info`.
+    own_urls: Vec<String>,
     /// The client has not seen the current `info`.
     info_changed: bool,
     /// From when a further `INFO` may be sent. Before the first `PONG` it would break the client's handshake.
@@ -41,10 +43,11 @@ pub struct NatsCodec {
 }
 
 impl NatsCodec {
-    /// Creates the codec of a client that has received `info`.
-    pub fn new(info: Info, now: Instant) -> Self {
+    /// Creates the codec of a client that has received `info`. The notice of a drain leaves out `own_urls`.
+    pub fn new(info: Info, own_urls: Vec<String>, now: Instant) -> Self {
         Self {
             info,
+            own_urls,
             info_changed: false,
             updates_from: None,
             options: Connect::default().options(),
@@ -57,8 +60,11 @@ impl NatsCodec {
 
     /// Schedules an `INFO` if the addresses that the client can fail over to have changed.
     pub fn set_connect_urls(&mut self, urls: Vec<String>) {
-        self.info_changed |= self.info.connect_urls != urls;
-        self.info.connect_urls = urls;
+        // Clients would take another `INFO` for another notice of the drain.
+        if !self.info.ldm {
+            self.info_changed |= self.info.connect_urls != urls;
+            self.info.connect_urls = urls;
+        }
     }
 
     /// Returns the input that is left.
@@ -210,6 +216,7 @@ impl Codec for NatsCodec {
 
     fn announce_drain(&mut self) {
         self.info_changed |= !std::mem::replace(&mut self.info.ldm, true);
+        self.info.connect_urls.retain(|url| !self.own_urls.contains(url));
     }
 
     fn close(&mut self, reason: &Refusal, output: &mut BytesMut) {

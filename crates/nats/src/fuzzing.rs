@@ -82,7 +82,7 @@ enum Queued {
 impl Loopback {
     pub(crate) fn new(now: Instant) -> Self {
         let info = Info::new(1, (Ipv4Addr::LOCALHOST, 4222).into(), Ipv4Addr::LOCALHOST.into(), 1_024);
-        Self { codec: NatsCodec::new(info, now), session: Echo::default(), now }
+        Self { codec: NatsCodec::new(info, Vec::new(), now), session: Echo::default(), now }
     }
 
     /// Reads the chunks, then empties the queue. Returns the output.

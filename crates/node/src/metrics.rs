@@ -21,6 +21,10 @@ pub(crate) fn register(handles: &Handles, readings: &Readings, pool_max: u64) {
     readings.gauges("discovery_now", "Discovery table sizes", reader(discovery, |d| d.stats().gauges().to_vec()));
     readings.counters("discovery", "Discovery events", reader(discovery, |d| d.stats().counters().to_vec()));
     realm.calls.export(readings);
+    let by_protocol = reader(&handles.gateway, |gateway| {
+        ["sinew", "nats", "mqtt", "http"].map(|name| ([name.to_owned()], gateway.client_count_of(name) as u64)).to_vec()
+    });
+    readings.gauges_by("protocol_clients", "Clients connected, by protocol", ["protocol"], by_protocol);
 
     let Some(Others { overlay, mesh }) = &realm.others else { return };
     let commands = reader(overlay, |o| o.status().commands_queued as u64);

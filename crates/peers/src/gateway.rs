@@ -98,6 +98,11 @@ impl Gateway {
         self.0.clients.count()
     }
 
+    /// Clients of one protocol, such as `nats`, that are connected now.
+    pub fn client_count_of(&self, protocol: &str) -> usize {
+        self.0.clients.count_of(protocol)
+    }
+
     /// The connected clients, by session number.
     pub fn clients(&self) -> Vec<ClientInfo> {
         self.0.clients.list()

@@ -22,7 +22,7 @@ const MAX_URLS: usize = 32;
 #[derive(Debug)]
 pub(crate) struct ConnectUrls {
     mesh: Option<Mesh>,
-    own: Vec<ListenAddress>,
+    pub(crate) own: Vec<ListenAddress>,
     all: watch::Sender<Vec<ListenAddress>>,
 }
 
@@ -40,7 +40,6 @@ impl ConnectUrls {
         context.tasks.spawn(async move {
             draining.run_until_cancelled(shared.keep_current()).await;
             shared.announce(false);
-            shared.all.send_modify(|all| all.retain(|address| !shared.own.contains(address)));
         });
         urls
     }

@@ -3,13 +3,14 @@
 //! One task does both. Messages leave the queue only while the output buffer has room, so a slow client's backlog
 //! stays under the queue's limits, and a busy client's writes are large.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use bytes::Buf;
+use bytes::{Buf, BytesMut};
 use sinew_connection::{CLOSE_TIMEOUT, End};
 use sinew_core::session::Codec;
 use sinew_wire::Refusal;
@@ -30,6 +31,12 @@ const SHRINK_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest sleep, when nothing has a deadline.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
+
+thread_local! {
+    /// An empty buffer that a connection borrows, and keeps only if its write has to wait. So a thousand subscribers
+    /// share one buffer, which stays in the cache.
+    static SPARE_OUTPUT: Cell<BytesMut> = Cell::default();
+}
 
 /// Serves a client until its connection is over. The caller then closes the connection. Cancel safe.
 pub(crate) async fn drive(connection: &mut Connection, codec: &mut impl Codec, session: &mut ClientSession) -> End {
@@ -116,17 +123,31 @@ impl<C: Codec> Driver<'_, C> {
 
     /// Encodes queued items and writes what the stream takes at once. Returns whether more is queued.
     async fn write(&mut self, now: Instant) -> Result<bool, End> {
+        let is_borrowed = self.connection.output.is_empty();
+        if is_borrowed {
+            self.swap_output();
+        }
         let has_more = self.session.deliver(self.codec, &mut self.connection.output, now);
-        let bytes = self.connection.output.len();
-        if bytes > 0 {
+        let written = match self.connection.output.is_empty() {
+            true => Poll::Ready(Ok(())),
+            false => poll_fn(|cx| Poll::Ready(self.connection.poll_flush(cx))).await,
+        };
+        if is_borrowed && self.connection.output.is_empty() {
+            self.swap_output();
+        }
+        if self.connection.output.capacity() > 0 {
             self.shrink_at.get_or_insert(now + SHRINK_AFTER);
-            match poll_fn(|cx| Poll::Ready(self.connection.poll_flush(cx))).await {
-                Poll::Ready(Err(error)) => return Err(self.write_failed(error).await),
-                Poll::Ready(Ok(())) if has_more => yield_now().await,
-                _ => {}
-            }
+        }
+        match written {
+            Poll::Ready(Err(error)) => return Err(self.write_failed(error).await),
+            Poll::Ready(Ok(())) if has_more => yield_now().await,
+            _ => {}
         }
         Ok(has_more)
+    }
+
+    fn swap_output(&mut self) {
+        self.connection.output = SPARE_OUTPUT.replace(std::mem::take(&mut self.connection.output));
     }
 
     fn tick(&mut self, now: Instant) -> Result<(), End> {

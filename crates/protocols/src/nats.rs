@@ -102,7 +102,8 @@ impl NatsServer {
     }
 
     async fn run(&self, connection: &mut Connection, info: Info, session: &mut ClientSession) -> End {
-        let (mut codec, mut urls) = (NatsCodec::new(info, Instant::now()), self.urls.watch());
+        let own_urls = usable_by(&connection.remote, &self.urls.own);
+        let (mut codec, mut urls) = (NatsCodec::new(info, own_urls, Instant::now()), self.urls.watch());
         loop {
             codec.set_connect_urls(usable_by(&connection.remote, &urls.borrow_and_update()));
             tokio::select! {

@@ -268,6 +268,12 @@ impl ClientTable {
         self.max - self.slots.available_permits()
     }
 
+    pub(crate) fn count_of(&self, protocol: &str) -> usize {
+        let count =
+            |stripe: &Stripe| stripe.lock().values().filter(|client| client.endpoint.protocol == protocol).count();
+        self.stripes.iter().map(count).sum()
+    }
+
     pub(crate) fn list(&self) -> Vec<ClientInfo> {
         let now = Instant::now();
         let mut clients = Vec::with_capacity(self.count());

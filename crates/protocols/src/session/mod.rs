@@ -226,6 +226,9 @@ impl ClientSession {
                 return Err(reason);
             }
             if let Some(item) = self.queue.pop(max_messages, WRITE_BYTES, now) {
+                if let Queued::Published(_) = item {
+                    self.runs.reported();
+                }
                 return Ok(item);
             }
             if self.is_drained() {
@@ -295,7 +298,7 @@ impl ClientSession {
 
     /// Whether a drain has delivered everything, so that the connection can be closed.
     pub(crate) fn is_drained(&self) -> bool {
-        self.phase == Phase::Flushing && self.copies.is_none() && self.queue.is_empty()
+        self.phase == Phase::Flushing && self.copies.is_none() && self.queue.is_empty() && !self.runs.awaits_reports()
     }
 
     /// Ends all subscriptions and calls, and discards their messages.

@@ -169,6 +169,10 @@ impl Runs {
         self.open_reports.map_or(usize::MAX, room)
     }
 
+    pub(super) fn awaits_reports(&self) -> bool {
+        self.open_reports > Some(0)
+    }
+
     /// Records that the result of a run has arrived.
     pub(super) fn reported(&mut self) {
         self.open_reports = self.open_reports.map(|open| open.saturating_sub(1));
