@@ -8,8 +8,8 @@ COPY . .
 RUN cargo build --release --locked --package sinew
 
 FROM debian:bookworm-slim
-# An unprivileged user that owns only the data directory.
-RUN mkdir --mode=700 /data && chown 65532:65532 /data
+# An unprivileged user that owns only the data directory and the mount point for a join file.
+RUN mkdir --mode=700 /data /secrets && chown 65532:65532 /data /secrets
 COPY --from=build /src/target/release/sinew /usr/local/bin/sinew
 USER 65532:65532
 ENV SINEW_DATA_DIR=/data

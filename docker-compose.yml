@@ -1,9 +1,9 @@
-# A mesh of five nodes on this host: docker compose up --build (or docker-compose, from version 1.28 on).
+# A mesh of five nodes on this host: docker compose up --build (or docker-compose, from version 1.29 on).
 # See docs/cluster.md.
 #
 # Clients on the host connect to quic://127.0.0.1:4401 ... 4405 (or tls://), admin servers are on 127.0.0.1:4601 ... 4605.
-# The nodes listen on all interfaces of their containers, and therefore admit anyone who can reach the published ports:
-# these are bound to the host's loopback address.
+# The first start creates the realm's key and access list. A client on the host needs an identity:
+#   (umask 077; docker compose run --rm -T operator grant me --everything --at 127.0.0.1:4401 --out - > me.id)
 #
 # Three more: docker compose --profile more up --detach --scale more=3
 # With Grafana (port 3000), Prometheus (9090) and Jaeger (16686): docker compose --profile monitoring up (docs/operating)
@@ -13,23 +13,16 @@ x-node: &node
   build: .
   command:
     - up
-    - --open
+    - --set=join_file=/secrets/join
     - --listen=quic://0.0.0.0:4400
     - --listen=tls://0.0.0.0:4400
+    - --listen=unix:///data/sinew.sock
     - --mesh=/ip4/0.0.0.0/udp/4500/quic-v1
     - --mesh=/ip4/0.0.0.0/tcp/4500
     - --admin=0.0.0.0:4600
-    # Seed nodes. One reachable seed is enough, and the list need not name every node.
-    - --bootstrap=/dns4/node1/udp/4500/quic-v1
-    - --bootstrap=/dns4/node1/tcp/4500
-    - --bootstrap=/dns4/node2/udp/4500/quic-v1
-    - --bootstrap=/dns4/node2/tcp/4500
-    - --bootstrap=/dns4/node3/udp/4500/quic-v1
-    - --bootstrap=/dns4/node3/tcp/4500
-    - --bootstrap=/dns4/node4/udp/4500/quic-v1
-    - --bootstrap=/dns4/node4/tcp/4500
-    - --bootstrap=/dns4/node5/udp/4500/quic-v1
-    - --bootstrap=/dns4/node5/tcp/4500
+  depends_on:
+    operator:
+      condition: service_completed_successfully
   environment:
     # The admin servers need a token because requests from the host do not arrive on the container's loopback address.
     # Choose a secret one before you publish the ports on other addresses.
@@ -46,55 +39,79 @@ x-node: &node
   restart: on-failure
 
 services:
+  # Creates the realm at the first start, and keeps its key. Runs any operator command: docker compose run --rm operator realm
+  operator:
+    image: ${SINEW_IMAGE:-sinew}
+    build: .
+    # One reachable node of these is enough for a new one to join.
+    command: realm new default --dir /secrets --at node1,node2,node3,node4,node5
+    environment:
+      SINEW_REALM_KEY: /data/default.key
+    volumes:
+      - operator:/data
+      - secrets:/secrets
+
   node1:
     <<: *node
+    hostname: node1
     ports:
       - "127.0.0.1:4401:4400/udp"
       - "127.0.0.1:4401:4400/tcp"
       - "127.0.0.1:4601:4600/tcp"
     volumes:
       - node1:/data
+      - secrets:/secrets:ro
 
   node2:
     <<: *node
+    hostname: node2
     ports:
       - "127.0.0.1:4402:4400/udp"
       - "127.0.0.1:4402:4400/tcp"
       - "127.0.0.1:4602:4600/tcp"
     volumes:
       - node2:/data
+      - secrets:/secrets:ro
 
   node3:
     <<: *node
+    hostname: node3
     ports:
       - "127.0.0.1:4403:4400/udp"
       - "127.0.0.1:4403:4400/tcp"
       - "127.0.0.1:4603:4600/tcp"
     volumes:
       - node3:/data
+      - secrets:/secrets:ro
 
   node4:
     <<: *node
+    hostname: node4
     ports:
       - "127.0.0.1:4404:4400/udp"
       - "127.0.0.1:4404:4400/tcp"
       - "127.0.0.1:4604:4600/tcp"
     volumes:
       - node4:/data
+      - secrets:/secrets:ro
 
   node5:
     <<: *node
+    hostname: node5
     ports:
       - "127.0.0.1:4405:4400/udp"
       - "127.0.0.1:4405:4400/tcp"
       - "127.0.0.1:4605:4600/tcp"
     volumes:
       - node5:/data
+      - secrets:/secrets:ro
 
   # Additional nodes, for --scale. Each keeps its identity in an anonymous volume and publishes no port.
   more:
     <<: *node
     profiles: ["more"]
+    volumes:
+      - secrets:/secrets:ro
 
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v2.53.4}
@@ -142,8 +159,10 @@ services:
       - "127.0.0.1:4318:4318/tcp"
     restart: unless-stopped
 
-# The nodes' identity keys, and the data of Prometheus.
+# The realm key, the join file, the nodes' data, and that of Prometheus.
 volumes:
+  operator:
+  secrets:
   node1:
   node2:
   node3:

@@ -3,6 +3,8 @@
 FROM scratch
 COPY root/ /
 COPY --chown=65532:65532 data /data
+# A volume for the join file gets its owner from this directory.
+COPY --chown=65532:65532 data /secrets
 USER 65532:65532
 ENV SINEW_DATA_DIR=/data
 VOLUME /data

@@ -1,5 +1,6 @@
 //! The cluster of `docker-compose.yml`, in containers of nothing but the binary.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -21,12 +22,13 @@ fn up(peers: &[Peer]) -> usize {
 }
 
 /// A message from each of these nodes to each.
-async fn messages_go_everywhere(from: &[usize], to: &[usize], topic: &str) -> Result<()> {
+async fn messages_go_everywhere(identity: &str, from: &[usize], to: &[usize], topic: &str) -> Result<()> {
     let count = from.len().to_string();
     let mut subscribers = Vec::new();
     for &number in to {
         let server = Compose::server(number);
-        let arguments = ["sub", topic, "--settle", "--count", &count, "--json", "--server", &server];
+        let arguments =
+            ["sub", topic, "--settle", "--count", &count, "--json", "--server", &server, "--identity", identity];
         subscribers.push(Running::start(&arguments)?);
     }
     for subscriber in &mut subscribers {
@@ -34,7 +36,10 @@ async fn messages_go_everywhere(from: &[usize], to: &[usize], topic: &str) -> Re
     }
     for &number in from {
         let server = Compose::server(number);
-        let published = sinew(&["pub", topic, &number.to_string(), "--json", "--server", &server]).await?.ok()?;
+        let published =
+            sinew(&["pub", topic, &number.to_string(), "--json", "--server", &server, "--identity", identity])
+                .await?
+                .ok()?;
         let matched = published.first().context("a result")?["matched"].as_u64();
         ensure!(matched == Some(to.len() as u64), "node {number} knows {matched:?} subscribers of {}", to.len());
     }
@@ -63,8 +68,14 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     for &number in &all {
         Compose::sees(number, |peers| up(peers) == NODES - 1).await?;
     }
-    messages_go_everywhere(&all, &all, "fresh").await?;
-    let took = ready.elapsed();
+    let joined = ready.elapsed();
+    let mut file = tempfile::NamedTempFile::new()?;
+    let grant = "run --rm -T operator grant me --everything --at 127.0.0.1:4401 --out -";
+    file.write_all(compose.run(&grant.split(' ').collect::<Vec<_>>())?.as_bytes())?;
+    let (identity_file, granted) = (file.path().to_str().context("a plain path")?, Instant::now());
+    messages_go_everywhere(identity_file, &all, &all, "fresh").await?;
+    // Without the time that Compose takes to run the operator's container.
+    let took = joined + granted.elapsed();
     println!("a message went from any node to any other {:.2} s after the last ready line", took.as_secs_f64());
     ensure!(took <= JOINED, "it took {took:?}, allowed are {JOINED:?}");
     compose.started()?;
@@ -75,6 +86,9 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     }
     let listed = compose.inside("node3", &["peers", "--json"])?;
     ensure!(listed.lines().count() == NODES - 1, "{listed}");
+    compose.inside("node3", &["pub", "inside", "x"])?;
+    let stranger = sinew(&["pub", "outside", "x", "--server", &Compose::server(1)]).await?;
+    ensure!(stranger.code == Some(6), "{stranger:?}");
 
     // A crash: Docker starts it again, and its volume says who it is.
     let identity = Compose::api(2, "/api/v1/node").await?;
@@ -84,7 +98,7 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     compose.becomes(&containers[1], "{{.State.StartedAt}}", |now| now != begun).await?;
     let restarted = Instant::now();
     Compose::sees(2, |peers| up(peers) == NODES - 1).await?;
-    messages_go_everywhere(&all, &all, "back").await?;
+    messages_go_everywhere(identity_file, &all, &all, "back").await?;
     let took = restarted.elapsed();
     println!("a killed container works again {:.2} s after its restart", took.as_secs_f64());
     ensure!(took <= BACK, "it took {took:?}, allowed are {BACK:?}");
@@ -97,7 +111,7 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
         Compose::sees(number, |peers| up(peers) == NODES - 2).await?;
     }
     ensure!(compose.inspect(&containers[3], "{{.State.ExitCode}}")? == "0");
-    messages_go_everywhere(&[1, 2, 3, 5], &[1, 2, 3, 5], "without").await?;
+    messages_go_everywhere(identity_file, &[1, 2, 3, 5], &[1, 2, 3, 5], "without").await?;
     compose.run(&["start", "node4"])?;
 
     // Three more.
@@ -106,5 +120,5 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     for &number in &all {
         Compose::sees(number, |peers| up(peers) == NODES - 1 + 3).await?;
     }
-    messages_go_everywhere(&all, &all, "grown").await
+    messages_go_everywhere(identity_file, &all, &all, "grown").await
 }

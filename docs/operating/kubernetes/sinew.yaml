@@ -1,7 +1,10 @@
-# A cluster of three nodes: kubectl apply -f sinew.yaml
+# A cluster of three nodes. docs/cluster.md explains these steps:
 #
-# Programs in Kubernetes connect to quic://sinew:4400 or tls://sinew:4400. The nodes admit anyone who can reach these ports and
-# names the realm: keep others out with a NetworkPolicy.
+#   sinew realm new plant --dir secrets --at sinew-0.sinew-nodes,sinew-1.sinew-nodes,sinew-2.sinew-nodes --server tls://127.0.0.1:4400
+#   kubectl create secret generic sinew-join --from-file=secrets/join
+#   kubectl apply -f sinew.yaml
+#
+# Programs in Kubernetes connect to the Service `sinew`, with an identity from `sinew grant NAME --at sinew`.
 #
 # The image is made with `docker build -t REGISTRY/sinew .` in the root of the repository; put its name below.
 apiVersion: v1
@@ -53,22 +56,21 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        # The default would open the identity to the group at each restart, and the node would refuse it.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: sinew
           image: sinew
           args:
             - up
-            - --open
+            - --set=join_file=/secrets/join
             - --listen=quic://0.0.0.0:4400
             - --listen=tls://0.0.0.0:4400
+            - --listen=unix:///data/sinew.sock
             - --mesh=/ip4/0.0.0.0/udp/4500/quic-v1
             - --mesh=/ip4/0.0.0.0/tcp/4500
             - --admin=0.0.0.0:4600
-            # Where everybody begins. Any one that is up is enough, so more replicas need no more names.
-            - --bootstrap=/dns4/sinew-0.sinew-nodes/udp/4500/quic-v1
-            - --bootstrap=/dns4/sinew-1.sinew-nodes/udp/4500/quic-v1
-            - --bootstrap=/dns4/sinew-2.sinew-nodes/udp/4500/quic-v1
           env:
             # For `sinew peers` and the dashboard from elsewhere than the node's own container. Without the secret each node makes a
             # token of its own: kubectl create secret generic sinew --from-literal=admin-token=...
@@ -98,6 +100,10 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: join, mountPath: /secrets, readOnly: true }
+      volumes:
+        - name: join
+          secret: { secretName: sinew-join, defaultMode: 0440 }
   # The identity: a node that comes back is the node it was.
   volumeClaimTemplates:
     - metadata: { name: data }
