@@ -44,6 +44,7 @@ async fn a_client_has_its_permissions_until_it_is_revoked() -> Result<()> {
     ensure!(listening.line().await?.is_some() && listening.line().await?.is_some());
     user.expect("sinew revoke hall --yes", 0, "1 connection closed, 2 of 2 nodes").await?;
     ensure!(listening.end().await? == Some(6));
+    user.expect("sinew revoke hall --yes", 0, "no entry changed, 2 of 2 nodes").await?;
     user.expect("sinew acl undo", 0, "revocations are permanent").await?;
     user.expect("sinew pub sensors.hall.temp 21 --identity hall.id", 6, "revoked").await?;
     user.ok("sinew grant hall --role sensor").await?;
@@ -129,6 +130,24 @@ async fn clients_and_operators_refuse_a_false_node() -> Result<()> {
         plant.operator.expect(&format!("sinew revoke app --yes --server {url}"), 5, "cannot use any node").await?;
         plant.operator.ok(&format!("{publish},{}", plant.nodes[0].url("quic"))).await?;
         ensure!(impostor.metric("sinew_published_total").await? == 0.0);
+    }
+    Ok(())
+}
+
+/// The keys in these files were made for this test and protect nothing.
+#[tokio::test]
+async fn files_of_format_1_still_run_a_realm() -> Result<()> {
+    let user = User::at(&Place::Host)?;
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/access/stored/format-1/.");
+    ensure!(user.command("cp -R").args([stored, "."]).status().await?.success());
+    user.ok("chmod -R go= .").await?;
+    let node = Node::start(&["--set", &format!("join_file={}", user.path("join").display())]).await?;
+    let server = node.url("quic");
+    // The join file has version 1, so the node gets the newest list from the operator's copies.
+    user.expect(&format!("sinew realm --realm-key plant.key --server {server}"), 0, "version 4").await?;
+    user.ok("sinew grant dev-2 --invite dev.invite").await?;
+    for name in ["app", "dev-1", "dev-2"] {
+        user.ok(&format!("sinew pub d.{name} x --identity {name}.id --server {server}")).await?;
     }
     Ok(())
 }

@@ -67,23 +67,25 @@ async fn a_denied_publish_reaches_no_subscriber_group_or_retained_value() -> Res
 
 #[tokio::test]
 async fn a_denied_topic_is_not_delivered_by_wildcard_group_or_retained_value() -> Result<()> {
-    on_each_node("--subscribe t.> --deny subscribe=t.secret", async |plant, staff, guest| {
-        denied(guest.subscribe("t.secret").await)?;
+    on_each_node("--subscribe t.> --deny subscribe=t.secret.*", async |plant, staff, guest| {
+        denied(guest.subscribe("t.secret.direct").await)?;
         denied(guest.subscribe(">").await)?;
-        denied(guest.subscription("t.*").queue_group("g").subscribe().await)?;
-        // It makes the message reach the guest's node.
+        denied(guest.subscription("t.*.job").queue_group("g").subscribe().await)?;
+        // It shows when a message has reached the guest's node.
         let neighbour = plant.connect("staff", plant.nodes.len() - 1).await?;
-        let mut allowed = neighbour.subscribe("t.secret").await?;
-        let wildcard = guest.subscribe("t.>").await?;
+        let mut allowed = neighbour.subscribe("t.secret.*").await?;
+        neighbour.settle(PATIENCE).await?;
+        staff.message("t.secret.retained").payload("x").retain().publish().await?;
+        next_is(&mut allowed, "t.secret.retained").await?;
+        let mut wildcard = guest.subscription("t.>").last_values().subscribe().await?;
         guest.settle(PATIENCE).await?;
-        staff.message("t.secret").payload("x").retain().publish().await?;
-        next_is(&mut allowed, "t.secret").await?;
-        let late = guest.subscription("t.>").last_values().subscribe().await?;
+        staff.publish("t.secret.live", "x").await?;
+        next_is(&mut allowed, "t.secret.live").await?;
         staff.publish("t.open", "x").await?;
-        for mut subscription in [wildcard, late] {
-            next_is(&mut subscription, "t.open").await?;
-        }
-        plant.refused_once("guest", &["subscribe t.secret", "subscribe >", "subscribe t.*"]).await
+        next_is(&mut wildcard, "t.open").await?;
+        let subjects = ["t.secret.direct", ">", "t.*.job", "t.secret.retained", "t.secret.live"];
+        let expected = subjects.map(|subject| format!("subscribe {subject}"));
+        plant.refused_once("guest", &expected.each_ref().map(String::as_str)).await
     })
     .await
 }
@@ -115,7 +117,7 @@ async fn narrowing_withholds_queued_and_blocked_messages_without_a_reconnect() -
         ensure!(ending.next().await.is_none() && guest.connection() == connection);
         denied(ending.end_reason().map_or(Ok(()), Err))?;
         denied(Err::<(), _>(serving.ended().await))?;
-        plant.refused_once("guest", &["subscribe other", "serve job"]).await
+        plant.refused_once("guest", &["subscribe t.secret", "subscribe other", "serve job"]).await
     })
     .await
 }

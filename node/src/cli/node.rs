@@ -17,6 +17,7 @@ Examples:
   sinew up --listen nats://127.0.0.1:4222 --listen mqtt://127.0.0.1:1883
   sinew up --config /etc/sinew.toml --set limits.max_clients=500
   sinew up --nodes 5                                 a mesh of five on this host, ports 4400, 4401, ...
+  sinew realm join INVITE && sinew up                join a realm with access control, and listen on all addresses
   sinew up --open --listen quic://0.0.0.0:4400 --mesh /ip4/0.0.0.0/udp/4500/quic-v1 \
     --bootstrap /dns4/node1/udp/4500/quic-v1         join others, and admit anyone who names the realm";
 
@@ -59,7 +60,7 @@ pub(crate) struct NodeFlags {
     /// Token that the admin server requires from other hosts, at least 16 characters; generated if needed and not given
     #[arg(long, value_name = "TOKEN")]
     pub(crate) admin_token: Option<Token>,
-    /// Admit anyone who names the realm; allows listeners that other hosts can reach
+    /// Without an access list: admit anyone who names the realm, and allow listeners that other hosts can reach
     #[arg(long)]
     pub(crate) open: bool,
     /// Any setting by its name, such as limits.max_clients=500; may be repeated

@@ -63,11 +63,12 @@ async fn run_all(config: &Settings, count: u16, signals: &mut Signals, output: O
         supervisor::ready(&format!("serves clients on {}", addresses.join(" ")));
         tokio::spawn(supervisor::ping_watchdog(nodes.iter().map(Node::liveness).collect()));
     }
+    let nodes_without_list = nodes.iter().any(|node| node.access_state() == "none");
     let leave = watch::Sender::new(!started);
     let end = |node| run_until(node, leave.subscribe(), count == 1);
     let mut running = pin!(join_all(nodes.into_iter().map(end)));
     if started {
-        if config.open {
+        if config.open && nodes_without_list {
             warn!(realm = config.realm, "open: admits anyone who names the realm");
         }
         tokio::select! {
@@ -143,10 +144,14 @@ struct Ready {
     protocols: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     open: bool,
+    /// `waiting`, `open` or `enforced`, if the node has joined a realm with an access list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access: Option<&'static str>,
 }
 
 impl Ready {
     fn of(node: &Node, open: bool) -> Self {
+        let access = Some(node.access_state()).filter(|state| *state != "none");
         Self {
             event: "ready",
             node: node.peer_id().to_string(),
@@ -155,7 +160,8 @@ impl Ready {
             mesh: node.mesh_addresses(),
             protocols: node.protocol_addresses().iter().map(ToString::to_string).collect(),
             admin: node.admin_address().map(|address| format!("http://{address}")),
-            open,
+            open: access.map_or(open, |state| state == "open"),
+            access,
         }
     }
 
@@ -172,6 +178,9 @@ impl Ready {
         }
         if let Some(admin) = &self.admin {
             words.push_str(&format!(", admin on {admin}"));
+        }
+        if self.access == Some("waiting") {
+            words.push_str(", once it has the access list (on the operator's machine: sinew realm)");
         }
         if self.open {
             words.push_str(", open to anyone who names the realm");

@@ -233,7 +233,7 @@ impl State {
         if access.signed().is_none() {
             let causes: String =
                 problems.load.iter().chain(&problems.contact).map(|cause| format!("; {cause}")).collect();
-            return Some(format!("{}{causes}", Refusal::NoList));
+            return Some(format!("{} from another node or the operator (sinew realm){causes}", Refusal::NoList));
         }
         match &*self.control.proof.lock() {
             Err(Refusal::Revoked) if !access.is_revoked(self.node) => {

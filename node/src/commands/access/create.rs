@@ -92,7 +92,10 @@ async fn wait(file: KeyFile, invocation: &Invocation) -> Result<Code> {
         let keys = try_join_all(file.client_hosts().iter().map(|host| wait_for_host(host, &file, invocation))).await?;
         let mut operator = invocation.operator_with(file).await?;
         let mut attempts = 0;
-        while !keys.iter().all(|key| operator.session.nodes().iter().any(|node| node.key == *key)) {
+        while !keys
+            .iter()
+            .all(|key| operator.session.nodes().iter().any(|node| node.key == *key && node.head.is_some()))
+        {
             attempts += 1;
             if attempts == EXPLAIN_AFTER {
                 output.say(

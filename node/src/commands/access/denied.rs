@@ -34,7 +34,10 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
     listing.print(output, rows, json, |(node, row)| {
         let client =
             row.name.clone().or_else(|| row.key.map(|key| short(&key.to_string()))).unwrap_or_else(|| "-".to_owned());
-        let reason = format!("{}{}", if row.enforced { "" } else { "(allowed while open) " }, row.reason);
+        // The suggested lines replace the advice that follows the cause.
+        let cause =
+            row.reason.split_once("; ").filter(|_| !row.enforced).map_or(row.reason.as_str(), |(cause, _)| cause);
+        let reason = format!("{}{}", if row.enforced { "" } else { "(allowed while open) " }, cause);
         let action = format!("{} {}", row.action, row.subject);
         [row.last.to_string(), row.count.to_string(), node.to_string(), client, row.address.clone(), action, reason]
     })?;
@@ -58,7 +61,8 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
 /// One line per client. Clients choose their subjects, so these appear only as TOML strings, never in a shell command.
 fn suggestions<'a>(list: &List, rows: impl Iterator<Item = &'a DeniedRow>) -> BTreeMap<PeerId, String> {
     let mut by_client: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    // Braces would be read as a placeholder.
+    // No added pattern overrides a deny, and braces would be read as a placeholder.
+    let rows = rows.filter(|row| !row.reason.contains(" denies "));
     for row in rows.filter(|row| row.action.parse::<Verb>().is_ok() && !row.subject.contains(['{', '}'])) {
         by_client.entry(row.key).or_default().push(row);
     }

@@ -59,7 +59,11 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     let known = given.or_else(|| existing.as_ref().map(|client| client.credential));
     let identity = Identity::generate();
     let credential = known.unwrap_or_else(|| Credential::Key(identity.peer_id()));
-    edit.list = edit.list.grant(name, &client(grant, credential, existing.and_then(|client| client.user))?)?;
+    let mut line = client(grant, credential, None)?;
+    if let Some(existing) = existing {
+        (line.user, line.plain) = (existing.user, line.plain || existing.plain);
+    }
+    edit.list = edit.list.grant(name, &line)?;
 
     let (fields, text) = if let Some(secret) = secret {
         let token = format!("{name}.{secret}");

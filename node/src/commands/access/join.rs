@@ -1,10 +1,12 @@
 //! `sinew realm join` and `leave`, which work on the data directory of this host's node.
 
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use rustix::fs::{FlockOperation, flock};
 use serde_json::json;
 use sinew_access::JoinFile;
 
@@ -69,9 +71,9 @@ fn read_invite(words: &[String]) -> Result<JoinFile> {
     })
 }
 
+/// A running node holds an exclusive lock on this file.
 fn is_running(dir: &Path) -> bool {
-    let resolved = dir.canonicalize().ok();
-    running_nodes().iter().any(|other| other == dir || resolved.is_some() && other.canonicalize().ok() == resolved)
+    File::open(dir.join("lock")).is_ok_and(|file| flock(file, FlockOperation::NonBlockingLockShared).is_err())
 }
 
 /// The data directory to change. Fails if it is this user's default while the host's node uses another one.
@@ -89,7 +91,7 @@ fn data_dir(host: &HostFlags, command: &str) -> Result<PathBuf> {
     let (dir, other) = (dir.display(), other.display());
     Err(usage(format!(
         "this host's node uses the data directory {other}, but yours is {dir}\n  \
-         for that node:      sudo sinew realm {command} --data-dir {other}\n  \
+         for that node:       sudo sinew realm {command} --data-dir {other}\n  \
          for one of your own: sinew realm {command} --data-dir {dir}"
     )))
 }

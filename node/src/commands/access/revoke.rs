@@ -14,7 +14,13 @@ use crate::operator::{clock, prompt};
 pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -> Result<Code> {
     let mut edit = operator.edit(format!("revoke {target}"))?;
     let (before, certificates) = (edit.list.clone(), operator.session.certificates());
-    edit.list = operator.session.access().revoke(&before, target, &certificates, clock::now())?;
+    edit.list = match operator.session.access().revoke(&before, target, &certificates, clock::now()) {
+        // A script repeats the command until all nodes have confirmed it.
+        Err(_) if was_revoked(&before, target, &operator) => {
+            return operator.commit(edit).await?.print(operator.output);
+        }
+        revoked => revoked?,
+    };
     let with_line = before.entries().filter_map(|(_, entry)| entry.key().filter(|_| matches!(entry, Entry::Node(..))));
     let mut nodes = with_line.chain(certificates.iter().map(|certificate| certificate.key));
     let expels = nodes.any(|key| is_revoked(&edit.list, key) && !is_revoked(&before, key));
@@ -36,6 +42,16 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
     let text =
         format!("Earlier invites have ended. To add a host within a day:\n  sinew realm join {invite} && sinew up");
     outcome.print_with(operator.output, &json!({ "invite": invite }), &text)
+}
+
+/// Whether a line with this name was revoked, and nothing else has the name now.
+fn was_revoked(list: &List, name: &str, operator: &Operator) -> bool {
+    let (text, ids) =
+        (list.to_string(), ["", "clients.", "nodes.", "invites."].map(|section| format!("{section}{name}")));
+    let is_node = |node: &NodeReport| ids.contains(&format!("nodes.{}", node.name)) && !is_revoked(list, node.key);
+    ids.iter().any(|id| text.contains(&format!("was = \"{id}\"")))
+        && ids.iter().all(|id| list.get(id).is_none())
+        && !operator.session.nodes().iter().any(is_node)
 }
 
 fn is_revoked(list: &List, key: PeerId) -> bool {

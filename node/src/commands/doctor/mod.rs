@@ -35,7 +35,8 @@ pub(crate) async fn run(
     output: Output,
 ) -> anyhow::Result<Code> {
     let config = config::load(&doctor.node, matches)?.config;
-    if doctor.saved.is_none() {
+    // The default must not override the realm of an identity file.
+    if doctor.saved.is_none() && config.realm != Config::default().realm {
         common.realm = Some(config.realm.clone());
     }
     let lines = examine(&doctor, &config, &common).await;
