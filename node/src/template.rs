@@ -101,7 +101,7 @@ impl Template {
         }
         let usage = |problem: String| failure(Code::Usage, format!("--template: {problem}"));
         let text = std::str::from_utf8(&source).map_err(|_| usage("the payload is not UTF-8 text".to_owned()))?;
-        let known = "n, time, unix_ms, uuid, int:MIN:MAX or random:LENGTH";
+        let known = "n, time, unix_ms, uuid, int:MIN:MAX (with MIN at most MAX) or random:LENGTH";
         let parts = split(text.trim_start_matches('\u{feff}'), Generator::parse, known).map_err(usage)?;
         let random =
             |part: &Part<_>| if let Part::Field(Generator::Random(length)) = part { u64::from(*length) } else { 0 };

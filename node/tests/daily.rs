@@ -99,6 +99,25 @@ async fn lines_are_published_as_they_are_read() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_signal_ends_a_pipe_of_lines_with_its_result() -> Result<()> {
+    let node = Node::start(&[]).await?;
+    let user = User::of(&node).await?;
+    let mut sub = subscriber(&node, &["t", "--format", r"{{header:k}}\t{{payload}}\\t"]).await?;
+    std::fs::write(user.0.path().join("empty"), "\u{feff}")?;
+    user.ok("pub t --lines --file empty").await?;
+    user.fails("pub t --lines --file .", 1, ". is a directory").await?;
+    let mut command = user.command("pub t --lines --json -H");
+    let mut publisher = command.arg("k = v").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut input = publisher.stdin.take().context("stdin is piped")?;
+    input.write_all(b"one\n").await?;
+    assert_eq!(sub.line().await?.as_deref(), Some("v\tone\\t"));
+    signal(publisher.id().context("it runs")?, Signal::TERM)?;
+    let ended = soon("the publisher", publisher.wait_with_output()).await??;
+    assert!(ended.status.success() && String::from_utf8(ended.stdout)?.contains("\"delivered\":1"));
+    Ok(())
+}
+
+#[tokio::test]
 async fn templates_are_expanded_only_on_request() -> Result<()> {
     let node = Node::start(&[]).await?;
     let user = User::of(&node).await?;
@@ -182,7 +201,9 @@ async fn flags_and_variables_override_a_context() -> Result<()> {
     user.fails("pub t x", 5, "/nowhere").await?;
     user.ok("SINEW_CONTEXT=plant healthcheck").await?;
     user.ok("SINEW_CONTEXT=gone pub t x --context plant").await?;
-    user.ok(&format!("SINEW_SERVER={server} pub t x --context gone")).await?;
+    user.fails(&format!("SINEW_SERVER={server} pub t x --context gone"), 0, "SINEW_SERVER overrides").await?;
+    user.fails(&format!("context add key --server {server} --identity=~/k"), 2, "does not exist").await?;
+    user.fails("clients", 5, "--admin").await?;
     user.fails("pub t x --context plant --realm other", 6, "realm").await?;
     // With --server, the default context does not supply its realm either.
     user.fails(&format!("pub t x --server {server}"), 6, "realm").await?;

@@ -45,7 +45,7 @@ pub(crate) struct Call {
     /// Receive a stream of results and print each as it arrives
     #[arg(long)]
     pub(crate) stream: bool,
-    /// Send each line of standard input as an item of a stream
+    /// Send each line of standard input as an item of a stream, byte for byte: only the LF is removed
     #[arg(long, conflicts_with = "count")]
     pub(crate) lines: bool,
     /// Header of the call; may be repeated

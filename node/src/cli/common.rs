@@ -23,7 +23,7 @@ pub(crate) struct Common {
     /// Realm to join or to serve [default: default]
     #[arg(long, global = true)]
     pub(crate) realm: Option<String>,
-    /// Identity key file; without it a client gets a new identity on each run
+    /// Key file, such as the NAME.id from `sinew grant`; without it a client gets a new identity on each run
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) identity: Option<PathBuf>,
     /// How long to wait for the node [default: 5s]. If given, it also limits `call` and `sub --count`; use --for to end
@@ -90,7 +90,8 @@ impl Token {
 
 impl From<String> for Token {
     fn from(token: String) -> Self {
-        Self(token)
+        // A token read from a file often ends in CR or LF.
+        Self(token.trim().to_owned())
     }
 }
 

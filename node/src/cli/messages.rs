@@ -127,7 +127,7 @@ pub(crate) struct Subscribe {
     /// Line to print per message: `payload`, `topic` (topic and payload) or a template [default: topic on a terminal, else payload]
     #[arg(long, value_parser = parse_format)]
     pub(crate) format: Option<Format>,
-    /// Print the exact bytes of the payloads, without separators
+    /// Print the exact bytes of the payloads, without separators; overrides --json and --format
     #[arg(long)]
     pub(crate) raw: bool,
 }
@@ -179,11 +179,17 @@ fn parse_format(text: &str) -> Result<Format, String> {
     };
     match text {
         "payload" | "topic" => Ok(Format::plain(text == "topic")),
+        "json" => Err("use the flag --json".to_owned()),
         _ if !text.contains("{{") => {
             Err("use payload, topic, or a template such as '{{topic}}: {{payload}}'".to_owned())
         }
-        _ => split(text, field, "topic, payload, header:KEY, size, seq, publisher or time").map(Format),
+        _ => split(&unescape(text), field, "topic, payload, header:KEY, size, seq, publisher or time").map(Format),
     }
+}
+
+/// Expands `\t`, `\n` and `\\`. Any other backslash stays.
+fn unescape(text: &str) -> String {
+    text.split(r"\\").map(|part| part.replace(r"\t", "\t").replace(r"\n", "\n")).collect::<Vec<_>>().join(r"\")
 }
 
 /// What a full queue does.

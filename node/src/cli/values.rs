@@ -30,12 +30,10 @@ pub(super) fn parse_header(text: &str) -> Result<(String, String), String> {
     parse_pair(text).or_else(|_| parse_short_header(text))
 }
 
-/// `-H`: splits at the first `:` or `=`. Spaces around a colon are dropped, as in HTTP.
+/// `-H`: splits at the first `:` or `=`. Spaces around it are dropped, as in HTTP.
 pub(super) fn parse_short_header(text: &str) -> Result<(String, String), String> {
-    match text.split_once(':') {
-        Some((key, value)) if !key.trim().is_empty() && !key.contains('=') => {
-            Ok((key.trim().to_owned(), value.trim_start().to_owned()))
-        }
+    match text.split_once([':', '=']) {
+        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.trim_start().to_owned())),
         _ => parse_pair(text).map_err(|_| "is not KEY=VALUE or KEY:VALUE".to_owned()),
     }
 }

@@ -281,6 +281,9 @@ impl Printer<'_> {
         self.output.error(format_args!("{}{who}: {error}", self.name));
         if self.code == Code::Ok {
             self.code = call_code(error);
+            if matches!(error, CallError::NoProvider) {
+                self.output.hint(format_args!("to provide it: sinew serve {} --exec COMMAND", self.name));
+            }
         }
         if !self.output.is_json() || self.raw {
             return Ok(());

@@ -1,5 +1,7 @@
 //! `sinew context`, and how a saved context fills in the flags of other commands.
 
+use std::path::{Path, PathBuf};
+
 use serde_json::{Value, json};
 use sinew_node::Address;
 
@@ -72,12 +74,18 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
     if servers.is_empty() {
         return Err(failure(Code::Usage, format!("context {name} has no server")));
     }
+    let exported = std::env::var("SINEW_SERVER").unwrap_or_default();
+    let exported: Vec<Address> = exported.split(',').filter_map(|url| url.trim().parse().ok()).collect();
+    let overridden = !exported.is_empty() && common.server == exported && exported != servers;
     if common.server.is_empty() || common.server == servers {
         common.server = servers;
         fill(&mut admin.admin, &saved.admin);
         if stops_node && admin.admin.is_none() && common.server.len() > 1 {
             return Err(failure(Code::Usage, format!("context {name} has several servers: choose one with --server")));
         }
+    }
+    if overridden {
+        output.say(format_args!("SINEW_SERVER overrides the servers of context {name}"));
     }
     // The token goes only to the address that it was saved with.
     if saved.admin.is_some() && admin.admin == saved.admin {
@@ -153,10 +161,21 @@ fn from_flags(
     if admin_token.is_some() && admin.is_none() {
         return usage("an admin token needs --admin HOST:PORT, the only address that it will be sent to");
     }
-    // The context will be used from other working directories.
-    let identity = common.identity.as_ref().map(std::path::absolute).transpose()?;
+    let identity = common.identity.as_deref().map(identity_path).transpose()?;
     let server = common.server.iter().map(ToString::to_string).collect();
     Ok(SavedContext { server, realm: common.realm.clone(), identity, admin, admin_token })
+}
+
+/// Makes the path absolute, since the context will be used from other directories. Shells leave the `~` of `--flag=~/x`.
+fn identity_path(path: &Path) -> anyhow::Result<PathBuf> {
+    let in_home =
+        path.strip_prefix("~").ok().zip(std::env::var_os("HOME")).map(|(rest, home)| Path::new(&home).join(rest));
+    let path = std::path::absolute(in_home.as_deref().unwrap_or(path))?;
+    if path.exists() {
+        Ok(path)
+    } else {
+        Err(failure(Code::Usage, format!("--identity {} does not exist", path.display())))
+    }
 }
 
 fn describe(contexts: &Contexts, name: &str, saved: &SavedContext) -> Value {

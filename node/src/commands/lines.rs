@@ -28,7 +28,11 @@ pub(super) fn raw(input: impl Read + Send + 'static) -> io::Result<impl Stream<I
 
 /// Like [`raw`], but drops a byte order mark and the CR of CRLF.
 pub(super) fn text(input: impl Read + Send + 'static) -> io::Result<impl Stream<Item = io::Result<Bytes>>> {
-    Ok(raw(input)?.enumerate().map(|(index, line)| {
+    // Notepad saves an empty file as a byte order mark alone.
+    let is_content = |(index, line): &(usize, io::Result<Bytes>)| {
+        std::future::ready(*index > 0 || !line.as_ref().is_ok_and(|line| line == "\u{feff}"))
+    };
+    Ok(raw(input)?.enumerate().filter(is_content).map(|(index, line)| {
         let line = line?;
         let text = match (index, &line[..]) {
             (0, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {

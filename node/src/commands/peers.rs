@@ -33,7 +33,9 @@ fn line(row: &Value) -> [String; 8] {
     let text = |name: &str| row[name].as_str().unwrap_or("-").to_owned();
     let rtt = row["rtt_us"].as_u64().map_or_else(|| "-".to_owned(), |us| format!("{:.1} ms", us as f64 / 1000.0));
     let client = row["client"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let client = client.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ");
+    // Older nodes also list the tags of a record here.
+    let client =
+        client.iter().filter_map(Value::as_str).filter(|text| text.contains("://")).collect::<Vec<_>>().join(" ");
     let interest = row["patterns"].as_u64().unwrap_or(0).to_string();
     [text("node"), text("state"), text("path"), rtt, text("region"), interest, client, node_name(row)]
 }

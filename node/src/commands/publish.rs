@@ -46,7 +46,8 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     let headers = Template::headers(&publish.header, publish.template)?;
     let id = publish.id.clone().filter(|id| publish.template && id.contains("{{"));
     let id = id.map(|id| Template::new(id, true)).transpose()?;
-    let payloads = payloads(&publish, output).await?;
+    let (payloads, end_input) = stream::abortable(payloads(&publish, output).await?);
+    let payloads = payloads.boxed();
     // A pipe such as `tail -f` has to outlast a restart of the node.
     let is_pipe = publish.file.as_ref().is_none_or(|path| !path.is_file());
     let reconnect = if publish.lines && is_pipe { Reconnect::default() } else { few_retries() };
@@ -82,9 +83,18 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
         }
     };
     let work = close_on_error(std::slice::from_ref(&client), work);
+    let interrupted = async {
+        let signal = super::signals::interrupted().await;
+        // A signal is the normal end of an endless pipe: stop reading, and let the sent lines be confirmed.
+        if job.publish.lines && is_pipe {
+            end_input.abort();
+            tokio::time::sleep(CLOSE_TIMEOUT).await;
+        }
+        signal
+    };
     let code = tokio::select! {
         code = work => code,
-        interrupted = super::signals::interrupted() => {
+        interrupted = interrupted => {
             interrupted?;
             // Flush the accepted messages if the node still responds.
             let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
@@ -95,10 +105,11 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
         bar.finish_and_clear();
     }
     let (done, count) = (job.done.get(), job.publish.count);
+    let lines = if done == 1 { "line" } else { "lines" };
     code.map_err(|error| match job.begun.get().saturating_sub(done) {
-        0 | 1 if job.publish.lines => error.context(format!("after {done} lines")),
+        0 | 1 if job.publish.lines => error.context(format!("after {done} {lines}")),
         open if job.publish.lines => {
-            error.context(format!("after {done} lines, and up to {open} more without an answer"))
+            error.context(format!("after {done} {lines}, and up to {open} more without an answer"))
         }
         _ if done == count || count == 1 => error,
         0 => error.context(format!("{done} of {count} sent")),
@@ -110,6 +121,7 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
 async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads> {
     if publish.lines {
         let lines = match &publish.file {
+            Some(path) if path.is_dir() => anyhow::bail!("{} is a directory", path.display()),
             Some(path) => lines::text(std::fs::File::open(path).with_context(|| path.display().to_string())?)?.boxed(),
             None => lines::text(io::stdin())?.boxed(),
         };

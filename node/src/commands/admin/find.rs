@@ -21,7 +21,8 @@ impl Admin {
     }
 
     async fn ask_node(common: &Common) -> anyhow::Result<String> {
-        let client = connect(common, "sinew", Reconnect::never()).await?;
+        let client = connect(common, "sinew", Reconnect::never()).await;
+        let client = client.context("can't ask the node for its admin address (--admin HOST:PORT skips that)")?;
         let connection = client.connection();
         let _ = client.close().await;
         let connection = connection.context("the connection is lost")?;
