@@ -5,4 +5,8 @@
 #[path = "../../crates/access/tests/access/decoders.rs"]
 mod decoders;
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| decoders::exercise(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    decoders::exercise(input);
+    // A client's `NAME.id`.
+    let _parsed = sinew_link::Identity::parse(&String::from_utf8_lossy(input));
+});

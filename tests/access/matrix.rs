@@ -77,12 +77,14 @@ async fn a_denied_topic_is_not_delivered_by_wildcard_group_or_retained_value() -
         neighbour.settle(PATIENCE).await?;
         staff.message("t.secret.retained").payload("x").retain().publish().await?;
         next_is(&mut allowed, "t.secret.retained").await?;
-        let mut wildcard = guest.subscription("t.>").last_values().subscribe().await?;
+        let mut late = guest.subscription("t.*.retained").last_values().subscribe().await?;
+        let mut wildcard = guest.subscribe("t.>").await?;
         guest.settle(PATIENCE).await?;
         staff.publish("t.secret.live", "x").await?;
         next_is(&mut allowed, "t.secret.live").await?;
-        staff.publish("t.open", "x").await?;
-        next_is(&mut wildcard, "t.open").await?;
+        staff.publish("t.open.retained", "x").await?;
+        next_is(&mut wildcard, "t.open.retained").await?;
+        next_is(&mut late, "t.open.retained").await?;
         let subjects = ["t.secret.direct", ">", "t.*.job", "t.secret.retained", "t.secret.live"];
         let expected = subjects.map(|subject| format!("subscribe {subject}"));
         plant.refused_once("guest", &expected.each_ref().map(String::as_str)).await

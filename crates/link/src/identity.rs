@@ -313,6 +313,16 @@ mod tests {
     }
 
     #[test]
+    fn a_profile_is_read_back_and_a_damaged_one_is_refused() {
+        let lines = "sinew identity 1\nrealm plant KEY\nlist 1 9\nserver quic://a:4400\ncertificate a b\n";
+        let text = Identity::generate().reveal() + lines;
+        assert_eq!(Identity::parse(&text).unwrap().reveal(), text);
+        for (right, wrong) in [("identity 1", "identity 2"), ("realm plant KEY", ""), ("1 9", "9"), ("quic://", "")] {
+            assert!(Identity::parse(&text.replace(right, wrong)).is_err(), "{right}");
+        }
+    }
+
+    #[test]
     fn debug_does_not_show_the_key() {
         let identity = Identity::generate();
         assert_eq!(format!("{identity:?}"), format!("Identity(PeerId({}))", identity.peer_id()));
