@@ -1,9 +1,10 @@
 // A mesh of node processes, each with its own address and directory, and their clients.
 
-import { spawn } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import { mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 
 const START_MS = 20_000;
 
@@ -43,6 +44,8 @@ export class Mesh {
       `${ip}:4600`,
       '--listen',
       `quic://${ip}:4400`,
+      '--listen',
+      `http://${ip}:4700`,
       '--mesh',
       `/ip4/${ip}/tcp/4500`,
       ...bootstrap,
@@ -81,6 +84,12 @@ export class Mesh {
     return child;
   }
 
+  /** Runs a command against node `i` to its end; gives its output. */
+  async command(i, ...args) {
+    const env = { ...process.env, SINEW_SERVER: this.server(i), SINEW_TIMEOUT: '30s' };
+    return (await promisify(execFile)(this.sinew, args, { env })).stdout;
+  }
+
   /** Sends a signal to node `i`. */
   signal(i, signal) {
     this.nodes.get(i).child.kill(signal);
@@ -107,6 +116,11 @@ export class Mesh {
       env: { ...process.env, RUST_BACKTRACE: '0' },
     });
     child.label = name;
+    return this.adopt(child);
+  }
+
+  /** Makes a process end with the mesh. */
+  adopt(child) {
     this.processes.add(child);
     child.once('exit', () => this.processes.delete(child));
     return child;
