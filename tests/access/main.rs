@@ -5,3 +5,4 @@ mod editing;
 mod matrix;
 mod nodes;
 mod plant;
+mod services;

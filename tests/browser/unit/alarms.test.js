@@ -77,3 +77,13 @@ test('a node warns at 90 % of its processors or memory, and of lost log lines', 
   assert.deepEqual(of({ cpu: 1.7, cpu_limit: 2, memory_limit: 1001, log_lost: 0 }), []);
   assert.deepEqual(of({ cpu: null, cpu_limit: null, memory_limit: null, log_lost: null }), []);
 });
+
+test('replicas that are down or full raise alarms, unless their node is lost', () => {
+  const states = { fine: { up: true }, full: { up: true, full: true }, down: {}, lost: {} };
+  const replicas = Object.entries(states).map(([name, state]) => ({ node: name, name, ...state }));
+  const alarms = watchAlarms()({ nodes: [{ node: 'lost', state: 'lost' }], storage: { replicas } });
+  assert.deepEqual(
+    alarms.map(({ text }) => text),
+    ['Node lost is lost', 'The replica on full has a full disk', 'The replica on down is down'],
+  );
+});

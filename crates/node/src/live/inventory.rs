@@ -2,7 +2,9 @@ use std::cmp::Reverse;
 
 use sinew_peers::ClientInfo;
 use sinew_pubsub::TopicInfo;
-use sinew_wire::live::{Client, Inventory, Thinned, Unheard};
+use sinew_replica::ReplicaStatus;
+use sinew_wire::live::{Client, Consumer, Inventory, Replica, Storage, Stream, Thinned, Unheard};
+use sinew_wire::stream::{ConsumerInfo, StreamInfo};
 
 use crate::handles::Handles;
 
@@ -14,8 +16,30 @@ impl Handles {
             clients: clients(self.gateway.clients()),
             unheard: self.unheard(&topics),
             thinned: thinned(&topics),
-            storage: None,
+            storage: self.storage(),
         }
+    }
+
+    /// `None` if the node has no replica.
+    fn storage(&self) -> Option<Storage> {
+        let (status, stored) = (self.log.status()?, self.gateway.services().streams?);
+        let mut streams: Vec<_> = stored.streams().into_iter().map(stream).collect();
+        let mut consumers = Vec::new();
+        for Stream { name, .. } in &streams {
+            consumers.extend(stored.consumers(name).into_iter().map(|info| consumer(name, info)));
+        }
+        streams.sort_by_key(|stream| Reverse(stream.bytes));
+        streams.truncate(Inventory::MAX_ROWS);
+        consumers.sort_by_key(|consumer| Reverse(consumer.lag));
+        consumers.truncate(Inventory::MAX_ROWS);
+        Some(Storage {
+            term: status.term,
+            leading: self.log.view().borrow().leading,
+            problem: status.problem.unwrap_or_default(),
+            streams,
+            consumers,
+            replicas: status.replicas.into_iter().map(replica).collect(),
+        })
     }
 
     fn unheard(&self, topics: &[TopicInfo]) -> Vec<Unheard> {
@@ -52,4 +76,16 @@ fn clients(mut clients: Vec<ClientInfo>) -> Vec<Client> {
         access_name: client.access_name.unwrap_or_default(),
     };
     clients.into_iter().take(Inventory::MAX_ROWS).map(row).collect()
+}
+
+fn stream(StreamInfo { config, messages, bytes, consumers, .. }: StreamInfo) -> Stream {
+    Stream { name: config.name, kind: config.kind.to_string(), messages, bytes, consumers: consumers.into() }
+}
+
+fn consumer(stream: &str, ConsumerInfo { config, pending, retrying, dead, .. }: ConsumerInfo) -> Consumer {
+    Consumer { stream: stream.to_owned(), name: config.name, lag: pending, retrying, dead }
+}
+
+fn replica(ReplicaStatus { node, name, role, up, behind, free_bytes, full, .. }: ReplicaStatus) -> Replica {
+    Replica { node, name, role, up, behind, free_bytes, full }
 }

@@ -36,7 +36,7 @@ export function watchAlarms() {
     const rising = (key, total) => rises(key, total, now, seen);
     const alarms = [
       ...(frame.nodes ?? []).flatMap((node) => ofNode(node, rising)),
-      ...ofStorage(frame.storage ?? {}),
+      ...ofStorage(frame.storage ?? {}, frame.nodes ?? []),
       ...ofIntake(frame.intake ?? {}, rising),
     ];
     risen.clear();
@@ -92,9 +92,11 @@ function* shortages({ memory, usage }) {
   if (logLost > 0) yield ['log', `could not write ${count(logLost)} log lines: a full disk, or a stalled reader`];
 }
 
-function* ofStorage({ problem, replicas = [] }) {
+function* ofStorage({ problem, replicas = [] }, nodes) {
   if (problem) yield { key: 'storage', level: 'critical', text: `Storage: ${problem}` };
   for (const { node, name, up, full } of replicas) {
+    // A lost node has an alarm already.
+    if (nodes.some((one) => one.node === node && one.state === 'lost')) continue;
     if (!up) yield { key: `${node} replica`, level: 'warning', text: `The replica on ${name} is down` };
     else if (full) yield { key: `${node} disk`, level: 'critical', text: `The replica on ${name} has a full disk` };
   }
