@@ -7,6 +7,7 @@ import { fileURLToPath } from 'node:url';
 import { openBrowser, openPage } from './browser.js';
 import * as access from './checks/access.js';
 import * as events from './checks/events.js';
+import * as features from './checks/features.js';
 import { flat } from './checks/memory.js';
 import * as quiet from './checks/quiet.js';
 import * as shows from './checks/shows.js';
@@ -47,6 +48,11 @@ async function checks(world) {
   await check('the traffic', shows.traffic, world);
   await check('the charts', shows.charts, world);
   await check('names, clients and unheard topics', shows.inventory, world);
+  await check('search', features.search, world);
+  await check('protocols', features.protocols, world);
+  await check('thinned topics', features.thinned, world);
+  await check('a late subscriber', features.subscribedLater, world);
+  await check('streams', features.streams, world);
   await check('hostile names stay text', shows.hostile, world);
   await check('windows', shows.windows, world);
   await check('sorting', shows.sorting, world);
@@ -62,6 +68,7 @@ async function checks(world) {
   await check('the past on a new page', shows.history, world);
   await check('a slow subscriber', trouble.slowSubscriber, world);
   await check('a killed node', trouble.killed, world);
+  await check('a replica that is down', features.replicaDown, world);
   await check('a node that leaves', trouble.leaving, world);
   await check('no slow subscriber', trouble.recovered, world);
   await check('console', quiet.console, world);

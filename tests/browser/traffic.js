@@ -8,11 +8,13 @@ export async function traffic(mesh, hostile) {
   await mesh.client(2, 'sub-sensors', ['sub', 'sensors.>', '--settle', '--json'], ready);
   await mesh.client(3, 'sub-orders', ['sub', 'orders.*', '--settle'], ready);
   await mesh.client(4, 'sub-all', ['sub', 'sensors.kitchen.*', 'orders.created', '--settle'], ready);
+  await mesh.client(5, 'sub-thinned', ['sub', 'meters.>', '--every', '1s', '--settle'], ready);
   const stalled = await mesh.client(2, 'sub-stalled', ['sub', 'load.stalled', '--buffer', '200', '--settle'], ready);
   for (const node of [2, 5]) {
-    await mesh.client(node, `serve-${node}`, ['serve', 'math.square', '--exec', 'read n; echo $((n * n))'], ready);
+    const flags = ['--exec', 'read n; echo $((n * n))', '--about', 'Multiplies a number by itself'];
+    await mesh.client(node, `serve-${node}`, ['serve', 'math.square', ...flags], ready);
   }
-  await mesh.client(3, 'serve-hostile', ['serve', hostile.procedure, '--echo'], ready);
+  await mesh.client(3, 'serve-hostile', ['serve', hostile.procedure, '--about', `Greets ${hostile.region}`], ready);
   const publish = (node, topic, rate, ...more) =>
     mesh.client(node, `pub-${topic.length}`, [
       'pub',
@@ -31,6 +33,7 @@ export async function traffic(mesh, hostile) {
   // Flows against the orders, so that one link has traffic in both directions.
   await publish(3, 'sensors.kitchen.light', 15);
   await publish(5, 'orders.paid', 20, '--level', 'acked');
+  await publish(2, 'meters.power', 20);
   await publish(2, 'nobody.listens', 10);
   await publish(1, hostile.topic, 15);
   await mesh.client(1, 'pub-load', ['pub', 'load.stalled', 'x'.repeat(8192), '--count', FOREVER, '--rate', '400']);
@@ -45,4 +48,12 @@ async function failing(mesh) {
   child.once('exit', () => {
     if (mesh.processes.size > 0) setTimeout(() => failing(mesh), 300).unref();
   });
+}
+
+/** Creates a stream, a bucket, and a queue with three waiting jobs. */
+export async function store(mesh) {
+  await mesh.command(2, 'stream', 'create', 'invoices', '--topics', 'invoices.>', '--replicas', '5');
+  await mesh.command(1, 'pub', 'invoices.new', 'x'.repeat(64), '--count', '120', '--level', 'durable');
+  await mesh.command(1, 'kv', 'put', 'settings/currency', 'EUR');
+  for (const job of ['a', 'b', 'c']) await mesh.command(1, 'queue', 'push', 'thumbnails', job);
 }

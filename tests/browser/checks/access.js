@@ -14,7 +14,7 @@ export async function keyboard({ page }) {
   await page.reload({ waitUntil: 'domcontentloaded' });
   await page.waitForFunction(() => document.querySelectorAll('#by-topic tbody tr').length > 0);
   await page.evaluate(noteFocus);
-  for (let i = 0; i < 130; i += 1) await page.keyboard.press('Tab');
+  for (let i = 0; i < 160; i += 1) await page.keyboard.press('Tab');
   const noted = await page.evaluate(() => globalThis.focused);
   const again = noted.findIndex(({ name }, index) => index > 0 && name === 'skip');
   const once = again < 0 ? noted : noted.slice(0, again);
@@ -24,7 +24,7 @@ export async function keyboard({ page }) {
     'the focus shows',
   );
   const reached = once.map(({ name }) => name);
-  for (const wanted of ['theme', 'help-open', 'filter', 'filter-kind', 'filter-outcome', 'pause', 'Topic', 'Service']) {
+  for (const wanted of ['theme', 'help-open', 'find', 'filter', 'filter-kind', 'filter-outcome', 'pause', 'Topic', 'Service']) {
     assert.ok(reached.includes(wanted), `Tab reaches ${wanted}: ${reached}`);
   }
   assert.equal(reached[0], 'skip');
