@@ -1,9 +1,11 @@
 //! Processes the runs of one publisher in order.
 
 mod access;
+mod admit;
 mod lag;
 mod requests;
 mod results;
+mod waiting;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use sinew_core::Reservation;
 use sinew_observe::DropReason;
 use sinew_topic::{NameError, Topic};
 use sinew_wire::entry::Summary;
-use sinew_wire::{Control, Refusal, RefusedRun};
+use sinew_wire::{Refusal, RefusedRun};
 use tokio::sync::Notify;
 
 use crate::client::ClientState;
@@ -27,13 +29,8 @@ use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
 use crate::route::{Audience, Route};
 use crate::run::{Block, Origin, Run, Slice};
-use crate::shard::LockedRoute;
-use crate::time_slice::TimeSlice;
 use crate::trace::TracedRun;
 use crate::verdict::LastVerdict;
-
-/// How many waiting items are processed between two readings of the clock.
-const CLOCK_CHECK_EVERY: usize = 64;
 
 /// A run with its publish options.
 #[derive(Debug)]
@@ -241,36 +238,6 @@ impl Publisher {
         }
     }
 
-    /// Answers a ping after everything submitted before it was processed.
-    pub fn barrier(&mut self, nonce: u64) {
-        if self.is_blocked() || self.barrier_waits() {
-            self.waiting.push_back(Waiting::Barrier(nonce));
-        } else {
-            self.pong(nonce);
-        }
-    }
-
-    /// In a shared queue, a barrier must follow the client's own messages, which may still be with a delivery worker.
-    fn barrier_waits(&self) -> bool {
-        matches!(&self.sender, Sender::Client(client) if client.queue.is_some()) && self.delivery.workers_pending()
-    }
-
-    fn pong(&mut self, nonce: u64) {
-        // Each flush must learn of the denials since the one before.
-        self.denied = LastVerdict::default();
-        let Sender::Client(client) = &self.sender else { return };
-        match &client.queue {
-            Some(queue) => queue.barrier(nonce),
-            None => client.outgoing.control(&Control::Pong { nonce }),
-        }
-    }
-
-    /// Runs and barriers that wait behind a blocked run, and the answers in the client's [`crate::SessionQueue`].
-    pub fn backlog(&self) -> usize {
-        let queue = if let Sender::Client(client) = &self.sender { client.queue.as_ref() } else { None };
-        self.waiting.len() + queue.map_or(0, |queue| queue.answers())
-    }
-
     /// Whether a run is blocked or waiting. If so, wait for [`Publisher::woken`].
     pub fn is_blocked(&self) -> bool {
         self.delivery.is_blocked() || !self.waiting.is_empty()
@@ -302,56 +269,6 @@ impl Publisher {
     /// Entry bytes processed since the last call.
     pub fn take_processed(&mut self) -> u64 {
         std::mem::take(&mut self.processed)
-    }
-
-    /// Retries the blocked run, applies timeouts, and processes the waiting runs.
-    ///
-    /// After a millisecond it returns and [wakes](Publisher::woken) itself. The caller must yield before the next call.
-    pub fn advance(&mut self, now: Instant) {
-        // Retry first, so that a run that times out is reported as dropped rather than unknown.
-        self.retry(now);
-        self.expire_acks(now);
-        let turn = TimeSlice::begin();
-        let mut done = 0_usize;
-        while !self.delivery.is_blocked()
-            && let Some(next) = self.waiting.pop_front()
-        {
-            match next {
-                Waiting::Run(work) => {
-                    self.waiting_memory -= work.memory();
-                    self.process(work, now);
-                    // A run that used up its time while waiting must not block those behind it.
-                    if self.block_deadline.is_some_and(|at| at <= now) {
-                        self.retry(now);
-                    }
-                }
-                Waiting::Credit(bytes) => self.processed += bytes,
-                Waiting::Barrier(nonce) if self.barrier_waits() => {
-                    return self.waiting.push_front(Waiting::Barrier(nonce));
-                }
-                Waiting::Barrier(nonce) => self.pong(nonce),
-            }
-            done += 1;
-            if (self.has_searched() || done.is_multiple_of(CLOCK_CHECK_EVERY))
-                && !self.waiting.is_empty()
-                && turn.is_over()
-            {
-                return self.delivery.woken.notify_one();
-            }
-        }
-    }
-
-    /// Delivers the blocked runs of a client that has left. Each waits no longer than its own deadline.
-    pub async fn drain(mut self) {
-        let unblocked = self.woken();
-        while self.is_blocked() {
-            tokio::select! {
-                () = unblocked.notified() => {}
-                () = sinew_connection::sleep_until(self.deadline()) => {}
-            }
-            self.advance(Instant::now());
-            tokio::task::yield_now().await;
-        }
     }
 
     /// Dispatches the next run. Its credit returns once no part of it is blocked.
@@ -451,43 +368,6 @@ impl Publisher {
         }
     }
 
-    /// Looks up the route, removes duplicates and stores a retained value. Returns the route, the parts to deliver and
-    /// the number of duplicates. If subscribers are `required` and there are none, no value or id is stored.
-    fn admit(
-        &mut self,
-        run: Run,
-        audience: &Audience,
-        retain: bool,
-        required: bool,
-        now: Instant,
-    ) -> (Arc<Route>, Vec<Slice>, u32) {
-        // A share that a second node has passed on was already de-duplicated. Checking again could drop it, because a
-        // copy for other subscribers may have brought the same ids here.
-        let any_id = run.any_id && !audience.is_passed_on();
-        let (slice, via) = self.slice_of(run, audience);
-        if !any_id && !retain {
-            return (self.find_route(&slice.run().topic), vec![slice], 0);
-        }
-        let topic = slice.run().topic.clone();
-        // One lock covers route and retained value, so a new subscription gets the message exactly once.
-        let LockedRoute { route, mut state, cached } = self.hub.find(&topic);
-        self.searched |= !cached;
-        if required && route.matched() == 0 {
-            return (route, Vec::new(), 0);
-        }
-        let (slices, duplicates) = match any_id {
-            true => self.hub.dedup.lock().without_duplicates(&slice, via, now),
-            false => (vec![slice], 0),
-        };
-        if retain && let Some(last) = slices.last() {
-            let from_sdk = matches!(&self.sender, Sender::Client(client) if client.queue.is_none());
-            self.hub.retain(last, from_sdk, &route, &mut state, now);
-            drop(state);
-            self.hub.bound_retained(now);
-        }
-        (route, slices, duplicates)
-    }
-
     /// The whole run, and the number of the node that it came from.
     #[inline]
     fn slice_of(&self, run: Run, audience: &Audience) -> (Slice, u64) {
@@ -515,34 +395,6 @@ impl Publisher {
                 let (route, cached) = self.hub.look_up(topic);
                 self.searched |= !cached;
                 route
-            }
-        }
-    }
-
-    fn retry(&mut self, now: Instant) {
-        if !self.delivery.is_blocked() {
-            return;
-        }
-        self.recheck_blocked();
-        self.delivery.retry(self.block_deadline.is_some_and(|at| at <= now));
-        if !self.delivery.is_blocked() {
-            self.block_deadline = None;
-            self.processed += std::mem::take(&mut self.blocked_bytes);
-        }
-    }
-}
-
-impl Drop for Publisher {
-    /// Counts the remaining runs as dropped. A connection normally drains its publisher first.
-    fn drop(&mut self) {
-        let reason = DropReason::Draining;
-        self.delivery.miss_blocked(reason);
-        for waiting in std::mem::take(&mut self.waiting) {
-            if let Waiting::Run(PendingRun { run, audience, .. }) = waiting
-                && self.check(&run.topic).is_ok()
-            {
-                let route = self.find_route(&run.topic);
-                miss_all(&self.hub, &route, &Slice::whole(Arc::new(run)), &audience, reason);
             }
         }
     }

@@ -1,0 +1,49 @@
+//! Runs that leave state on the node: message ids and retained values.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::{Publisher, Sender};
+use crate::route::{Audience, Route};
+use crate::run::{Run, Slice};
+use crate::shard::LockedRoute;
+
+impl Publisher {
+    /// Looks up the route, removes duplicates and stores a retained value. Returns the route, the parts to deliver and
+    /// the number of duplicates. If subscribers are `required` and there are none, no value or id is stored.
+    #[inline(never)]
+    pub(super) fn admit(
+        &mut self,
+        run: Run,
+        audience: &Audience,
+        retain: bool,
+        required: bool,
+        now: Instant,
+    ) -> (Arc<Route>, Vec<Slice>, u32) {
+        // A share that a second node has passed on was already de-duplicated. Checking again could drop it, because a
+        // copy for other subscribers may have brought the same ids here.
+        let any_id = run.any_id && !audience.is_passed_on();
+        let (slice, via) = self.slice_of(run, audience);
+        if !any_id && !retain {
+            return (self.find_route(&slice.run().topic), vec![slice], 0);
+        }
+        let topic = slice.run().topic.clone();
+        // One lock covers route and retained value, so a new subscription gets the message exactly once.
+        let LockedRoute { route, mut state, cached } = self.hub.find(&topic);
+        self.searched |= !cached;
+        if required && route.matched() == 0 {
+            return (route, Vec::new(), 0);
+        }
+        let (slices, duplicates) = match any_id {
+            true => self.hub.dedup.lock().without_duplicates(&slice, via, now),
+            false => (vec![slice], 0),
+        };
+        if retain && let Some(last) = slices.last() {
+            let from_sdk = matches!(&self.sender, Sender::Client(client) if client.queue.is_none());
+            self.hub.retain(last, from_sdk, &route, &mut state, now);
+            drop(state);
+            self.hub.bound_retained(now);
+        }
+        (route, slices, duplicates)
+    }
+}

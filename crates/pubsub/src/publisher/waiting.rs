@@ -1,0 +1,126 @@
+//! The runs and pings that wait behind a blocked run.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use sinew_observe::DropReason;
+use sinew_wire::Control;
+
+use super::{PendingRun, Publisher, Sender, Waiting};
+use crate::delivery::miss_all;
+use crate::run::Slice;
+use crate::time_slice::TimeSlice;
+use crate::verdict::LastVerdict;
+
+/// How many waiting items are processed between two readings of the clock.
+const CLOCK_CHECK_EVERY: usize = 64;
+
+impl Publisher {
+    /// Retries the blocked run, applies timeouts, and processes the waiting runs.
+    ///
+    /// After a millisecond it returns and [wakes](Publisher::woken) itself. The caller must yield before the next call.
+    pub fn advance(&mut self, now: Instant) {
+        // Retry first, so that a run that times out is reported as dropped rather than unknown.
+        self.retry(now);
+        self.expire_acks(now);
+        let turn = TimeSlice::begin();
+        let mut done = 0_usize;
+        while !self.delivery.is_blocked()
+            && let Some(next) = self.waiting.pop_front()
+        {
+            match next {
+                Waiting::Run(work) => {
+                    self.waiting_memory -= work.memory();
+                    self.process(work, now);
+                    // A run that used up its time while waiting must not block those behind it.
+                    if self.block_deadline.is_some_and(|at| at <= now) {
+                        self.retry(now);
+                    }
+                }
+                Waiting::Credit(bytes) => self.processed += bytes,
+                Waiting::Barrier(nonce) if self.barrier_waits() => {
+                    return self.waiting.push_front(Waiting::Barrier(nonce));
+                }
+                Waiting::Barrier(nonce) => self.pong(nonce),
+            }
+            done += 1;
+            if (self.has_searched() || done.is_multiple_of(CLOCK_CHECK_EVERY))
+                && !self.waiting.is_empty()
+                && turn.is_over()
+            {
+                return self.delivery.woken.notify_one();
+            }
+        }
+    }
+
+    /// Delivers the blocked runs of a client that has left. Each waits no longer than its own deadline.
+    pub async fn drain(mut self) {
+        let unblocked = self.woken();
+        while self.is_blocked() {
+            tokio::select! {
+                () = unblocked.notified() => {}
+                () = sinew_connection::sleep_until(self.deadline()) => {}
+            }
+            self.advance(Instant::now());
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn retry(&mut self, now: Instant) {
+        if !self.delivery.is_blocked() {
+            return;
+        }
+        self.recheck_blocked();
+        self.delivery.retry(self.block_deadline.is_some_and(|at| at <= now));
+        if !self.delivery.is_blocked() {
+            self.block_deadline = None;
+            self.processed += std::mem::take(&mut self.blocked_bytes);
+        }
+    }
+
+    /// Answers a ping after everything submitted before it was processed.
+    pub fn barrier(&mut self, nonce: u64) {
+        if self.is_blocked() || self.barrier_waits() {
+            self.waiting.push_back(Waiting::Barrier(nonce));
+        } else {
+            self.pong(nonce);
+        }
+    }
+
+    /// In a shared queue, a barrier must follow the client's own messages, which may still be with a delivery worker.
+    fn barrier_waits(&self) -> bool {
+        matches!(&self.sender, Sender::Client(client) if client.queue.is_some()) && self.delivery.workers_pending()
+    }
+
+    fn pong(&mut self, nonce: u64) {
+        // Each flush must learn of the denials since the one before.
+        self.denied = LastVerdict::default();
+        let Sender::Client(client) = &self.sender else { return };
+        match &client.queue {
+            Some(queue) => queue.barrier(nonce),
+            None => client.outgoing.control(&Control::Pong { nonce }),
+        }
+    }
+
+    /// Runs and barriers that wait behind a blocked run, and the answers in the client's [`crate::SessionQueue`].
+    pub fn backlog(&self) -> usize {
+        let queue = if let Sender::Client(client) = &self.sender { client.queue.as_ref() } else { None };
+        self.waiting.len() + queue.map_or(0, |queue| queue.answers())
+    }
+}
+
+impl Drop for Publisher {
+    /// Counts the remaining runs as dropped. A connection normally drains its publisher first.
+    fn drop(&mut self) {
+        let reason = DropReason::Draining;
+        self.delivery.miss_blocked(reason);
+        for waiting in std::mem::take(&mut self.waiting) {
+            if let Waiting::Run(PendingRun { run, audience, .. }) = waiting
+                && self.check(&run.topic).is_ok()
+            {
+                let route = self.find_route(&run.topic);
+                miss_all(&self.hub, &route, &Slice::whole(Arc::new(run)), &audience, reason);
+            }
+        }
+    }
+}
