@@ -102,11 +102,11 @@ impl State {
         self.admit(StreamLimit::Runs)?;
         let (mut messages, mut bytes) = (0, span.bytes());
         if config.full == WhenFull::Refuse {
-            messages += stream.index.messages + u64::from(span.messages);
+            messages += stream.index.messages - stream.index.markers + u64::from(span.messages);
             bytes += stream.index.bytes;
             let at_limit = key.filter(|key| Some(key.messages) == config.keep_last);
             if let Some(replaced) = at_limit.and_then(|key| stream.index.get(key.runs[0])) {
-                messages -= 1;
+                messages -= u64::from(!replaced.label.deleted);
                 bytes -= Span { messages: 1, ..replaced.span }.bytes();
             }
         }

@@ -126,12 +126,15 @@ pub(crate) struct Index {
     slots: VecDeque<Run>,
     pub(crate) runs: usize,
     pub(crate) messages: u64,
+    /// The messages that mark a key as deleted.
+    pub(crate) markers: u64,
     pub(crate) bytes: u64,
 }
 
 impl Index {
     pub(crate) fn push(&mut self, run: Run) {
         self.runs += 1;
+        self.markers += u64::from(run.label.deleted);
         self.messages += run.messages();
         self.bytes += run.span.bytes();
         self.slots.push_back(run);
@@ -173,6 +176,7 @@ impl Index {
         self.bytes -= removed.span.bytes();
         if run.span.messages == 0 {
             self.runs -= 1;
+            self.markers -= u64::from(removed.label.deleted);
             self.compact();
         }
         Some(removed)

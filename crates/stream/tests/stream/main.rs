@@ -1,0 +1,7 @@
+//! Tests of the state machine, through its encoded items.
+
+mod decoders;
+mod formats;
+mod model;
+mod rules;
+mod support;

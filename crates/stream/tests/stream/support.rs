@@ -1,0 +1,136 @@
+use bytes::BytesMut;
+use sinew_stream::{ClientId, Item, Outcome, Selection, State};
+use sinew_wire::PeerId;
+use sinew_wire::entry::{Entries, Entry};
+use sinew_wire::stream::{Append, ConsumerRef, Fetch, Operation, Pull, Response, Start, StreamConfig, Verdict};
+
+pub(crate) const CLIENT: ClientId = ClientId { peer: PeerId::from_public_key([1; 32]), instance: 1 };
+
+/// A log in memory with one stream, its state, and a clock.
+pub(crate) struct TestLog {
+    pub(crate) state: State,
+    pub(crate) batches: Vec<BytesMut>,
+    pub(crate) now: u64,
+    pub(crate) consumer: ConsumerRef,
+}
+
+pub(crate) fn entries(id: &str, payloads: &[impl AsRef<[u8]>]) -> BytesMut {
+    let mut out = BytesMut::new();
+    payloads
+        .iter()
+        .for_each(|payload| Entry { id: id.as_bytes(), headers: &[], payload: payload.as_ref() }.encode(&mut out));
+    out
+}
+
+pub(crate) fn on(topic: &str) -> Append {
+    Append { topic: topic.to_owned(), messages: 1, ..Append::default() }
+}
+
+impl TestLog {
+    pub(crate) fn with(config: StreamConfig) -> Self {
+        let consumer = ConsumerRef {
+            stream: config.name.clone(),
+            stream_id: 1,
+            name: "workers".to_owned(),
+            topics: config.topics.clone(),
+        };
+        let mut log = Self { state: State::default(), batches: Vec::new(), now: 1_000, consumer };
+        assert_eq!(log.execute(Operation::Create(config), &[]), Response::Done);
+        log
+    }
+
+    fn commit(&mut self, batch: BytesMut) -> Option<Outcome> {
+        let mut effects = self.state.apply(self.batches.len() as u64, self.now, &batch).unwrap();
+        self.batches.push(batch);
+        effects.outcomes.pop().map(|(_, outcome)| outcome)
+    }
+
+    fn apply(&mut self, item: &Item, entries: &[u8]) -> Outcome {
+        let mut batch = BytesMut::new();
+        item.encode(7, entries, &mut batch);
+        self.commit(batch).unwrap()
+    }
+
+    pub(crate) fn respond(&mut self, item: &Item, entries: &[u8]) -> Response {
+        let Outcome::Response(response) = self.apply(item, entries) else { panic!("no response to {item:?}") };
+        response
+    }
+
+    pub(crate) fn execute(&mut self, operation: Operation, entries: &[u8]) -> Response {
+        self.respond(&Item::Unnumbered(CLIENT.peer, operation), entries)
+    }
+
+    pub(crate) fn append(&mut self, append: Append, id: &str, payloads: &[impl AsRef<[u8]>]) -> Response {
+        let append = Append { messages: payloads.len() as u32, any_id: !id.is_empty(), ..append };
+        self.execute(Operation::Append(append), &entries(id, payloads))
+    }
+
+    /// Lets time pass. Like a leader, it adds a batch only if something is due.
+    pub(crate) fn wait(&mut self, ms: u64) {
+        self.now += ms;
+        if self.state.next_due().is_some_and(|due| due <= self.now) {
+            self.commit(BytesMut::new());
+        }
+    }
+
+    pub(crate) fn consume(&mut self, max_deliveries: u32) -> Response {
+        let (consumer, max_deliveries) = (self.consumer.clone(), Some(max_deliveries));
+        self.execute(
+            Operation::Consume { consumer, filtered: true, start: Start::First, ack_wait: None, max_deliveries },
+            &[],
+        )
+    }
+
+    pub(crate) fn pull(&mut self, worker: u64, number: u64, max: u32) -> Vec<(u64, String)> {
+        match self.apply(&Item::Pull(Pull { consumer: self.consumer.clone(), worker, number, max }), &[]) {
+            Outcome::Leased(selection) => self.load(&selection),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(crate) fn ack(&mut self, worker: u64, verdict: Verdict, seq: u64) {
+        let ack = Operation::Ack { consumer: self.consumer.clone(), worker, verdict, ranges: vec![(seq, seq)] };
+        assert_eq!(self.execute(ack, &[]), Response::Done);
+    }
+
+    /// The sequence numbers and payloads.
+    pub(crate) fn load(&self, selection: &Selection) -> Vec<(u64, String)> {
+        let mut messages = Vec::new();
+        for piece in &selection.pieces {
+            let (at, mut entries) = (piece.location().unwrap_or_default(), Vec::new());
+            assert!(at.len == 0 || self.state.live().any(|live| live == at), "the log may have deleted {at:?}");
+            let run =
+                piece.extract(&self.batches[at.batch as usize][at.offset as usize..][..at.len as usize], &mut entries);
+            let payloads = Entries::new(&entries).map(|(_, entry)| String::from_utf8_lossy(entry.payload).into_owned());
+            messages.extend((run.first_seq..).zip(payloads));
+        }
+        messages
+    }
+
+    pub(crate) fn read_all(&self, stream_id: u64) -> Vec<(u64, String)> {
+        let (mut messages, mut from) = (Vec::new(), 1);
+        loop {
+            let selection = self.state.fetch(&Fetch { from, ..fetch(stream_id) }).unwrap();
+            messages.extend(self.load(&selection));
+            if selection.page.at_end {
+                return messages;
+            }
+            from = selection.page.next;
+        }
+    }
+}
+
+pub(crate) fn fetch(stream_id: u64) -> Fetch {
+    let (stream, topics) = (String::new(), Vec::new());
+    Fetch {
+        stream,
+        stream_id,
+        topics,
+        filtered: false,
+        from: 1,
+        since_ms: 0,
+        live_after: u64::MAX,
+        current_only: false,
+        wait: false,
+    }
+}
