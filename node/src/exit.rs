@@ -3,6 +3,7 @@
 use std::io;
 use std::process::ExitCode;
 
+use sinew_client::streams::{Rejection, StreamError};
 use sinew_client::{
     AnnounceError, CallError, ConnectError, FlushError, ListError, LookupError, PublishError, Refusal, RefusedRun,
     SettleError, SubscribeError,
@@ -108,8 +109,9 @@ fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
     let settle = || error.downcast_ref().map(settle_code);
     let list = || error.downcast_ref::<ListError>().map(|_| Code::CannotConnect);
     let flush = || error.downcast_ref().map(flush_code);
+    let stream = || error.downcast_ref().map(stream_code);
     let known = connect().or_else(publish).or_else(subscribe).or_else(announce).or_else(look_up);
-    known.or_else(call).or_else(settle).or_else(list).or_else(flush)
+    known.or_else(call).or_else(settle).or_else(list).or_else(flush).or_else(stream)
 }
 
 fn connect_code(error: &ConnectError) -> Code {
@@ -161,6 +163,19 @@ const fn lookup_code(error: &LookupError) -> Code {
         LookupError::Refused(Refusal::Denied(_)) => Code::Denied,
         LookupError::TimedOut(_) => Code::TimedOut,
         LookupError::Closed => Code::CannotConnect,
+        _ => Code::Failure,
+    }
+}
+
+const fn stream_code(error: &StreamError) -> Code {
+    use Rejection::{Denied, Invalid, NoLog, NoStreamFor, NoSuchConsumer, NoSuchStream, Unavailable};
+    match error {
+        StreamError::Message(error) => publish_code(error),
+        StreamError::Rejected(Invalid(_)) => Code::Usage,
+        StreamError::Unknown(_) => Code::TimedOut,
+        StreamError::Rejected(NoLog | NoStreamFor(_) | NoSuchStream(_) | NoSuchConsumer(_)) => Code::NobodyThere,
+        StreamError::Rejected(Unavailable(_)) | StreamError::Closed => Code::CannotConnect,
+        StreamError::Rejected(Denied(_)) => Code::Denied,
         _ => Code::Failure,
     }
 }

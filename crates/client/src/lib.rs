@@ -107,6 +107,8 @@ mod manual {
     struct Readme;
     #[doc = include_str!("../../../docs/sdk.md")]
     struct Guide;
+    #[doc = include_str!("../../../docs/streams.md")]
+    struct Streams;
     #[doc = include_str!("../../../docs/search.md")]
     struct Search;
     #[doc = include_str!("../../../docs/attention.md")]

@@ -22,6 +22,11 @@ pub(crate) enum Bench {
     Call(BenchCall),
     /// Serve a procedure for `bench call`
     Serve(BenchServe),
+    /// Read all stored messages of a stream, and measure
+    Replay {
+        /// Name of the stream
+        stream: String,
+    },
 }
 
 const BENCH_PUB_HELP: &str = "\
@@ -53,6 +58,9 @@ pub(crate) struct BenchPublish {
     /// Delivery guarantee
     #[arg(long, default_value = "fire")]
     pub(crate) level: Level,
+    /// With --level durable: unacknowledged messages, over all publishers
+    #[arg(long, value_name = "N", default_value_t = 4_096, value_parser = parse_count)]
+    pub(crate) in_flight: u64,
     /// Run a node with this configuration file inside the process, and use it in place of --server
     #[arg(long, value_name = "FILE")]
     pub(crate) embed: Option<PathBuf>,

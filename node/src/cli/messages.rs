@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use sinew_core::Interval;
 use sinew_node::parse_duration;
 
+use super::streams::Replay;
 use super::values::{parse_count, parse_header, parse_pattern, parse_rate, parse_short_header, parse_topic};
 use crate::template::{Part, split};
 
@@ -59,7 +60,7 @@ pub(crate) struct Publish {
     /// Expand placeholders in the topic, payload and header values: see below
     #[arg(long)]
     pub(crate) template: bool,
-    /// Delivery guarantee: fire = the node has it, acked = every subscriber confirmed
+    /// Delivery guarantee: fire = the node has it, acked = every subscriber confirmed, durable = a stream has it on disk
     #[arg(long, default_value = "fire")]
     pub(crate) level: Level,
     /// Drop a message that is not delivered within this time
@@ -83,7 +84,7 @@ pub(crate) struct Publish {
 const SUB_HELP: &str = "\
 A pattern is a topic in which * stands for one token, and > at the end for one or more.
 
-Placeholders of --format: {{topic}}, {{payload}}, {{header:KEY}}, {{size}}, {{seq}}, {{publisher}}, {{time}} (of arrival).
+Placeholders of --format: {{topic}}, {{payload}}, {{header:KEY}}, {{size}}, {{seq}}, {{publisher}}, {{time}} (received or stored).
 
 Examples:
   sinew sub 'sensors.*.temp'
@@ -92,6 +93,7 @@ Examples:
   sinew sub orders.new --queue workers               each message goes to one of the workers
   sinew sub 'config.>' --last --for 1s               the retained values
   sinew sub 'sensors.>' --format topic | grep kitchen
+  sinew sub 'orders.>' --from 10m                    stored messages of the last 10 minutes, then new ones
   sinew sub images.cam1 --count 1 --raw > frame.jpg";
 
 #[derive(Debug, Args)]
@@ -130,6 +132,8 @@ pub(crate) struct Subscribe {
     /// Print the exact bytes of the payloads, without separators; overrides --json and --format
     #[arg(long)]
     pub(crate) raw: bool,
+    #[command(flatten)]
+    pub(crate) replay: Replay,
 }
 
 /// What success of a publish means.
@@ -137,6 +141,7 @@ pub(crate) struct Subscribe {
 pub(crate) enum Level {
     Fire,
     Acked,
+    Durable,
 }
 
 /// The line that `sub` prints for a message.

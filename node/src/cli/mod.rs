@@ -9,6 +9,7 @@ mod find;
 mod messages;
 mod node;
 mod operate;
+mod streams;
 mod values;
 
 use clap::builder::FalseyValueParser;
@@ -28,6 +29,9 @@ pub(crate) use self::find::Find;
 pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
+pub(crate) use self::streams::{
+    Full, KeyChange, KeyPath, KvCommand, Push, QueueCommand, Redelivery, StreamCommand, StreamSettings, Work,
+};
 
 /// What `sinew --help` prints. clap's own layout does not fit on 80 x 24.
 const OVERVIEW: &str = "\
@@ -92,6 +96,15 @@ pub(crate) enum Command {
     Req(Call),
     /// Serve a procedure until interrupted
     Serve(Serve),
+    /// Create and inspect streams, which store messages on disk
+    #[command(subcommand)]
+    Stream(StreamCommand),
+    /// Read and write the keys of buckets
+    #[command(subcommand)]
+    Kv(KvCommand),
+    /// Share stored jobs among workers
+    #[command(subcommand)]
+    Queue(QueueCommand),
     /// Measure throughput and latency
     #[command(subcommand)]
     Bench(Bench),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use sinew_client::streams::StreamError;
 use sinew_client::{
     AnnounceError, Client, ConnectError, ConnectionEvent, Events, FlushError, Limit, PublishError, Reconnect, Refusal,
     RefusedRun,
@@ -79,6 +80,7 @@ pub(crate) async fn close_on_error<T>(
 fn with_denial(error: anyhow::Error, clients: &[Client]) -> anyhow::Error {
     let may_be_denial =
         matches!(error.downcast_ref(), Some(PublishError::Refused(RefusedRun::Denied) | PublishError::Closed))
+            || matches!(error.downcast_ref(), Some(StreamError::Closed))
             || matches!(error.downcast_ref(), Some(FlushError::Denied | FlushError::Closed));
     let denial = clients.iter().find_map(Client::last_denial).filter(|_| may_be_denial);
     denial.map_or(error, |reason| failure(Code::Denied, reason.to_string()))

@@ -25,6 +25,7 @@ mod publish;
 mod serve;
 mod services;
 mod signals;
+mod streams;
 mod subscribe;
 mod table;
 mod target;
@@ -63,6 +64,10 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         }
         Command::Call(call) => block_on(call::run(call, common, output)),
         Command::Serve(serve) => block_on(serve::run(serve, common, output)),
+        Command::Stream(command) => block_on(streams::manage::run(command, common, output)),
+        Command::Kv(command) => block_on(streams::kv::run(command, common, output)),
+        Command::Queue(command) => block_on(streams::queue::run(command, common, output)),
+        Command::Bench(Bench::Replay { stream }) => block_on(bench::streams::replay(&stream, &common, output)),
         Command::Bench(Bench::Call(call)) => block_on(bench::call::run(&call, &common, output)),
         Command::Bench(Bench::Serve(serve)) => block_on(bench::serve::run(&serve, &common, output)),
         Command::Bench(Bench::Pub(publish)) => block_on(with_node(publish.embed.as_deref(), common, async |common| {

@@ -17,6 +17,7 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, denied, few_retries, report_events, within};
+use super::streams::receipts;
 use super::{hints, lines, on_demand, payload};
 use crate::cli::{Common, Level, Publish};
 use crate::exit::{Code, code_of, failure};
@@ -48,9 +49,13 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     let id = id.map(|id| Template::new(id, true)).transpose()?;
     let (payloads, end_input) = stream::abortable(payloads(&publish, output).await?);
     let payloads = payloads.boxed();
-    // A pipe such as `tail -f` has to outlast a restart of the node.
+    // A pipe such as `tail -f` has to outlast a restart of the node. A durable publish has its own timeout.
     let is_pipe = publish.file.as_ref().is_none_or(|path| !path.is_file());
-    let reconnect = if publish.lines && is_pipe { Reconnect::default() } else { few_retries() };
+    let reconnect = if (publish.lines && is_pipe) || publish.level == Level::Durable {
+        Reconnect::default()
+    } else {
+        few_retries()
+    };
     let client = connect(&common, "sinew pub", reconnect).await?;
     tokio::spawn(report_events(client.events(), output));
     let progress = (publish.count >= LONG && output.shows_progress()).then(|| ProgressBar::new(publish.count));
@@ -67,13 +72,18 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     let wants_report = output.is_json() || job.publish.level == Level::Acked || job.publish.require_subscribers;
     let work = async {
         let payloads = job.wanted(&client, payloads, output).await?;
-        let code = if wants_report {
+        let code = if job.publish.level == Level::Durable {
+            job.store(&client, payloads, output).await?
+        } else if wants_report {
             job.report(&client, payloads, output).await?
         } else {
             job.without_reports(&client, payloads, output).await?
         };
-        client.close().await?;
-        Ok(code)
+        match client.close().await {
+            // Durable messages are stored, however the connection ends.
+            Err(error) if job.publish.level != Level::Durable => Err(error.into()),
+            _ => Ok(code),
+        }
     };
     let denied = denied(client.events());
     let work = async {
@@ -107,6 +117,8 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     let (done, count) = (job.done.get(), job.publish.count);
     let lines = if done == 1 { "line" } else { "lines" };
     code.map_err(|error| match job.begun.get().saturating_sub(done) {
+        // The result line has the counts.
+        _ if job.publish.level == Level::Durable => error,
         0 | 1 if job.publish.lines => error.context(format!("after {done} {lines}")),
         open if job.publish.lines => {
             error.context(format!("after {done} {lines}, and up to {open} more without an answer"))
@@ -168,7 +180,7 @@ fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
 /// Rejects an acknowledgement deadline that the node would silently shorten.
 pub(super) fn check_deadline(level: Level, common: &Common) -> anyhow::Result<()> {
     let longest = Limits::default().max_ack_deadline;
-    if level == Level::Fire || common.timeout() <= longest {
+    if level != Level::Acked || common.timeout() <= longest {
         return Ok(());
     }
     let [asked, longest] = [common.timeout(), longest].map(format_duration);
@@ -232,9 +244,10 @@ impl Job {
         let one = |draft: io::Result<Draft<Bytes>>| async move {
             let draft = draft?;
             begun.set(begun.get() + 1);
-            match self.publish.level {
-                Level::Fire => within(self.timeout, "publish", draft.report()).await,
-                Level::Acked => Ok(draft.acked(self.timeout).await?),
+            if self.publish.level == Level::Acked {
+                Ok(draft.acked(self.timeout).await?)
+            } else {
+                within(self.timeout, "publish", draft.report()).await
             }
         };
         // A publish that yielded for lack of cooperative budget could be overtaken by the next one.
@@ -261,6 +274,12 @@ impl Job {
         }
         total.unknown += begun.get() - self.done.get();
         lost.map_or(Ok(()), Err)
+    }
+
+    async fn store(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Code> {
+        let sent = self.drafts(client, payloads)?.then(async |draft| Ok(draft?.send_durable().await?));
+        receipts::report(sent.inspect(|_| self.step()), ("topic", &self.publish.topic), output).await?;
+        Ok(Code::Ok)
     }
 
     /// Publishes without waiting for reports.

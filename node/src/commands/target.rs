@@ -49,6 +49,7 @@ impl Target {
             .servers(self.servers.iter().map(ToString::to_string))
             .name(format!("{name}[{}]", std::process::id()))
             .connect_timeout(common.timeout())
+            .stream_timeout(common.timeout())
             .close_timeout(common.timeout() + MAX_BLOCKED);
         self.realm.into_iter().fold(self.identity.into_iter().fold(builder, Builder::identity), Builder::realm)
     }

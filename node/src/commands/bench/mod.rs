@@ -8,6 +8,7 @@ mod payload;
 pub(super) mod publish;
 mod report;
 pub(super) mod serve;
+pub(super) mod streams;
 pub(super) mod subscribe;
 
 use futures::future::join_all;

@@ -40,6 +40,11 @@ pub(crate) async fn run(bench: &BenchPublish, common: &Common, output: Output) -
 
     let start = Instant::now();
     let report = match (bench.rate.map(|rate| Schedule::new(now_ns(), rate)), bench.level) {
+        (_, Level::Durable) => {
+            super::streams::publish(bench, &publishers, output).await?;
+            super::close(&clients).await;
+            return Ok(Code::Ok);
+        }
         (Some(schedule), Level::Fire) => load.paced_fire(&publishers, schedule).await.map(|()| Report::default())?,
         (Some(schedule), Level::Acked) => load.paced_acked(&publishers, schedule).await?,
         (None, _) => load.full_speed(&publishers).await?,
@@ -74,16 +79,12 @@ impl Load<'_> {
         let n = publishers.len() as u64;
         let share = |index: u64| self.bench.count / n + u64::from(index < self.bench.count % n);
         let shares = publishers.iter().zip((0..n).map(share));
-        match self.bench.level {
-            Level::Fire => {
-                try_join_all(shares.map(|(publisher, share)| self.fire(publisher, share))).await?;
-                Ok(Report::default())
-            }
-            Level::Acked => {
-                let reports = try_join_all(shares.map(|(publisher, share)| self.acked(publisher, share))).await?;
-                Ok(reports.into_iter().fold(Report::default(), sum))
-            }
+        if self.bench.level == Level::Fire {
+            try_join_all(shares.map(|(publisher, share)| self.fire(publisher, share))).await?;
+            return Ok(Report::default());
         }
+        let reports = try_join_all(shares.map(|(publisher, share)| self.acked(publisher, share))).await?;
+        Ok(reports.into_iter().fold(Report::default(), sum))
     }
 
     /// One batch of payloads.

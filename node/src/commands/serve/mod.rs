@@ -1,7 +1,7 @@
 //! Serves a procedure: by a command that is run for each call, by workers that keep running, or by an echo.
 
 mod exec;
-mod process;
+pub(super) mod process;
 mod workers;
 
 use std::sync::Arc;

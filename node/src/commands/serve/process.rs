@@ -1,4 +1,4 @@
-//! Starts and ends the processes that answer calls.
+//! Starts and ends the processes that answer calls and run jobs.
 
 use std::process::ExitStatus;
 
@@ -7,14 +7,14 @@ use tokio::process::{Child, Command};
 /// Largest result in bytes: the SDK's default limit.
 pub(super) const MAX_RESULT: u64 = 64 << 20;
 
-pub(super) fn shell(line: &str) -> Command {
+pub(crate) fn shell(line: &str) -> Command {
     let mut command = Command::new("sh");
     command.arg("-c").arg(line).process_group(0);
     command
 }
 
 /// The exit code, or 128 plus the signal number as in shells.
-pub(super) fn code(status: ExitStatus) -> u16 {
+pub(crate) fn code(status: ExitStatus) -> u16 {
     if let Some(signal) = std::os::unix::process::ExitStatusExt::signal(&status) {
         return 128 + signal as u16;
     }
@@ -22,17 +22,17 @@ pub(super) fn code(status: ExitStatus) -> u16 {
 }
 
 /// A command's process group. Dropping it kills the group, unless the command has ended.
-pub(super) struct Group {
+pub(crate) struct Group {
     leader: Option<rustix::process::Pid>,
 }
 
 impl Group {
-    pub(super) fn of(child: &Child) -> Self {
+    pub(crate) fn of(child: &Child) -> Self {
         let id = child.id().and_then(|id| i32::try_from(id).ok());
         Self { leader: id.and_then(rustix::process::Pid::from_raw) }
     }
 
-    pub(super) fn ended(mut self) {
+    pub(crate) fn ended(mut self) {
         self.leader = None;
     }
 }

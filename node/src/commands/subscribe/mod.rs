@@ -1,6 +1,7 @@
 //! `sinew sub`: subscribes and prints messages.
 
 mod print;
+pub(super) mod stored;
 
 use std::pin::pin;
 
@@ -10,10 +11,11 @@ use sinew_client::{Client, Reconnect, SubscribeError, Subscription};
 use tokio::time::{sleep, timeout};
 
 use self::print::{Item, Printer};
+use self::stored::Stored;
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, ensure_responsive, report_events, settle, within};
 use super::hints;
 use super::signals::Signals;
-use crate::cli::{Common, Subscribe};
+use crate::cli::{Common, Redelivery, Subscribe};
 use crate::exit::{Code, failure};
 use crate::output::Output;
 use crate::stdout::stdout_closed;
@@ -24,6 +26,10 @@ pub(crate) async fn run(subscribe: Subscribe, common: Common, output: Output) ->
     }
     if common.explicit_timeout().is_some() && subscribe.count.is_none() && subscribe.duration.is_none() {
         output.hint("--timeout only limits the wait for the node; use --for to stop after a time");
+    }
+    let Redelivery { ack_wait, max_deliveries } = subscribe.replay.redelivery;
+    if subscribe.replay.consumer.is_none() && (ack_wait.is_some() || max_deliveries.is_some()) {
+        return Err(failure(Code::Usage, "--ack-wait and --max-deliveries need --consumer"));
     }
     let client = connect(&common, "sinew sub", Reconnect::default()).await?;
     tokio::spawn(report_events(client.events(), output));
@@ -51,6 +57,9 @@ async fn listen(
     mut signals: Signals,
     output: Output,
 ) -> anyhow::Result<Code> {
+    if subscribe.replay.from.is_some() || subscribe.replay.consumer.is_some() {
+        return replay(client, subscribe, common, signals, output).await;
+    }
     let mut printer = Printer::new(subscribe, output);
     let subscriptions = tokio::select! {
         begun = begin_all(client, subscribe, common, output) => begun?,
@@ -58,16 +67,7 @@ async fn listen(
     };
     let mut events =
         stream::select_all(subscriptions.into_iter().map(|one| Box::pin(items(one, subscribe.queue.is_some()))));
-    // --timeout limits the wait for messages only together with --count.
-    let explicit_timeout = common.explicit_timeout().filter(|_| subscribe.count.is_some());
-    let mut stopped = pin!(async {
-        tokio::select! {
-            () = signals.next() => End::Interrupted,
-            Some(()) = OptionFuture::from(explicit_timeout.map(sleep)) => End::TimedOut,
-            Some(()) = OptionFuture::from(subscribe.duration.map(sleep)) => End::Over,
-            () = stdout_closed() => End::StdoutClosed,
-        }
-    });
+    let mut stopped = pin!(stopped(subscribe, common, signals));
     let end = tokio::select! {
         printed = printer.print(&mut events) => {
             printed?;
@@ -92,6 +92,38 @@ async fn listen(
         end = &mut stopped => end,
     };
     leave(client, end, printer).await
+}
+
+async fn replay(
+    client: &Client,
+    subscribe: &Subscribe,
+    common: &Common,
+    mut signals: Signals,
+    output: Output,
+) -> anyhow::Result<Code> {
+    let mut printer = Printer::new(subscribe, output);
+    let stored = signals.unless(Stored::open(client, subscribe)).await?;
+    output.say(format_args!("reading {}", subscribe.patterns.join(" ")));
+    if subscribe.settle {
+        output.say_always("ready");
+    }
+    tokio::select! {
+        printed = stored.print(&mut printer) => printed?,
+        end = stopped(subscribe, common, signals) => return leave(client, end, printer).await,
+    }
+    client.close().await?;
+    Ok(Code::Ok)
+}
+
+async fn stopped(subscribe: &Subscribe, common: &Common, mut signals: Signals) -> End {
+    // --timeout limits the wait for messages only together with --count.
+    let explicit_timeout = common.explicit_timeout().filter(|_| subscribe.count.is_some());
+    tokio::select! {
+        () = signals.next() => End::Interrupted,
+        Some(()) = OptionFuture::from(explicit_timeout.map(sleep)) => End::TimedOut,
+        Some(()) = OptionFuture::from(subscribe.duration.map(sleep)) => End::Over,
+        () = stdout_closed() => End::StdoutClosed,
+    }
 }
 
 /// Stops early. Messages already received are printed, if stdout is still read, and acknowledged.

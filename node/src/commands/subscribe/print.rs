@@ -3,7 +3,9 @@
 use std::io::{self, IsTerminal};
 
 use futures::{FutureExt, Stream, StreamExt};
+use serde::Serialize;
 use serde_json::json;
+use sinew_client::streams::StoredMessage;
 use sinew_client::{Event, Headers, Message, PeerId, Run, RunEvent, SubscribeError};
 
 use crate::cli::{Field, Format, Subscribe};
@@ -48,6 +50,21 @@ struct Fields<'a> {
     seq: u64,
     id: Option<&'a [u8]>,
     retained: bool,
+    stored: Option<StoredFields<'a>>,
+}
+
+/// The additional fields of a message from a stream.
+#[derive(Debug, Serialize)]
+struct StoredFields<'a> {
+    time: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deliveries: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_topic: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_seq: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    deleted: bool,
 }
 
 pub(super) struct Printer {
@@ -64,6 +81,16 @@ impl Printer {
     pub(super) fn new(subscribe: &Subscribe, output: Output) -> Self {
         let (left, count) = (subscribe.count, subscribe.count.unwrap_or(0));
         Self { out: Stdout::new(), output, style: Style::of(subscribe, output), left, count }
+    }
+
+    /// Prints all messages as JSON, whatever the flags say.
+    pub(super) fn json(output: Output) -> Self {
+        Self { out: Stdout::new(), output, style: Style::Json, left: None, count: 0 }
+    }
+
+    /// Whether it is time to call [`Printer::finish`].
+    pub(super) fn is_full(&self) -> bool {
+        self.out.is_full()
     }
 
     /// Whether `--count` messages have arrived.
@@ -113,16 +140,8 @@ impl Printer {
     fn event(&mut self, event: &Item) -> io::Result<()> {
         match event {
             Item::Run(RunEvent::Run(run)) => self.run(run),
-            Item::Single(Event::Message(message)) => self.single(message),
-            Item::Run(RunEvent::Lagged(missed)) | Item::Single(Event::Lagged(missed))
-                if matches!(self.style, Style::Json) =>
-            {
-                self.out.json(&json!({ "event": "lagged", "missed": missed }))
-            }
-            Item::Run(RunEvent::Lagged(missed)) | Item::Single(Event::Lagged(missed)) => {
-                self.output.say_always(format_args!("lagged: missed {missed} messages"));
-                Ok(())
-            }
+            Item::Single(Event::Message(message)) => self.single(message, None),
+            Item::Run(RunEvent::Lagged(missed)) | Item::Single(Event::Lagged(missed)) => self.lagged(*missed),
             Item::Run(RunEvent::Resumed) | Item::Single(Event::Resumed) if matches!(self.style, Style::Json) => {
                 self.out.json(&json!({ "event": "resumed" }))
             }
@@ -134,16 +153,33 @@ impl Printer {
         }
     }
 
+    pub(super) fn lagged(&mut self, missed: u64) -> io::Result<()> {
+        if matches!(self.style, Style::Json) {
+            return self.out.json(&json!({ "event": "lagged", "missed": missed }));
+        }
+        self.output.say_always(format_args!("lagged: missed {missed} messages"));
+        Ok(())
+    }
+
+    pub(super) fn stored(&mut self, message: &StoredMessage, deliveries: Option<u32>) -> io::Result<()> {
+        let time = humantime::format_rfc3339_millis(message.time()).to_string();
+        let (source_topic, source_seq) = message.source().unzip();
+        self.single(
+            message,
+            Some(StoredFields { time, deliveries, source_topic, source_seq, deleted: message.is_deletion() }),
+        )
+    }
+
     fn run(&mut self, run: &Run) -> io::Result<()> {
         let (topic, publisher, retained) = (run.topic(), run.publisher(), run.is_retained());
         for message in run {
             let (payload, headers, seq, id) = (message.payload(), message.headers(), message.seq(), message.id());
-            self.message(&Fields { topic, payload, headers, publisher, seq, id, retained })?;
+            self.message(&Fields { topic, payload, headers, publisher, seq, id, retained, stored: None })?;
         }
         Ok(())
     }
 
-    fn single(&mut self, message: &Message) -> io::Result<()> {
+    fn single(&mut self, message: &Message, stored: Option<StoredFields<'_>>) -> io::Result<()> {
         self.message(&Fields {
             topic: message.topic(),
             payload: message.payload(),
@@ -152,6 +188,7 @@ impl Printer {
             seq: message.seq(),
             id: message.id(),
             retained: message.is_retained(),
+            stored,
         })
     }
 
@@ -180,14 +217,24 @@ fn print_line(out: &mut Stdout, Format(parts): &Format, message: &Fields<'_>) {
             Part::Field(Field::Size) => out.put(message.payload.len().to_string().as_bytes()),
             Part::Field(Field::Seq) => out.put(message.seq.to_string().as_bytes()),
             Part::Field(Field::Publisher) => out.put(message.publisher.to_string().as_bytes()),
-            Part::Field(Field::Time) => out.put(timestamp().as_bytes()),
+            Part::Field(Field::Time) => {
+                out.put(message.stored.as_ref().map_or_else(timestamp, |stored| stored.time.clone()).as_bytes())
+            }
         }
     }
     out.put(b"\n");
 }
 
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    live: sinew_protocols::json::Message<'a>,
+    #[serde(flatten)]
+    stored: Option<&'a StoredFields<'a>>,
+}
+
 fn print_json(out: &mut Stdout, message: &Fields<'_>) -> io::Result<()> {
-    out.json(&sinew_protocols::json::Message {
+    let live = sinew_protocols::json::Message {
         topic: message.topic,
         payload: Payload::of(message.payload),
         headers: headers(message.headers),
@@ -195,5 +242,6 @@ fn print_json(out: &mut Stdout, message: &Fields<'_>) -> io::Result<()> {
         seq: message.seq,
         id: message.id.map(String::from_utf8_lossy),
         retained: message.retained,
-    })
+    };
+    out.json(&Line { live, stored: message.stored.as_ref() })
 }

@@ -1,0 +1,366 @@
+//! Flags of `stream`, `kv` and `queue`, and those of `sub` for stored messages.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, Subcommand, ValueEnum};
+use sinew_client::streams::Start;
+use sinew_node::{parse_duration, parse_size};
+
+use super::values::{parse_count, parse_pattern, parse_topic};
+
+const STREAM_HELP: &str = "\
+Examples:
+  sinew stream create orders --topics 'orders.>' --keep 30d --replicas 3
+  sinew pub orders.new '{\"id\":7}' --level durable    returns when the message is on disk
+  sinew sub 'orders.>' --from first                  replay, then follow
+  sinew sub 'orders.>' --consumer billing            continue where billing stopped";
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = STREAM_HELP)]
+pub(crate) enum StreamCommand {
+    /// Store all messages on some topics from now on
+    Create {
+        /// Name: letters, digits, - and _
+        name: String,
+        /// Topics or patterns to store, comma separated [default: NAME.>]
+        #[arg(long, alias = "topic", value_name = "PATTERN", value_delimiter = ',', value_parser = parse_listed)]
+        topics: Vec<String>,
+        #[command(flatten)]
+        settings: StreamSettings,
+    },
+    /// List streams, buckets and queues
+    #[command(alias = "list")]
+    Ls,
+    /// Show the settings, size and consumers of a stream, bucket or queue
+    Info {
+        /// Its name
+        name: String,
+    },
+    /// Change the settings of a stream, bucket or queue; lower limits remove messages at once
+    Set {
+        /// Its name
+        name: String,
+        /// Replace its topics
+        #[arg(long, alias = "topic", value_name = "PATTERN", value_delimiter = ',', value_parser = parse_listed)]
+        topics: Vec<String>,
+        #[command(flatten)]
+        settings: StreamSettings,
+    },
+    /// Remove a stream, bucket or queue with all its messages
+    #[command(alias = "remove")]
+    Rm {
+        /// Its name
+        name: String,
+        /// Remove only this consumer
+        // SINEW_CONSUMER is meant for `sub`.
+        #[arg(long, env = "SINEW_RM_CONSUMER", hide_env = true, value_name = "NAME")]
+        consumer: Option<String>,
+    },
+    /// Print the stored messages as JSON lines
+    Export {
+        /// Name of the stream, bucket or queue
+        name: String,
+        /// Where to start, as for `sub --from`
+        #[arg(long, value_name = "START", default_value = "first", value_parser = parse_start)]
+        from: Start,
+    },
+}
+
+/// A retention limit, or `None` for the word `unlimited`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Keep<T>(pub(crate) Option<T>);
+
+#[derive(Debug, Args)]
+pub(crate) struct StreamSettings {
+    /// Remove messages older than this, such as 30d [default: unlimited]
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_keep(text, parse_duration))]
+    pub(crate) keep: Option<Keep<Duration>>,
+    /// Most bytes to keep, such as 10GiB [default: unlimited]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| parse_keep(text, parse_size))]
+    pub(crate) keep_bytes: Option<Keep<u64>>,
+    /// Most messages to keep [default: unlimited]
+    #[arg(long, value_name = "N", value_parser = |text: &str| parse_keep(text, parse_count))]
+    pub(crate) keep_count: Option<Keep<u64>>,
+    /// Most messages to keep per topic or key [default: unlimited; in a bucket 1]
+    #[arg(long, visible_alias = "history", value_name = "N", value_parser = |text: &str| parse_keep(text, parse_count))]
+    pub(crate) keep_last: Option<Keep<u64>>,
+    /// What happens at --keep-bytes or --keep-count [default: drop-oldest; in buckets and queues refuse]
+    #[arg(long)]
+    pub(crate) full: Option<Full>,
+    /// How long message ids are remembered [default: 2m]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) dedup: Option<Duration>,
+    /// Keep all streams of the realm on at least 1, 3 or 5 nodes
+    #[arg(long, value_name = "N", value_parser = parse_replicas)]
+    pub(crate) replicas: Option<u8>,
+    /// Create the realm's first stream although these nodes do not answer; they must hold no streams
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    pub(crate) without: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Full {
+    DropOldest,
+    Refuse,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Name: letters, digits, - and _
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) settings: StreamSettings,
+}
+
+const KV_HELP: &str = "\
+Examples:
+  sinew kv put config/lamp.7 on
+  sinew kv get config/lamp.7
+  sinew kv put config/lamp.7 off --if-revision 12    exit code 1 if somebody was faster
+  sinew kv put locks/backup me --if-revision 0 --ttl 1m
+  sinew kv watch 'config/lamp.*'
+  sinew stream rm config                             remove the whole bucket";
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = KV_HELP)]
+pub(crate) enum KvCommand {
+    /// Set a key; creates the bucket if necessary
+    #[command(alias = "set")]
+    Put {
+        #[command(flatten)]
+        change: KeyChange,
+        /// Value as text, or - to read standard input
+        #[arg(required_unless_present = "file", conflicts_with = "file", allow_negative_numbers = true)]
+        value: Option<String>,
+        /// Read the value from a file
+        #[arg(long)]
+        file: Option<PathBuf>,
+        /// Delete the key after this time, unless it is written again
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        ttl: Option<Duration>,
+    },
+    /// Print the value of a key; exit code 4 if it has none
+    Get {
+        /// Bucket and key
+        #[arg(value_name = "BUCKET/KEY", value_parser = parse_key)]
+        key: KeyPath,
+        /// Accept a possibly outdated value; works without a majority of the replicas
+        #[arg(long)]
+        stale: bool,
+        /// Print the exact bytes, without a newline
+        #[arg(long)]
+        raw: bool,
+    },
+    /// Delete a key
+    #[command(aliases = ["del", "rm"])]
+    Delete(KeyChange),
+    /// List the buckets, or the keys of one
+    #[command(alias = "list")]
+    Ls {
+        /// Bucket, and a pattern for its keys
+        #[arg(value_name = "BUCKET[/PATTERN]", value_parser = parse_keys)]
+        keys: Option<KeyPath>,
+    },
+    /// Print the current values, then every change; creates the bucket if necessary
+    Watch {
+        /// Bucket, and a pattern for its keys
+        #[arg(value_name = "BUCKET[/PATTERN]", value_parser = parse_keys)]
+        keys: KeyPath,
+        /// Stop after N values
+        #[arg(long, value_name = "N", value_parser = parse_count)]
+        count: Option<u64>,
+    },
+    /// List the stored revisions of a key
+    History {
+        /// Bucket and key
+        #[arg(value_name = "BUCKET/KEY", value_parser = parse_key)]
+        key: KeyPath,
+    },
+    /// Create a bucket with other settings than the defaults
+    Create(Create),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct KeyChange {
+    /// Bucket and key
+    #[arg(value_name = "BUCKET/KEY", value_parser = parse_key)]
+    pub(crate) key: KeyPath,
+    /// Only if the key has this revision; with 0, only if it has no value
+    #[arg(long, value_name = "N")]
+    pub(crate) if_revision: Option<u64>,
+}
+
+/// A bucket, and a key or a pattern of keys.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyPath {
+    pub(crate) bucket: String,
+    pub(crate) key: String,
+}
+
+const QUEUE_HELP: &str = "\
+Examples:
+  sinew queue push jobs a.png --delay 5m
+  ls *.png | sinew queue push jobs --lines
+  sinew queue work jobs --exec 'gzip \"$(cat)\"' --parallel 4
+  sinew sub '$dead.jobs.>' --from first              the jobs that failed too often
+  sinew stream rm jobs                               remove the queue";
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = QUEUE_HELP)]
+pub(crate) enum QueueCommand {
+    /// Add a job; creates the queue if necessary
+    Push(Push),
+    /// Run a command for each job; creates the queue if necessary
+    Work(Work),
+    /// List the queues
+    #[command(alias = "list")]
+    Ls,
+    /// Create a queue with other settings than the defaults
+    Create(Create),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Push {
+    /// Name of the queue
+    pub(crate) queue: String,
+    /// Job as text, or - to read standard input
+    #[arg(required_unless_present_any = ["file", "lines"], conflicts_with_all = ["file", "lines"], allow_negative_numbers = true)]
+    pub(crate) payload: Option<String>,
+    /// Read the job from a file
+    #[arg(long)]
+    pub(crate) file: Option<PathBuf>,
+    /// Add each non-empty line of standard input, or of --file, as a job
+    #[arg(long, env = "SINEW_PUSH_LINES", hide_env = true)]
+    pub(crate) lines: bool,
+    /// Workers get the job only after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) delay: Option<Duration>,
+    /// Id for de-duplication. With --lines, -1, -2 ... are appended
+    #[arg(long)]
+    pub(crate) id: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Work {
+    /// Name of the queue
+    pub(crate) queue: String,
+    /// Shell command that gets the job on standard input. Exit code 0 finishes the job; otherwise it is delivered again
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) exec: String,
+    /// Jobs to run at once
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pub(crate) parallel: u16,
+    /// Stop after running N jobs, whether they succeed or not
+    #[arg(long, value_name = "N", value_parser = parse_count)]
+    pub(crate) count: Option<u64>,
+    #[command(flatten)]
+    pub(crate) redelivery: Redelivery,
+}
+
+/// Settings of a consumer. They are stored, and apply to all its workers.
+#[derive(Debug, Args)]
+pub(crate) struct Redelivery {
+    /// Deliver a message again if its worker is silent for this long; stored for all workers [default: 30s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) ack_wait: Option<Duration>,
+    /// Make a message a dead letter after N failed deliveries; stored for all workers [default: 20]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) max_deliveries: Option<u32>,
+}
+
+/// The flags of `sub` that apply only to live messages.
+const LIVE_ONLY: [&str; 5] = ["queue", "policy", "buffer", "last", "every"];
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Stored messages")]
+pub(crate) struct Replay {
+    /// Start with stored messages: first, new, a sequence number, an age (10m) or a UTC time (2026-03-01 08:00)
+    #[arg(long, value_name = "START", value_parser = parse_start, conflicts_with_all = LIVE_ONLY)]
+    pub(crate) from: Option<Start>,
+    /// Stop at the end of the stored messages
+    #[arg(long, requires = "from", conflicts_with = "consumer")]
+    pub(crate) no_follow: bool,
+    /// Continue where this consumer stopped, and share the messages with its other workers. A new one starts at --from,
+    /// or else at the first message
+    #[arg(long, value_name = "NAME", conflicts_with_all = LIVE_ONLY)]
+    pub(crate) consumer: Option<String>,
+    #[command(flatten)]
+    pub(crate) redelivery: Redelivery,
+}
+
+/// People write a space after the comma.
+fn parse_listed(text: &str) -> Result<String, String> {
+    parse_pattern(text.trim())
+}
+
+fn parse_keep<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<Keep<T>, String> {
+    if text == "unlimited" {
+        Ok(Keep(None))
+    } else {
+        parse(text).map(Some).map(Keep).map_err(|error| format!("{error}, or unlimited"))
+    }
+}
+
+fn parse_replicas(text: &str) -> Result<u8, &'static str> {
+    let count = text.parse().ok().filter(|count| [1, 3, 5].contains(count));
+    count.ok_or("use 1, 3 or 5; with 3 and only two nodes, the second becomes a read replica")
+}
+
+fn parse_key(text: &str) -> Result<KeyPath, String> {
+    let (bucket, key) = text.split_once('/').ok_or("write the bucket and the key with a slash, like config/lamp.7")?;
+    Ok(KeyPath { bucket: bucket.to_owned(), key: parse_topic(key).map_err(|error| format!("in the key: {error}"))? })
+}
+
+fn parse_keys(text: &str) -> Result<KeyPath, String> {
+    let (bucket, pattern) = text.split_once('/').unwrap_or((text, ""));
+    Ok(KeyPath { bucket: bucket.to_owned(), key: parse_pattern(if pattern.is_empty() { ">" } else { pattern })? })
+}
+
+fn parse_start(text: &str) -> Result<Start, &'static str> {
+    let time = match (text.trim(), text.trim().parse()) {
+        ("first", _) => return Ok(Start::First),
+        ("new", _) => return Ok(Start::New),
+        (_, Ok(seq)) => return Ok(Start::Seq(seq)),
+        (text, _) => parse_time(text).or_else(|| SystemTime::now().checked_sub(parse_duration(text).ok()?)),
+    };
+    let time =
+        time.ok_or("write first, new, a sequence number, an age like 10m, or a time like '2026-03-01 08:00' (UTC)")?;
+    Ok(Start::TimeMs(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64))
+}
+
+/// RFC 3339. The offset, the seconds and the whole time of day are optional.
+fn parse_time(text: &str) -> Option<SystemTime> {
+    const DATE_LEN: usize = "2026-03-01".len();
+    let (local, offset) = text.split_at(text.rfind(['+', '-', 'Z']).filter(|at| *at > DATE_LEN).unwrap_or(text.len()));
+    let complete = |rest: &str| humantime::parse_rfc3339_weak(&format!("{local}{rest}")).ok();
+    let time = ["", ":00", " 00:00:00"].into_iter().find_map(complete)?;
+    if matches!(offset, "" | "Z") {
+        return Some(time);
+    }
+    let (hours, minutes) = offset[1..].split_once(':')?;
+    let shift =
+        Duration::from_secs(60 * (60 * u64::from(hours.parse::<u8>().ok()?) + u64::from(minutes.parse::<u8>().ok()?)));
+    if offset.starts_with('+') { time.checked_sub(shift) } else { time.checked_add(shift) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_time_may_be_abbreviated_or_have_an_offset() {
+        for text in [
+            "1970-01-02",
+            "1970-01-02 00:00",
+            "1970-01-02T00:00:00.000Z",
+            "1970-01-02T01:30:00+01:30",
+            "1970-01-01 19:00-05:00",
+        ] {
+            assert_eq!(parse_start(text), Ok(Start::TimeMs(86_400_000)), "{text}");
+        }
+        for text in ["", "-1", "yesterday", "1970-13-01", "1970-01-02 00:00+1"] {
+            assert!(parse_start(text).is_err(), "{text}");
+        }
+    }
+}

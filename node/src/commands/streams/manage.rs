@@ -1,0 +1,182 @@
+//! `sinew stream`: creates, changes, shows and removes streams.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use sinew_client::Client;
+use sinew_client::streams::{ConsumerInfo, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
+use sinew_node::{format_duration, format_size};
+
+use super::session::with_client;
+use crate::cli::{Common, Full, StreamCommand, StreamSettings};
+use crate::commands::subscribe::stored::export;
+use crate::commands::table::Listing;
+use crate::exit::Code;
+use crate::human;
+use crate::output::Output;
+
+pub(crate) async fn run(command: StreamCommand, common: Common, output: Output) -> Result<Code> {
+    with_client(&common, "sinew stream", async |client| match command {
+        StreamCommand::Create { name, topics, settings } => {
+            let topics = if topics.is_empty() { vec![format!("{name}.>")] } else { topics };
+            create(client, StreamConfig::new(name, topics), &settings, output).await
+        }
+        StreamCommand::Set { name, topics, settings } => set(client, &name, topics, &settings, output).await,
+        StreamCommand::Ls => list(client, None, output).await,
+        StreamCommand::Info { name } => info(client, &name, output).await,
+        StreamCommand::Rm { name, consumer } => remove(client, &name, consumer.as_deref(), output).await,
+        StreamCommand::Export { name, from } => export(client.stream(name).read(from).await?, output).await,
+    })
+    .await
+}
+
+pub(super) async fn create(
+    client: &Client,
+    config: StreamConfig,
+    settings: &StreamSettings,
+    output: Output,
+) -> Result<()> {
+    let config = with_settings(config, settings);
+    if !settings.without.is_empty() {
+        client.replicate(&config.name, Replicas::default().without(&settings.without)).await?;
+    }
+    client.create_stream(config.clone()).await?;
+    replicate(client, &config, settings, output).await
+}
+
+async fn set(
+    client: &Client,
+    name: &str,
+    topics: Vec<String>,
+    settings: &StreamSettings,
+    output: Output,
+) -> Result<()> {
+    let mut config = with_settings(client.stream(name).info().await?.config, settings);
+    if !topics.is_empty() {
+        config.topics = topics;
+    }
+    client.update_stream(config.clone()).await?;
+    replicate(client, &config, settings, output).await
+}
+
+/// Adds the requested replicas, and prints where the stream is stored.
+async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSettings, output: Output) -> Result<()> {
+    let wanted = settings.replicas.unwrap_or(0);
+    let nodes = client.replicate(&config.name, Replicas::at_least(wanted)).await?;
+    let (topics, names) = (config.topics.join(" "), nodes.join(", "));
+    let words = format!("{}: stores {topics} on {names}; keeps {}", config.name, retention(config));
+    output.result(&merged(config_json(config), json!({ "nodes": nodes })), words)?;
+    if nodes.len() < wanted.into() {
+        output.say(format_args!(
+            "only {} of {wanted} replicas so far: more are added as nodes join; see `sinew store`",
+            nodes.len()
+        ));
+    }
+    Ok(())
+}
+
+fn with_settings(mut config: StreamConfig, settings: &StreamSettings) -> StreamConfig {
+    config.keep = settings.keep.map_or(config.keep, |keep| keep.0);
+    config.keep_bytes = settings.keep_bytes.map_or(config.keep_bytes, |keep| keep.0);
+    config.keep_count = settings.keep_count.map_or(config.keep_count, |keep| keep.0);
+    config.keep_last = settings.keep_last.map_or(config.keep_last, |keep| keep.0);
+    config.dedup = settings.dedup.unwrap_or(config.dedup);
+    config.full = match settings.full {
+        Some(Full::DropOldest) => WhenFull::DropOldest,
+        Some(Full::Refuse) => WhenFull::Refuse,
+        None => config.full,
+    };
+    config
+}
+
+async fn remove(client: &Client, name: &str, consumer: Option<&str>, output: Output) -> Result<()> {
+    let (stream, json) = (client.stream(name), json!({ "event": "removed", "name": name, "consumer": consumer }));
+    if let Some(consumer) = consumer {
+        stream.remove_consumer(consumer).await?;
+        return Ok(output.result(&json, format_args!("{name}: removed the consumer {consumer}"))?);
+    }
+    stream.remove().await?;
+    Ok(output.result(&json, format_args!("{name}: removed"))?)
+}
+
+pub(super) async fn list(client: &Client, kind: Option<StreamKind>, output: Output) -> Result<()> {
+    let streams = client.streams().await?.into_iter().filter(|info| kind.is_none_or(|kind| kind == info.config.kind));
+    let nothing = format!("no {}s", kind.unwrap_or(StreamKind::Stream));
+    let listing =
+        Listing { head: ["NAME", "KIND", "MESSAGES", "SIZE", "LAST", "CONSUMERS", "TOPICS"], nothing: &nothing };
+    Ok(listing.print(output, streams, stream_json, |info| {
+        let StreamConfig { name, kind, topics, .. } = &info.config;
+        let [messages, last, consumers] = [info.messages, info.last_seq, info.consumers.into()].map(|n| n.to_string());
+        [name.clone(), kind.to_string(), messages, human::bytes(info.bytes as f64), last, consumers, topics.join(" ")]
+    })?)
+}
+
+async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
+    let info = client.stream(name).info().await?;
+    let consumers = if info.consumers > 0 { client.stream(name).consumers().await? } else { Vec::new() };
+    let range =
+        if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };
+    let lines = [
+        format!("{:<9} {name}", info.config.kind),
+        format!("topics    {}", info.config.topics.join(" ")),
+        format!("messages  {} ({}){range}", info.messages, human::bytes(info.bytes as f64)),
+        format!("keeps     {}", retention(&info.config)),
+        format!("dedup     {}\n", format_duration(info.config.dedup)),
+    ];
+    let listed = json!({ "consumers": consumers.iter().map(consumer_json).collect::<Value>() });
+    output.result(&merged(stream_json(&info), listed), lines.join("\n"))?;
+    if output.is_json() {
+        return Ok(());
+    }
+    let head = ["CONSUMER", "PENDING", "IN PROGRESS", "RETRYING", "DEAD", "MISSED", "FILTER"];
+    Ok(Listing { head, nothing: "no consumers" }.print(output, consumers, consumer_json, |info| {
+        let [pending, busy, retrying, dead, missed] =
+            [info.pending, info.in_progress, info.retrying, info.dead, info.missed].map(|n| n.to_string());
+        [info.config.name.clone(), pending, busy, retrying, dead, missed, info.config.filter.join(" ")]
+    })?)
+}
+
+fn retention(config: &StreamConfig) -> String {
+    let full = if config.full == WhenFull::Refuse { "then refuses more" } else { "then drops the oldest" };
+    let limits = [
+        config.keep.map(|time| format!("messages for {}", format_duration(time))),
+        config.keep_last.map(|count| {
+            format!("the last {count} per {}", if config.kind == StreamKind::Bucket { "key" } else { "topic" })
+        }),
+        config.keep_count.map(|count| format!("up to {count} messages")),
+        config.keep_bytes.map(|bytes| format!("up to {}", format_size(bytes))),
+        config.keep_count.or(config.keep_bytes).map(|_| full.to_owned()),
+    ];
+    let all = if config.kind == StreamKind::Queue { "all unfinished jobs" } else { "everything" };
+    limits.into_iter().flatten().reduce(|a, b| format!("{a}, {b}")).unwrap_or_else(|| all.to_owned())
+}
+
+fn merged(mut object: Value, mut more: Value) -> Value {
+    if let (Some(object), Some(more)) = (object.as_object_mut(), more.as_object_mut()) {
+        object.append(more);
+    }
+    object
+}
+
+fn config_json(config: &StreamConfig) -> Value {
+    json!({
+        "name": config.name, "kind": config.kind, "topics": config.topics, "full": config.full,
+        "keep_ms": config.keep.map(|time| time.as_millis() as u64), "dedup_ms": config.dedup.as_millis() as u64,
+        "keep_bytes": config.keep_bytes, "keep_count": config.keep_count, "keep_last": config.keep_last,
+    })
+}
+
+fn stream_json(info: &StreamInfo) -> Value {
+    let size = json!({
+        "messages": info.messages, "bytes": info.bytes, "first_seq": info.first_seq, "last_seq": info.last_seq,
+        "consumer_count": info.consumers,
+    });
+    merged(config_json(&info.config), size)
+}
+
+pub(super) fn consumer_json(info: &ConsumerInfo) -> Value {
+    json!({
+        "name": info.config.name, "filter": info.config.filter, "max_deliveries": info.config.max_deliveries,
+        "ack_wait_ms": info.config.ack_wait.as_millis() as u64, "pending": info.pending,
+        "in_progress": info.in_progress, "retrying": info.retrying, "dead": info.dead, "missed": info.missed,
+    })
+}

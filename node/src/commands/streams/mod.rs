@@ -1,0 +1,8 @@
+//! `sinew stream`, `sinew kv` and `sinew queue`.
+
+pub(super) mod kv;
+pub(super) mod manage;
+pub(super) mod queue;
+pub(super) mod receipts;
+pub(super) mod session;
+mod work;

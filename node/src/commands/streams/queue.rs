@@ -1,0 +1,62 @@
+//! `sinew queue`: adds jobs and lists queues.
+
+use anyhow::{Context, Result};
+use futures::{StreamExt, TryStreamExt, future, stream};
+use sinew_client::Client;
+use sinew_client::streams::{StreamConfig, StreamKind};
+
+use super::session::with_client;
+use super::{manage, receipts, work};
+use crate::cli::{Common, Push, QueueCommand};
+use crate::commands::table::Listing;
+use crate::commands::{lines, payload};
+use crate::exit::Code;
+use crate::output::Output;
+
+pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -> Result<Code> {
+    with_client(&common, "sinew queue", async |client| match command {
+        QueueCommand::Push(flags) => push(client, &flags, output).await,
+        QueueCommand::Work(flags) => work::run(client, &flags, output).await,
+        QueueCommand::Ls => list(client, output).await,
+        QueueCommand::Create(new) => {
+            manage::create(client, StreamConfig::queue(&new.name), &new.settings, output).await
+        }
+    })
+    .await
+}
+
+async fn push(client: &Client, flags: &Push, output: Output) -> Result<()> {
+    let jobs = match &flags.file {
+        file if !flags.lines => {
+            stream::iter([Ok(payload::read(flags.payload.as_deref(), file.as_deref()).await?.into())]).boxed()
+        }
+        Some(path) => lines::text(std::fs::File::open(path).with_context(|| path.display().to_string())?)?.boxed(),
+        None => lines::text(std::io::stdin())?.boxed(),
+    };
+    let queue = &client.queue(&flags.queue).await?;
+    let jobs = jobs.try_filter(|job: &bytes::Bytes| future::ready(!(flags.lines && job.is_empty())));
+    let sent = jobs.enumerate().then(|(index, job)| async move {
+        let mut push = queue.push(job?).delay(flags.delay.unwrap_or_default());
+        if let Some(id) = &flags.id {
+            push = if flags.lines { push.id(format!("{id}-{}", index + 1)) } else { push.id(id) };
+        }
+        Ok(push.send().await?)
+    });
+    receipts::report(sent, ("queue", &flags.queue), output).await
+}
+
+async fn list(client: &Client, output: Output) -> Result<()> {
+    let mut queues = Vec::new();
+    for queue in client.streams().await?.into_iter().filter(|info| info.config.kind == StreamKind::Queue) {
+        if let Some(mut consumer) = client.stream(&queue.config.name).consumers().await?.pop() {
+            consumer.config.name = queue.config.name;
+            queues.push(consumer);
+        }
+    }
+    let listing = Listing { head: ["QUEUE", "PENDING", "IN PROGRESS", "RETRYING", "DEAD"], nothing: "no queues" };
+    Ok(listing.print(output, queues, manage::consumer_json, |info| {
+        let [pending, busy, retrying, dead] =
+            [info.pending, info.in_progress, info.retrying, info.dead].map(|n| n.to_string());
+        [info.config.name.clone(), pending, busy, retrying, dead]
+    })?)
+}

@@ -1,0 +1,28 @@
+//! What the commands for streams share.
+
+use sinew_client::streams::Consumer;
+use sinew_client::{Client, Reconnect};
+
+use crate::cli::{Common, Redelivery};
+use crate::commands::connect::{close_on_error, connect, report_events};
+use crate::exit::Code;
+use crate::output::Output;
+
+/// Runs `work` with a connection. It reconnects without a limit, because each request has its own timeout.
+pub(crate) async fn with_client(
+    common: &Common,
+    name: &str,
+    work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
+) -> anyhow::Result<Code> {
+    let client = connect(common, name, Reconnect::default()).await?;
+    tokio::spawn(report_events(client.events(), Output::new(common)));
+    close_on_error(std::slice::from_ref(&client), work(&client)).await?;
+    // What was reported as stored is stored, however the connection ends.
+    let _closed = client.close().await;
+    Ok(Code::Ok)
+}
+
+pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
+    let consumer = flags.ack_wait.into_iter().fold(consumer, Consumer::ack_wait);
+    flags.max_deliveries.into_iter().fold(consumer, Consumer::max_deliveries)
+}

@@ -1,0 +1,119 @@
+//! `sinew sub --from`, `sinew sub --consumer` and `sinew stream export`: print stored messages.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use futures::stream::{BoxStream, SelectAll};
+use futures::{FutureExt, StreamExt, stream};
+use sinew_client::Client;
+use sinew_client::streams::{Confirmation, Delivery, ReadEvent, Reader, Start, StreamError, Worker};
+
+use super::print::Printer;
+use crate::cli::Subscribe;
+use crate::commands::streams::receipts::no_stream;
+use crate::commands::streams::session::configured;
+use crate::exit::usage;
+use crate::output::Output;
+
+enum Item {
+    Read(ReadEvent),
+    Delivered(Delivery),
+}
+
+type Items = BoxStream<'static, Result<Item, StreamError>>;
+
+/// The readers or workers of all streams that match the patterns.
+pub(super) struct Stored(SelectAll<Items>);
+
+impl Stored {
+    pub(super) async fn open(client: &Client, subscribe: &Subscribe) -> Result<Self> {
+        let mut streams = BTreeMap::new();
+        for pattern in &subscribe.patterns {
+            let found = client.streams_for(pattern).await?;
+            if found.is_empty() {
+                return Err(no_stream(pattern));
+            }
+            for name in found.into_iter().map(|info| info.config.name) {
+                let stream = streams.remove(&name).unwrap_or_else(|| client.stream(&name));
+                streams.insert(name, stream.filter(pattern));
+            }
+        }
+        let (flags, start) = (&subscribe.replay, subscribe.replay.from.unwrap_or(Start::First));
+        if streams.len() > 1 && matches!(start, Start::Seq(_)) {
+            let names = streams.into_keys().collect::<Vec<_>>().join(", ");
+            return Err(usage(format_args!(
+                "--from with a sequence number needs one stream, but the patterns match {names}"
+            )));
+        }
+        let mut items = SelectAll::new();
+        for stream in streams.into_values() {
+            items.push(match &flags.consumer {
+                Some(name) => {
+                    deliveries(configured(stream.consumer(name).start(start), &flags.redelivery).messages().await?)
+                }
+                None => events(stream.read(start).await?, !flags.no_follow),
+            });
+        }
+        Ok(Self(items))
+    }
+
+    /// Prints until `--count` or the end. A message is acknowledged only after it was written.
+    pub(super) async fn print(mut self, printer: &mut Printer) -> Result<()> {
+        let (mut unwritten, mut last_ack) = (Vec::new(), None);
+        let mut result = Ok(());
+        while !printer.is_done() && result.is_ok() {
+            let item = match if printer.is_full() { None } else { self.0.next().now_or_never() } {
+                Some(item) => item,
+                None => {
+                    last_ack = flush(printer, &mut unwritten).await?.or(last_ack);
+                    self.0.next().await
+                }
+            };
+            match item {
+                Some(Ok(Item::Read(ReadEvent::Message(message)))) => printer.stored(&message, None)?,
+                Some(Ok(Item::Read(ReadEvent::Lagged(missed)))) => printer.lagged(missed)?,
+                Some(Ok(Item::Read(_))) => {}
+                Some(Ok(Item::Delivered(message))) => {
+                    printer.stored(&message, Some(message.deliveries()))?;
+                    unwritten.push(message);
+                }
+                Some(Err(error)) => result = Err(error),
+                None => break,
+            }
+        }
+        last_ack = flush(printer, &mut unwritten).await?.or(last_ack);
+        result?;
+        if let Some(confirmation) = last_ack {
+            confirmation.await?;
+        }
+        Ok(())
+    }
+}
+
+async fn flush(printer: &mut Printer, unwritten: &mut Vec<Delivery>) -> Result<Option<Confirmation>> {
+    printer.finish().await?;
+    Ok(unwritten.drain(..).fold(None, |_, message| Some(message.ack())))
+}
+
+pub(crate) async fn export(reader: Reader, output: Output) -> Result<()> {
+    Stored(stream::select_all([events(reader, false)])).print(&mut Printer::json(output)).await
+}
+
+fn events(reader: Reader, follow: bool) -> Items {
+    let next = move |mut reader: Reader| async move {
+        match reader.next().await {
+            Ok(ReadEvent::CaughtUp) if !follow => None,
+            Ok(ReadEvent::Message(message)) if !follow && message.seq() > reader.last_seq_at_start() => None,
+            event => Some((event.map(Item::Read), reader)),
+        }
+    };
+    stream::unfold(reader, next).boxed()
+}
+
+fn deliveries(worker: Worker) -> Items {
+    let next = |mut worker: Worker| async move {
+        let message = worker.next().await.ok_or_else(|| worker.end_reason().unwrap_or(StreamError::Closed));
+        Some((message.map(Item::Delivered), worker))
+    };
+    stream::unfold(worker, next).boxed()
+}
