@@ -103,7 +103,7 @@ impl State {
                 .add_consumer(&consumer, filtered, start)
                 .and_then(|()| self.tune_consumer(&consumer, ack_wait, max_deliveries)),
             Operation::RemoveConsumer { stream, name } => self.remove_consumer(&stream, &name),
-            Operation::Ack { consumer, worker, verdict, ranges } => self.ack(&consumer, worker, verdict, &ranges),
+            Operation::Ack { consumer, worker, verdict, ranges } => self.ack(&consumer, worker, verdict, ranges),
             Operation::Release { consumer, worker, failed } => self.release(&consumer, worker, failed),
         };
         result.map_or_else(Response::Rejected, |()| Response::Done)

@@ -97,12 +97,17 @@ impl State {
         named: &ConsumerRef,
         from: u64,
         verdict: Verdict,
-        ranges: &[(u64, u64)],
+        mut ranges: Vec<(u64, u64)>,
     ) -> Result<(), Rejection> {
         let now = self.common.now;
         let consumer = self.consumer_mut(named)?;
         let (mut done, mut dead) = (Vec::new(), Vec::new());
-        for &(first, last) in ranges {
+        // Overlaps are skipped, so that one request cannot visit the same messages thousands of times.
+        ranges.sort_unstable();
+        let mut unvisited = 0;
+        for (first, last) in ranges {
+            let first = first.max(unvisited);
+            unvisited = unvisited.max(last.saturating_add(1));
             for (seq, open) in consumer.open_in(first, last) {
                 // A final verdict counts even after the lease has ended. The others must not disturb the next worker.
                 match (verdict, open.phase) {

@@ -8,6 +8,7 @@ mod calls;
 mod control;
 mod mesh;
 mod runs;
+mod streams;
 
 use bytes::BytesMut;
 
@@ -64,6 +65,7 @@ fn frame_headers() {
         (FrameKind::Forward, [0x34, 0x12, 0, 0, 4]),
         (FrameKind::Mesh, [0x34, 0x12, 0, 0, 5]),
         (FrameKind::Call, [0x34, 0x12, 0, 0, 6]),
+        (FrameKind::Stream, [0x34, 0x12, 0, 0, 7]),
     ] {
         let header = FrameHeader { kind, len: 0x1234 };
         let mut bytes = BytesMut::new();

@@ -1,4 +1,4 @@
-//! The settings of streams and consumers.
+//! The settings of streams and consumers, and their reserved names.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,6 +12,10 @@ pub const DEAD_LETTERS: &str = "dead-letters";
 
 /// The start of the topics of dead letters.
 pub const DEAD_PREFIX: &str = "$dead.";
+
+/// The instance under which live subscribers get durable messages. It keeps the leader from storing them again, so no
+/// client may use it.
+pub const DURABLE_INSTANCE: u64 = u64::from_be_bytes(*b"durable!");
 
 /// The name of a queue's only consumer.
 pub const QUEUE_CONSUMER: &str = "workers";

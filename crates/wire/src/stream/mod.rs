@@ -16,7 +16,8 @@ mod response;
 
 use bytes::{BufMut, BytesMut};
 pub use config::{
-    ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull, check_name,
+    ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, DURABLE_INSTANCE, QUEUE_CONSUMER, Start, StreamConfig, StreamKind,
+    WhenFull, check_name,
 };
 pub use error::{Rejection, StreamLimit};
 pub use request::{Append, ConsumerRef, Fetch, List, Operation, Pull, Request, Sequence, Verdict};
@@ -32,10 +33,6 @@ pub const MAX_REQUEST_HEAD: usize = 64 << 10;
 
 /// The size at which a response is full, in bytes. A single message may be larger.
 pub const PAGE_BYTES: usize = 256 << 10;
-
-/// The instance under which live subscribers get durable messages. It keeps the leader from storing them again, so no
-/// client may use it.
-pub const DURABLE_INSTANCE: u64 = u64::from_be_bytes(*b"durable!");
 
 /// Appends a whole stream frame to `out`.
 pub fn encode_frame(id: u64, head: &impl Serialize, entries: &[u8], out: &mut BytesMut) {
