@@ -13,6 +13,7 @@ pub mod provider;
 pub mod stranger;
 mod terminal;
 mod user;
+pub mod workload;
 
 use std::time::Duration;
 

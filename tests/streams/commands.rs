@@ -1,0 +1,79 @@
+//! The commands against one node.
+
+use anyhow::Result;
+use sinew_tests::{Node, Place, User};
+
+/// Runs each command, and requires its exit code and a part of its output.
+async fn script(user: &User, node: &Node, steps: &[(&str, i32, &str)]) -> Result<()> {
+    for (line, code, text) in steps {
+        user.expect(&format!("sinew {line} --server {} --timeout 50s", node.url("tls")), *code, text).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn messages_ids_and_consumers_survive_a_kill() -> Result<()> {
+    let (user, node) = (User::at(&Place::Host)?, Node::start(&[]).await?);
+    let before = [
+        ("stream ls", 0, "no streams"),
+        ("pub orders.new x --level durable", 4, "sinew stream create"),
+        ("stream create orders --keep 30d", 0, "stores orders.>"),
+        ("stream create orders --keep 30d", 0, "30days"),
+        ("stream create orders", 1, "other settings"),
+        ("stream create new --topics *.new", 1, "overlaps orders.>"),
+        ("stream create a.b", 2, "invalid name"),
+        ("pub orders.new m1 --level durable --id a", 0, "stored as 1 on 1 disk"),
+        ("pub orders.paid p{{n}} --template --count 4 --level durable", 0, "the last as 5"),
+        ("sub orders.> --consumer billing --count 2", 0, "m1\np1\n"),
+    ];
+    script(&user, &node, &before).await?;
+    let after = [
+        ("pub orders.new m1 --level durable --id a", 0, "already stored as 1"),
+        ("sub orders.> --consumer billing --count 1", 0, "p2\n"),
+        ("sub orders.new --consumer billing", 1, "receives orders.>"),
+        ("stream info orders --json", 0, r#""pending":2"#),
+        ("sub orders.> --from 4 --count 1", 0, "p3\n"),
+        ("sub > --from 10m --no-follow", 0, "m1\np1\np2\np3\np4\n"),
+        ("sub other --from first", 4, "no stream stores other"),
+        ("stream set orders --keep unlimited --keep-last 1", 0, "keeps the last 1 per topic"),
+        ("sub > --from first --no-follow", 0, "m1\np4\n"),
+        ("stream export orders", 0, r#""payload":"p4""#),
+        ("bench pub orders.x --level durable --count 500 --publishers 2", 0, r#""sent":500"#),
+        ("bench replay orders", 0, r#""received":3"#),
+        ("stream rm orders --consumer billing", 0, "removed the consumer"),
+        ("stream rm orders", 0, "removed"),
+        ("stream info orders", 4, "named orders"),
+    ];
+    script(&user, &node.kill_and_restart(&[]).await?, &after).await
+}
+
+#[tokio::test]
+async fn keys_and_jobs_survive_a_kill() -> Result<()> {
+    let (user, node) = (User::at(&Place::Host)?, Node::start(&[]).await?);
+    std::fs::write(user.path("jobs"), "\u{feff}a\r\n\r\nb\r\nc\r\n")?;
+    let before = [
+        ("kv get config/lamp.7", 4, "no bucket named config"),
+        ("kv put config/lamp.7 on", 0, "revision 1"),
+        ("stream set config --history 3", 0, "the last 3 per key"),
+        ("kv put config/lamp.7 off --if-revision 1", 0, "revision 2"),
+        ("kv put lamp.7 off", 2, "with a slash"),
+        ("kv put config/lamp.* off", 2, "in the key"),
+        ("queue push config x", 1, "config is a bucket, not a queue"),
+        ("queue push jobs --lines --file jobs", 0, "stored 3 messages"),
+    ];
+    script(&user, &node, &before).await?;
+    let after = [
+        ("kv put config/lamp.7 dim --if-revision 1", 1, "the current revision is 2"),
+        ("kv get config/lamp.7", 0, "off\n"),
+        ("kv watch config/lamp.* --count 1", 0, "lamp.7 = off"),
+        ("kv history config/lamp.7 --json", 0, r#""value":"on""#),
+        ("kv delete config/lamp.7", 0, "revision 3"),
+        ("kv get config/lamp.7", 4, "has no value"),
+        ("kv ls config", 0, "no values"),
+        ("queue work jobs --exec false --max-deliveries 2 --count 2", 0, "job 1 failed in delivery 2"),
+        ("queue work jobs --exec cat --count 2", 0, "bc"),
+        ("sub $dead.jobs.> --from first --count 1 --json", 0, r#""payload":"a""#),
+        ("queue ls --json", 0, r#""pending":0"#),
+    ];
+    script(&user, &node.kill_and_restart(&[]).await?, &after).await
+}

@@ -1,0 +1,8 @@
+//! Streams, buckets and queues as users see them: real nodes, commands and SDK.
+
+mod access;
+mod checkers;
+mod commands;
+mod failures;
+mod sdk;
+mod support;
