@@ -70,6 +70,11 @@ fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Resp
         let (status, reason) = match refusal {
             RefusedRun::NoSubscribers => (StatusCode::NOT_FOUND, "it has no subscribers"),
             RefusedRun::Denied => (StatusCode::FORBIDDEN, "the access list does not allow it"),
+            RefusedRun::RetainedFull => {
+                let text =
+                    format!("published on {topic}, but not retained: the node's retained values are at their limit");
+                return Err(HttpError(StatusCode::INSUFFICIENT_STORAGE, text));
+            }
             RefusedRun::Draining => (StatusCode::SERVICE_UNAVAILABLE, "the node is shutting down"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "the node has no room for the message"),
         };

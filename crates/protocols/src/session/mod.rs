@@ -1,6 +1,7 @@
 //! What a node keeps for one NATS, MQTT or HTTP client.
 
 mod copies;
+mod deliver;
 mod login;
 mod pace;
 mod presence;
@@ -12,14 +13,13 @@ mod subscriptions;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use futures::FutureExt;
-use sinew_connection::{End, sleep_until};
-use sinew_core::session::{Codec, Item, Messages, Publish, PublishOptions, Session, Subscribe};
-use sinew_core::{Batch, Limits};
+use sinew_connection::End;
+use sinew_core::Limits;
+use sinew_core::session::{Publish, PublishOptions, Session, Subscribe};
 use sinew_observe::{CloseReason, DropReason};
 use sinew_peers::{ClientEntry, ClientEvent};
-use sinew_pubsub::{Origin, Queued, SessionQueue, Slice, Submission};
+use sinew_pubsub::{Origin, Queued, SessionQueue, Submission};
 use sinew_wire::entry::Entry;
 use sinew_wire::{Limit, Refusal};
 use tokio::sync::Notify;
@@ -37,12 +37,6 @@ use crate::context::Context;
 
 /// What may wait for one client, as on nats-server. Beyond it the oldest messages are dropped and reported.
 pub(crate) const QUEUE_LIMITS: Limits = Limits { messages: usize::MAX, bytes: 64 << 20 };
-
-/// Items are encoded until the output has this size.
-const WRITE_BYTES: usize = 256 << 10;
-
-/// The most messages in one item. A codec adds the topic to each, so small messages can grow many times over.
-const ITEM_MESSAGES: usize = 2_048;
 
 /// A drain closes each client after its own delay in this range, so that they do not all reconnect at once.
 const DRAIN_DELAY_MS: std::ops::Range<u64> = 50..400;
@@ -139,107 +133,6 @@ impl ClientSession {
     /// The most bytes of the client's input to read now.
     pub(crate) fn input_room(&mut self) -> usize {
         self.runs.input_room()
-    }
-
-    /// Passes queued items to the codec while `output` has room. Returns whether more may be queued.
-    pub(crate) fn deliver<C: Codec>(&mut self, codec: &mut C, output: &mut BytesMut, now: Instant) -> bool {
-        for (subscription, reason) in std::mem::take(&mut self.subscriptions.revoked) {
-            codec.write(Item::Ended { subscription, reason: &reason }, self, output, now);
-        }
-        for report in std::mem::take(&mut self.requests.reports) {
-            codec.write(Item::Published(&report), self, output, now);
-        }
-        while output.len() < WRITE_BYTES {
-            if let Some((slice, subscription, confirm)) = self.copies.as_mut().and_then(Copies::next) {
-                self.write_messages(slice, &[subscription], confirm, codec, output, now);
-                continue;
-            }
-            self.copies = None;
-            match self.queue.pop(codec.room().min(ITEM_MESSAGES), WRITE_BYTES, now) {
-                Some(Queued::Messages { slice, subscriptions, confirm }) => {
-                    if C::COPY_PER_SUBSCRIPTION && subscriptions.len() > 1 {
-                        self.copies = Some(Copies::new(slice, subscriptions, confirm));
-                    } else {
-                        self.write_messages(slice, &subscriptions, confirm, codec, output, now);
-                    }
-                }
-                Some(Queued::Gap { subscription, missed }) => {
-                    codec.write(Item::Gap { subscription, missed }, self, output, now);
-                }
-                Some(Queued::Barrier(token)) => codec.write(Item::Barrier(token), self, output, now),
-                Some(Queued::Published(result)) => {
-                    self.runs.reported();
-                    codec.write(Item::Published(&result), self, output, now);
-                }
-                None => {
-                    if codec.room() > 0 {
-                        self.subscriptions.former_members.clear();
-                    }
-                    return false;
-                }
-            }
-        }
-        true
-    }
-
-    fn write_messages(
-        &mut self,
-        mut slice: Slice,
-        subscriptions: &[u32],
-        confirm: Option<u64>,
-        codec: &mut impl Codec,
-        output: &mut BytesMut,
-        now: Instant,
-    ) {
-        let (run, entries, count) = (slice.run(), slice.block(), slice.messages());
-        let (topic, retained, expires) = (run.topic.as_str(), run.retained, run.expires);
-        let messages = Messages { topic, subscriptions, entries, count, retained, expires, confirm };
-        codec.write(Item::Messages(messages), self, output, now);
-
-        let declined = std::mem::take(&mut self.declined);
-        if declined == 0 {
-            return;
-        }
-        if declined < count {
-            slice.split_front(count - declined);
-        }
-        match subscriptions.first().and_then(|number| self.subscriptions.former_members.get(number)) {
-            Some(member) => self.queue.give_back(member, slice, confirm),
-            None => {
-                self.count_dropped(declined as u64);
-                confirm.into_iter().for_each(|token| self.confirm(token));
-            }
-        }
-    }
-
-    /// Waits for the next item, for a client without a codec. Fails once a subscription or the session has ended.
-    /// Cancel safe.
-    pub(crate) async fn next(&mut self, max_messages: usize) -> Result<Queued, Refusal> {
-        loop {
-            // A queue that is never empty must not hide a revocation or a drain.
-            if let Some(event) = self.presence.changed().now_or_never() {
-                self.apply(event)?;
-            }
-            let now = Instant::now();
-            self.advance(now);
-            if let Some((_, reason)) = self.subscriptions.revoked.pop() {
-                return Err(reason);
-            }
-            if let Some(item) = self.queue.pop(max_messages, WRITE_BYTES, now) {
-                if let Queued::Published(_) = item {
-                    self.runs.reported();
-                }
-                return Ok(item);
-            }
-            if self.is_drained() {
-                return Err(Refusal::Draining);
-            }
-            let deadline = self.deadline();
-            tokio::select! {
-                changed = self.changed() => changed?,
-                () = sleep_until(deadline) => {}
-            }
-        }
     }
 
     /// Waits until there may be something to deliver. An error means that the session must end now. Cancel safe.

@@ -1,0 +1,123 @@
+//! Takes items from a session's queue.
+
+use std::time::Instant;
+
+use bytes::BytesMut;
+use futures::FutureExt;
+use sinew_connection::sleep_until;
+use sinew_core::Batch;
+use sinew_core::session::{Codec, Item, Messages, Session};
+use sinew_pubsub::{Queued, Slice};
+use sinew_wire::Refusal;
+
+use super::ClientSession;
+use super::copies::Copies;
+
+/// Items are encoded until the output has this size.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The most messages in one item. A codec adds the topic to each, so small messages can grow many times over.
+const ITEM_MESSAGES: usize = 2_048;
+
+impl ClientSession {
+    /// Passes queued items to the codec while `output` has room. Returns whether more may be queued.
+    pub(crate) fn deliver<C: Codec>(&mut self, codec: &mut C, output: &mut BytesMut, now: Instant) -> bool {
+        for (subscription, reason) in std::mem::take(&mut self.subscriptions.revoked) {
+            codec.write(Item::Ended { subscription, reason: &reason }, self, output, now);
+        }
+        for report in std::mem::take(&mut self.requests.reports) {
+            codec.write(Item::Published(&report), self, output, now);
+        }
+        while output.len() < WRITE_BYTES {
+            if let Some((slice, subscription, confirm)) = self.copies.as_mut().and_then(Copies::next) {
+                self.write_messages(slice, &[subscription], confirm, codec, output, now);
+                continue;
+            }
+            self.copies = None;
+            match self.queue.pop(codec.room().min(ITEM_MESSAGES), WRITE_BYTES, now) {
+                Some(Queued::Messages { slice, subscriptions, confirm }) => {
+                    if C::COPY_PER_SUBSCRIPTION && subscriptions.len() > 1 {
+                        self.copies = Some(Copies::new(slice, subscriptions, confirm));
+                    } else {
+                        self.write_messages(slice, &subscriptions, confirm, codec, output, now);
+                    }
+                }
+                Some(Queued::Gap { subscription, missed }) => {
+                    codec.write(Item::Gap { subscription, missed }, self, output, now);
+                }
+                Some(Queued::Barrier(token)) => codec.write(Item::Barrier(token), self, output, now),
+                Some(Queued::Published(result)) => {
+                    self.runs.reported();
+                    codec.write(Item::Published(&result), self, output, now);
+                }
+                None => {
+                    if codec.room() > 0 {
+                        self.subscriptions.former_members.clear();
+                    }
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    fn write_messages(
+        &mut self,
+        mut slice: Slice,
+        subscriptions: &[u32],
+        confirm: Option<u64>,
+        codec: &mut impl Codec,
+        output: &mut BytesMut,
+        now: Instant,
+    ) {
+        let (run, entries, count) = (slice.run(), slice.block(), slice.messages());
+        let (topic, retained, expires) = (run.topic.as_str(), run.retained, run.expires);
+        let messages = Messages { topic, subscriptions, entries, count, retained, expires, confirm };
+        codec.write(Item::Messages(messages), self, output, now);
+
+        let declined = std::mem::take(&mut self.declined);
+        if declined == 0 {
+            return;
+        }
+        if declined < count {
+            slice.split_front(count - declined);
+        }
+        match subscriptions.first().and_then(|number| self.subscriptions.former_members.get(number)) {
+            Some(member) => self.queue.give_back(member, slice, confirm),
+            None => {
+                self.count_dropped(declined as u64);
+                confirm.into_iter().for_each(|token| self.confirm(token));
+            }
+        }
+    }
+
+    /// Waits for the next item, for a client without a codec. Fails once a subscription or the session has ended.
+    /// Cancel safe.
+    pub(crate) async fn next(&mut self, max_messages: usize) -> Result<Queued, Refusal> {
+        loop {
+            // A queue that is never empty must not hide a revocation or a drain.
+            if let Some(event) = self.presence.changed().now_or_never() {
+                self.apply(event)?;
+            }
+            let now = Instant::now();
+            self.advance(now);
+            if let Some((_, reason)) = self.subscriptions.revoked.pop() {
+                return Err(reason);
+            }
+            if let Some(item) = self.queue.pop(max_messages, WRITE_BYTES, now) {
+                if let Queued::Published(_) = item {
+                    self.runs.reported();
+                }
+                return Ok(item);
+            }
+            if self.is_drained() {
+                return Err(Refusal::Draining);
+            }
+            let deadline = self.deadline();
+            tokio::select! {
+                changed = self.changed() => changed?,
+                () = sleep_until(deadline) => {}
+            }
+        }
+    }
+}
