@@ -8,6 +8,7 @@
 //! Calls: who serves says `ready`, and answers with what it gets, until it is
 //! killed; who calls measures and prints.
 
+mod batch;
 mod calls;
 mod clock;
 mod options;
@@ -15,6 +16,7 @@ mod pace;
 mod stamp;
 mod tally;
 
+pub use batch::Batch;
 pub use calls::CallTally;
 pub use clock::now_ns;
 pub use options::{CallOptions, PublishOptions, ServeOptions, SubscribeOptions};
