@@ -23,6 +23,8 @@ use super::registry::{Key, Registry};
 const CLAIM: &str = "$mqtt.claim";
 /// Claims, and answers, that may wait for this node. Beyond that the oldest are dropped, and their claims time out.
 const MAX_QUEUED: usize = 16_384;
+/// How often an open claim checks whether a node has left.
+const RECOUNT: Duration = Duration::from_millis(50);
 
 type Token = [u8; 8];
 
@@ -54,14 +56,20 @@ impl Claims {
 
     /// Returns whether all other nodes have released the key within `limit`. Not cancel safe.
     pub(super) async fn claim(&self, key: &Key, limit: Duration) -> bool {
-        let nodes = self.pubsub.interested_nodes(&self.topic);
+        let mut nodes = self.pubsub.interested_nodes(&self.topic);
         if nodes == 0 {
             return true;
         }
         let (token, answers) = (rand::random::<Token>(), Arc::new(Semaphore::new(0)));
         self.shared.answers.lock().insert(token, Arc::clone(&answers));
         self.shared.publish(&self.topic, &[&token, &*key.0].concat());
-        let is_released = timeout(limit, answers.acquire_many(nodes as u32)).await.is_ok();
+        let released = async {
+            // A node that leaves meanwhile never answers.
+            while timeout(RECOUNT, answers.acquire_many(nodes as u32)).await.is_err() {
+                nodes = nodes.min(self.pubsub.interested_nodes(&self.topic));
+            }
+        };
+        let is_released = timeout(limit, released).await.is_ok();
         self.shared.answers.lock().remove(&token);
         is_released
     }
