@@ -1,7 +1,9 @@
 """Messages between paho-mqtt and mosquitto's clients, on a mesh of three nodes."""
 
 import json
+import shutil
 import subprocess
+import types
 
 import pytest
 
@@ -121,3 +123,21 @@ def test_tls_and_secure_websocket(nodes, mqtt, certificate):
     subscriber.subscribe("large")
     mqtt(node, scheme="mqtts", ca=certificate[0]).publish("large", b"x" * 2**20)
     assert subscriber.next().payload == b"x" * 2**20
+
+
+def test_a_mosquitto_bridge_carries_messages_both_ways_without_a_loop(mesh, mqtt, name, tmp_path):
+    bridge = ["connection sinew", f"address 127.0.0.1:{mesh[0].port('mqtt')}", f"topic {name}/data both 1", f"notification_topic {name}/up"]
+    (tmp_path / "conf").write_text("\n".join(["listener 1884 127.0.0.1", "allow_anonymous true", *bridge, ""]))
+    here = mqtt(mesh[0])
+    here.subscribe(f"{name}/up")
+    with subprocess.Popen([shutil.which("mosquitto") or "/usr/sbin/mosquitto", "-c", tmp_path / "conf"]) as mosquitto:
+        try:
+            assert here.payloads(1) == ["1"]
+            there = mqtt(types.SimpleNamespace(port=lambda _: 1884))
+            for client in here, there:
+                client.subscribe(f"{name}/data")
+            for number, sender in enumerate([there, here, there, here]):
+                sender.publish(f"{name}/data", number)
+                assert here.payloads(1) == there.payloads(1) == [str(number)]
+        finally:
+            mosquitto.kill()

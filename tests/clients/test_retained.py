@@ -118,3 +118,17 @@ def test_a_file_of_format_1_is_read_and_a_damaged_one_stops_the_start(nodes, mqt
     client.subscribe("v/#")
     [message] = client.received()
     assert (message.topic, message.payload, message.qos, message.properties.ContentType) == ("v/Living Room", b"21.5", 1, "text/plain")
+
+
+def test_a_periodic_repair_brings_a_value_whose_copy_was_refused(nodes, mqtt, retained):
+    large = nodes.node()
+    small = nodes.node("--bootstrap", large.ready["mesh"][0], "--set", "limits.retained_values=1")
+    publisher, subscriber = mqtt(large), mqtt(small)
+    for topic in "v/a", "v/b":
+        publisher.publish(topic, "1", retain=True)
+    wait_until(lambda: len(retained(small)) == 2, "the small node is full")
+    publisher.publish("v/c", "late", retain=True)
+    wait_until(lambda: small.metric("sinew_retained_refused_total") > 0, "the copy is refused")
+    subscriber.subscribe("v/c")
+    publisher.publish("v/a", "", retain=True)
+    assert subscriber.payloads(1) == ["late"]

@@ -95,8 +95,9 @@ impl Server {
 
 /// Sends each published message back to the client, and checks that the output consists of whole packets.
 pub(crate) fn exercise(input: &[u8]) {
-    let Some((mut server, mut used)) = Server::start(input) else { return };
-    for end in used..=input.len() {
+    let Some((mut server, start)) = Server::start(input) else { return };
+    let mut used = start;
+    for end in start..=input.len() {
         let Ok(len) = server.read(&input[used..end]) else { break };
         used += len;
         while server.codec.room() > 0
