@@ -185,7 +185,7 @@ async fn deleted_messages_free_their_space_and_a_new_replica_copies_the_rest() -
     let nodes = Cluster::joined(2, &[]).await?.nodes;
     create(&nodes[0], 1).await?;
     publish(&nodes[0], "kept").await?;
-    let client = sinew_client::Client::connect(&nodes[0].url("unix")).await?;
+    let client = sinew_client::connect(nodes[0].url("unix")).await?;
     let (bucket, value) = (client.bucket("bulk").await?, vec![7; 512 << 10]);
     for _ in 0..132 {
         bucket.put("key", &value).await?;

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_connection::{ChannelReceiver, ChannelSender};
 use sinew_wire::PeerId;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use crate::error::{LogError, Result};
@@ -32,10 +32,12 @@ pub struct Channel {
 }
 
 impl Channel {
-    pub(crate) fn over(link: sinew_connection::Channel) -> Self {
+    /// `slot` is released when the link closes.
+    pub(crate) fn over(link: sinew_connection::Channel, slot: Option<OwnedSemaphorePermit>) -> Self {
         let ((tx, outgoing), (incoming, rx)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
         let sinew_connection::Channel { peer, sender, receiver } = link;
         tokio::spawn(async move {
+            let _slot = slot;
             tokio::select! {
                 () = write(sender, outgoing) => {}
                 () = read(receiver, incoming) => {}

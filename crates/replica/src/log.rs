@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_observe::{Health, Readings};
 use sinew_wire::PeerId;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
 use tokio_util::task::TaskTracker;
@@ -24,6 +24,8 @@ use crate::status::Status;
 
 /// Capacity of the supervisor's queue. Operators' requests wait when it is full, and invitations are repeated.
 const COMMANDS: usize = 4;
+/// Further channels from other nodes are closed at once.
+const MAX_CHANNELS: usize = 4_096;
 
 /// The realm's log, from any node. Without a local replica it has no timer, thread or file.
 #[derive(Debug, Clone)]
@@ -66,11 +68,16 @@ impl Log {
     /// The handler for links that other nodes open with [`Network::open`]. Call it after [`Log::start`].
     pub fn acceptor(&self) -> impl Fn(sinew_connection::Channel) + Send + Sync + use<> {
         let (shared, application) = (Arc::downgrade(&self.shared), self.startup.application.get().cloned());
+        let slots = Arc::new(Semaphore::new(MAX_CHANNELS));
         move |link| {
-            if let Some((shared, application)) = shared.upgrade().zip(application.as_ref().and_then(Weak::upgrade)) {
-                let stop = shared.stop.clone();
-                tokio::spawn(stop.run_until_cancelled_owned(accept::serve(shared, application, Channel::over(link))));
-            }
+            let application = application.as_ref().and_then(Weak::upgrade);
+            let Some((shared, application)) = shared.upgrade().zip(application) else { return };
+            let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
+                shared.counters.channels_refused.inc();
+                return;
+            };
+            let (stop, channel) = (shared.stop.clone(), Channel::over(link, Some(slot)));
+            tokio::spawn(stop.run_until_cancelled_owned(accept::serve(shared, application, channel)));
         }
     }
 

@@ -36,6 +36,7 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("copied_bytes", counters.copied_bytes.get()),
             ("unsent", counters.unsent.get()),
             ("refused", counters.refused.get()),
+            ("channels_refused", counters.channels_refused.get()),
             ("failures", counters.failures.get()),
         ]
     });

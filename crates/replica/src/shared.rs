@@ -137,6 +137,7 @@ pub(crate) struct Counters {
     pub(crate) copied_bytes: Counter,
     pub(crate) unsent: Counter,
     pub(crate) refused: Counter,
+    pub(crate) channels_refused: Counter,
     pub(crate) failures: Counter,
 }
 
@@ -253,7 +254,7 @@ impl Shared {
         let unreachable = |cause: &str| LogError::Unavailable(format!("cannot reach node {}: {cause}", node.short()));
         let network = self.network.as_ref().ok_or_else(|| unreachable("this node is standalone"))?;
         let link = timeout(REQUEST_TIMEOUT, network.open(node)).await.map_err(|_| unreachable("timed out"))?;
-        let channel = Channel::over(link.map_err(|cause| unreachable(&cause))?);
+        let channel = Channel::over(link.map_err(|cause| unreachable(&cause))?, None);
         channel.send_json(&purpose).await?;
         Ok(channel)
     }

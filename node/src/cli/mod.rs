@@ -9,6 +9,7 @@ mod find;
 mod messages;
 mod node;
 mod operate;
+mod store;
 mod streams;
 mod values;
 
@@ -29,6 +30,7 @@ pub(crate) use self::find::Find;
 pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
+pub(crate) use self::store::{Store, StoreCommand};
 pub(crate) use self::streams::{
     Full, KeyChange, KeyPath, KvCommand, Push, QueueCommand, Redelivery, StreamCommand, StreamSettings, Work,
 };
@@ -129,6 +131,8 @@ pub(crate) enum Command {
     Drain(Drain),
     /// Diagnose the node on this host and suggest fixes
     Doctor(Doctor),
+    /// List, move, back up and recover the replicas that store streams
+    Store(Store),
     #[command(flatten)]
     Access(AccessCommand),
     /// Create and show identities

@@ -34,6 +34,7 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Serve(_)
         | Command::Find(_)
         | Command::Svc(_)
+        | Command::Store(_)
         | Command::Bench(_) => &mut AdminFlags::default(),
         Command::Peers(admin)
         | Command::Healthcheck(admin)

@@ -25,6 +25,7 @@ mod publish;
 mod serve;
 mod services;
 mod signals;
+mod store;
 mod streams;
 mod subscribe;
 mod table;
@@ -87,6 +88,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Top(top) => block_on(top::run(top, common, output)),
         Command::Find(find) => block_on(find::run(find, common, output)),
         Command::Svc(command) => block_on(services::run(command, common, output)),
+        Command::Store(store) => block_on(store::run(store, common, output)),
         Command::Clients(clients) => block_on(clients::run(clients, common, output)),
         Command::Context(command) => context::run(command, &common, output),
         Command::Access(command) => block_on(access::run(command, common, output)),

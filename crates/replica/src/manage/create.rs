@@ -20,7 +20,8 @@ pub(crate) async fn ensure(shared: &Shared, without: &[String]) -> Result<()> {
     while !shared.has_replica() && !shared.other_replicas().iter().any(|(peer, _)| peer.up) {
         let is_joining = shared.is_joining() && without.is_empty();
         if Instant::now() > deadline {
-            return Err(if is_joining { not_joined() } else { LogError::no_leader() });
+            let alone = format!("{}; if they have none, pass `--without NODE` to `sinew stream create`", not_joined());
+            return Err(if is_joining { LogError::Refused(alone) } else { LogError::no_leader() });
         } else if !is_joining && attempt(shared, without).await? {
             break;
         }
