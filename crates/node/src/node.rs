@@ -352,7 +352,11 @@ fn log_memory(config: &Config) {
 }
 
 async fn open_storage(config: Settings) -> Result<(Storage, (AccessSetup, Settings)), StartError> {
-    match tokio::task::spawn_blocking(move || Ok((Storage::open(&config)?, AccessSetup::read(&config)?))).await {
+    let open = move || {
+        let storage = Storage::open(&config)?;
+        AccessSetup::read(&config, &storage.identity).map(|access| (storage, access))
+    };
+    match tokio::task::spawn_blocking(open).await {
         Ok(opened) => opened,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }

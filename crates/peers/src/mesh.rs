@@ -77,10 +77,10 @@ impl Mesh {
     /// Starts the tasks of the mesh, which run until [`Mesh::drain`] or [`Mesh::stop`]. Needs a tokio runtime.
     pub fn start(parts: MeshParts) -> Self {
         let MeshParts { config, mut info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
-        info.data = tags::append(info.data, &tags::initial(&config.name));
         let (pool, requests) = Pool::new();
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let context = Arc::new(Context::new(config, &info, pool, overlay, dialer, calls, metrics));
+        info.data = tags::append(info.data, &context.tags.borrow());
         let (membership_config, seed) = (context.config.membership.clone(), context.config.seed);
         let mut membership = Membership::new(membership_config, info, signer, seed, Instant::now());
         membership.set_filter(context.config.access.nodes.clone());

@@ -22,7 +22,7 @@ pub(crate) struct AccessSetup {
 
 impl AccessSetup {
     /// Reads the join file. Returns the settings with the realm and the default listeners that follow from it.
-    pub(crate) fn read(settings: &Settings) -> Result<(Self, Settings), StartError> {
+    pub(crate) fn read(settings: &Settings, identity: &Identity) -> Result<(Self, Settings), StartError> {
         let (store, mut settings) = (FileStore::new(settings), settings.with_joined_defaults());
         let Some(file) = store.changed_join_file().map_err(StorageError::Access)? else {
             ensure_not_joined(&settings).map_err(StorageError::Access)?;
@@ -37,7 +37,8 @@ impl AccessSetup {
             return Err(Invalid { key: "realm", problem }.into());
         }
         settings.realm = joined.to_owned();
-        Ok((Self { control: AccessControl::closed(), store, join_file: Some(file) }, settings))
+        let control = AccessControl::closed(&file.invite, &settings.node_name(), identity.peer_id());
+        Ok((Self { control, store, join_file: Some(file) }, settings))
     }
 
     pub(crate) async fn start(

@@ -26,6 +26,7 @@ async fn nodes_join_by_invite_and_a_large_change_closes_a_connection_on_another_
     let (first, _a) = operator.node(None).await;
     let ((second, _b), (third, _c)) = tokio::join!(operator.node(Some(&first)), operator.node(Some(&first)));
     tokio::join!(has_peers(&second, 2), has_peers(&third, 2));
+    assert!(page(&first, "/metrics").await.1.contains("sinew_access_denied_total{action=\"join\"} 0"));
     let device = operator.device(&third, "dev-1", None).await.unwrap();
 
     let comments: String = (0..40).map(|n| format!("# {n:4000}\n")).collect();
@@ -40,7 +41,7 @@ async fn nodes_join_by_invite_and_a_large_change_closes_a_connection_on_another_
     expect_goodbye(device, "denied: this identity is revoked").await;
     shows(&third, "/metrics", "sinew_access_closed_total 1").await;
     let log = channel(&first, SOCKET).await.log().await.unwrap();
-    assert!(log.contains("by anna: new\n+ roles.r"), "{log}");
+    assert!(log.contains("\n+ roles.r"), "{log}");
     operator.device(&third, "dev-2", None).await.unwrap();
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sinew_access::{Access, Origin, Refusal, SharedAccess};
+use sinew_access::{Access, Invite, Origin, Refusal, SharedAccess};
 use sinew_connection::Greeting;
 use sinew_link::Transport;
 use sinew_observe::Counter;
@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::Admissions;
 use super::denials::Denials;
-use super::nodes::NodeGate;
+use super::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
+use crate::realm::tags::Tags;
 
 /// Admits the clients and nodes of one node. Clones share their state. An [`AccessService`](crate::AccessService)
 /// supplies the list.
@@ -30,6 +31,8 @@ pub struct AccessControl {
     pub(crate) proof: Arc<Mutex<Result<Control, Refusal>>>,
     /// Cancelled once a starting node has asked others for a newer list. Clients wait for it.
     pub(crate) started: CancellationToken,
+    /// The tags for the node's first record, which other nodes would refuse without them.
+    pub(crate) first_tags: Tags,
     pub(crate) inbox: Arc<OnceLock<Inbox>>,
     /// Links and messages that were dropped because the service was busy. Their senders retry.
     pub(crate) dropped: Counter,
@@ -51,8 +54,9 @@ impl AccessControl {
     }
 
     /// For a node that has joined. It admits nobody until it has a list.
-    pub fn closed() -> Self {
-        Self::new(Access::closed())
+    pub fn closed(invite: &Invite, name: &str, node: PeerId) -> Self {
+        let (certificate, root) = (certify(invite, name, node).to_string(), invite.realm().root().to_string());
+        Self { first_tags: [(CERTIFICATE_TAG, certificate), (REALM_TAG, root)].into(), ..Self::new(Access::closed()) }
     }
 
     fn new(access: Access) -> Self {
@@ -62,6 +66,7 @@ impl AccessControl {
             nodes: NodeGate::new(shared.clone(), Arc::clone(&denials)),
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             started: CancellationToken::new(),
+            first_tags: Tags::new(),
             inbox: Arc::default(),
             dropped: Counter::default(),
             shared,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_access::{Access, Entry, MAX_NODES, NodeAdmission, Refusal, SharedAccess};
+use sinew_access::{Access, Certificate, Entry, Invite, MAX_NODES, Name, NodeAdmission, Refusal, SharedAccess};
 use sinew_membership::{NodeInfo, RecordFilter};
 use sinew_observe::Counter;
 use sinew_overlay::PeerFilter;
@@ -121,6 +121,13 @@ fn check(access: &Access, node: &KnownNode, known: bool) -> Result<(), Refusal> 
         NodeAdmission::Tolerated(refusal) => Err(refusal),
         NodeAdmission::Unrestricted => Err(Refusal::NoList),
     }
+}
+
+/// A node's own certificate. Its name is reduced to what a certificate allows.
+pub(crate) fn certify(invite: &Invite, name: &str, node: PeerId) -> Certificate {
+    let allowed = name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
+    let label: String = allowed.take(Name::MAX_BYTES).collect();
+    invite.certify(label.parse().or_else(|_| "node".parse()).expect("\"node\" is a valid name"), node, None)
 }
 
 /// What a record says about its node.

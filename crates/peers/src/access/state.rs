@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use sinew_access::report::AccessError;
-use sinew_access::{Access, Certificate, JoinFile, Name, NodeAdmission, Realm, Refusal, Spread};
+use sinew_access::{Access, Certificate, JoinFile, NodeAdmission, Realm, Refusal, Spread};
 use sinew_link::Dialer;
 use sinew_observe::Counter;
 use sinew_wire::{Control, PeerId};
@@ -17,7 +17,7 @@ use super::client::AccessClient;
 use super::control::AccessControl;
 use super::denials::now;
 use super::message::{CHANNEL, Introduction, failed};
-use super::nodes::{CERTIFICATE_TAG, REALM_TAG};
+use super::nodes::{CERTIFICATE_TAG, REALM_TAG, certify};
 use super::store::{AccessStore, KnownNode};
 use crate::gateway::Gateway;
 use crate::mesh::Mesh;
@@ -120,7 +120,7 @@ impl State {
                 realm.name()
             ));
         }
-        let certificate = file.invite.certify(label(&self.parts.name), self.node, None);
+        let certificate = certify(&file.invite, &self.parts.name, self.node);
         self.set_tag(CERTIFICATE_TAG, certificate.to_string());
         let mut spread = self.spread.blocking_lock();
         let spread = spread.get_or_insert_with(|| self.restore(&file));
@@ -180,7 +180,8 @@ impl State {
         let proof = self.prove(access, &joined.certificate);
         let is_expelled = proof == Err(Refusal::Revoked);
         if let Err(refusal) = &proof {
-            warn!(%refusal, "the access list does not admit this node");
+            let reason = if is_expelled { "its key or invite is revoked".to_owned() } else { refusal.to_string() };
+            warn!(reason, "the access list does not admit this node");
         }
         *self.control.proof.lock() = proof;
         self.control.shared.replace(if is_expelled { access.clone().expelled() } else { access.clone() });
@@ -279,11 +280,4 @@ impl State {
         let access = self.access();
         access.prove_revoked(key).or_else(|| access.prove_revoked(certificate?.issuer)).map(|proof| proof.to_string())
     }
-}
-
-/// A node's name, reduced to what a certificate allows.
-fn label(name: &str) -> Name {
-    let allowed = name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
-    let label: String = allowed.take(Name::MAX_BYTES).collect();
-    label.parse().or_else(|_| "node".parse()).expect("\"node\" is a valid name")
 }

@@ -94,7 +94,9 @@ impl Context {
             peer: info.peer,
             epoch: AtomicU64::new(info.epoch),
             members: Members::default(),
-            tags: watch::Sender::new(tags::initial(&config.name)),
+            tags: watch::Sender::new(
+                tags::initial(&config.name).into_iter().chain(config.access.first_tags.clone()).collect(),
+            ),
             channels: ChannelHandlers::default(),
             pool,
             overlay,
