@@ -304,3 +304,18 @@ async fn a_channel_carries_messages_of_any_size_until_its_member_leaves() {
     accepting.leave().await;
     assert!(tokio::time::timeout(PATIENCE, ours.receiver.recv(1)).await.unwrap().is_err());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_message_is_forwarded_after_the_member_has_changed_its_record() {
+    let [publishing, listening] = nodes(|_| {}).await;
+    let mut subscriber = listening.client(1);
+    subscriber.subscribe(1, "a", Policy::DropOldest);
+    for value in ["1", "2", "3"] {
+        listening.mesh.set_tag("test", Some(value.to_owned()));
+        eventually("the tag", || publishing.mesh.tagged("test").iter().any(|member| member.value == value)).await;
+    }
+    listening.settled(1).await;
+    let mut publisher = publishing.client(1);
+    publisher.publish("a", &["first"]).await;
+    assert_eq!(subscriber.payload(1).await, "first");
+}

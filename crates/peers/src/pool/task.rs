@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use sinew_connection::sleep_until;
 use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
 use super::dial::{self, Goal};
@@ -43,6 +43,8 @@ struct Slot {
     link: Option<Up>,
     /// Numbers the futures that wait for work. Only the latest one counts.
     round: u64,
+    /// Ends the current wait for work when it is replaced.
+    wait: Option<DropGuard>,
     /// The latest of those futures is pending.
     waiting: bool,
     /// When to try a better path next, and how many tries have failed.
@@ -52,7 +54,16 @@ struct Slot {
 
 impl Slot {
     fn new(member: Arc<Member>) -> Self {
-        Self { member, dial: None, link: None, round: 0, waiting: false, upgrade: Instant::now(), failed_upgrades: 0 }
+        Self {
+            member,
+            dial: None,
+            link: None,
+            round: 0,
+            wait: None,
+            waiting: false,
+            upgrade: Instant::now(),
+            failed_upgrades: 0,
+        }
     }
 
     /// Removes its link, and cancels a dial for a better path, since any path will do now. A dial that has sent its
@@ -334,6 +345,9 @@ impl Task {
         }
         slot.waiting = true;
         slot.round += 1;
+        // New work wakes only one waiter, so the previous wait must not stay registered.
+        let ended = slot.member.gone.child_token();
+        slot.wait = Some(ended.clone().drop_guard());
         let (member, round) = (Arc::clone(&slot.member), slot.round);
         self.work.push(Box::pin(async move {
             let work = async {
@@ -343,7 +357,8 @@ impl Task {
                 member.has_work().await;
             };
             tokio::select! {
-                () = member.gone.cancelled() => {}
+                biased;
+                () = ended.cancelled() => {}
                 () = work => {}
             }
             (peer, round)
