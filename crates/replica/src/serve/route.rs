@@ -1,12 +1,13 @@
 //! Takes calls to a replica that can execute them: this node's, or another node's over a channel.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_stream::Item;
+use sinew_wire::PeerId;
 use sinew_wire::stream::{self, Rejection, Response};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +22,9 @@ use crate::error::LogError;
 /// How long calls wait while a replica is searched. After that they are declined, so that a client at its timeout knows
 /// that nothing was stored.
 const CONNECT_WAIT: Duration = Duration::from_millis(100);
+
+/// A node without a replica asks for the leader again when a call has been open for one to two of these periods.
+const OVERDUE: Duration = Duration::from_millis(400);
 
 const NO_LEADER: &str = "there is no leader; a majority of the replicas must be running";
 
@@ -140,6 +144,8 @@ impl Forwarder {
     /// Returns when the channel is no longer useful. Its open calls are then interrupted.
     async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx }: Channel) {
         let open = Mutex::new(HashMap::<u64, Reply>::new());
+        // The open calls that a working leader answers at once.
+        let prompt = Mutex::new(BTreeSet::new());
         let send = async {
             for id in 0.. {
                 let (call, entries, reply) = if first.is_some() { first.take() } else { self.calls.recv().await }?;
@@ -148,6 +154,9 @@ impl Forwarder {
                     continue;
                 }
                 open.lock().insert(id, reply);
+                if self.target == Target::Leader && !matches!(call, Call::Propose(Item::Pull(_))) {
+                    prompt.lock().insert(id);
+                }
                 tx.send(channel_message(id, &call, &entries)).await.ok()?;
             }
             Some(())
@@ -158,6 +167,7 @@ impl Forwarder {
                 let (id, response, entries) = stream::decode(&message).ok()?;
                 let wrong_node =
                     matches!(&response, Response::NotExecuted(Rejection::Unavailable(reason)) if reason == WRONG_NODE);
+                prompt.lock().remove(&id);
                 open.lock().remove(&id)?.send(Answer::new(response, message.slice_ref(entries)));
                 if wrong_node {
                     return Some(());
@@ -168,13 +178,26 @@ impl Forwarder {
             biased;
             _ = receive => {}
             () = replaced(&self.local, peer) => {}
+            () = replaced_while_overdue(&self.local, peer, &prompt) => {}
             _ = send => {}
         }
     }
 }
 
 /// Waits until this node's replica learns of a leader other than `node`. That is faster than the channel's timeout.
-async fn replaced(local: &Local, node: sinew_wire::PeerId) {
+async fn replaced(local: &Local, node: PeerId) {
     let mut view = local.view.clone();
     let _ = view.wait_for(|view| view.leader.is_some_and(|leader| leader != node)).await;
+}
+
+/// Like [`replaced`], for a node without a replica, which has to ask. It does so only while one of `calls` is overdue.
+async fn replaced_while_overdue(local: &Local, node: PeerId, calls: &Mutex<BTreeSet<u64>>) {
+    loop {
+        let oldest = calls.lock().first().copied();
+        tokio::time::sleep(OVERDUE).await;
+        let is_overdue = oldest.is_some_and(|id| calls.lock().contains(&id));
+        if is_overdue && local.log.leader().await.is_ok_and(|leader| leader != node) {
+            return;
+        }
+    }
 }
