@@ -115,7 +115,7 @@ async fn the_log_survives_a_killed_leader_a_drain_and_a_damaged_disk() -> Result
 async fn replicas_are_added_replaced_and_removed() -> Result<()> {
     let nodes = Cluster::joined(4, &[]).await?.nodes;
     let [a, b, c, d] = &nodes[..] else { unreachable!() };
-    fails(a, "store", "no streams yet").await?;
+    fails(a, "store", "has no streams").await?;
     create(a, 1).await?;
     publish(d, "kept").await?;
     ensure!(!d.data_dir().join("store").exists());
@@ -141,7 +141,7 @@ async fn replicas_are_added_replaced_and_removed() -> Result<()> {
 async fn a_read_replica_takes_over_and_the_old_leader_returns_as_a_new_replica() -> Result<()> {
     let mut nodes = Cluster::joined(2, &[]).await?.nodes;
     let (first, second) = (nodes.remove(0), nodes.remove(0));
-    create(&first, 2).await?;
+    create(&first, 3).await?;
     roles(&second, &["leader", "read-only"]).await?;
     publish(&first, "before").await?;
     holds(&second, &["before"]).await?;
