@@ -90,7 +90,15 @@ async fn sub_thins_and_topics_shows_it_apart_from_drops() -> Result<()> {
     ensure!(table.contains("WANTED  THINNED") && table.contains(" 1s "), "{table}");
 
     let server = node.url("quic");
-    for wrong in ["sub a --every 5", "sub a --every 1s --queue q", "sub $demand.*", "pub a text --on-demand"] {
+    for wrong in [
+        "sub a --every 5",
+        "sub a --every 1s --queue q",
+        "sub $demand.*",
+        "sub $demand/a",
+        "sub $every.1s.a",
+        "pub a text --on-demand",
+        "pub a --on-demand --retain",
+    ] {
         let done = sinew(&wrong.split(' ').chain(["--server", &server]).collect::<Vec<_>>()).await?;
         ensure!(done.code == Some(2), "{wrong}: {}", done.stderr);
     }
@@ -116,5 +124,21 @@ async fn pub_on_demand_rests_until_somebody_listens() -> Result<()> {
         ensure!(payload(&mut recorder).await? == line);
     }
     ensure!(soon("the end", source.wait()).await??.success());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pub_on_demand_skips_a_line_that_is_older_than_its_ttl() -> Result<()> {
+    let node = Node::start(&[]).await?;
+    let arguments = ["pub", "a", "--on-demand", "--ttl=1s", "--server", &node.url("quic")];
+    let mut source = program().args(arguments).stdin(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let mut input = source.stdin.take().context("no pipe")?;
+    let stale = format!("{}\n", "x".repeat(1_000)).repeat(500);
+    soon("the input to be read", input.write_all(stale.as_bytes())).await??;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let mut recorder = connect(node.url("quic")).await?.subscribe("a").await?;
+    ensure!(tokio::time::timeout(Duration::from_millis(300), recorder.next()).await.is_err());
+    input.write_all(b"fresh\n").await?;
+    ensure!(payload(&mut recorder).await? == "fresh");
     Ok(())
 }

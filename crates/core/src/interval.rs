@@ -8,7 +8,7 @@ pub struct Interval(u32);
 
 /// An [`Interval`] is malformed or out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an interval must be 0, pause, or between 10ms and 5m with its unit, such as 500ms or 2s")]
+#[error("an interval must be 0, pause, or between 10ms and 5m with one of the units ms, s and m, such as 90s")]
 #[non_exhaustive]
 pub struct InvalidInterval;
 

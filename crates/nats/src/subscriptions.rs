@@ -158,5 +158,9 @@ fn split_interval(subject: &str) -> Result<(Duration, &str), Refusal> {
         Refusal::InvalidName(format!("{problem}; write it like $every.500ms.sensors.>"))
     };
     let (interval, pattern) = rest.split_once('.').ok_or_else(|| invalid(&"a pattern must follow the interval"))?;
+    let fraction = format!("{interval}.{}", pattern.split('.').next().unwrap_or_default());
+    if fraction.parse::<Interval>().is_ok_and(|every| !every.is_zero()) {
+        return Err(invalid(&"an interval in a subject cannot have a decimal point"));
+    }
     Ok((interval.parse::<Interval>().map_err(|error| invalid(&error))?.duration(), pattern))
 }

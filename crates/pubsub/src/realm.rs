@@ -105,6 +105,12 @@ impl PubSub {
         missing
     }
 
+    /// Queues the messages that are held back for other nodes. A drain would otherwise lose each topic's last value.
+    pub fn stop_thinning_for_nodes(&self) {
+        let nodes: Vec<_> = self.0.nodes.read().values().cloned().collect();
+        nodes.iter().for_each(|node| node.reset_throttles());
+    }
+
     /// Invalidates the routes of all shards in which the node has patterns.
     fn invalidate_routes(&self, remote: &Remote) {
         let interests = remote.interests.lock();

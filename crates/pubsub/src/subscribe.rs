@@ -57,7 +57,7 @@ impl From<SubscribeError> for Refusal {
 
 fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(), SubscribeError> {
     if sinew_topic::is_internal(spec.pattern.as_str()) {
-        return Err(SubscribeError::Reserved);
+        return Err(refuse_internal(spec.pattern.as_str()));
     }
     if !spec.allows(spec.every) {
         return Err(SubscribeError::INTERVAL);
@@ -70,6 +70,17 @@ fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(), SubscribeE
         ));
     }
     Ok(access::check(spec, client)?)
+}
+
+/// Explains the names that users carry over from another protocol.
+fn refuse_internal(pattern: &str) -> SubscribeError {
+    match pattern.split(['.', '/']).next() {
+        Some("$every") => SubscribeError::Invalid(
+            "$every is a prefix for NATS and MQTT: use --every, the HTTP parameter every, or every() in the SDK",
+        ),
+        Some("$demand") => SubscribeError::Invalid("$demand needs a topic with dots, as in $demand.sensors.7"),
+        _ => SubscribeError::Reserved,
+    }
 }
 
 /// The earlier subscription that a client resumes.
@@ -160,6 +171,9 @@ impl PubSub {
         hub.interest.add(&subscription);
         if let Some(former) = former {
             hub.interest.remove(former);
+            if let Kind::Inbox(inbox) = former.kind() {
+                hub.inboxes.release(inbox);
+            }
             former.resume_as(&subscription, *position);
         }
         hub.demand_changed(subscription.pattern());

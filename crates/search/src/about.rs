@@ -11,8 +11,3 @@ pub fn about(metadata: &[(String, String)]) -> &str {
     let Some((_, text)) = metadata.iter().rfind(|(key, _)| key == ABOUT) else { return "" };
     (0..=text.len().min(MAX_ABOUT)).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
-
-/// Chooses the metadata that represents a service: that of the first instance with a description, or else the first.
-pub fn first_described<M: AsRef<[(String, String)]>>(instances: impl IntoIterator<Item = M>) -> Option<M> {
-    instances.into_iter().min_by_key(|metadata| about(metadata.as_ref()).is_empty())
-}

@@ -17,11 +17,12 @@
 #![warn(missing_docs)]
 
 mod about;
+mod accents;
 mod question;
 mod ranking;
 mod score;
 mod words;
 
-pub use about::{ABOUT, MAX_ABOUT, about, first_described};
+pub use about::{ABOUT, MAX_ABOUT, about};
 pub use question::Question;
 pub use ranking::{MIN_FIT, Ranking, Shortlist};

@@ -51,12 +51,22 @@ impl<'a> Ranking<'a> {
 
     /// Adds a service. If a name is added twice, the description that shares more words with the question is kept.
     pub fn add(&mut self, name: &str, metadata: impl Into<Cow<'a, [(String, String)]>>) {
-        let metadata = metadata.into();
-        let counts = Counts::of(self.question, name, about(&metadata), &mut self.buffer);
-        if counts.shared_words() == 0 && !self.question.names(name) {
-            return self.others.add(&counts);
+        self.add_instances(name, [metadata]);
+    }
+
+    /// Adds a service with the metadata of the instance that matches best. Does nothing if there are no instances.
+    pub fn add_instances<M>(&mut self, name: &str, instances: impl IntoIterator<Item = M>)
+    where
+        M: Into<Cow<'a, [(String, String)]>>,
+    {
+        let variants = instances.into_iter().map(M::into).map(|metadata| {
+            let counts = Counts::of(self.question, name, about(&metadata), &mut self.buffer);
+            Candidate { metadata, counts }
+        });
+        let Some(candidate) = variants.max_by(|a, b| a.preference().cmp(&b.preference())) else { return };
+        if candidate.counts.shared_words() == 0 && !self.question.names(name) {
+            return self.others.add(&candidate.counts);
         }
-        let candidate = Candidate { metadata, counts };
         if self.candidates.get(name).is_none_or(|known| known.preference() < candidate.preference()) {
             self.candidates.insert(name.to_owned(), candidate);
         }

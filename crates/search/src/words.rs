@@ -1,5 +1,7 @@
 //! Splits a text into normalized words.
 
+use crate::accents::{is_accent, remove_accents};
+
 /// English words that say nothing about a service, and the remains of contractions. Sorted.
 const STOP_WORDS: &[&str] = &[
     "a", "about", "all", "also", "am", "an", "and", "any", "are", "as", "at", "be", "been", "but", "by", "can",
@@ -18,12 +20,13 @@ pub(crate) fn for_each_word(text: &str, word: &mut String, mut visit: impl FnMut
     let mut chars = text.chars().peekable();
     word.clear();
     while let Some(c) = chars.next() {
-        if !c.is_alphanumeric() {
+        if word.is_empty() && !c.is_alphanumeric() {
             continue;
         }
         word.extend(c.to_lowercase());
-        if chars.peek().is_none_or(|next| is_boundary(c, *next)) {
+        if chars.peek().is_none_or(|next| !is_accent(*next) && is_boundary(c, *next)) {
             if STOP_WORDS.binary_search(&word.as_str()).is_err() {
+                remove_accents(word);
                 stem(word);
                 visit(word);
             }

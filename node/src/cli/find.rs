@@ -24,6 +24,11 @@ pub(crate) struct Find {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=20))]
     pub(crate) limit: u8,
     /// How long other nodes may take to answer, up to 10s
-    #[arg(long, env = "SINEW_FIND_WAIT", value_name = "TIME", default_value = "200ms", value_parser = parse_duration)]
+    #[arg(long, env = "SINEW_FIND_WAIT", value_name = "TIME", default_value = "200ms", value_parser = parse_wait)]
     pub(crate) wait: Duration,
+}
+
+fn parse_wait(text: &str) -> Result<Duration, String> {
+    let wait = parse_duration(text)?;
+    if wait <= Duration::from_secs(10) { Ok(wait) } else { Err("a node waits for 10s at most".to_owned()) }
 }

@@ -90,6 +90,7 @@ Examples:
   sinew sub 'sensors.*.temp'
   sinew sub 'sensors.>' 'alarms.>' --json
   sinew sub 'sensors.>' --every 1s                   the newest message of each topic, once a second
+  sinew sub '$demand.sensors.7'                      how often subscribers want sensors.7
   sinew sub orders.new --queue workers               each message goes to one of the workers
   sinew sub 'config.>' --last --for 1s               the retained values
   sinew sub 'sensors.>' --format topic | grep kitchen
@@ -105,7 +106,7 @@ pub(crate) struct Subscribe {
     /// Queue group: each message goes to one member
     #[arg(long, value_name = "GROUP")]
     pub(crate) queue: Option<String>,
-    /// At most one message per topic in this time, the newest: 10ms to 5m
+    /// At most one message per topic in this time, the newest: 10ms to 5m, 0 for all, or pause
     #[arg(long, value_name = "TIME")]
     pub(crate) every: Option<Interval>,
     /// Stop after N messages; exit code 3 if they do not arrive within --timeout or --for

@@ -45,7 +45,7 @@ Commands:
   sub      print messages                clients  list connected clients
   call     call a procedure (also: req)  topics   list recent topics
   serve    serve a procedure             doctor   diagnose a node
-  svc      find and announce services    store    inspect and repair storage
+  svc      list and announce services    store    inspect and repair storage
   find     search by description         realm    set up access control
   stream   store and replay messages     grant    admit a client
   kv       read and write keys           revoke   shut out a client or node
@@ -118,10 +118,11 @@ pub(crate) enum Command {
     Topics(Topics),
     /// Watch the realm live in the terminal
     Top(Top),
-    /// Find and announce services
+    /// List and announce services
     #[command(subcommand)]
     Svc(Svc),
     /// Search services by the words of their names and descriptions
+    #[command(alias = "search")]
     Find(Find),
     /// Ask a node whether it is ready: exit code 0 or 1
     Healthcheck(AdminFlags),

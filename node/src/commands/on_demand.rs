@@ -1,6 +1,7 @@
 //! `sinew pub --on-demand`: skips the input lines that no subscriber wants.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{BoxStream, Fuse};
@@ -9,16 +10,18 @@ use sinew_client::{Demand, SubscribeError};
 
 type Lines = BoxStream<'static, io::Result<Bytes>>;
 
-/// Yields the newest line whenever one is due. It keeps reading meanwhile, so that the producer never blocks.
-pub(super) fn newest(lines: Lines, demand: Demand) -> Lines {
-    let step = |(mut lines, mut demand)| async move {
-        let line = next(&mut lines, &mut demand).await?;
+/// Yields the newest line whenever one is due. It keeps reading meanwhile, so that the producer never blocks. A line
+/// that has waited for `ttl` is skipped.
+pub(super) fn newest(lines: Lines, demand: Demand, ttl: Option<Duration>) -> Lines {
+    let ttl = ttl.filter(|ttl| !ttl.is_zero()).unwrap_or(Duration::MAX);
+    let step = move |(mut lines, mut demand)| async move {
+        let line = next(&mut lines, &mut demand, ttl).await?;
         Some((line, (lines, demand)))
     };
     stream::unfold((lines.fuse(), demand), step).boxed()
 }
 
-async fn next(lines: &mut Fuse<Lines>, demand: &mut Demand) -> Option<io::Result<Bytes>> {
+async fn next(lines: &mut Fuse<Lines>, demand: &mut Demand, ttl: Duration) -> Option<io::Result<Bytes>> {
     let mut newest = lines.next().await?;
     while newest.is_ok() && !demand.every().is_zero() {
         tokio::select! {
@@ -32,6 +35,7 @@ async fn next(lines: &mut Fuse<Lines>, demand: &mut Demand) -> Option<io::Result
                 // The node holds the last value until it is due.
                 None => return demand.is_wanted().then_some(newest),
             },
+            () = tokio::time::sleep(ttl) => newest = lines.next().await?,
         }
     }
     Some(newest)

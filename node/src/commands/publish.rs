@@ -166,6 +166,10 @@ fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
         let flag = if publish.on_demand { "--on-demand" } else { "--lines" };
         return Err(failure(Code::Usage, format!("{flag} reads standard input or --file: leave out the payload")));
     }
+    if publish.on_demand && (publish.retain || publish.level == Level::Durable) {
+        let words = "--on-demand skips lines, so they would not be retained or stored: use --lines";
+        return Err(failure(Code::Usage, words));
+    }
     if publish.on_demand && publish.template && publish.topic.contains("{{") {
         return Err(failure(Code::Usage, "--on-demand follows one topic: remove the placeholders from it"));
     }
@@ -221,7 +225,7 @@ impl Job {
         if !demand.is_wanted() {
             output.hint("nobody listens: lines are skipped until somebody subscribes");
         }
-        Ok(on_demand::newest(payloads, demand))
+        Ok(on_demand::newest(payloads, demand, self.publish.ttl))
     }
 
     /// Publishes and prints the delivery counts, including those before a failure.

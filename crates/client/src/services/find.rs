@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use sinew_search::{Question, Ranking, about, first_described};
+use sinew_search::{Question, Ranking, about};
 use sinew_wire::find::{FoundRow, FoundRows, check_question};
-use sinew_wire::{Control, Features};
+use sinew_wire::{Control, Features, Refusal};
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -44,7 +44,7 @@ pub struct FoundService {
     pub fit: f64,
     /// Its instances in the realm.
     pub instances: u32,
-    /// The metadata of one instance.
+    /// The metadata of the instance whose description matches best.
     pub metadata: Vec<(String, String)>,
 }
 
@@ -115,10 +115,13 @@ impl Client {
         let mut lookups = pin!(stream::iter(names).map(look_up).buffer_unordered(CONCURRENT_LOOKUPS));
         let (mut ranking, mut missing) = (Ranking::new(question), 0);
         while let Some((name, outcome)) = lookups.next().await {
-            if outcome != Err(LookupError::NotFound) {
-                missing += u32::from(outcome.is_err());
-                let metadata = first_described(outcome.into_iter().flatten().map(|instance| instance.metadata));
-                ranking.add(&name, metadata.unwrap_or_default());
+            match outcome {
+                Ok(found) => ranking.add_instances(&name, found.into_iter().map(|instance| instance.metadata)),
+                Err(LookupError::NotFound | LookupError::Refused(Refusal::Denied(_))) => {}
+                Err(_) => {
+                    missing += 1;
+                    ranking.add(&name, Vec::new());
+                }
             }
         }
         FoundRows { rows: ranking.results(|name| instances.get(name).copied().unwrap_or(0)), missing }

@@ -116,6 +116,8 @@ impl Lease {
         let temporary = matches!(refusal, Refusal::Limit { .. } | Refusal::Draining | Refusal::Unavailable(_));
         let (outcome, due) = match state.standing.phase {
             Phase::Active if matches!(refusal, Refusal::Lease(..)) => (AfterRefusal::RetryNow, None),
+            // A node that was paused refuses each of the renewals that have queued up meanwhile.
+            Phase::Resuming if matches!(refusal, Refusal::Lease(..)) => (AfterRefusal::RetryLater, Some(retry_at)),
             Phase::Active | Phase::Resuming if temporary => (AfterRefusal::RetryLater, Some(retry_at)),
             Phase::Asked => return AfterRefusal::Refused,
             _ => return AfterRefusal::Lost,

@@ -510,3 +510,37 @@ async fn everything_ends_with_the_client() {
     assert_eq!(client.settle(DEADLINE).await, Err(SettleError::Closed));
     assert_eq!(client.watch_services("").await.expect_err("is closed"), WatchError::Closed);
 }
+
+#[tokio::test]
+async fn a_lease_survives_several_refused_renewals() {
+    let mut node = Node::on_unix().await;
+    let (client, mut peer, announcement, lease) = announced(&mut node, 60_000).await;
+    for _ in 0..3 {
+        peer.end_lease(lease, Refusal::Lease(lease, "has ended".to_owned())).await;
+    }
+    assert_eq!(peer.grant_next(60_000).await.lease, lease);
+    let (flushed, ()) = tokio::join!(client.flush(), peer.pong_next());
+    assert_eq!((flushed, announcement.is_announced()), (Ok(()), true));
+}
+
+/// Nodes that cannot search have no permissions. But the client may fail over to a newer one during its lookups.
+#[tokio::test]
+async fn a_search_by_lookups_leaves_out_denied_services() {
+    let mut node = Node::on_unix().await;
+    let (client, mut peer) = node.connected().await;
+    let (found, ()) = tokio::join!(client.find("echo"), async {
+        page(&mut peer, None, &["echo", "echo.secret", "echo.slow"], false).await;
+        for _ in 0..3 {
+            let (request, name, _) = peer.next_lookup().await;
+            let outcome = match name.as_str() {
+                "echo" => LookupOutcome::Found(vec![instance(1)]),
+                "echo.slow" => LookupOutcome::TimedOut,
+                _ => LookupOutcome::Refused(Refusal::Denied("may not call it".to_owned())),
+            };
+            peer.send(Control::LookupResult { request, outcome }).await;
+        }
+    });
+    let found = found.expect("a result");
+    assert_eq!(found.missing, 1);
+    assert_eq!(found.into_iter().map(|service| service.name).collect::<Vec<_>>(), ["echo", "echo.slow"]);
+}

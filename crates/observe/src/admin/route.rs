@@ -56,6 +56,14 @@ impl Route {
 }
 
 impl Query {
+    /// Fails if there is a parameter that is not one of `names`.
+    pub fn allow_only(&self, names: &[&str]) -> Result<(), RouteError> {
+        match form_urlencoded::parse(self.0.as_bytes()).find(|(key, _)| !names.contains(&&**key)) {
+            Some((key, _)) => Err(RouteError::BadRequest(format!("unknown parameter {key}: use {}", names.join(", ")))),
+            None => Ok(()),
+        }
+    }
+
     /// The decoded value of the first parameter with this name.
     pub fn get(&self, name: &str) -> Option<String> {
         form_urlencoded::parse(self.0.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())

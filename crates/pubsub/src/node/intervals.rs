@@ -68,7 +68,7 @@ impl Throttles {
     pub(super) fn flush_slower(&mut self, pattern: &Pattern, every: Interval) {
         self.overlapping.retain(|other| {
             let Some(throttle) = self.by_pattern.get(other) else { return false };
-            let is_slower = throttle.every() > every && sinew_access::overlaps(pattern, other);
+            let is_slower = throttle.every() > every && sinew_topic::overlaps(pattern, other);
             if is_slower {
                 throttle.flush();
             }

@@ -67,8 +67,8 @@ impl Remote {
         self.throttles.lock().by_pattern.get(pattern).inspect(|throttle| throttle.flush());
     }
 
-    /// Forgets the intervals of a node that no longer knows that it has requested them.
-    pub(super) fn reset_throttles(&self) {
+    /// Sends all held messages, and forgets the intervals that the node has requested.
+    pub(crate) fn reset_throttles(&self) {
         let mut throttles = self.throttles.lock();
         std::mem::take(&mut *throttles).by_pattern.values().for_each(|throttle| throttle.flush());
         if self.has_throttles.swap(false, Ordering::Release) {

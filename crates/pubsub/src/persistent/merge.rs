@@ -6,7 +6,7 @@ use std::time::Instant;
 use sinew_topic::Topic;
 use sinew_wire::Refusal;
 use sinew_wire::entry::Entries;
-use sinew_wire::retained::Record;
+use sinew_wire::retained::{Record, Stamp};
 
 use super::table::Allowance;
 use super::value::Value;
@@ -81,7 +81,9 @@ impl Hub {
         if self.store(value, source, &mut state, now) && source != Source::CopyBeforeMessage {
             // These subscriptions began with an older value, and the publisher's node could not send them the message.
             for subscription in route.direct.iter().filter(|subscription| subscription.spec.last) {
-                subscription.push([value.slice.clone()]);
+                if !route.count_thinned(&value.slice, subscription.thin(&value.slice)) {
+                    subscription.push([value.slice.clone()]);
+                }
             }
         }
     }
@@ -92,8 +94,12 @@ impl Hub {
         if state.persistent.stamp(topic).is_some_and(|known| known >= value.stamp) {
             return false;
         }
-        let is_allowed = self.shared.access.get().is_none_or(|access| access.may_retain(publisher, topic.as_str()));
-        if !is_allowed || value.slice.is_expired(now) {
+        if self.shared.access.get().is_some_and(|access| !access.may_retain(publisher, topic.as_str())) {
+            // This node's list may be out of date. With an earlier stamp, a later repair can still bring the value.
+            state.persistent.delete(topic, Stamp { time: value.stamp.time.saturating_sub(1), ..value.stamp });
+            return false;
+        }
+        if value.slice.is_expired(now) {
             state.persistent.delete(topic, value.stamp);
             return false;
         }

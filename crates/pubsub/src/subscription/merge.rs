@@ -28,6 +28,7 @@ fn stand_in(same_queue: &[Arc<Subscription>]) -> Arc<Subscription> {
     }
     let (shared, client) = (Arc::clone(&first.shared), Arc::clone(&first.client));
     let mut merged = Subscription::new(first.key, first.since_version, 0, first.spec.clone(), shared, client);
+    merged.spec.last = same_queue.iter().any(|subscription| subscription.spec.last);
     if let Some((_, feed)) = &mut merged.feed {
         let numbers = same_queue.iter().map(|subscription| subscription.number()).collect();
         let is_checked = same_queue.iter().all(|subscription| subscription.kind() == Kind::Topics);

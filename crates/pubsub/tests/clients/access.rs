@@ -214,3 +214,27 @@ async fn an_inbox_needs_no_permission_and_belongs_to_its_first_login() {
     service.hub.unsubscribe(&inbox);
     assert!(try_subscribe(&service, &other, "_INBOX.me.1", |_| {}).is_ok());
 }
+
+#[tokio::test]
+async fn a_resumed_inbox_is_released_when_it_ends() {
+    let service = service();
+    let (client, now) = (Hall::new(&service, ALL).client, Instant::now());
+    let (origin, inbox) = (client.publisher.origin(), "_INBOX.$me.*");
+    service.hub.suspend(&client.subscribe(1, inbox), origin, now);
+    let spec = SubscriptionSpec::new(1, inbox.parse().expect("a pattern"));
+    let resumed = service.hub.resume(spec, (origin, Some(0)), &client.state, now, || {}).expect("allowed");
+    assert!(try_subscribe(&service, &service.client(2), inbox, |_| {}).is_err());
+    service.hub.unsubscribe(&resumed);
+    assert!(try_subscribe(&service, &service.client(2), inbox, |_| {}).is_ok());
+}
+
+#[tokio::test]
+async fn a_value_that_arrived_before_its_permission_is_repaired_later() {
+    let service = service();
+    let (hall, repair) = (Hall::new(&service, NOT_SECRET), repair::repair_with(key(), "b", "1"));
+    for (rules, values) in [(NOT_SECRET, 0), (ALL, 1)] {
+        hall.change(&service, rules);
+        repair(&service);
+        assert_eq!(service.hub.retained_stats().values, values);
+    }
+}

@@ -198,3 +198,13 @@ async fn an_older_node_is_not_asked_to_thin() {
     (0..3).for_each(|_| assert_eq!(forwarded_of_ten(&mut mesh, &mut source), 10));
     assert_eq!(received(&client), ["x"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_draining_node_forwards_the_messages_that_it_held_back() {
+    let (mut mesh, mut source, client, subscription) = thinned_link("pause").await;
+    source.publish("a.b", &["last"]);
+    mesh.nodes[0].service.hub.stop_thinning_for_nodes();
+    mesh.settle();
+    mesh.nodes[1].service.hub.set_every(&subscription, Interval::ZERO).expect("allowed");
+    assert_eq!(received(&client), ["last"]);
+}

@@ -3,6 +3,7 @@
 mod access;
 mod demand;
 mod intervals;
+mod repair;
 mod replies;
 mod shared_queue;
 #[path = "../support/mod.rs"]

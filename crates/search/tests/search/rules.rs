@@ -31,7 +31,11 @@ fn forms_of_a_word_match_each_other() {
         "order orders ordered",
         "status statuses",
         "label printLabel label_2 labelled",
-        "Größe größe",
+        "Größe größe GROSSE",
+        "Küche ku\u{308}che kuche",
+        "cafés cafe",
+        "Łódź lodz",
+        "thé the\u{301}",
         "打印标签 标签",
     ];
     for family in families {
@@ -74,6 +78,16 @@ fn a_long_description_is_cut_between_characters() {
 fn a_service_appears_once_with_its_best_description() {
     let rows = find(&[("label", ""), ("label", "Prints"), ("label", "Other")], "print label");
     assert_eq!(rows.iter().map(|row| about(&row.metadata)).collect::<Vec<_>>(), ["Prints"]);
+}
+
+#[test]
+fn the_description_of_every_instance_is_searched() {
+    for word in ["zebra", "giraffe"] {
+        let question = Question::new(word);
+        let mut ranking = Ranking::new(&question);
+        ranking.add_instances("x", ["", "zebra", "giraffe"].map(described));
+        assert_eq!(ranking.results(|_| 3).iter().map(|row| about(&row.metadata)).collect::<Vec<_>>(), [word]);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use hashbrown::HashSet;
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 use sinew_access::{Permit, Verb};
-use sinew_search::{Question, Ranking, first_described};
+use sinew_search::{Question, Ranking};
 use sinew_wire::find::{FoundRows, check_question};
 use sinew_wire::{Limit, LookupOutcome, PeerId, Refusal};
 use tokio::time::timeout;
@@ -145,8 +145,8 @@ impl RunningSearch<'_> {
         while let Some((index, outcome)) = lookups.next().await {
             match outcome {
                 LookupOutcome::Found(instances) => {
-                    let metadata = first_described(instances.into_iter().map(|instance| instance.metadata));
-                    self.ranking.lock().add(&services[index].1, metadata.unwrap_or_default());
+                    let metadata = instances.into_iter().map(|instance| instance.metadata);
+                    self.ranking.lock().add_instances(&services[index].1, metadata);
                 }
                 LookupOutcome::NotFound => {}
                 _ => continue,

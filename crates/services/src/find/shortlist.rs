@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_overlay::Ask;
-use sinew_search::{Question, Ranking, Shortlist, first_described};
+use sinew_search::{Question, Ranking, Shortlist};
 use sinew_topic::Pattern;
 
 use crate::find::protocol::{Answer, Search};
@@ -24,9 +24,7 @@ impl DiscoveryState {
             let _turn = turn;
             let mut ranking = Ranking::new(&question);
             for service in snapshot.services().filter(|service| keep(service.name())) {
-                if let Some(metadata) = first_described(service.live(now).map(|instance| &*instance.metadata)) {
-                    ranking.add(service.name(), metadata);
-                }
+                ranking.add_instances(service.name(), service.live(now).map(|instance| &*instance.metadata));
             }
             ranking.shortlist()
         };

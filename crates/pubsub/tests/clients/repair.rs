@@ -1,0 +1,37 @@
+//! Persistent retained values that arrive after a subscription has started.
+
+use super::*;
+
+/// Retains a value on another node. Returns a function that repairs a node with it.
+pub(crate) fn repair_with(publisher: PeerId, topic: &str, payload: &str) -> impl Fn(&Service) {
+    let other = service();
+    other.hub.set_node(PeerId::from_public_key([9; 32]));
+    let (queue, _) = session(&other, 1);
+    let mut client = other.client_of(Arc::clone(queue.client()), publisher, 1);
+    client.publish_with(topic, &[payload], Options { retain: true, ..Options::default() });
+    let records = other.hub.retained_snapshot().into_chunks().next().expect("a value");
+    move |service| service.hub.repair_retained(&records, Instant::now()).expect("valid")
+}
+
+const PUBLISHER: PeerId = PeerId::from_public_key([8; 32]);
+
+#[tokio::test(start_paused = true)]
+async fn a_repaired_value_replaces_an_older_message_that_is_held_back() {
+    let service = service();
+    let client = service.client(2);
+    client.subscribe_with(1, "a", |spec| (spec.last, spec.every) = (true, interval("1s")));
+    service.client(1).publish("a", &["1", "2"]);
+    repair_with(PUBLISHER, "a", "3")(&service);
+    wait(3_000).await;
+    assert_eq!(received(&client), ["1", "3"]);
+}
+
+#[tokio::test]
+async fn a_repaired_value_arrives_if_any_overlapping_subscription_asked_for_it() {
+    let service = service();
+    let (queue, client) = session(&service, 10);
+    client.subscribe(1, "*");
+    client.subscribe_with(2, "a", |spec| spec.last = true);
+    repair_with(PUBLISHER, "a", "value")(&service);
+    assert_eq!(drain(&queue), ["value[1, 2]"]);
+}
