@@ -1,5 +1,6 @@
-//! Every decoder of `sinew-access`: list, signature, proof, invite, certificate, keys, logins and the messages between
-//! nodes. None may panic or accept a forgery. The crate's property test runs the same function.
+//! Every decoder of `sinew-access`: list, signature, proof, certificate, logins, the messages between nodes, and the
+//! invite, join, realm key and password files. None may panic or accept a forgery. The crate's property test runs the
+//! same function.
 #![no_main]
 
 #[path = "../../crates/access/tests/access/decoders.rs"]

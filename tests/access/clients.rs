@@ -16,6 +16,7 @@ async fn a_client_has_its_permissions_until_it_is_revoked() -> Result<()> {
     let user = &plant.operator;
     user.expect("sinew grant hall", 2, "--role ROLE").await?;
     user.expect("sinew grant hall --role sensor", 2, "sinew role sensor").await?;
+    user.expect("sinew grant hall --everything --deny subscribe=hr/#", 2, "did you mean hr.>").await?;
     user.ok("sinew role sensor --publish sensors.{name}.> --subscribe config.{name}").await?;
     user.expect("sinew grant hall --role sensor", 0, "2 of 2 nodes have version 3").await?;
     ensure!(user.path("hall.id").metadata()?.permissions().mode() & 0o777 == 0o600);
@@ -82,6 +83,11 @@ async fn certificates_are_issued_offline_and_revoked_by_name_or_invite() -> Resu
     factory.ok("sinew pub d.dev-1 x --identity dev-1.id").await?;
     factory.expect("sinew pub d.dev-2 x --identity dev-1.id", 6, "d.dev-2").await?;
     factory.expect("sinew pub d.dev-3 x --identity dev-3.id", 6, "was valid until").await?;
+    plant.operator.expect("sinew acl denied", 0, "connect dev-3").await?;
+    factory.expect("sinew pub a x --identity dev.invite", 2, "is an invite").await?;
+    plant.operator.expect("sinew grant dev-2 --everything", 2, "--peer").await?;
+    plant.operator.ok("sinew invite tmp --role device --for 1h").await?;
+    plant.operator.expect("sinew grant tmp-1 --invite tmp.invite --for 90d", 0, "when its invite expires").await?;
     plant.operator.ok("sinew revoke dev-1 --yes").await?;
     factory.expect("sinew pub d.dev-1 x --identity dev-1.id", 6, "revoked").await?;
     factory.ok("sinew pub d.dev-2 x --identity dev-2.id").await?;
@@ -113,6 +119,12 @@ async fn existing_keys_and_passwords_get_lines() -> Result<()> {
         |name, field| list.lines().any(|line| line.starts_with(&format!("clients.{name} ")) && line.contains(field));
     ensure!(has("plug", "plain = true") && has("clock", "nkey") && !list.contains(&secret), "{list}");
     ensure!(has("hall_home", "$7$") && has("hall_home_2", "user = \"hall@home\""), "{list}");
+    user.expect("sinew grant plug --secret --publish a", 2, "Replace the password").await?;
+    user.expect("sinew grant plug --secret --publish a --yes", 0, "- clients.plug").await?;
+    user.ok("sinew revoke hall_home_2 --yes").await?;
+    user.expect("sinew grant --import passwd --publish home.{name}", 0, "\"hall@home\": it is revoked").await?;
+    user.expect("sinew grant --import passwd --everything", 2, "existing users").await?;
+    user.expect("sinew acl --identity old.id", 0, "ignoring old.id").await?;
     fs::write(user.path("passwd"), "# users\nbob:hunter2\n")?;
     user.expect("sinew grant --import passwd --publish a", 2, "line 2 has an unhashed password").await.map(drop)
 }

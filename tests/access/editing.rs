@@ -19,6 +19,10 @@ async fn a_list_is_edited_applied_and_undone() -> Result<()> {
 
     write(exported.replace("publish", "pubish"))?;
     user.expect("sinew acl apply access.toml", 2, "line 4: unknown field").await?;
+    write(format!("{exported}revoked.app = {{}}"))?;
+    user.expect("sinew acl apply access.toml", 2, "sinew revoke app").await?;
+    write(exported.replace("\"one\"", "\"one/#\""))?;
+    user.expect("sinew acl apply access.toml", 2, "did you mean one.>").await?;
     write(without("invites."))?;
     user.expect("sinew acl apply access.toml --yes", 1, "every running node").await?;
     let _connected = plant.connect("app", 0).await?;
@@ -80,6 +84,7 @@ async fn the_recovery_code_replaces_a_stolen_key() -> Result<()> {
     owner.expect(&recover, 2, "incomplete").await?;
     fs::write(owner.path("code"), &plant.recovery_code)?;
     owner.expect(&recover, 2, "+ clients.thief").await?;
+    owner.expect(&format!("{recover} --to 2"), 2, "- clients.thief").await?;
     owner.expect(&format!("{recover} --to 2 --yes"), 0, "2 of 2 nodes").await?;
     thief.expect("sinew grant again --everything", 6, "not the current realm key").await?;
     thief.expect("sinew pub a x --identity thief.id", 6, "").await?;

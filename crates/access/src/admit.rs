@@ -276,7 +276,7 @@ impl Access {
         match list.by_key(certificate.issuer) {
             _ if self.is_revoked(certificate.issuer) => Err(Refusal::Revoked),
             Some((line, Entry::Unknown { .. })) => Err(Refusal::UnknownField(line)),
-            found => found.ok_or(Refusal::Certificate("comes from an invite that is not in the list")),
+            found => found.ok_or(Refusal::Certificate("comes from an invite that has expired or is not in the list")),
         }
     }
 }
@@ -285,21 +285,32 @@ impl List {
     /// The permissions of the client or certificate called `name`, without a login: the basis of `explain`.
     fn grant_of(&self, name: &Name) -> Result<Grant, Refusal> {
         let invite = || self.get(&format!("invites.{}", self.invite_for(name)?));
-        match self.get(&format!("clients.{name}")).or_else(invite) {
+        let role =
+            || self.get(&format!("roles.{name}")).filter(|_| matches!(name.as_str(), LOCAL_ROLE | ANONYMOUS_ROLE));
+        let id = format!("clients.{name}");
+        match self.get(&id).or_else(invite).or_else(role) {
+            Some((line, Entry::Role(_, rules, _))) => grant(self, name, line, None, rules),
             Some((line, Entry::Client(_, client))) => grant(self, name, line, client.role.as_ref(), &client.rules),
             Some(_) if self.revoked.contains(&Revoked::Name(name.clone())) => Err(Refusal::Revoked),
             Some((line, Entry::Invite(_, _, InviteScope::Role(role), _))) => {
                 grant(self, name, line, Some(role), &Rules::default())
             }
             Some((line, _)) => Err(Refusal::UnknownField(line)),
+            None if self.was_revoked(&id) => Err(Refusal::Revoked),
             None => Err(Refusal::UnknownName),
         }
     }
 
-    /// Tells an operator whether the rules let the client or certificate `name` do something, and which line decides.
+    /// Tells an operator whether the rules let a client do something, and which line decides. `client` is the name of
+    /// a line, login or certificate, or `local` or `anonymous`.
+    ///
     /// Ignores dates and `open`. Use it on a [draft](Access::draft), which has all revocations applied.
-    pub fn explain(&self, name: &Name, verb: Verb, subject: &Pattern) -> (bool, String) {
-        let permissions = permissions(self.grant_of(name).unwrap_or_else(Grant::Nothing), None);
+    pub fn explain(&self, client: &str, verb: Verb, subject: &Pattern) -> (bool, String) {
+        let grant = match self.by_user(client) {
+            Some(Entry::Client(name, _)) => self.grant_of(name),
+            _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name)),
+        };
+        let permissions = permissions(grant.unwrap_or_else(Grant::Nothing), None);
         let decision = match verb {
             Verb::Subscribe => permissions.check_subscription(subject, false),
             _ => permissions.check(verb, subject.as_str()),

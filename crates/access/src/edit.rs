@@ -23,7 +23,8 @@ impl Client {
 }
 
 impl List {
-    /// Adds a client or replaces its permissions. Fails if the credential is revoked, or the name has another one.
+    /// Adds a client, or replaces its permissions and password. Fails if the credential is revoked, or would replace a
+    /// key or another kind of login.
     pub fn grant(&self, name: &Name, client: &Client) -> Result<Self, Error> {
         self.grant_all(&[(name.clone(), client.clone())])
     }
@@ -33,7 +34,13 @@ impl List {
         let mut lines = self.lines.clone();
         for (name, client) in clients {
             let id = format!("clients.{name}");
-            self.check_key(&id, client.credential.id(name))?;
+            let had_password =
+                matches!(self.get(&id), Some((_, Entry::Client(_, old))) if old.credential.is_password());
+            if had_password && client.credential.is_password() {
+                self.check_not_revoked(client.credential.id(name))?;
+            } else {
+                self.check_key(&id, client.credential.id(name))?;
+            }
             put(&mut lines, Line::parse(&(client.line(name) + self.comment(&id)))?);
         }
         Self::from_lines(lines)
@@ -162,10 +169,15 @@ impl List {
         self.set(id, &format!("{{ {fields} }}"))
     }
 
-    fn check_key(&self, id: &str, key: PeerId) -> Result<(), Error> {
+    fn check_not_revoked(&self, key: PeerId) -> Result<(), Error> {
         ensure!(!self.revoked.contains(&Revoked::Key(key)), "{key} is revoked permanently: use a new key");
+        Ok(())
+    }
+
+    fn check_key(&self, id: &str, key: PeerId) -> Result<(), Error> {
+        self.check_not_revoked(key)?;
         let same_key = self.get(id).is_none_or(|(_, old)| old.key() == Some(key));
-        ensure!(same_key, "{id} exists with another key: choose another name, or first run sinew revoke {id}");
+        ensure!(same_key, "{id} exists with another key or login: choose another name, or first run sinew revoke {id}");
         Ok(())
     }
 

@@ -151,6 +151,12 @@ impl List {
         Some((number, &self.line(number)?.entry))
     }
 
+    /// Whether a revocation says that it has replaced the line with this id.
+    pub fn was_revoked(&self, id: &str) -> bool {
+        let field = format!("was = \"{id}\"");
+        self.lines.iter().any(|line| matches!(line.entry, Entry::Revoked(_)) && line.text.contains(&field))
+    }
+
     /// The client that logs in with this user name.
     pub(crate) fn by_user(&self, user: &str) -> Option<&Entry> {
         let number = self.users.get(user).or_else(|| self.ids.get(&format!("clients.{user}")))?;
@@ -171,7 +177,7 @@ impl List {
     }
 
     /// The name of the invite that may certify a client called `name`.
-    pub(crate) fn invite_for(&self, name: &Name) -> Option<&Name> {
+    pub fn invite_for(&self, name: &Name) -> Option<&Name> {
         name.prefixes().find_map(|prefix| match self.get(&format!("invites.{prefix}"))? {
             (_, Entry::Invite(invite, _, InviteScope::Role(_), _)) => Some(invite),
             _ => None,

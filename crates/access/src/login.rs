@@ -110,6 +110,11 @@ impl Credential {
         })
     }
 
+    /// Whether the client logs in with a user name and a password, generated or imported.
+    pub fn is_password(&self) -> bool {
+        matches!(self, Self::Secret(_) | Self::Password(_))
+    }
+
     pub(crate) fn matches(&self, secret: &str) -> bool {
         match self {
             Self::Password(hash) => hash.matches(secret),

@@ -78,12 +78,16 @@ impl Access {
                 && list.by_key(member.key).is_none()
                 && matches!(self.admit_node(member.key, Some(member), true, at), Ok(NodeAdmission::Line(_)))
         });
-        let Some(key) = nodes.next().map(|member| member.key) else { return list.revoke(target, at) };
+        let Some((key, label)) = nodes.next().map(|member| (member.key, &member.name)) else {
+            return list.revoke(target, at);
+        };
         ensure!(
             nodes.all(|other| other.key == key) && resolved.as_ref().is_none_or(|other| *other == Revoked::Key(key)),
             "{target} is ambiguous: give the key instead (the node {key} has this name)"
         );
-        list.expel(key, at)
+        // With a line, the revocation records the node's name. A full list must not prevent it.
+        let named = list.free_node_name(label).and_then(|name| list.add_node(&name, key));
+        named.as_ref().unwrap_or(list).expel(key, at)
     }
 
     /// The list that an edit starts from: the current one, with the carried revocations added.

@@ -125,6 +125,11 @@ impl Permissions {
         if let Grant::Rules { name, .. } = &self.grant { Some(name) } else { None }
     }
 
+    /// The name in the certificate that the client has presented, whether or not that is valid.
+    pub fn claimed_name(&self) -> Option<&Name> {
+        if let Claim::Certified { certificate, .. } = &self.claim { Some(&certificate.name) } else { None }
+    }
+
     /// The id to publish under. `None` for a client of another protocol without a valid login.
     pub fn id(&self) -> Option<PeerId> {
         self.id

@@ -112,7 +112,7 @@ pub struct DeniedRow {
     pub protocol: String,
     /// A verb, `connect`, or `join` for a node.
     pub action: String,
-    /// The topic, pattern or service. The client chose this text.
+    /// The topic, pattern or service, or for `connect` the name in the certificate. The client chose this text.
     pub subject: String,
     /// Why it was last refused.
     pub reason: String,

@@ -31,7 +31,7 @@ impl FromStr for Name {
     fn from_str(text: &str) -> Result<Self, Error> {
         ensure!(
             is_word(text, Self::MAX_BYTES, "-_"),
-            "{:?} is not a name: use 1 to 32 letters, digits, '-' or '_'",
+            "{:?} is not a name: use 1 to 32 ASCII letters, digits, '-' or '_'",
             printable(text, 64)
         );
         Ok(Self(text.to_owned()))
@@ -95,6 +95,11 @@ pub(crate) fn printable(text: &str, max: usize) -> String {
 /// The lines of a file, without a byte order mark and without LF or CRLF.
 pub(crate) fn lines(text: &str) -> std::str::Lines<'_> {
     text.trim_start_matches('\u{feff}').lines()
+}
+
+/// The trimmed lines of a file, without the blank ones.
+pub(crate) fn filled_lines(text: &str) -> impl Iterator<Item = &str> {
+    lines(text).map(str::trim).filter(|line| !line.is_empty())
 }
 
 /// The items, if there are exactly `N`.

@@ -1,22 +1,16 @@
 //! Messages of any size over a link that serves a single purpose.
 //!
 //! The dialer sends a hello with [`Role::Channel`] and the channel's name. The other side accepts with an empty message
-//! or refuses with a goodbye. A message is a series of mesh frames, each with one byte (1 if more frames follow, else
-//! 0) and a part of the message.
+//! or refuses with a goodbye. [`sinew_wire::channel`] defines the frames.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use sinew_link::{Fill, LinkReader, LinkWriter, Signs};
-use sinew_wire::{
-    Control, Features, FrameHeader, FrameKind, Hello, Limit, MAX_CONTROL, PROTOCOL_VERSION, PeerId, Refusal, Role,
-    encode_control,
-};
+use sinew_wire::channel::{Assembler, encode};
+use sinew_wire::{Control, Features, Hello, PROTOCOL_VERSION, PeerId, Refusal, Role, encode_control};
 use tokio_util::sync::CancellationToken;
 
 use crate::end::End;
 use crate::greet::Greeting;
-
-/// Message bytes per frame.
-const PART: usize = MAX_CONTROL - 1;
 
 /// An ordered, reliable stream of messages in each direction. It sends no keep-alives.
 #[derive(Debug)]
@@ -58,21 +52,7 @@ impl Channel {
     fn new(greeting: Greeting, closed: CancellationToken) -> Self {
         let (peer, (reader, writer)) = (greeting.peer, greeting.finish());
         let sender = ChannelSender { writer, queued: BytesMut::new(), closed: closed.clone() };
-        Self { peer, sender, receiver: ChannelReceiver { reader, partial: BytesMut::new(), closed } }
-    }
-}
-
-fn encode(mut message: &[u8], out: &mut BytesMut) {
-    out.reserve(message.len() + (message.len() / PART + 1) * (sinew_wire::HEADER_LEN + 1));
-    loop {
-        let (part, rest) = message.split_at(message.len().min(PART));
-        FrameHeader { kind: FrameKind::Mesh, len: part.len() + 1 }.encode(out);
-        out.put_u8(u8::from(!rest.is_empty()));
-        out.put_slice(part);
-        if rest.is_empty() {
-            return;
-        }
-        message = rest;
+        Self { peer, sender, receiver: ChannelReceiver { reader, assembler: Assembler::default(), closed } }
     }
 }
 
@@ -113,7 +93,7 @@ impl ChannelSender {
 #[derive(Debug)]
 pub struct ChannelReceiver {
     reader: LinkReader,
-    partial: BytesMut,
+    assembler: Assembler,
     closed: CancellationToken,
 }
 
@@ -126,15 +106,8 @@ impl ChannelReceiver {
                 return Err(End::Eof);
             }
             while let Some(frame) = self.reader.next_frame()? {
-                let (FrameKind::Mesh, [more @ (0 | 1), part @ ..]) = (frame.kind, frame.body) else {
-                    return Err(End::violation("a frame that does not belong on a channel"));
-                };
-                if self.partial.len() + part.len() > max_bytes {
-                    return Err(Refusal::Limit { limit: Limit::FrameBytes, allowed: max_bytes as u64 }.into());
-                }
-                self.partial.extend_from_slice(part);
-                if *more == 0 {
-                    return Ok(std::mem::take(&mut self.partial).freeze());
+                if let Some(message) = self.assembler.push(frame, max_bytes)? {
+                    return Ok(message);
                 }
             }
         }

@@ -23,6 +23,7 @@
 
 mod bits;
 pub mod call;
+pub mod channel;
 pub mod codec;
 mod control;
 mod cursor;

@@ -57,8 +57,13 @@ pub enum Refusal {
     #[error("replaced by another link")]
     Replaced,
     /// The node does not serve this kind of request.
-    #[error("not available: {0}")]
+    #[error("{}{}", unavailable_label(.0), .0)]
     Unavailable(#[serde(serialize_with = "short")] String),
+}
+
+/// A refusal by access control carries its own label.
+fn unavailable_label(text: &str) -> &'static str {
+    if text.starts_with(crate::ACCESS_PREFIX) { "" } else { "not available: " }
 }
 
 /// The refusal to send for a frame that cannot be decoded.

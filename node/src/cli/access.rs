@@ -206,7 +206,7 @@ pub(crate) struct Grant {
     /// Admit this existing key, as printed by `sinew key show`
     #[arg(long, value_name = "KEY", group = "login")]
     pub(crate) peer: Option<PeerId>,
-    /// Generate and print a password for MQTT, NATS or HTTP
+    /// Generate and print a password for MQTT, NATS or HTTP. It replaces an earlier one
     #[arg(long, group = "login")]
     pub(crate) secret: bool,
     /// Admit this public NATS user key
@@ -218,7 +218,7 @@ pub(crate) struct Grant {
     /// Issue a certificate with this invite. Needs neither the realm key nor a node
     #[arg(long, value_name = "FILE", group = "login", conflicts_with_all = ["role", "RuleFlags", "plain"])]
     pub(crate) invite: Option<PathBuf>,
-    /// How long the certificate is valid [default: unlimited]
+    /// How long the certificate is valid [default: as long as the invite]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) duration: Option<Duration>,
     /// For a password or nkey: accept it without TLS. For a new key: write only the key, as older SDKs require
@@ -264,8 +264,8 @@ pub(crate) enum AclCommand {
     Show,
     /// Ask whether a client may do something: exit code 0 or 6
     Check {
-        /// Name of a client or certificate
-        name: Name,
+        /// Name of a client, login or certificate, or local or anonymous
+        name: String,
         /// publish, subscribe, call, serve or manage
         verb: Verb,
         /// The topic or service; for subscribe, a pattern

@@ -5,11 +5,13 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use sinew_access::Realm;
+use sinew_access::{InviteFile, Realm};
 use sinew_client::{Address, Builder, Client, Identity};
 
 use super::local;
 use crate::cli::Common;
+use crate::exit::usage;
+use crate::operator::files;
 use crate::operator::key_file::KeyFile;
 
 /// How long a slow subscriber may block the last published message.
@@ -58,6 +60,9 @@ impl Target {
 fn load_identity(path: &Path) -> Result<Identity> {
     match Identity::load(path) {
         Err(_) if KeyFile::is_at(path) => KeyFile::load(path)?.identity(),
+        Err(_) if path.is_file() && files::read(path).is_ok_and(|text| text.parse::<InviteFile>().is_ok()) => Err(
+            usage(format!("{0} is an invite; make an identity with it: sinew grant NAME --invite {0}", path.display())),
+        ),
         missing if !path.exists() => missing.context("make one with `sinew key new --identity FILE` or `sinew grant`"),
         loaded => Ok(loaded?),
     }

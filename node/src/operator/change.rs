@@ -33,7 +33,7 @@ pub(crate) struct Operator {
 
 /// An edited list, with the list that the edit started from.
 pub(crate) struct Edit {
-    base: List,
+    pub(crate) base: List,
     pub(crate) list: List,
     action: String,
     /// The ids of the lost lists that this edit accounts for.
@@ -69,7 +69,11 @@ impl Operator {
             for closing in node.would_close {
                 let key = closing.key.map(|key| key.to_string());
                 let who = closing.name.as_deref().or(key.as_deref()).unwrap_or("a client");
-                text += &(clean(&format!("{} would disconnect {who} ({})", node.name, closing.address)) + "\n");
+                let effect = match closing.node {
+                    true => "be shut out of the realm".to_owned(),
+                    false => format!("disconnect {who} ({})", closing.address),
+                };
+                text += &(clean(&format!("{} would {effect}", node.name)) + "\n");
                 would_close.push(json!({
                     "node": node.name, "name": closing.name, "key": key, "address": closing.address, "reason": closing.reason,
                 }));
@@ -89,6 +93,12 @@ impl Operator {
             self.session.refresh().await?;
         }
         Ok(())
+    }
+
+    /// Prints warnings about patterns. If there are any, asks unless `--yes` was given.
+    pub(crate) fn confirm_patterns(&self, warnings: &[String]) -> Result<()> {
+        warnings.iter().for_each(|warning| self.output.say_always(warning));
+        prompt::confirm(self.yes || warnings.is_empty(), "Use the patterns as written?")
     }
 
     /// Signs the edit and waits until the reachable nodes have it.

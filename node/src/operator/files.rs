@@ -51,7 +51,10 @@ fn write(path: &Path, text: &str, persist: impl FnOnce(NamedTempFile) -> io::Res
         let mut file = NamedTempFile::new_in(dir)?;
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;
-        persist(file).map(drop)
+        persist(file)?;
+        // Without this a power cut can lose a key that is already in use. Some file systems cannot sync a directory.
+        let _unsupported = File::open(dir).and_then(|dir| dir.sync_all());
+        io::Result::Ok(())
     };
     attempt().with_context(|| format!("cannot write {}", path.display()))
 }

@@ -38,7 +38,13 @@ impl History {
     /// The list with this version number. Of several, the one that the current list derives from.
     pub(crate) async fn version(&self, session: &mut Session, version: u64) -> Result<List> {
         let head = self.ancestry.iter().chain(&self.heads).find(|head| head.version().list == version);
-        load(session, head.with_context(|| format!("no node has version {version} of the list"))?).await
+        let missing = || {
+            let oldest = self.heads.iter().chain(&self.ancestry).map(|head| head.version().list).min().unwrap_or(0);
+            format!(
+                "version {version} is neither on a node nor in REALM.lists next to the realm key; the oldest is {oldest}"
+            )
+        };
+        load(session, head.with_context(missing)?).await
     }
 
     /// The last list of each branch that has lost and was not merged since.

@@ -1,18 +1,16 @@
-//! `REALM.key`: the realm key and the addresses of the nodes. `docs/access.md` describes the format.
+//! `REALM.key`: finds and loads the realm key and the addresses of the nodes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use sinew_access::{Realm, RealmKey, Version};
+use sinew_access::{Realm, RealmKey, RealmKeyFile, Version};
 use sinew_link::{Address, Identity, RealmProfile};
 
 use super::files;
 use crate::contexts::config_dir;
 use crate::exit::usage;
-
-const FORMAT: &str = "sinew realm key 1";
 
 /// Everything that the operator's machine needs to change a realm.
 #[derive(Debug)]
@@ -52,33 +50,20 @@ impl KeyFile {
 
     /// Whether `path` is a realm key, as opposed to a client's identity.
     pub(crate) fn is_at(path: &Path) -> bool {
-        path.is_file() && files::read(path).is_ok_and(|text| text.starts_with(FORMAT))
+        path.is_file() && files::read(path).is_ok_and(|text| text.starts_with(RealmKeyFile::FORMAT))
     }
 
     pub(crate) fn load(path: &Path) -> Result<Self> {
         let (text, shown) = (files::read(path)?, path.display());
-        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        ensure!(lines.next() == Some(FORMAT), "{shown} is not a realm key: its first line must be \"{FORMAT}\"");
+        let RealmKeyFile { key, nodes, servers } = text.parse::<RealmKeyFile>().with_context(|| shown.to_string())?;
         let is_exposed = fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o007 != 0);
         ensure!(!is_exposed, "every user can read the realm key: chmod 600 {shown}");
-        let key = lines.by_ref().take(3).collect::<Vec<_>>().join("\n").parse().with_context(|| shown.to_string())?;
-        let mut file = Self { path: path.to_owned(), key, nodes: Vec::new(), servers: Vec::new() };
-        for line in lines {
-            match line.split_once(char::is_whitespace) {
-                Some(("node", host)) => file.nodes.push(host.trim().to_owned()),
-                Some(("server", host)) => file.servers.push(host.trim().to_owned()),
-                _ => return Err(usage(format!("{shown}: each line after the key is `node HOST` or `server HOST`"))),
-            }
-        }
-        Ok(file)
+        Ok(Self { path: path.to_owned(), key, nodes, servers })
     }
 
     /// The secret text of the file.
     pub(crate) fn reveal(&self) -> String {
-        let mut text = format!("{FORMAT}\n{}", self.key.reveal());
-        text.extend(self.nodes.iter().map(|host| format!("node {host}\n")));
-        text.extend(self.servers.iter().map(|host| format!("server {host}\n")));
-        text
+        RealmKeyFile { key: self.key.clone(), nodes: self.nodes.clone(), servers: self.servers.clone() }.reveal()
     }
 
     /// Where the operator and clients connect.

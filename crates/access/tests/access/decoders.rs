@@ -2,7 +2,11 @@
 
 use std::sync::LazyLock;
 
+use sinew_access::report::{AccessError, NodeReport, NodeState};
+use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_access::*;
+use sinew_wire::channel::Assembler;
+use sinew_wire::{Frame, FrameKind};
 
 /// A node, and one valid text of each format.
 static SAMPLES: LazyLock<(Realm, Spread, Vec<String>)> = LazyLock::new(|| samples().unwrap());
@@ -28,8 +32,14 @@ fn samples() -> Result<(Realm, Spread, Vec<String>), Error> {
     let mut texts = vec![String::new(), list, format!("{update}\0{proof}"), proof.to_string(), ahead.request()];
     texts.extend([second.head().to_string(), certificate.to_string(), format!("s.{password}"), now.to_string()]);
     texts.extend([invite.reveal(), code.reveal(), key.reveal(), format!("{:76}plant host", "")]);
+    texts.push(InviteFile { name: "d".parse()?, until: Some(now), invite: invite.clone() }.reveal());
+    texts.push(RealmKeyFile { key, nodes: vec!["a".into()], servers: vec!["b".into()] }.reveal());
+    texts.push(["s", "a@b", "a_b"].map(|user| format!("{user}:$6$AAAA${}==\n", "A".repeat(86))).concat());
     texts.push(JoinFile { invite, list: Some((first.head().to_string(), first.list().to_string())) }.reveal());
     texts.push(format!("$7$101$AAAA${}==", "A".repeat(86)));
+    let report = NodeReport::new(id, "n".into(), Some(certificate.clone()), NodeState::Answered);
+    let join = Request::Join(Introduction { certificate, mesh: vec!["m".into()], sync: node.request() });
+    texts.extend([serde_json::json!({ "Ok": [report] }).to_string(), serde_json::json!(join).to_string()]);
     Ok((realm, node, texts))
 }
 
@@ -50,13 +60,16 @@ pub(crate) fn exercise(input: &[u8]) {
     if let Ok(list) = text.parse::<List>() {
         assert!(list.entries().eq(list.to_string().parse::<List>().unwrap().entries()));
         let _ = (original.merge(original, &list), list.revoke("s", now));
-        let _ = list.explain(&"s".parse().unwrap(), Verb::Call, &"s.a".parse().unwrap());
+        let _ = (list.new_warnings(original), list.check_new_revocations(original));
+        let _ = list.explain("s", Verb::Call, &"s.a".parse().unwrap());
     }
     if let Ok(certificate) = text.parse::<Certificate>() {
         assert_eq!(certificate.to_string().parse().as_ref(), Ok(&certificate));
         let admitted = access.admit(&Login::Key(certificate.key, Some(&certificate)), Origin::Encrypted, now);
         assert!(admitted.is_err() || samples.contains(&certificate.to_string()));
     }
+    exercise_files(text, original);
+    exercise_channel(&bytes);
     let nkey = |nkey, signature| Login::Nkey { nkey, nonce: &[0; 16], signature };
     for login in [Login::token(text), nkey(text, ""), nkey(NKEY, text)] {
         assert!(access.admit(&login, Origin::Owner, now).is_err() || samples.iter().any(|sample| sample == text));
@@ -76,4 +89,28 @@ pub(crate) fn exercise(input: &[u8]) {
     let _ = (node.receive(id, text), node.offer(text, text), node.restore(&[text]));
     assert_eq!(original.diff(node.access().signed().unwrap().list()), []);
     assert_eq!(node.access().carried().len(), 0);
+}
+
+fn exercise_files(text: &str, list: &List) {
+    if let Ok(file) = text.parse::<PasswordFile>() {
+        let mut names = std::collections::BTreeSet::new();
+        assert!(file.users(list).into_iter().all(|user| names.insert(user.name)), "two users share a name");
+    }
+    if let Ok(written) = text.parse::<InviteFile>().map(|file| file.reveal()) {
+        assert_eq!(written.parse::<InviteFile>().unwrap().reveal(), written);
+    }
+    if let Ok(written) = text.parse::<RealmKeyFile>().map(|file| file.reveal()) {
+        assert_eq!(written.parse::<RealmKeyFile>().unwrap().reveal(), written);
+    }
+}
+
+/// The JSON and the frames of the access channel.
+fn exercise_channel(bytes: &[u8]) {
+    let _ = (serde_json::from_slice::<Request>(bytes), serde_json::from_slice::<JoinAnswer>(bytes));
+    let _ = serde_json::from_slice::<Result<Vec<NodeReport>, AccessError>>(bytes);
+    let mut assembler = Assembler::default();
+    for body in bytes.split(|byte| *byte == b'\n') {
+        let Ok(message) = assembler.push(Frame { kind: FrameKind::Mesh, body }, 16) else { break };
+        assert!(message.is_none_or(|message| message.len() <= 16));
+    }
 }

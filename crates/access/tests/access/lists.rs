@@ -126,3 +126,31 @@ fn neither_undo_nor_an_edit_lifts_a_revocation() {
     change(&mut node, |_| first.to_string().replace("version = 1", "version = 3").parse());
     assert!(node.access().is_revoked(key(1)) && signed(&node).list().by_key(key(1)).is_none());
 }
+
+#[test]
+fn a_pattern_that_looks_mistyped_gets_one_warning_when_it_is_added() {
+    let denying = |pattern: &str| list(&format!("roles.r = {{ deny.subscribe = [{pattern:?}] }}"));
+    for (pattern, advice) in [
+        ("hr/data", "hr.data?"),
+        ("/a/+/#", "/.a.*.>?"),
+        ("hr.#", "hr.>?"),
+        ("a,b", "comma"),
+        ("a.%u", "{name}"),
+        ("'a'", "quotes"),
+    ] {
+        let warnings = denying(pattern).new_warnings(&list(""));
+        assert!(matches!(&warnings[..], [only] if only.contains(advice)), "{warnings:?}");
+        assert!(denying(pattern).new_warnings(&denying(pattern)).is_empty());
+    }
+    for pattern in ["a.{name}.>", "/.a", "spBv1//0.x", "Living/20Room", "c++"] {
+        assert!(denying(pattern).new_warnings(&list("")).is_empty(), "{pattern}");
+    }
+}
+
+#[test]
+fn only_a_certificate_is_revoked_by_name() {
+    let base = "roles.r = {}\ninvites.d = { key = '@1', role = 'r' }\nclients.a = { key = '@2' }\n\
+                clients.d-1 = { key = '@3' }\nrevoked.old-1 = {}";
+    let check = |subject| list(&format!("{base}\nrevoked.{subject} = {{}}")).check_new_revocations(&list(base));
+    assert_eq!(["d-2", "@2", "a", "d", "d-1"].map(|subject| check(subject).is_ok()), [true, true, false, false, false]);
+}

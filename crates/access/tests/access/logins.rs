@@ -68,6 +68,7 @@ fn revoking_a_node_that_has_only_a_certificate_ends_its_invite() {
     let revoke = |target: &str| node.access().revoke(signed(&node).list(), target, &members, at(0));
     for target in ["a", &key(1).to_string()] {
         let list = revoke(target).unwrap();
+        assert!(list.was_revoked("nodes.a") && list.get("nodes.a").is_none());
         assert!([1, 3].iter().all(|n| list.get(&format!("revoked.{}", key(*n))).is_some()));
     }
     fails(revoke("b"), "ambiguous");
@@ -80,4 +81,55 @@ fn a_join_file_survives_an_editor_but_not_an_edit() {
     let text = JoinFile { invite: invite(3), list }.reveal();
     assert_eq!(format!("\u{feff}{}\r\n", text.replace('\n', "\r\n")).parse::<JoinFile>().unwrap().reveal(), text);
     fails(format!("{text}open = true").parse::<JoinFile>(), "changed after signing");
+}
+
+#[test]
+fn a_second_import_skips_revoked_users_and_takes_over_no_line() {
+    let [hash, changed] = HASHES;
+    let list = list(&format!(
+        "clients.a_b_2 = {{ password = '{hash}', user = 'a@b' }}\nclients.c_d = {{ password = '{hash}', user = 'c@d' }}\n\
+         clients.e = {{ key = '@1' }}"
+    ));
+    let file: PasswordFile =
+        format!("a@b:{hash}\nc@d:{changed}\nc_d:{hash}\ne:{hash}\nf@g:{hash}\nf_g:{hash}").parse().unwrap();
+    let users = file.users(&list.revoke("a_b_2", at(0)).unwrap());
+    let taken =
+        users.iter().filter(|user| user.skipped.is_none()).map(|user| (user.login.as_str(), user.name.as_str()));
+    assert_eq!(taken.collect::<Vec<_>>(), [("c@d", "c_d"), ("f@g", "f_g_2"), ("f_g", "f_g")]);
+}
+
+#[test]
+fn a_replaced_password_disconnects_its_clients() {
+    let mut node =
+        node(&format!("roles.r = {{ call = ['a'] }}\nclients.a = {{ password = '{}', role = 'r' }}", HASHES[0]));
+    let connected = node.access().admit(&Login::token("a.open sesame"), Encrypted, at(0)).unwrap();
+    let (secret, credential) = Credential::generate_secret([1; 32]);
+    let client = Client { credential, role: Some(name("r")), rules: Rules::default(), plain: false, user: None };
+    change(&mut node, |list| list.grant(&name("a"), &client));
+    assert_eq!(node.access().readmit(&connected, at(0)).refusal(), Some(Refusal::WrongLogin));
+    node.access().admit(&Login::Secret { name: "a", secret: &secret }, Encrypted, at(0)).unwrap();
+    fails(list("clients.a = { key = '@1' }").grant(&name("a"), &client), "another key");
+}
+
+#[test]
+fn explain_knows_logins_implicit_roles_and_revoked_clients() {
+    let list = list(&format!(
+        "roles.anonymous = {{ call = ['a'] }}\nroles.r = {{ call = ['a'] }}\nclients.gone = {{ key = '@1' }}\n\
+         clients.j = {{ password = '{}', user = 'jürgen', role = 'r' }}",
+        HASHES[0]
+    ));
+    let explain = |client| list.revoke("gone", at(0)).unwrap().explain(client, Verb::Call, &"a".parse().unwrap());
+    assert_eq!(["anonymous", "jürgen", "r", "local"].map(|client| explain(client).0), [true, true, false, false]);
+    assert!(explain("gone").1.contains("revoked"));
+}
+
+#[test]
+fn invite_and_key_files_survive_an_editor() {
+    let saved = |text: &str| format!("\u{feff}{}\r\n", text.replace('\n', " \r\n"));
+    for until in [None, Some(at(9))] {
+        let text = InviteFile { name: name("d"), until, invite: invite(3) }.reveal();
+        assert_eq!(saved(&text).parse::<InviteFile>().unwrap().reveal(), text);
+    }
+    let text = RealmKeyFile { key: realm_key(1), nodes: vec!["a".into()], servers: vec!["b".into()] }.reveal();
+    assert_eq!(saved(&text).parse::<RealmKeyFile>().unwrap().reveal(), text);
 }

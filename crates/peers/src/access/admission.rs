@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::report::Closing;
-use sinew_access::{Login, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
+use sinew_access::{Login, Name, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
 use sinew_wire::PeerId;
 use tokio::sync::Notify;
 
@@ -87,8 +87,11 @@ impl Admissions {
     ) -> Result<Admission, Refusal> {
         let generation = self.access.generation();
         let permissions = self.access.load().admit(login, origin, now()).inspect_err(|refusal| {
-            let key = if let Login::Key(key, _) = login { Some(*key) } else { None };
-            self.record(key, &source, None, *refusal);
+            let peer = match login {
+                Login::Key(key, certificate) => (Some(*key), certificate.map(|certificate| &certificate.name)),
+                _ => (None, None),
+            };
+            self.record(peer, &source, None, *refusal);
         })?;
         let source = Arc::new(source);
         let sink = ClientSink(Arc::clone(&self.denials), Arc::clone(&source));
@@ -147,7 +150,7 @@ impl Admissions {
     fn note(&self, client: &Admitted, permissions: &Arc<Permissions>) {
         self.note_expiry(permissions);
         if let Some(refusal) = permissions.tolerated() {
-            self.record(permissions.id(), &client.source, Some(permissions), refusal);
+            self.record((permissions.id(), permissions.claimed_name()), &client.source, Some(permissions), refusal);
         }
     }
 
@@ -155,9 +158,15 @@ impl Admissions {
         self.next_expiry.fetch_min(permissions.expires().map_or(u64::MAX, Timestamp::unix), Relaxed);
     }
 
-    fn record(&self, key: Option<PeerId>, source: &Source, permissions: Option<&Arc<Permissions>>, refusal: Refusal) {
+    fn record(
+        &self,
+        (key, claimed_name): (Option<PeerId>, Option<&Name>),
+        source: &Source,
+        permissions: Option<&Arc<Permissions>>,
+        refusal: Refusal,
+    ) {
         let enforced = permissions.is_none_or(|permissions| permissions.refusal().is_some());
-        let reason = refusal.to_string();
-        self.denials.record(Denial { key, source, permissions, action: CONNECT, subject: "", reason, enforced });
+        let (subject, reason) = (claimed_name.map_or("", Name::as_str), refusal.to_string());
+        self.denials.record(Denial { key, source, permissions, action: CONNECT, subject, reason, enforced });
     }
 }

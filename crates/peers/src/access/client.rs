@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use sinew_access::report::{AccessError, NodeReport};
+use sinew_access::request::{Detail, Request};
 use sinew_access::{List, MAX_MESSAGE_BYTES, SignedList, Spread};
 use sinew_connection::{Channel, End, Greeting};
 use sinew_link::Link;
@@ -12,7 +13,7 @@ use sinew_wire::{PeerId, Refusal};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::message::{CHANNEL, Detail, Request, TRANSFER_TIMEOUT, encode, failed};
+use super::message::{CHANNEL, TRANSFER_TIMEOUT, encode, failed};
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 

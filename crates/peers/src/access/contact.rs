@@ -12,14 +12,15 @@ use hashbrown::{HashMap, HashSet};
 use rand::seq::SliceRandom;
 use sinew_access::Refusal;
 use sinew_access::report::AccessError;
+use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_link::{Address, AddressError};
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::client::AccessClient;
-use super::message::{Introduction, JoinAnswer, Request, failed};
-use super::state::State;
+use super::message::failed;
+use super::state::{State, expulsion};
 use super::store::KnownNode;
 
 /// Nodes contacted per round, all at once.
@@ -153,9 +154,9 @@ async fn join(state: &Arc<State>, mut client: AccessClient) -> Result<(), Access
         match client.ask(&Request::Join(state.introduction(state.request().await?)?)).await? {
             JoinAnswer::Admitted(theirs) => *theirs,
             JoinAnswer::Revoked(proof) => {
-                state.update(move |spread| spread.restore(&[&proof])).await?;
-                let text = "this node's key or invite is revoked; for a new invite, run: sinew invite";
-                return Err(AccessError::Denied(text.to_owned()));
+                let node = state.node;
+                let restored = state.update(move |spread| spread.restore(&[&proof]).map(|()| spread.access().clone()));
+                return Err(AccessError::Denied(expulsion(&restored.await?, node).to_owned()));
             }
         };
     state.update(move |spread| spread.receive(peer, &sync)).await?;

@@ -9,12 +9,13 @@ use hashbrown::HashSet;
 use serde::de::DeserializeOwned;
 use sinew_access::FIELDS;
 use sinew_access::report::{AccessError, Closing, NodeReport, NodeState};
+use sinew_access::request::{Detail, Request};
 use sinew_membership::NodeInfo;
 use sinew_wire::{Features, PeerId};
 use tokio::time::timeout;
 
 use super::denials::now;
-use super::message::{Detail, Request, failed};
+use super::message::failed;
 use super::nodes::{REALM_TAG, describe};
 use super::state::{State, blocking};
 use super::store::KnownNode;

@@ -6,16 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use sinew_access::report::AccessError;
+use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_access::{Head, MAX_LIST_BYTES, Origin, Refusal};
 use sinew_connection::{Channel, Greeting};
 use sinew_wire::PeerId;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::control::origin_of_link;
-use super::message::{Introduction, JoinAnswer, Request, TRANSFER_TIMEOUT, encode, failed};
+use super::message::{TRANSFER_TIMEOUT, encode, failed};
 use super::report;
 use super::state::{State, blocking};
 
@@ -27,6 +28,9 @@ const UNTRUSTED_BYTES: usize = 16 << 10;
 const UNTRUSTED_TIMEOUT: Duration = Duration::from_secs(5);
 const UNTRUSTED_REQUESTS: usize = 16;
 
+/// Lists that such peers may upload at once. Signatures are public, so anybody can offer one to a node that is behind.
+const UNTRUSTED_UPLOADS: usize = 2;
+
 /// Room for a full list with its revocations, and for JSON's escapes.
 const TRUSTED_BYTES: usize = 3 * MAX_LIST_BYTES;
 
@@ -35,9 +39,10 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(state: Arc<State>, mut links: mpsc::Receiver<Box<Greeting>>) {
     let mut channels = [JoinSet::new(), JoinSet::new()];
+    let uploads = Arc::new(Semaphore::new(UNTRUSTED_UPLOADS));
     while let Some(greeting) = links.recv().await {
         let (peer, origin, address) = (greeting.peer, origin_of_link(&greeting), greeting.remote.clone());
-        let session = Session { state: Arc::clone(&state), peer, origin, address };
+        let session = Session { state: Arc::clone(&state), uploads: Arc::clone(&uploads), peer, origin, address };
         let channels = &mut channels[usize::from(session.is_trusted())];
         while channels.try_join_next().is_some() {}
         if channels.len() < MAX_CHANNELS {
@@ -50,6 +55,7 @@ pub(super) async fn run(state: Arc<State>, mut links: mpsc::Receiver<Box<Greetin
 
 struct Session {
     state: Arc<State>,
+    uploads: Arc<Semaphore>,
     peer: PeerId,
     origin: Origin,
     address: String,
@@ -122,13 +128,18 @@ impl Session {
         Ok(JoinAnswer::Admitted(Box::new(self.state.introduction(self.sync(sync).await?)?)))
     }
 
-    /// The signature is checked first, so that a stranger cannot make the node buffer a list.
+    /// Checks the signature before it reads the list.
     async fn offer(&self, head: String, channel: &mut Channel) -> Result<bool, AccessError> {
-        let version = Head::verify(&self.state.joined()?.realm, &head).map_err(failed)?.version();
-        let is_newer = self.state.access().signed().is_none_or(|current| version > current.head().version());
+        let verified = Head::verify(&self.state.joined()?.realm, &head).map_err(failed)?;
+        let is_newer = self.state.access().signed().is_none_or(|current| verified.version() > current.head().version());
         if !is_newer && !self.is_trusted() {
             return Ok(false);
         }
+        let is_limited = !self.is_trusted() && self.peer != verified.signer();
+        let _upload = is_limited.then(|| self.uploads.try_acquire()).transpose().map_err(|_| {
+            self.state.control.dropped.inc();
+            failed("the node is busy with other lists: try again")
+        })?;
         let transfer = async {
             channel.sender.send(encode(&Ok::<_, AccessError>(true))).await?;
             channel.receiver.recv(2 * MAX_LIST_BYTES).await

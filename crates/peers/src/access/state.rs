@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use sinew_access::report::AccessError;
+use sinew_access::request::Introduction;
 use sinew_access::{Access, Certificate, JoinFile, NodeAdmission, Realm, Refusal, Spread};
 use sinew_link::Dialer;
 use sinew_observe::Counter;
@@ -16,7 +17,7 @@ use tracing::{info, warn};
 use super::client::AccessClient;
 use super::control::AccessControl;
 use super::denials::now;
-use super::message::{CHANNEL, Introduction, failed};
+use super::message::{CHANNEL, failed};
 use super::nodes::{CERTIFICATE_TAG, REALM_TAG, certify};
 use super::store::{AccessStore, KnownNode};
 use crate::gateway::Gateway;
@@ -82,6 +83,16 @@ pub(super) struct State {
 /// Runs work that may take long: disk access, or verifying and applying a large list.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, AccessError> {
     tokio::task::spawn_blocking(work).await.map_err(failed)
+}
+
+/// Says why `node` was expelled, and how it can return.
+pub(super) fn expulsion(access: &Access, node: PeerId) -> &'static str {
+    if access.is_revoked(node) {
+        "this node was expelled and its key is revoked; to return, stop it, delete its key (the file `identity` in its \
+         data directory), and join with a new invite: sinew invite"
+    } else {
+        "this node was expelled because its invite is revoked; it needs a new one: sinew invite"
+    }
 }
 
 impl State {
@@ -180,7 +191,7 @@ impl State {
         let proof = self.prove(access, &joined.certificate);
         let is_expelled = proof == Err(Refusal::Revoked);
         if let Err(refusal) = &proof {
-            let reason = if is_expelled { "its key or invite is revoked".to_owned() } else { refusal.to_string() };
+            let reason = if is_expelled { expulsion(access, self.node).to_owned() } else { refusal.to_string() };
             warn!(reason, "the access list does not admit this node");
         }
         *self.control.proof.lock() = proof;
@@ -237,12 +248,7 @@ impl State {
             return Some(format!("{} from another node or the operator (sinew realm){causes}", Refusal::NoList));
         }
         match &*self.control.proof.lock() {
-            Err(Refusal::Revoked) if !access.is_revoked(self.node) => {
-                Some("this node was expelled with its invite; it needs a new one: sinew invite".into())
-            }
-            Err(Refusal::Revoked) => {
-                Some("this node was expelled; to return, it needs a new data directory and invite".into())
-            }
+            Err(Refusal::Revoked) => Some(expulsion(&access, self.node).to_owned()),
             Err(refusal) if !access.is_open(now()) => {
                 Some(format!("the access list does not admit this node: {refusal}"))
             }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::report::AccessError;
+use sinew_access::request::Request;
 use sinew_connection::sleep_until;
 use sinew_overlay::MAX_MESSAGE;
 use sinew_wire::PeerId;
@@ -15,7 +16,7 @@ use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
 use super::denials::now;
-use super::message::{OVERLAY_PREFIX, Request};
+use super::message::OVERLAY_PREFIX;
 use super::state::{State, blocking};
 
 /// Sent in place of an update that is too large for the overlay.

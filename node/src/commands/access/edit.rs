@@ -26,11 +26,13 @@ pub(super) async fn in_editor(mut operator: Operator) -> Result<Code> {
     let work = async {
         edit.list = loop {
             run_editor(&path)?;
-            match read_list(&path) {
+            let checked = |list: List| Ok(list.check_new_revocations(&edit.base).map(|()| list)?);
+            match read_list(&path).and_then(checked) {
                 Err(error) if !operator.yes && prompt::ask(&format!("{}. Edit again?", words(&error)))? => {}
                 list => break list?,
             }
         };
+        operator.confirm_patterns(&edit.list.new_warnings(&edit.base))?;
         operator.session.refresh().await?;
         if edit.list.to_string() != original {
             operator.confirm(&mut edit, "Apply these changes?").await?;
@@ -82,11 +84,15 @@ pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocatio
         }
         merged
     };
+    edit.list.check_new_revocations(&edit.base)?;
+    let warnings = edit.list.new_warnings(&edit.base);
     if dry_run {
+        warnings.iter().for_each(|warning| output.say_always(warning));
         let preview = operator.preview(&edit).await?;
         output.result(&preview, &preview.text)?;
         return Ok(Code::Ok);
     }
+    operator.confirm_patterns(&warnings)?;
     operator.commit(edit).await?.print(output)
 }
 

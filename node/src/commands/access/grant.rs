@@ -4,12 +4,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use sinew_access::{Client, Credential, Entry, Name};
+use sinew_access::{Client, Credential, Entry, ImportedUser, InviteFile, Name, PasswordFile};
 use sinew_client::PeerId;
 use sinew_link::Identity;
 
 use super::invocation::Invocation;
-use super::passwd;
 use super::role::{PERMISSION_FLAGS, allowed, rules};
 use crate::cli::Grant;
 use crate::exit::{Code, usage};
@@ -35,6 +34,7 @@ pub(super) async fn run(grant: &Grant, invocation: &Invocation) -> Result<Code> 
     {
         return Err(usage(format!("there is no role \"{role}\"; to create it: sinew role {role} --publish PATTERN")));
     }
+    operator.confirm_patterns(&rules(&grant.rules)?.warnings())?;
     match &grant.import {
         Some(path) => import(path, grant, operator).await,
         None => add_line(name()?, grant, operator).await,
@@ -60,14 +60,23 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     let identity = Identity::generate();
     let credential = known.unwrap_or_else(|| Credential::Key(identity.peer_id()));
     let mut line = client(grant, credential, None)?;
-    if let Some(existing) = existing {
-        (line.user, line.plain) = (existing.user, line.plain || existing.plain);
+    if let Some(existing) = &existing {
+        line.user.clone_from(&existing.user);
+        line.plain |= existing.plain;
     }
     edit.list = edit.list.grant(name, &line)?;
+    if existing.is_some() && grant.secret {
+        operator.confirm(&mut edit, &format!("Replace the password of {name}?")).await?;
+    } else if let Some(invite) = edit.list.invite_for(name).filter(|_| existing.is_none() && grant.peer.is_none()) {
+        let question = format!(
+            "This shuts out any certificate {name} from the invite {invite}, unless you give its key with --peer. Continue?"
+        );
+        operator.confirm(&mut edit, &question).await?;
+    }
 
     let (fields, text) = if let Some(secret) = secret {
-        let token = format!("{name}.{secret}");
-        let text = format!("user      {name}\npassword  {secret}\ntoken     {token}");
+        let (user, token) = (line.user.as_deref().unwrap_or(name.as_str()), format!("{name}.{secret}"));
+        let text = format!("user      {user}\npassword  {secret}\ntoken     {token}");
         (json!({ "name": name.as_str(), "secret": secret, "token": token }), text)
     } else if known.is_none() {
         let hosts = hosts_or(&grant.at, operator.file.client_hosts())?;
@@ -82,8 +91,11 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
 }
 
 fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Code> {
-    let text = files::read(path)?;
-    let (prefix, invite) = super::invite::parse_file(&text).with_context(|| path.display().to_string())?;
+    let file = files::read(path)?.parse::<InviteFile>().with_context(|| path.display().to_string())?;
+    let InviteFile { name: prefix, until: invite_until, invite } = file;
+    if let Some(until) = invite_until.filter(|until| *until <= clock::now()) {
+        return Err(usage(format!("this invite expired at {until}; create a new one: sinew invite NAME --role ROLE")));
+    }
     if !name.as_str().starts_with(&format!("{prefix}-")) {
         return Err(usage(format!(
             "this invite certifies only names that start with {prefix}-, such as {prefix}-{name}"
@@ -93,7 +105,12 @@ fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Co
     let mut profile = profile(invite.realm(), invite.version(), &hosts_or(&grant.at, invite.addresses())?)?;
     let certificate = invite.certify(name.clone(), identity.peer_id(), grant.duration.map(clock::after));
     profile.certificate = Some(certificate.to_string());
-    let (fields, text) = save(name, &identity.with_profile(profile), grant, |_| false)?;
+    let (mut fields, text) = save(name, &identity.with_profile(profile), grant, |_| false)?;
+    if let Some(until) = certificate.until.into_iter().chain(invite_until).min() {
+        fields["until"] = json!(until.to_string());
+        let cause = if Some(until) == invite_until { ", when its invite expires" } else { "" };
+        output.say(format_args!("the certificate is valid until {until}{cause}"));
+    }
     output.result(&fields, text)?;
     Ok(Code::Ok)
 }
@@ -125,12 +142,20 @@ fn save(
 
 async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Code> {
     let mut edit = operator.edit("grant --import")?;
-    let users = passwd::parse(&files::read(path)?, &edit.list);
-    let users = users.map_err(|problem| usage(format!("{}: {problem}; nothing was changed", path.display())))?;
-    let line = |user: passwd::User| {
-        let login = Some(user.login).filter(|login| login != user.name.as_str());
-        Ok((user.name, client(grant, user.password, login)?))
-    };
-    edit.list = edit.list.grant_all(&users.into_iter().map(line).collect::<Result<Vec<_>>>()?)?;
+    let file = files::read(path)?.parse::<PasswordFile>();
+    let file = file.map_err(|error| usage(format!("{}: {error}; nothing was changed", path.display())))?;
+    let mut lines = Vec::new();
+    for ImportedUser { name, login, password, skipped } in file.users(&edit.list) {
+        if let Some(reason) = skipped {
+            operator.output.say_always(format_args!("skipping user {login:?}: {reason}"));
+        } else {
+            let user = (login != name.as_str()).then_some(login);
+            lines.push((name, client(grant, password, user)?));
+        }
+    }
+    edit.list = edit.list.grant_all(&lines)?;
+    if edit.base.diff(&edit.list).iter().any(|change| change.before.is_some()) {
+        operator.confirm(&mut edit, "This replaces passwords or permissions of existing users. Continue?").await?;
+    }
     operator.commit(edit).await?.print(operator.output)
 }

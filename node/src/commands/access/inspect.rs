@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use sinew_access::{Name, Verb};
+use sinew_access::Verb;
 use sinew_topic::{Pattern, validate_topic};
 
 use crate::exit::{Code, usage};
@@ -18,7 +18,7 @@ pub(super) fn show(session: &Session, output: Output) -> Result<Code> {
     Ok(Code::Ok)
 }
 
-pub(super) fn check(name: &Name, verb: Verb, subject: &str, session: &Session, output: Output) -> Result<Code> {
+pub(super) fn check(name: &str, verb: Verb, subject: &str, session: &Session, output: Output) -> Result<Code> {
     if verb != Verb::Subscribe && validate_topic(subject).is_err() {
         return Err(usage(format!("to check {verb}, give one name without wildcards")));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::json;
-use sinew_access::{Invite, InviteScope, JoinFile, List, Name, Realm, SecretKey, SignedList, Timestamp};
+use sinew_access::{Invite, InviteFile, InviteScope, JoinFile, List, Name, Realm, SecretKey, SignedList, Timestamp};
 
 use super::invocation::Invocation;
 use crate::cli::NewInvite;
@@ -17,9 +17,6 @@ pub(super) const ONE_DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The name of the file that `--dir` writes.
 pub(super) const JOIN_FILE: &str = "join";
-
-/// The first line of `NAME.invite`.
-const FILE_FORMAT: &str = "sinew client invite 1";
 
 /// An invite whose text is not known yet, because that names the version of the list that adds it.
 pub(super) struct PendingInvite {
@@ -50,14 +47,6 @@ pub(super) fn write_join_file(path: &Path, invite: Invite, signed: &SignedList) 
     files::replace(path, &JoinFile { invite, list }.reveal())
 }
 
-/// The name and the invite in a `NAME.invite` file.
-pub(super) fn parse_file(text: &str) -> Result<(&str, Invite)> {
-    let parts = || text.trim_start().strip_prefix(FILE_FORMAT)?.trim_start().strip_prefix("name ")?.split_once('\n');
-    let (name, invite) =
-        parts().ok_or_else(|| usage("not an invite for clients; create one: sinew invite NAME --role ROLE"))?;
-    Ok((name.trim(), invite.parse()?))
-}
-
 pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code> {
     let (mut operator, output) = (invocation.operator().await?, invocation.output);
     let for_clients = new.role.is_some();
@@ -86,7 +75,7 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
         return code;
     };
     let next = if for_clients {
-        files::create(&path, &format!("{FILE_FORMAT}\nname {name}\n{}\n", invite.reveal()))?;
+        files::create(&path, &InviteFile { name: name.clone(), until: pending.until, invite }.reveal())?;
         format!("sinew grant {name}-1 --invite {}", path.display())
     } else {
         write_join_file(&path, invite, operator.session.signed())?;

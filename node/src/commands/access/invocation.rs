@@ -48,7 +48,17 @@ impl Invocation {
     }
 
     fn key_file(&self) -> Result<Option<KeyFile>> {
-        KeyFile::find(self.flags.realm_key.as_deref(), self.common.realm.as_deref())
+        let (given, identity) = (self.flags.realm_key.as_deref(), self.common.identity.as_deref());
+        let given = given.or_else(|| identity.filter(|path| KeyFile::is_at(path)));
+        let file = KeyFile::find(given, self.common.realm.as_deref())?;
+        if let (None, Some(identity)) = (given, identity) {
+            let key = file.as_ref().map(|file| format!("; using {}", file.path.display())).unwrap_or_default();
+            self.output.say(format_args!(
+                "ignoring {}, since clients cannot read or change the list{key}",
+                identity.display()
+            ));
+        }
+        Ok(file)
     }
 
     fn no_key(&self) -> anyhow::Error {

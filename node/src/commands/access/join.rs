@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use rustix::fs::{FlockOperation, flock};
 use serde_json::json;
-use sinew_access::JoinFile;
+use sinew_access::{InviteFile, JoinFile};
 
 use super::invocation::Invocation;
 use crate::cli::HostFlags;
@@ -60,7 +60,7 @@ fn read_invite(words: &[String]) -> Result<JoinFile> {
         [path] if path == "-" || path.contains(['/', '.']) || Path::new(path).exists() => files::read(Path::new(path))?,
         words => words.concat(),
     };
-    if super::invite::parse_file(&text).is_ok() {
+    if text.parse::<InviteFile>().is_ok() {
         return Err(usage("this invite issues client certificates. To get one for a node: sinew invite"));
     }
     text.parse().map_err(|error| match text.trim_start().starts_with("sinew-recovery") {
@@ -114,6 +114,7 @@ fn as_owner<T>(dir: &Path, command: &str, change: impl FnOnce(&Path) -> io::Resu
             Code::Denied,
             format!("the data directory {dir} belongs to another user: sudo sinew realm {command} --data-dir {dir}"),
         )),
+        Err(error) if error.to_string().starts_with(&dir.to_string()) => Err(error.into()),
         changed => changed.with_context(|| format!("data directory {dir}")),
     }
 }

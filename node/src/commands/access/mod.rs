@@ -9,7 +9,6 @@ mod inspect;
 mod invite;
 mod invocation;
 mod join;
-mod passwd;
 mod recover;
 mod revoke;
 mod role;

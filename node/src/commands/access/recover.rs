@@ -42,7 +42,16 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
         None => session.access().draft()?,
     };
     let version = list.version();
-    let question = format!("Replace the realm key and keep version {version}? (--to VERSION keeps an earlier one.)");
+    let current = session.signed().list();
+    if version != current.version() {
+        let undone = Diff::new(&current.diff(&list)).text;
+        output.say(format_args!(
+            "going back from version {} to {version} makes these changes:\n{undone}",
+            current.version()
+        ));
+    }
+    let hint = if recover.to.is_none() { " (--to VERSION keeps an earlier one.)" } else { "" };
+    let question = format!("Replace the realm key and keep version {version}?{hint}");
     prompt::confirm(invocation.flags.yes, &question)?;
 
     let number = session.signed().head().version().signer.checked_add(1).context("no key number is left")?;
@@ -80,7 +89,10 @@ async fn review(history: &History, session: &mut Session, output: Output) -> Res
     let mut previous: Option<sinew_access::List> = None;
     for head in history.ancestry.iter().take(SHOWN_VERSIONS + 1).rev() {
         let (list, note) = (history::load(session, head).await?, head.note());
-        let changes = previous.map(|previous| Diff::new(&previous.diff(&list)).text).unwrap_or_default();
+        let changes = match previous {
+            Some(previous) => Diff::new(&previous.diff(&list)).text,
+            None => "(for this and earlier versions, run on a node's host: sinew acl log)\n".to_owned(),
+        };
         output.say(format_args!(
             "version {} by {} at {}: {}\n{changes}",
             list.version(),

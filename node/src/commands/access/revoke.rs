@@ -46,10 +46,9 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
 
 /// Whether a line with this name was revoked, and nothing else has the name now.
 fn was_revoked(list: &List, name: &str, operator: &Operator) -> bool {
-    let (text, ids) =
-        (list.to_string(), ["", "clients.", "nodes.", "invites."].map(|section| format!("{section}{name}")));
+    let ids = ["", "clients.", "nodes.", "invites."].map(|section| format!("{section}{name}"));
     let is_node = |node: &NodeReport| ids.contains(&format!("nodes.{}", node.name)) && !is_revoked(list, node.key);
-    ids.iter().any(|id| text.contains(&format!("was = \"{id}\"")))
+    ids.iter().any(|id| list.was_revoked(id))
         && ids.iter().all(|id| list.get(id).is_none())
         && !operator.session.nodes().iter().any(is_node)
 }

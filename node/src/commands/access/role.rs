@@ -19,6 +19,7 @@ pub(super) async fn run(name: &Name, flags: &RuleFlags, plain: bool, invocation:
     }
     let rules = rules(flags)?;
     let mut operator = invocation.operator().await?;
+    operator.confirm_patterns(&rules.warnings())?;
     let mut edit = operator.edit(format!("role {name}"))?;
     edit.list = if plain { edit.list.anonymous_role(&rules, true) } else { edit.list.role(name, &rules) }?;
     operator.commit(edit).await?.print(invocation.output)
