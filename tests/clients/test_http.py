@@ -27,6 +27,7 @@ def test_a_retained_value_is_set_read_and_cleared(mesh, name):
     value = curl(mesh[0], f"/last/{name}")
     assert (value.body, value.headers["Content-Type"], value.headers["Content-Security-Policy"]) == (b"<b>", "text/html", "sandbox")
     assert curl(mesh[0], f"/sub/{name}?last&count=1").json()["retained"]
+    assert curl(mesh[0], f"/last/{name}?_=1", "--head").status == 200
     curl(mesh[0], f"/pub/{name}?clear", "-X", "POST")
     assert curl(mesh[0], f"/last/{name}").status == 404
 
@@ -61,6 +62,7 @@ async def test_requests_reach_services_and_nats_responders(mesh, connect, serve,
     ("/pub/$node.a", ["-d", "x"], 403, "reserved"),
     ("/pub/a", ["--data-binary", "@-"], 413, "max_message_bytes"),
     ("/pub/a", ["-d", "x", "-H", "Msg-Large: " + "x" * 40_000], 431, "max_header_bytes"),
+    ("/pub/a", ["-d", "x", "-H", "Content-Encoding: gzip"], 415, "Content-Encoding"),
     ("/sub/a?queue=q&every=1s", [], 400, "queue group"),
     ("/sub/a", ["-H", "Origin: https://other.example"], 403, "http.origins"),
     ("/sub/a", ["-H", "Host: rebound.example"], 403, "http.origins"),

@@ -1,7 +1,9 @@
 """Wills, takeovers, persistent sessions and the drain."""
 
+import signal
 import time
 
+import paho.mqtt.client as paho
 import pytest
 
 from mqtt_client import V3, V5, properties
@@ -36,6 +38,23 @@ def test_a_takeover_publishes_the_will_before_the_connack(mesh, mqtt, name, watc
     assert (old.closed(), watcher.payloads(2)) == (0x8E, ["offline", "online"])
     watcher.subscribe(name)
     assert watcher.payloads(1) == ["online"]
+
+
+def test_a_late_takeover_does_not_mark_a_connected_client_as_offline(nodes, mqtt):
+    staying, paused = nodes.mesh(2)
+    will = {"topic": "state", "payload": "offline", "retain": True}
+    old = mqtt(paused, id="device", will=will)
+    old.publish("state", "online before", retain=True)
+    for node in staying, paused:
+        node.settle()
+    paused.process.send_signal(signal.SIGSTOP)
+    new = mqtt(staying, id="device", will=will)
+    new.publish("state", "online", qos=0, retain=True)
+    paused.process.send_signal(signal.SIGCONT)
+    old.paho.disconnect(paho.ReasonCode(paho.PacketTypes.DISCONNECT, identifier=0x04))
+    wait_until(lambda: paused.metric('sinew_protocol_clients{protocol="mqtt"}') == 0, "the old session has ended")
+    new.subscribe("state")
+    assert [message.payload for message in new.received()] == [b"online"]
 
 
 def test_resuming_cancels_a_delayed_will(mesh, mqtt, name, watcher):

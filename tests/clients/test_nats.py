@@ -110,6 +110,28 @@ async def test_a_queue_group_loses_nothing_when_members_drain_or_reach_their_max
     assert sorted(jobs) == list(range(10_000))
 
 
+@pytest.mark.parametrize("subjects", [1, 300])
+async def test_a_queue_group_shares_a_burst_with_a_member_that_has_other_subscriptions(mesh, connect, name, subjects):
+    first, second = [await connect(mesh[0]) for _ in range(2)]
+    await second.subscribe(f"{name}.*")
+    members = [await client.subscribe(f"{name}.*", "workers") for client in (first, second, second)]
+    await settle(mesh[0], first, second)
+    for number in range(300):
+        await first.publish(f"{name}.{number % subjects}")
+    await eventually(lambda: sum(member.pending_msgs for member in members) == 300, "all jobs have arrived")
+    assert min(member.pending_msgs for member in members) >= 40
+
+
+async def test_a_reply_on_an_ordinary_subject_reaches_its_subscribers_on_all_nodes(mesh, connect, name):
+    clients = [await connect(node) for node in mesh]
+    await clients[1].subscribe(name, cb=upper)
+    results = [await client.subscribe(f"{name}.results") for client in clients]
+    for node, client in zip(mesh, clients):
+        await settle(node, client)
+    await clients[0].publish(name, b"a", reply=f"{name}.results")
+    assert [(await result.next_msg(PATIENCE)).data for result in results] == [b"A"] * 3
+
+
 async def test_an_interval_delivers_the_newest_message(mesh, connect, name):
     client = await connect(mesh[0])
     subscription = await client.subscribe(f"$every.200ms.{name}.>")

@@ -3,6 +3,8 @@
 import asyncio
 import json
 import os
+import shutil
+import signal
 import ssl
 import subprocess
 
@@ -11,7 +13,7 @@ import nkeys
 import pytest
 
 from nats_support import connect, curl, curl_subscribe, eventually, json_lines, serve, upper
-from nodes import PATIENCE, Nodes, sinew
+from nodes import PATIENCE, Nodes, sinew, wait_until
 
 
 @pytest.fixture(scope="module")
@@ -70,10 +72,22 @@ async def test_a_service_needs_the_permission_to_call_and_a_reply_needs_none(nod
     serve(node, name, "tr a-z A-Z", node, "--identity", identity)
     caller = await connect(node, token=grant(node, f"{name}-a", "--secret", "--call", name)["token"])
     assert (await caller.request(name, b"a", PATIENCE)).data == b"A"
-    other = await connect(node, token=grant(node, f"{name}-b", "--secret", "--publish", name, "--subscribe", "question")["token"])
+    token = grant(node, f"{name}-b", "--secret", "--publish", name, "--subscribe", "question")["token"]
+    assert curl(node, f"/req/{name}", "-d", "a", "--oauth2-bearer", token).status == 403
+    other = await connect(node, token=token)
     await other.subscribe("question", cb=upper)
     assert (await other.request(name, b"a", PATIENCE)).headers["Nats-Service-Error-Code"] == "403"
     assert (await asyncio.to_thread(node.sinew, "req", "question", "a", "--identity", identity)).stdout == b"A\n"
+
+
+def test_a_renewed_certificate_is_used_without_a_restart(nodes, certificate):
+    served, key = (shutil.copy(path, nodes.home) for path in certificate)
+    assert sinew(nodes.home, "config", "check", f"--set=tls.certificate={served}", f"--set=tls.key={served}", check=False).returncode == 2
+    node = nodes.node(f"--set=tls.certificate={served}", f"--set=tls.key={key}", listen=("https",))
+    subprocess.run(["openssl", "req", "-x509", "-key", key, "-subj", "/CN=renewed", "-addext", "subjectAltName=DNS:renewed", "-out", served], check=True)
+    node.process.send_signal(signal.SIGHUP)
+    renewed = (nodes.home / certificate[0].name).read_text()
+    wait_until(lambda: ssl.get_server_certificate(("127.0.0.1", node.port("https"))) == renewed, "the new certificate is in use")
 
 
 def test_http_logs_in_with_basic_or_bearer(node, certificate, name):

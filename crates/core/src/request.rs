@@ -2,7 +2,7 @@
 
 use sinew_wire::PeerId;
 
-/// A message on `_R.NODE.address` goes to that node alone, and is delivered there on `address`.
+/// A message on `_R.NODE.address` is delivered on `address`, and reaches that node even if it has announced no interest.
 pub const ROUTE_PREFIX: &str = "_R.";
 
 /// The start of the SDK's inboxes. For its clients, other names under `_INBOX.` are ordinary topics.

@@ -1,8 +1,9 @@
 //! TCP listeners and TLS with the operator's own certificate, for clients of other protocols.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
 
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
@@ -12,6 +13,7 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+use tracing::{info, warn};
 
 use crate::socket::{self, Families};
 
@@ -22,9 +24,28 @@ pub async fn listen_tcp(host: &str, port: u16, v6_only: bool) -> io::Result<TcpL
     socket::tcp_listener(*address, if v6_only { Families::V6Only } else { Families::Both })
 }
 
-/// The server side of TLS 1.2 and 1.3 with an X.509 certificate. Cheap to clone.
+/// The least time between two checks for renewed files.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+const NEEDS_VERSION_3: &str = "It must have X.509 version 3, which `openssl x509 -req` writes only with -extfile";
+
+/// The server side of TLS 1.2 and 1.3 with an X.509 certificate. It reads its files again when they have changed.
+/// Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ServerTls(Arc<ServerConfig>);
+pub struct ServerTls {
+    config: Arc<parking_lot::Mutex<Arc<ServerConfig>>>,
+    /// Locked during a check, so that a slow disk delays only one handshake.
+    files: Arc<tokio::sync::Mutex<Files>>,
+}
+
+#[derive(Debug)]
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+    client_ca: Option<PathBuf>,
+    modified: Vec<Option<SystemTime>>,
+    checked: Instant,
+}
 
 impl ServerTls {
     /// Reads PEM files, and blocks while it does. With `client_ca`, clients need a certificate from that authority.
@@ -32,6 +53,47 @@ impl ServerTls {
     /// # Errors
     /// A file is unreadable or unusable. The text names it.
     pub fn load(certificate: &Path, key: &Path, client_ca: Option<&Path>) -> io::Result<Self> {
+        let (certificate, key, client_ca) = (certificate.to_owned(), key.to_owned(), client_ca.map(Path::to_owned));
+        let mut files = Files { certificate, key, client_ca, modified: Vec::new(), checked: Instant::now() };
+        files.check();
+        Ok(Self { config: Arc::new(files.load()?.into()), files: Arc::new(files.into()) })
+    }
+
+    /// Runs the handshake. It has no timeout of its own.
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
+        let due =
+            Arc::clone(&self.files).try_lock_owned().ok().filter(|files| files.checked.elapsed() >= CHECK_INTERVAL);
+        if let Some(mut files) = due {
+            let tls = self.clone();
+            tokio::task::spawn_blocking(move || tls.renew(&mut files)).await?;
+        }
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.config.lock()));
+        acceptor.accept(stream).await
+    }
+
+    fn renew(&self, files: &mut Files) {
+        match files.check().then(|| files.load()) {
+            Some(Ok(config)) => {
+                *self.config.lock() = config;
+                info!(certificate = %files.certificate.display(), "TLS files reloaded");
+            }
+            Some(Err(error)) => warn!(%error, "the TLS files have changed, but the previous ones stay in use"),
+            None => {}
+        }
+    }
+}
+
+impl Files {
+    /// Returns whether a file has changed since the last call.
+    fn check(&mut self) -> bool {
+        let paths = [&self.certificate, &self.key].into_iter().chain(&self.client_ca);
+        let modified = paths.map(|path| path.metadata().and_then(|file| file.modified()).ok()).collect();
+        self.checked = Instant::now();
+        std::mem::replace(&mut self.modified, modified) != self.modified
+    }
+
+    fn load(&self) -> io::Result<Arc<ServerConfig>> {
+        let Self { certificate, key, client_ca, .. } = self;
         let provider = Arc::new(ring::default_provider());
         let verifier = match client_ca {
             Some(path) => {
@@ -55,16 +117,11 @@ impl ServerTls {
                     unusable(key, format_args!("it is not the key of {}", certificate.display()))
                 }
                 rustls::Error::InvalidCertificate(_) => {
-                    unusable(certificate, format_args!("it is not a valid X.509 version 3 certificate ({error})"))
+                    unusable(certificate, format_args!("it is invalid ({error}). {NEEDS_VERSION_3}"))
                 }
                 error => unusable(key, error),
             })?;
-        Ok(Self(Arc::new(config)))
-    }
-
-    /// Runs the handshake. It has no timeout of its own.
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
-        TlsAcceptor::from(Arc::clone(&self.0)).accept(stream).await
+        Ok(Arc::new(config))
     }
 }
 

@@ -148,6 +148,11 @@ impl MqttCodec {
         self.will.as_ref().map(|will| will.delay.min(self.session_expiry))
     }
 
+    /// Forgets the will.
+    pub fn discard_will(&mut self) {
+        self.will = None;
+    }
+
     /// Publishes the will, if there is one.
     pub fn publish_will(&mut self, session: &mut impl Session, now: Instant) {
         let Some(will) = self.will.take() else { return };

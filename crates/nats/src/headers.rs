@@ -45,10 +45,10 @@ pub(crate) fn encode<'a>(headers: Headers<'a>, missed: u64, block: &mut BytesMut
     block.extend_from_slice(b"\r\n");
     let mut reply = None;
     for (key, value) in headers {
-        if reply.is_none() && key.eq_ignore_ascii_case(REPLY_TO) {
+        // In another spelling, such as mail's `Reply-To`, it is the application's own header.
+        if reply.is_none() && key == REPLY_TO {
             reply = std::str::from_utf8(value).ok().filter(|subject| validate_topic(subject).is_ok());
-            // In another spelling it may be the application's own header, which must stay.
-            if reply.is_some() && key == REPLY_TO {
+            if reply.is_some() {
                 continue;
             }
         }

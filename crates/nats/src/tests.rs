@@ -50,6 +50,12 @@ fn status_reply_and_repeated_headers_arrive_unchanged() {
 }
 
 #[test]
+fn a_mail_header_is_no_reply_subject() {
+    let rest = "27 27\r\nNATS/1.0\r\nReply-To: a@b\r\n\r\n\r\n";
+    assert_eq!(answer(&format!("SUB a 7\r\nHPUB a {rest}")), format!("HMSG a 7 {rest}"));
+}
+
+#[test]
 fn queued_messages_survive_unsub_and_precede_the_pong() {
     let input = "SUB a 1\r\nPUB a 1\r\nx\r\nUNSUB 1\r\nPUB a 1\r\ny\r\nSUB b 1\r\nPUB b 0\r\n\r\nPING\r\n";
     assert_eq!(answer(input), "MSG a 1 1\r\nx\r\nMSG b 1 0\r\n\r\nPONG\r\n");

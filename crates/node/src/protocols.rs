@@ -23,6 +23,9 @@ pub(crate) struct ProtocolListeners {
 impl ProtocolListeners {
     pub(crate) async fn bind(settings: &Settings) -> Result<Self, StartError> {
         let (tls, all) = (load_tls(settings).await.map_err(StartError::Certificate)?, &settings.protocol_listeners);
+        if tls.is_some() && !all.iter().any(ListenAddress::is_tls) {
+            warn!("tls.certificate is unused: it needs a nats+tls://, mqtts:// or https:// listener, not tls://");
+        }
         let mut listeners = Vec::new();
         for address in all {
             let bound = Listener::bind(address, all, tls.as_ref()).await;

@@ -1,5 +1,6 @@
 //! Chooses the member of a queue group that gets a message.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -112,6 +113,15 @@ impl GroupMember<'_> {
 impl Group {
     pub(crate) const fn new(name: Arc<str>, members: Vec<Arc<Subscription>>, remotes: Vec<GroupNode>) -> Self {
         Self { name, members, remotes, turn: AtomicUsize::new(0) }
+    }
+
+    /// Clients without credit mostly have equal loads. If every new route began with the same member, that member
+    /// would get all messages whose topic is used only once.
+    pub(crate) fn with_first_turn(self, route: impl Hash) -> Self {
+        if self.members.iter().filter(|member| member.client.queue.is_some()).count() > 1 {
+            self.set_turn(BuildHasherDefault::<DefaultHasher>::default().hash_one(route) as u32 as usize);
+        }
+        self
     }
 
     pub(crate) fn set_turn(&self, turn: usize) {

@@ -114,7 +114,8 @@ impl Route {
             (0..=workers as u32).map(|worker| direct.partition_point(|s| s.worker < Some(worker))).collect::<Vec<_>>();
         let blocking = starts[0];
         let generation = shard.load(Ordering::Acquire);
-        let group = |(name, (members, remotes))| Group::new(name, members, remotes);
+        let group =
+            |(name, (members, remotes))| Group::new(name, members, remotes).with_first_turn((&topic, generation));
         let groups = by_group.into_iter().map(group).collect();
         let absent = (!absent.is_empty()).then(|| SuspendedMatches::new(absent));
         Self {

@@ -86,6 +86,10 @@ impl Shard {
         LockedRoute { route, cached: false, state }
     }
 
+    pub(crate) fn matching(&self, topic: &Topic) -> Matched {
+        self.patterns.read().matching(topic)
+    }
+
     /// Atomically removes `former`, queues the retained values if requested, and adds the subscription.
     pub(crate) fn insert(&self, subscription: &Arc<Subscription>, former: Option<&Subscription>, now: Instant) {
         self.change(|patterns, state| {

@@ -270,7 +270,10 @@ impl SharedQueue {
     fn update_accounting(&self, state: &mut State) {
         state.backlog.charge(state.queue.memory(), &self.shared.budget);
         let is_full = state.backlog.closed || !state.queue.has_room();
-        self.load.set(if is_full { Load::FULL } else { state.queue.bytes() as u64 });
+        // Rounded down, because a short queue says nothing about a client without credit: it may hold other
+        // subscriptions' messages, and is about to be written. Members of a group with short queues take turns.
+        const STEP: u64 = 256 << 10;
+        self.load.set(if is_full { Load::FULL } else { state.queue.bytes() as u64 / STEP * STEP });
     }
 }
 

@@ -6,6 +6,7 @@ use anyhow::Context;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::json;
+use sinew_link::ServerTls;
 use sinew_node::{Address, Config, ConfigError, HTTP_PORT, Invalid, Key, Loaded, Loader, Settings};
 
 use crate::cli;
@@ -20,7 +21,11 @@ pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) ->
             output.result(&loaded.to_json(), loaded.to_toml().trim_end())?;
         }
         cli::Config::Check(flags) => {
-            load(&flags.node(matches)?, matches)?;
+            let settings = load(&flags.node(matches)?, matches)?.settings();
+            if let (Some(certificate), Some(key)) = (&settings.tls_certificate, &settings.tls_key) {
+                let loaded = ServerTls::load(certificate, key, settings.tls_client_ca.as_deref());
+                loaded.map_err(|error| failure(Code::Usage, error.to_string()))?;
+            }
             output.result(&json!({ "ok": true }), "the configuration is fine")?;
         }
     }

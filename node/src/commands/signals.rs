@@ -51,6 +51,17 @@ fn exit_on_second_signal() -> io::Result<()> {
     std::thread::Builder::new().name("signals".to_owned()).spawn(ends).map(drop)
 }
 
+/// Keeps SIGHUP from ending the process. The certbot and logrotate hooks of mosquitto and nats-server send it.
+pub(super) fn ignore_hangup() -> io::Result<()> {
+    let mut hangups = signal(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("SIGHUP ignored: certificates are reloaded when they change, and settings need a restart");
+        }
+    });
+    Ok(())
+}
+
 /// Waits for SIGINT or SIGTERM.
 pub(super) async fn interrupted() -> io::Result<()> {
     Signals::listen()?.next().await;

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::config;
-use super::signals::Signals;
+use super::signals::{Signals, ignore_hangup};
 use crate::cli::{Common, Up};
 use crate::exit::Code;
 use crate::logging;
@@ -40,6 +40,10 @@ pub(crate) fn run(up: &Up, common: &Common, matches: &ArgMatches, output: Output
     let runtime = runtime.context("can't start the runtime")?;
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen().context("can't listen to signals")?;
+        // On a terminal the signal means that its window was closed.
+        if !config.protocol_listeners.is_empty() && !io::stderr().is_terminal() {
+            ignore_hangup().context("can't listen to signals")?;
+        }
         tokio::spawn(log.suppressed.clone().keep_reporting());
         run_all(&config, up.nodes, &mut signals, output).await
     });

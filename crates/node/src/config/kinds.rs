@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sinew_link::Address;
+use sinew_link::{Address, AddressError};
 use sinew_protocols::{ListenAddress, check_origin_entry};
 
 use self::Parser::{List, Single};
@@ -152,7 +152,7 @@ pub(super) const USE_RELAYS: Kind<UseRelays> =
 
 pub(super) const LISTENERS: Kind<Option<Vec<Address>>> = Kind {
     check: |list| list.as_deref().map_or(Ok(()), check_length),
-    ..kind("list of URLs", List(|texts| parse_addresses(texts).map(Some)), |list| urls(list.iter().flatten()))
+    ..kind("list of URLs", List(parse_listeners), |list| urls(list.iter().flatten()))
 };
 
 pub(super) const NETWORK_ADDRESSES: Kind<Vec<Address>> = Kind {
@@ -188,6 +188,14 @@ pub(super) const ORIGINS: Kind<Vec<String>> = Kind {
     check: |list| list.iter().try_for_each(|entry| check_origin_entry(entry)),
     ..MULTIADDRESSES
 };
+
+fn parse_listeners(texts: &[String]) -> Result<Option<Vec<Address>>, String> {
+    let is_unknown = |text: &str| matches!(text.parse::<Address>(), Err(AddressError::UnknownScheme(_)));
+    parse_addresses(texts).map(Some).map_err(|problem| match split(texts).any(is_unknown) {
+        true => format!("{problem}; for other clients nats, nats+tls, mqtt, mqtts, http or https"),
+        false => problem,
+    })
+}
 
 fn parse_protocol_addresses(texts: &[String]) -> Result<Vec<ListenAddress>, String> {
     split(texts).map(|text| text.parse::<ListenAddress>().map_err(|error| error.to_string())).collect()

@@ -100,7 +100,7 @@ declare! {
         /// Where NATS clients of other nodes can fail over to this one, one URL per scheme. If empty, the listeners
         /// that name a host.
         protocol_advertise as "protocols.advertise": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;
-        /// PEM file with the certificate chain for `nats+tls`, `mqtts` and `https`. It is read at startup.
+        /// PEM file with the certificate chain for `nats+tls`, `mqtts` and `https`. A renewed file needs no restart.
         tls_certificate as "tls.certificate": Option<PathBuf> = None, PATH;
         /// PEM file with the private key of `tls.certificate`.
         tls_key as "tls.key": Option<PathBuf> = None, PATH;

@@ -109,6 +109,10 @@ pub(super) async fn request(session: &mut ClientSession, name: &str, request: Re
     if headers.get(STATUS) == Some(NO_RESPONDERS) {
         return Err(HttpError(StatusCode::NOT_FOUND, format!("{name} has no subscriber and no service")));
     }
+    let is_from_node = slice.run().origin.instance == session.instance();
+    if is_from_node && !session.requests().may_call(name) {
+        return Err(HttpError(StatusCode::FORBIDDEN, String::from_utf8_lossy(payload).into_owned()));
+    }
     let mut response = message::response(headers, payload, session.context());
     if find_header(headers, SERVICE_ERROR_CODE).is_some() {
         *response.status_mut() = StatusCode::BAD_GATEWAY;

@@ -29,6 +29,10 @@ pub(super) async fn read(
     parameters: &Parameters,
     context: &Context,
 ) -> Result<(BytesMut, Bytes), HttpError> {
+    if request.headers().get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+        let text = "Content-Encoding is not supported: send the body as subscribers should get it";
+        return Err(HttpError(StatusCode::UNSUPPORTED_MEDIA_TYPE, text.to_owned()));
+    }
     let mut headers = BytesMut::new();
     let mut add = |key: &str, value: &[u8]| {
         encode_header(key, value, &mut headers).map_err(|error| match error {

@@ -125,7 +125,8 @@ impl HttpServer {
             return Ok(StatusCode::NO_CONTENT.into_response());
         }
         let (action, name) = Action::parse(request.uri().path())?;
-        if request.method() != action.method() {
+        let is_head = request.method() == Method::HEAD && matches!(action, Action::Last);
+        if request.method() != action.method() && !is_head {
             let error = HttpError(StatusCode::METHOD_NOT_ALLOWED, format!("this path needs {}", action.method()));
             return Ok(([(header::ALLOW, action.method())], error).into_response());
         }

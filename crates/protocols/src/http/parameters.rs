@@ -16,11 +16,14 @@ impl Parameters {
     pub(super) fn parse(uri: &Uri, known: &[&str]) -> Result<Self, HttpError> {
         let Query(mut pairs): Query<Vec<(String, String)>> =
             Query::try_from_uri(uri).map_err(|error| HttpError::bad_request(error.body_text()))?;
+        // jQuery adds it to defeat caches.
+        pairs.retain(|(name, _)| name != "_");
         for (name, _) in &mut pairs {
-            *name = name.replace('_', "-");
+            let typed = std::mem::take(name);
+            *name = typed.replace('_', "-");
             if !known.contains(&name.as_str()) {
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                return Err(HttpError::bad_request(format!("unknown parameter {name:?}: this path takes {known}")));
+                return Err(HttpError::bad_request(format!("unknown parameter {typed:?}: this path takes {known}")));
             }
         }
         Ok(Self(pairs))

@@ -1,12 +1,14 @@
 //! Takes a client identifier over from the other nodes.
 //!
-//! A node publishes a token and the key on `$mqtt.claim`. Every other node that serves MQTT ends its session with that
-//! key, publishes its will, and then returns the token on `$mqtt.released.NODE`.
+//! A node publishes a token, a kind and the key on `$mqtt.claim`. Every other node that serves MQTT returns the token
+//! on `$mqtt.released.NODE`. For a takeover it first ends its session with that key and publishes its will. For a
+//! query it appends one byte if that client is connected.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Buf;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
@@ -26,6 +28,10 @@ const MAX_QUEUED: usize = 16_384;
 /// How often an open claim checks whether a node has left.
 const RECOUNT: Duration = Duration::from_millis(50);
 
+// The kinds of claims.
+const TAKEOVER: u8 = 0;
+const QUERY: u8 = 1;
+
 type Token = [u8; 8];
 
 #[derive(Debug)]
@@ -40,7 +46,7 @@ pub(super) struct Claims {
 struct Shared {
     node: PeerId,
     announcer: Mutex<Announcer>,
-    /// The open claims, at most one per client. Each answer adds a permit.
+    /// The open claims, at most one per client. Each answer adds a permit, and "connected" closes the semaphore.
     answers: Mutex<HashMap<Token, Arc<Semaphore>>>,
 }
 
@@ -56,22 +62,32 @@ impl Claims {
 
     /// Returns whether all other nodes have released the key within `limit`. Not cancel safe.
     pub(super) async fn claim(&self, key: &Key, limit: Duration) -> bool {
+        self.ask(TAKEOVER, key, limit).await.is_some()
+    }
+
+    /// Whether another node says within `limit` that this client is connected to it. Not cancel safe.
+    pub(super) async fn is_connected_elsewhere(&self, key: &Key, limit: Duration) -> bool {
+        self.ask(QUERY, key, limit).await == Some(true)
+    }
+
+    /// Returns whether a node has answered "connected", or `None` if answers are missing.
+    async fn ask(&self, kind: u8, key: &Key, limit: Duration) -> Option<bool> {
         let mut nodes = self.pubsub.interested_nodes(&self.topic);
         if nodes == 0 {
-            return true;
+            return Some(false);
         }
         let (token, answers) = (rand::random::<Token>(), Arc::new(Semaphore::new(0)));
         self.shared.answers.lock().insert(token, Arc::clone(&answers));
-        self.shared.publish(&self.topic, &[&token, &*key.0].concat());
-        let released = async {
+        self.shared.publish(&self.topic, &[&token[..], &[kind], &key.0].concat());
+        let answered = async {
             // A node that leaves meanwhile never answers.
             while timeout(RECOUNT, answers.acquire_many(nodes as u32)).await.is_err() {
                 nodes = nodes.min(self.pubsub.interested_nodes(&self.topic));
             }
         };
-        let is_released = timeout(limit, released).await.is_ok();
+        let is_answered = timeout(limit, answered).await.is_ok();
         self.shared.answers.lock().remove(&token);
-        is_released
+        is_answered.then(|| answers.is_closed())
     }
 }
 
@@ -86,20 +102,33 @@ impl Shared {
                 Some(()) = ending.next() => continue,
             }
             let now = Instant::now();
-            answers
-                .take(now, |answer| _ = self.answers.lock().get(&*answer.payload).inspect(|open| open.add_permits(1)));
+            answers.take(now, |answer| self.count_answer(&answer.payload));
             claims.take(now, |Heard { from, mut payload, .. }| {
-                if from == self.node || payload.len() < size_of::<Token>() {
+                if from == self.node || payload.len() <= size_of::<Token>() {
                     return;
                 }
                 let (token, shared) = (payload.split_to(size_of::<Token>()), &self);
+                let (kind, key) = (payload.get_u8(), Key(payload));
+                if kind != TAKEOVER {
+                    let connected: &[u8] = if registry.is_connected(&key) { &[1] } else { &[] };
+                    return self.publish(&released_topic(from), &[&token[..], connected].concat());
+                }
                 let answer = move || shared.publish(&released_topic(from), &token);
-                match registry.end(&Key(payload)) {
+                match registry.end(&key) {
                     Some(released) => ending.push(released.map(move |_| answer())),
                     None => answer(),
                 }
             });
             tokio::task::yield_now().await;
+        }
+    }
+
+    fn count_answer(&self, answer: &[u8]) {
+        let Some((token, connected)) = answer.split_at_checked(size_of::<Token>()) else { return };
+        match self.answers.lock().get(token) {
+            Some(open) if connected.is_empty() => open.add_permits(1),
+            Some(open) => open.close(),
+            None => {}
         }
     }
 

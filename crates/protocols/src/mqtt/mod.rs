@@ -29,6 +29,8 @@ use crate::session::{ClientSession, Credentials, Hello};
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for any other client. The order of events matters less to it than a delay while a node is failing.
 const SHORT_CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a will waits for the other nodes to say whether its client is connected there.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct MqttServer {
@@ -126,6 +128,7 @@ impl MqttServer {
         };
         client.session.queue().block_reported(true);
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);
+        hold.set_connected(true);
         Ok((client, hold))
     }
 
@@ -159,6 +162,12 @@ impl MqttServer {
     async fn disconnect(&self, mut client: Box<Client>, mut hold: Hold, mut takeover: Option<Takeover>) {
         client.codec.go_offline();
         client.session.queue().block_reported(false);
+        client.session.set_disconnected();
+        hold.set_connected(false);
+        // This node may have missed a takeover. Then the will would report a connected client as offline.
+        if client.codec.will_delay().is_some() && self.claims().is_connected_elsewhere(&hold.key, QUERY_TIMEOUT).await {
+            client.codec.discard_will();
+        }
         if client.codec.will_delay().is_some_and(|delay| delay.is_zero()) {
             client.publish_will().await;
         }

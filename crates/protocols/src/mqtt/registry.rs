@@ -47,6 +47,8 @@ struct State {
 struct Holder {
     serial: u64,
     takeover: oneshot::Sender<Takeover>,
+    /// From the CONNACK to the end of the connection.
+    is_connected: bool,
 }
 
 impl State {
@@ -65,13 +67,17 @@ impl Registry {
         let released = state.take_over(&key, resume);
         state.last_serial += 1;
         let (serial, (takeover, requests)) = (state.last_serial, oneshot::channel());
-        state.holders.insert(key.clone(), Holder { serial, takeover });
+        state.holders.insert(key.clone(), Holder { serial, takeover, is_connected: false });
         (Hold { registry: Arc::clone(self), key, serial, requests }, released)
     }
 
     /// Ends the session with this key, if there is one.
     pub(super) fn end(&self, key: &Key) -> Option<Released> {
         self.0.lock().take_over(key, false)
+    }
+
+    pub(super) fn is_connected(&self, key: &Key) -> bool {
+        self.0.lock().holders.get(key).is_some_and(|holder| holder.is_connected)
     }
 
     pub(super) fn offline(&self) -> usize {
@@ -83,12 +89,19 @@ impl Registry {
 #[derive(Debug)]
 pub(super) struct Hold {
     registry: Arc<Registry>,
-    key: Key,
+    pub(super) key: Key,
     serial: u64,
     requests: oneshot::Receiver<Takeover>,
 }
 
 impl Hold {
+    pub(super) fn set_connected(&self, is_connected: bool) {
+        let mut state = self.registry.0.lock();
+        if let Some(holder) = state.holders.get_mut(&self.key).filter(|holder| holder.serial == self.serial) {
+            holder.is_connected = is_connected;
+        }
+    }
+
     /// Cancel safe. Must not be called again after it has returned.
     pub(super) async fn taken_over(&mut self) -> Takeover {
         (&mut self.requests).await.expect("only a takeover or dropping the hold removes its sender")

@@ -106,6 +106,11 @@ impl ClientSession {
         &mut self.requests
     }
 
+    /// The publisher instance of the client's messages, and of the replies that the node makes for it.
+    pub(crate) fn instance(&self) -> u64 {
+        self.runs.publisher.origin().instance
+    }
+
     pub(crate) fn may_publish(&mut self, topic: &str) -> Result<(), Refusal> {
         self.runs.allowed_topic(topic.as_bytes()).map(drop)
     }

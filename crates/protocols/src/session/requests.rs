@@ -72,7 +72,7 @@ impl Requests {
         runs.check_size(&entry)?;
         let name = std::str::from_utf8(request.topic).unwrap_or_default();
         let is_served = self.context.discovery.is_announced(name);
-        let may_call = self.permit.may(Verb::Call, name);
+        let may_call = self.may_call(name);
 
         let (published, has_subscribers) = if is_served && may_call && !self.permit.may(Verb::Publish, name) {
             (Ok(self.skip_publish(request, runs, now)), false)
@@ -120,6 +120,10 @@ impl Requests {
         let (service, reply_to) = (service.to_owned(), reply_to.to_owned());
         self.calls
             .push(call.map(move |reply| Finished { service, reply_to, correlation, has_subscribers, reply }).boxed());
+    }
+
+    pub(crate) fn may_call(&self, service: &str) -> bool {
+        self.permit.may(Verb::Call, service)
     }
 
     pub(super) fn open_calls(&self) -> usize {

@@ -21,9 +21,13 @@ impl ClientSession {
         (ours.id().is_some() && ours.id() == theirs.id()) || ours.is_equivalent(&theirs)
     }
 
-    /// Frees the client's slot. The subscriptions stay, but queue groups prefer their other members.
-    pub(crate) fn detach(&mut self) {
+    /// From now on queue groups prefer their other members, and a retained message counts as a will.
+    pub(crate) fn set_disconnected(&self) {
         self.context.pubsub.set_silent(self.queue.client(), true);
+    }
+
+    /// Frees the client's slot. The subscriptions stay.
+    pub(crate) fn detach(&mut self) {
         self.presence.replace(None);
         self.shrink();
     }

@@ -13,6 +13,7 @@ use sinew_wire::retained::Stamp;
 use super::merge::{COPY_ALONE, COPY_BEFORE_MESSAGE};
 use super::table::Allowance;
 use super::value::{Value, wall_clock};
+use crate::client::ClientState;
 use crate::hub::Hub;
 use crate::node_queue::Forwarded;
 use crate::reach::Recipients;
@@ -22,15 +23,29 @@ use crate::shard::ShardState;
 
 impl Hub {
     /// Retains the last message of a slice, as a persistent or a local value. Call [`Hub::bound_retained`] afterwards.
-    pub(crate) fn retain(&self, slice: &Slice, from_sdk: bool, route: &Route, state: &mut ShardState, now: Instant) {
+    pub(crate) fn retain(
+        &self,
+        slice: &Slice,
+        client: Option<&ClientState>,
+        route: &Route,
+        state: &mut ShardState,
+        now: Instant,
+    ) {
         let (topic, budget) = (&route.topic, &self.shared.budget);
+        let from_sdk = client.is_some_and(|client| client.queue.is_none());
         let replaces = state.persistent.values.contains_key(topic);
         let is_persistent = !from_sdk || replaces || self.persistence.includes_sdk.load(Relaxed);
         let Some(&node) = self.shared.node.get().filter(|_| is_persistent) else {
             return state.retained.keep(slice, budget);
         };
         let earliest = state.persistent.stamp(topic).map_or(0, |last| last.time.saturating_add(1));
-        let value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, budget, now);
+        let mut value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, budget, now);
+        // A will directly follows the value that it replaces. So it loses to whatever the client has published
+        // meanwhile on the other side of a partition. A deletion keeps its time, which says when to forget it.
+        let is_will = !from_sdk && client.is_some_and(ClientState::is_silent);
+        if is_will && replaces && !value.is_deletion() {
+            value.stamp.time = earliest;
+        }
         if state.persistent.put(&value, Allowance::Limit) {
             state.retained.remove(topic);
             self.replicate(&value, route, now);

@@ -39,8 +39,8 @@ impl Publisher {
             false => (vec![slice], 0),
         };
         if retain && let Some(last) = slices.last() {
-            let from_sdk = matches!(&self.sender, Sender::Client(client) if client.queue.is_none());
-            self.hub.retain(last, from_sdk, &route, &mut state, now);
+            let client = if let Sender::Client(client) = &self.sender { Some(&**client) } else { None };
+            self.hub.retain(last, client, &route, &mut state, now);
             drop(state);
             self.hub.bound_retained(now);
         }

@@ -7,7 +7,7 @@ use sinew_topic::Topic;
 
 use super::{Publisher, Sender};
 use crate::reply;
-use crate::route::Route;
+use crate::route::{Matched, Route};
 use crate::run::Slice;
 
 impl Publisher {
@@ -21,13 +21,22 @@ impl Publisher {
         self.last_route.insert(route).matched() > 0
     }
 
-    /// The route of a reply to another node. `None` if `node` is the tag of this one.
+    /// The route of a reply to another node. `None` if the usual route of the address reaches that node.
     pub(super) fn reply_route(&self, node: u64, address: &Topic) -> Option<Arc<Route>> {
         if self.hub.shared.node.get().is_some_and(|this| node_tag(*this) == node) {
             return None;
         }
         let remote = self.hub.nodes.read().get(&node).cloned();
-        Some(Arc::new(Route::to_node(address.clone(), remote, self.hub.workers.len())))
+        let mut others = Matched::default();
+        // Unlike an inbox, an ordinary topic may have further subscribers anywhere.
+        if !sinew_topic::is_inbox(address.as_str()) {
+            others = self.hub.shards[self.hub.shard_index(address.as_str())].matching(address);
+            let mut direct = others.remote.iter().filter(|known| known.interest.direct > 0);
+            if direct.any(|known| remote.as_ref().is_some_and(|remote| Arc::ptr_eq(remote, &known.remote))) {
+                return None;
+            }
+        }
+        Some(Arc::new(Route::to_node(address.clone(), remote, others, self.hub.workers.len())))
     }
 
     /// Marks the requests whose replies this client waits for. Returns `None` for a client of Sinew's own protocol,

@@ -32,11 +32,11 @@ impl Route {
         Some(Arc::new(Self { generation: self.generation, with_echo: None, ..route }))
     }
 
-    /// The route of a reply to the node of its requester, or to nobody if that node is unknown. It is never current.
-    pub(crate) fn to_node(topic: Topic, remote: Option<Arc<Remote>>, workers: usize) -> Self {
+    /// The route of a reply to the node of its requester, if that is known, and to `matched`. It is never current.
+    pub(crate) fn to_node(topic: Topic, remote: Option<Arc<Remote>>, mut matched: Matched, workers: usize) -> Self {
         let interest = Arc::new(NodeInterest { direct: 1, ..NodeInterest::default() });
         let node = remote.map(|remote| Interested { remote, pattern: topic.clone().into(), interest });
-        let matched = Matched { local: Vec::new(), remote: node.into_iter().collect() };
+        matched.remote.extend(node);
         Self { generation: u64::MAX, ..Self::new(topic, Arc::default(), matched, workers, Arc::default()) }
     }
 
