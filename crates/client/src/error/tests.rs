@@ -62,6 +62,8 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         Link => ConnectError::Link { server: server(), source: LinkError::Frame(malformed()) },
         Protocol => ConnectError::Protocol { server: server(), problem: "none".to_owned() },
         GivenUp => ConnectError::GivenUp,
+        Identity => ConnectError::Identity("damaged".to_owned()),
+        UntrustedNode => ConnectError::UntrustedNode { server: server(), realm: "a".into(), problem: "none".into() },
     });
     every!(PublishError {
         Topic => PublishError::Topic(name()),
@@ -84,10 +86,14 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         Refused => SubscribeError::Refused(refusal()),
         Closed => SubscribeError::Closed,
         Stopped => SubscribeError::Stopped,
+        Interval => SubscribeError::Interval(TIME),
+        NeedsEveryMessage => SubscribeError::NeedsEveryMessage,
+        Unsupported => SubscribeError::Unsupported,
     });
     every!(FlushError {
         Disconnected => FlushError::Disconnected { unconfirmed: 1 },
         Timeout => FlushError::Timeout(TIME),
+        Denied => FlushError::Denied,
         Closed => FlushError::Closed,
     });
 }
@@ -124,6 +130,8 @@ fn errors_of_services_and_calls_say_their_cause_once() {
         Announce => Error::from(AnnounceError::Name(name())),
         Lookup => Error::from(LookupError::Name(name())),
         List => Error::from(ListError::Closed),
+        Find => Error::from(FindError::Question(malformed())),
+        Stream => Error::from(crate::streams::error::StreamError::Message(PublishError::Topic(name()))),
         Watch => Error::from(WatchError::Prefix(malformed())),
         Settle => Error::from(SettleError::Closed),
         Call => Error::from(CallError::Name(name())),
