@@ -43,9 +43,17 @@ fn node(messages: u32, topics: usize, permit: Permit) -> Node {
     pair.pass(&topic(topics), &mut batch, Instant::now());
     let topics: Vec<_> = (0..topics).map(topic).collect();
     if let [only] = topics.as_slice() {
+        fill_allocator_cache();
         pair.pass(only, &mut batch, Instant::now());
     }
     Node { runtime, pair, topics, batch }
+}
+
+/// Puts blocks of every small size into glibc's per-thread cache. Otherwise a slightly larger block that the setup has
+/// freed can serve one allocation in every pass, on a path that takes 260 instructions more.
+fn fill_allocator_cache() {
+    let sizes = (24..=1_032).step_by(16).flat_map(|size| [size; 64]);
+    black_box(sizes.map(Vec::<u8>::with_capacity).collect::<Vec<_>>());
 }
 
 // From the reader to the writer: plan, match where the topic is new, queue, header, batch.

@@ -91,7 +91,9 @@ pub(crate) fn code_of(error: &anyhow::Error) -> Code {
         if let Some(error) = cause.downcast_ref::<sinew_access::Error>() {
             return if matches!(error, sinew_access::Error::Conflict(_)) { Code::Failure } else { Code::Usage };
         }
-        if let Some(code) = sdk_code(cause) {
+        // The chain skips the error that an `io::Error` wraps.
+        let wrapped = cause.downcast_ref().and_then(io::Error::get_ref);
+        if let Some(code) = sdk_code(cause).or_else(|| sdk_code(wrapped?)) {
             return code;
         }
     }

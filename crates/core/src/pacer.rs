@@ -72,6 +72,10 @@ impl<K: Clone + Eq + Hash, B: Batch> Pacer<K, B> {
             (slot.start.0, slot.aligned) = (Some(start), self.every);
             self.schedule.insert(slot.start, key);
         }
+        if now.saturating_duration_since(slot.arrived) < self.every.duration() / 2 {
+            // Nothing upstream paces the source now. If that starts again, it will have another phase.
+            slot.aligned = Interval::ZERO;
+        }
         slot.arrived = now;
         self.held_bytes += message.bytes();
         let Some(older) = slot.held.replace(message) else { return Paced::Held };
@@ -155,7 +159,7 @@ impl<K: Clone + Eq + Hash, B: Batch> Pacer<K, B> {
 impl<B> Slot<B> {
     /// Detects a source that already sends at the wanted rate, but out of phase, as another pacer upstream does. Each
     /// of its messages would wait for much of an interval. So one interval is stretched, to end just after the next
-    /// message is expected. This happens once per interval setting, because it costs one message.
+    /// message is expected. This costs one message, so it happens again only after the interval or the rate changes.
     fn aligned_start(&self, every: Interval, now: Instant) -> Option<Instant> {
         if self.aligned == every || self.held.is_some() || every == Interval::PAUSED {
             return None;

@@ -22,8 +22,10 @@ pub const CONTENT_TYPE: &str = "Content-Type";
 pub const MISSED: &str = "Sinew-Missed";
 /// The header that holds the status line of a NATS message, such as `503`.
 pub const STATUS: &str = ":status";
+/// The header that holds the QoS of an MQTT message, if it is above 0.
+pub const MQTT_QOS: &str = "mqtt-qos";
 /// The headers that hold fields of an MQTT packet. NATS and HTTP clients do not see them.
-pub const MQTT_FIELDS: [&str; 3] = ["mqtt-qos", "mqtt-format", "mqtt-retain"];
+pub const MQTT_FIELDS: [&str; 3] = [MQTT_QOS, "mqtt-format", "mqtt-retain"];
 
 /// One message from a client.
 #[derive(Debug, Clone, Copy, Default)]

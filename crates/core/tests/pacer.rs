@@ -90,6 +90,13 @@ fn a_source_at_the_wanted_rate_is_not_delayed_by_its_phase() {
 }
 
 #[test]
+fn the_phase_is_aligned_again_after_a_burst() {
+    let times = [0].into_iter().chain((10..1_000).step_by(100)).chain([920, 930]).chain((940..2_000).step_by(100));
+    let output = pace(&times.map(|at| Sample { key: 0, at }).collect::<Vec<_>>(), 100);
+    assert!(output.iter().rev().take(8).all(|(at, sent)| at - sent.at <= 7), "{output:?}");
+}
+
+#[test]
 fn intervals_are_read_as_people_write_them() {
     for (text, millis) in [("0", 0), ("0s", 0), ("10ms", 10), (" 1.5 s", 1_500), ("5min", 300_000), ("pause", u32::MAX)]
     {

@@ -113,6 +113,12 @@ impl Gateway {
     ///
     /// If the future is dropped, the sessions keep draining and none is cut off.
     pub async fn drain(&self, limit: Duration) -> usize {
+        let cut = self.close_clients(limit).await;
+        self.0.pubsub.stop_thinning_for_nodes();
+        cut
+    }
+
+    async fn close_clients(&self, limit: Duration) -> usize {
         self.0.draining.cancel();
         self.0.monitor.wake_all();
         self.0.tasks.close();

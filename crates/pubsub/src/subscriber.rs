@@ -34,6 +34,15 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Whether a message has expired while a throttle held it. It then counts as thinned, because it was never due.
+    pub(crate) fn skip_if_expired(&self, sample: &Slice) -> bool {
+        let is_expired = sample.run().expires.is_some() && sample.is_expired(Instant::now());
+        if is_expired {
+            self.metrics.thinned.inc();
+        }
+        is_expired
+    }
+
     /// Counts dropped deliveries. The node's own messages, on internal topics, have a separate metric.
     pub(crate) fn count_dropped(&self, topic: &Topic, reason: DropReason, deliveries: u64) {
         match sinew_topic::is_internal(topic.as_str()) {

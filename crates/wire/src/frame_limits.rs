@@ -34,6 +34,7 @@ impl FrameLimits {
     }
 
     /// The limit for one kind of frame.
+    #[inline]
     pub const fn of(&self, kind: FrameKind) -> usize {
         match kind {
             FrameKind::Control | FrameKind::Mesh => self.control,
@@ -53,6 +54,7 @@ impl Default for FrameLimits {
 
 impl FrameHeader {
     /// Decodes the header and checks the announced length against the limit of its kind.
+    #[inline]
     pub fn decode(bytes: [u8; HEADER_LEN], limits: &FrameLimits) -> Result<Self, DecodeError> {
         let [a, b, c, d, kind] = bytes;
         let kind = FrameKind::try_from(kind)?;

@@ -109,7 +109,11 @@ function listeners() {
     number('Unheard', (row) => row.unheard),
   ];
   const rows = (frame) =>
-    (frame.topics ?? []).map((row) => ({ ...row, key: row.topic, level: row.matched === 0 ? 'warning' : null }));
+    (frame.topics ?? []).map((row) => ({
+      ...row,
+      key: row.topic,
+      level: row.matched === 0 && row.published > 0 ? 'warning' : null,
+    }));
   return panel(
     'topics',
     { name: 'Subscriptions by topic', columns, sort: 2, empty: 'Nothing was published through this node.' },

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use sinew_connection::sleep_until;
 use sinew_core::Advice;
+use sinew_core::session::MQTT_QOS;
 use sinew_topic::{Pattern, Topic};
-use sinew_wire::PeerId;
 use sinew_wire::entry::{Entry, Summary};
+use sinew_wire::{PeerId, encode_header};
 use tokio::sync::Notify;
 
 use crate::attention::followers::Followed;
@@ -49,7 +50,7 @@ impl Hub {
         self.advise(&topic, followed);
         followed.subscriptions.push(Arc::clone(subscription));
         // It bypasses the throttle, so that the first change is not delayed.
-        subscription.push(self.advice_message(followed));
+        subscription.push(self.advice_message(followed, subscription));
     }
 
     /// Sends the advice for a topic if it has changed.
@@ -60,19 +61,25 @@ impl Hub {
             return;
         }
         followed.seq += 1;
-        if let Some(message) = self.advice_message(followed) {
+        for subscription in &followed.subscriptions {
             // These subscriptions always have an interval, so they take every message.
-            followed.subscriptions.iter().for_each(|subscription| _ = subscription.thin(&message));
+            if let Some(message) = self.advice_message(followed, subscription) {
+                subscription.thin(&message);
+            }
         }
     }
 
-    fn advice_message(&self, followed: &Followed) -> Option<Slice> {
-        let topic = Topic::parse(followed.subscriptions.first()?.pattern().as_str()).ok()?;
-        let mut entries = BytesMut::new();
-        Entry { id: b"", headers: b"", payload: followed.advice?.to_string().as_bytes() }.encode(&mut entries);
+    fn advice_message(&self, followed: &Followed, subscription: &Subscription) -> Option<Slice> {
+        let topic = Topic::parse(subscription.pattern().as_str()).ok()?;
+        let (mut headers, mut entries) = (BytesMut::new(), BytesMut::new());
+        if subscription.client.queue.is_some() {
+            // An offline MQTT session would discard QoS 0, and its device would keep an outdated rate.
+            encode_header(MQTT_QOS, b"1", &mut headers).ok()?;
+        }
+        Entry { id: b"", headers: &headers, payload: followed.advice?.to_string().as_bytes() }.encode(&mut entries);
         let peer = self.shared.node.get().copied().unwrap_or(PeerId::from_public_key([0; PeerId::LEN]));
         let origin = Arc::new(Origin { peer, instance: 0 });
-        let summary = Summary { messages: 1, any_id: false, any_headers: false };
+        let summary = Summary { messages: 1, any_id: false, any_headers: !headers.is_empty() };
         let run = Run::new(topic, &origin, entries.freeze(), summary, followed.seq, Instant::now());
         Some(Slice::whole(Arc::new(run.admitted(0, &self.shared.budget))))
     }

@@ -110,7 +110,9 @@ impl State {
 
 impl Sink<Forwarded> for Remote {
     fn send(self: Arc<Self>, sample: Forwarded) {
-        self.push(sample);
+        if !self.shared.skip_if_expired(&sample.slice) {
+            self.push(sample);
+        }
     }
 
     fn is_stalled(&self) -> bool {

@@ -33,7 +33,9 @@ impl Subscription {
 
 impl Sink<Slice> for Subscription {
     fn send(self: Arc<Self>, sample: Slice) {
-        self.push([sample]);
+        if !self.shared.skip_if_expired(&sample) {
+            self.push([sample]);
+        }
     }
 
     fn is_stalled(&self) -> bool {

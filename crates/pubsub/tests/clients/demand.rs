@@ -78,3 +78,13 @@ async fn the_load_factor_rises_at_once_and_falls_after_ten_seconds() {
     assert_eq!(changes(&follower).await, ["100 1"]);
     assert_eq!(received(&recorded), ["0 1"]);
 }
+
+#[tokio::test]
+async fn advice_has_the_qos_that_an_offline_mqtt_session_stores() {
+    let service = service();
+    let (queue, device) = session(&service, 10);
+    device.subscribe(1, "$demand.a");
+    let Some(Queued::Messages { slice, .. }) = queue.pop(1, usize::MAX, Instant::now()) else { panic!("no advice") };
+    let (_, entry) = Entries::new(slice.block()).next().expect("a message");
+    assert_eq!(Headers::decode(entry.headers).expect("valid").get("mqtt-qos"), Some(&b"1"[..]));
+}

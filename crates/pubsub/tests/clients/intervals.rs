@@ -208,3 +208,14 @@ async fn a_draining_node_forwards_the_messages_that_it_held_back() {
     mesh.nodes[1].service.hub.set_every(&subscription, Interval::ZERO).expect("allowed");
     assert_eq!(received(&client), ["last"]);
 }
+
+#[tokio::test]
+async fn a_message_that_expires_while_held_back_is_thinned_and_not_missed() {
+    let service = service();
+    let (client, subscription) = viewer(&service, "a", "pause");
+    service.client(1).publish_with("a", &["1"], Options { ttl: Some(Duration::from_millis(1)), ..Options::default() });
+    wait(5).await;
+    service.hub.set_every(&subscription, Interval::ZERO).expect("allowed");
+    assert_eq!(received(&client), NOTHING);
+    assert_eq!(service.metrics.thinned.get(), 1);
+}
