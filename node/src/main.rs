@@ -22,6 +22,7 @@ use crate::output::Output;
 
 fn main() -> ExitCode {
     memory::use_small_pages();
+    cli::secrets::refuse_misplaced();
     let matches = cli::definition().get_matches();
     let cli = Cli::from_matches(&matches);
     let output = Output::new(&cli.common);

@@ -124,6 +124,10 @@ async fn existing_keys_and_passwords_get_lines() -> Result<()> {
     user.ok("sinew revoke hall_home_2 --yes").await?;
     user.expect("sinew grant --import passwd --publish home.{name}", 0, "\"hall@home\": it is revoked").await?;
     user.expect("sinew grant --import passwd --everything", 2, "existing users").await?;
+    user.ok("sinew grant reader --everything --deny publish=>").await?;
+    for (action, code) in [("subscribe $kv.a.b", 0), ("manage $store", 0), ("publish $kv.a.b", 6)] {
+        user.expect(&format!("sinew acl check reader {action}"), code, "line").await?;
+    }
     user.expect("sinew acl --identity old.id", 0, "ignoring old.id").await?;
     fs::write(user.path("passwd"), "# users\nbob:hunter2\n")?;
     user.expect("sinew grant --import passwd --publish a", 2, "line 2 has an unhashed password").await.map(drop)

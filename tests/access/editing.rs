@@ -48,7 +48,8 @@ async fn a_list_is_edited_applied_and_undone() -> Result<()> {
     user.ok("sinew pub four x --identity app.id").await?;
     user.ok("sinew acl undo").await?;
     user.expect("sinew pub four x --identity app.id", 6, "").await?;
-    user.ok("sinew acl undo --to 2").await?;
+    user.expect("sinew acl undo --to 2", 2, "--yes").await?;
+    user.ok("sinew acl undo --to 2 --yes").await?;
     user.ok("sinew pub one x --identity app.id").await?;
     let log = user.run("sinew acl log --json").await?.ok()?;
     let edit = log.iter().find(|entry| entry["action"] == "acl edit").map(ToString::to_string);
@@ -78,6 +79,7 @@ async fn the_recovery_code_replaces_a_stolen_key() -> Result<()> {
     thief.ok("sinew grant thief --everything").await?;
     thief.ok("sinew revoke app --yes").await?;
 
+    fs::write(owner.path("old.toml"), thief.ok("sinew acl").await?)?;
     owner.expect("sinew realm", 2, "sinew realm recover").await?;
     let recover = format!("sinew realm recover plant --at {} --code-file code", plant.hosts);
     fs::write(owner.path("code"), &plant.recovery_code[..40])?;
@@ -85,9 +87,28 @@ async fn the_recovery_code_replaces_a_stolen_key() -> Result<()> {
     fs::write(owner.path("code"), &plant.recovery_code)?;
     owner.expect(&recover, 2, "+ clients.thief").await?;
     owner.expect(&format!("{recover} --to 2"), 2, "- clients.thief").await?;
-    owner.expect(&format!("{recover} --to 2 --yes"), 0, "2 of 2 nodes").await?;
+    owner.expect(&format!("{recover} --to 2 --yes"), 0, "2 of 2 nodes have version 5").await?;
+    for revert in ["sinew acl undo", "sinew acl apply old.toml"] {
+        owner.expect(revert, 1, "before the realm key was replaced").await?;
+    }
     thief.expect("sinew grant again --everything", 6, "not the current realm key").await?;
     thief.expect("sinew pub a x --identity thief.id", 6, "").await?;
     plant.connect("app", 1).await?;
     owner.ok("sinew grant next --publish a").await.map(drop)
+}
+
+#[tokio::test]
+async fn a_secret_in_place_of_its_path_is_not_printed() -> Result<()> {
+    let user = User::at(&Place::Host)?;
+    for (command, variable, secret) in [
+        ("sinew acl", "SINEW_REALM_KEY", include_str!("stored/format-1/plant.key")),
+        ("sinew key show", "SINEW_IDENTITY", include_str!("stored/format-1/app.id")),
+        ("sinew config show", "SINEW_JOIN_FILE", include_str!("stored/format-1/join")),
+    ] {
+        let output = user.command(command).env(variable, secret).output().await?;
+        let error = String::from_utf8(output.stderr)?;
+        ensure!(output.status.code() == Some(2) && error.contains(variable), "{error}");
+        ensure!(!secret.lines().any(|line| error.contains(line)), "{error}");
+    }
+    Ok(())
 }

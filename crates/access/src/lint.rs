@@ -32,7 +32,10 @@ fn advice(pattern: &str) -> Option<String> {
             "#" => ">",
             token => token,
         });
-        Some(format!("did you mean {}?", tokens.collect::<Vec<_>>().join(".")))
+        Some(format!(
+            "did you mean {}? (For the key BUCKET/KEY, write $kv.BUCKET.KEY.)",
+            tokens.collect::<Vec<_>>().join(".")
+        ))
     } else {
         None
     }

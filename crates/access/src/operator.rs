@@ -45,6 +45,14 @@ impl RealmKey {
     }
 }
 
+impl List {
+    /// This list as the base for a recovery, renumbered so that the versions up to `newest` are not used again.
+    pub fn continuing_after(&self, newest: u64) -> Result<Self, Error> {
+        // A thief may have signed the highest possible version, which has no successor.
+        self.set("version", &newest.min(u32::MAX.into()).to_string())
+    }
+}
+
 /// Tells whom an unsigned list would refuse. It cannot admit anybody.
 #[derive(Debug)]
 pub struct Preview(Access);

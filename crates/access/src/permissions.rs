@@ -125,9 +125,13 @@ impl Permissions {
         if let Grant::Rules { name, .. } = &self.grant { Some(name) } else { None }
     }
 
-    /// The name in the certificate that the client has presented, whether or not that is valid.
-    pub fn claimed_name(&self) -> Option<&Name> {
-        if let Claim::Certified { certificate, .. } = &self.claim { Some(&certificate.name) } else { None }
+    /// The name in the client's certificate, or a user name that matches no line. It is not verified.
+    pub fn claimed_name(&self) -> Option<&str> {
+        match &self.claim {
+            Claim::Certified { certificate, .. } => Some(certificate.name.as_str()),
+            Claim::Unmatched(user, _) => Some(user),
+            _ => None,
+        }
     }
 
     /// The id to publish under. `None` for a client of another protocol without a valid login.

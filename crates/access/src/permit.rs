@@ -132,6 +132,9 @@ fn explain(permissions: &Permissions, verb: Verb, subject: &str, reason: Reason<
     if matches!(reason, Reason::NotAllowed(_)) && (1..=SHOWN_PATTERNS).contains(&allowed.len()) {
         text += &format!(" (allowed: {})", allowed.join(", "));
     }
+    if matches!(reason, Reason::NotAllowed(_)) && subject.starts_with('$') && allowed.contains(&">") {
+        text += "; > does not match names that start with $";
+    }
     Denied(text)
 }
 

@@ -104,7 +104,7 @@ impl NodeReport {
 pub struct DeniedRow {
     /// The peer's key or login id.
     pub key: Option<PeerId>,
-    /// The name of its line or certificate.
+    /// The name of its line or certificate, or its unverified user name followed by `?`.
     pub name: Option<String>,
     /// Where it last connected from.
     pub address: String,
@@ -112,7 +112,7 @@ pub struct DeniedRow {
     pub protocol: String,
     /// A verb, `connect`, or `join` for a node.
     pub action: String,
-    /// The topic, pattern or service, or for `connect` the name in the certificate. The client chose this text.
+    /// The topic, pattern or service, or for `connect` the user or certificate name. The client chose this text.
     pub subject: String,
     /// Why it was last refused.
     pub reason: String,

@@ -9,6 +9,7 @@ mod find;
 mod messages;
 mod node;
 mod operate;
+pub(crate) mod secrets;
 mod store;
 mod streams;
 mod values;

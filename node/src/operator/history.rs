@@ -47,6 +47,13 @@ impl History {
         load(session, head.with_context(missing)?).await
     }
 
+    /// Whether this version was signed only with a realm key that has since been replaced, perhaps by a thief.
+    pub(crate) fn predates_recovery(&self, version: u64) -> bool {
+        let signers = self.heads.iter().map(Head::version).filter(|found| found.list == version);
+        let newest = signers.map(|found| found.signer).max();
+        newest.zip(self.ancestry.first()).is_some_and(|(signer, current)| signer < current.version().signer)
+    }
+
     /// The last list of each branch that has lost and was not merged since.
     pub(crate) async fn lost(&self, session: &mut Session) -> Result<Vec<LostList>> {
         let signer = session.signed().head().version().signer;

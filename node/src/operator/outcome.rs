@@ -45,7 +45,7 @@ impl<'a> ExpectedNode<'a> {
             if session.access().admit_node(node.key, node.certificate.as_ref(), true, clock::now()).is_ok() {
                 nodes.push(Self {
                     key: node.key,
-                    name: node.name.clone(),
+                    name: if node.name.is_empty() { node.key.to_string() } else { node.name.clone() },
                     report: Some(node),
                     head: session.head_of(node),
                 });

@@ -154,3 +154,9 @@ fn only_a_certificate_is_revoked_by_name() {
     let check = |subject| list(&format!("{base}\nrevoked.{subject} = {{}}")).check_new_revocations(&list(base));
     assert_eq!(["d-2", "@2", "a", "d", "d-1"].map(|subject| check(subject).is_ok()), [true, true, false, false, false]);
 }
+
+#[test]
+fn a_recovery_continues_the_numbering_even_after_the_highest_version() {
+    let recover = |newest| realm_key(2).sign_first(&list("").continuing_after(newest).unwrap(), &note()).unwrap();
+    assert_eq!([61, u64::MAX / 2].map(|newest| recover(newest).list().version()), [62, 1 << 32]);
+}

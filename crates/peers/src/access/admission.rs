@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::report::Closing;
-use sinew_access::{Login, Name, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
+use sinew_access::{Login, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
 use sinew_wire::PeerId;
 use tokio::sync::Notify;
 
-use super::denials::{CONNECT, ClientSink, Denial, Denials, Source, now};
+use super::denials::{CONNECT, ClientSink, Denial, Denials, Source, now, shortened};
 
 /// A client's admission. Its permit follows the access list until the last clone is dropped.
 #[derive(Debug, Clone)]
@@ -88,7 +88,8 @@ impl Admissions {
         let generation = self.access.generation();
         let permissions = self.access.load().admit(login, origin, now()).inspect_err(|refusal| {
             let peer = match login {
-                Login::Key(key, certificate) => (Some(*key), certificate.map(|certificate| &certificate.name)),
+                Login::Key(key, certificate) => (Some(*key), certificate.map(|certificate| certificate.name.as_str())),
+                Login::Secret { name, .. } => (None, Some(*name)),
                 _ => (None, None),
             };
             self.record(peer, &source, None, *refusal);
@@ -160,13 +161,13 @@ impl Admissions {
 
     fn record(
         &self,
-        (key, claimed_name): (Option<PeerId>, Option<&Name>),
+        (key, claimed_name): (Option<PeerId>, Option<&str>),
         source: &Source,
         permissions: Option<&Arc<Permissions>>,
         refusal: Refusal,
     ) {
         let enforced = permissions.is_none_or(|permissions| permissions.refusal().is_some());
-        let (subject, reason) = (claimed_name.map_or("", Name::as_str), refusal.to_string());
+        let (subject, reason) = (&shortened(claimed_name.unwrap_or_default()), refusal.to_string());
         self.denials.record(Denial { key, source, permissions, action: CONNECT, subject, reason, enforced });
     }
 }

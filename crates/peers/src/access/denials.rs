@@ -25,6 +25,11 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::from_unix(wall_clock_ms() / 1_000)
 }
 
+/// The start of a name that a client has sent, without control characters.
+pub(crate) fn shortened(name: &str) -> String {
+    name.chars().take(64).filter(|c| !c.is_control()).collect()
+}
+
 /// Where a peer is connected from.
 #[derive(Debug)]
 pub(crate) struct Source {
@@ -47,8 +52,8 @@ pub(crate) struct Denial<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Peer {
     Key(PeerId),
-    /// A client without a valid login, by protocol and IP address.
-    Host(&'static str, String),
+    /// A client without a valid login, by protocol, IP address and name.
+    Host(&'static str, String, Option<String>),
 }
 
 #[derive(Debug)]
@@ -80,9 +85,11 @@ impl Denials {
     pub(crate) fn record(&self, denial: Denial<'_>) {
         let Denial { key, source: Source { protocol, address }, permissions, action, subject, reason, enforced } =
             denial;
-        let host = || Peer::Host(protocol, address.rsplit_once(':').map_or(address.as_str(), |(ip, _)| ip).to_owned());
-        let id = (key.map_or_else(host, Peer::Key), action, subject.to_owned());
-        let (name, last) = (permissions.and_then(|permissions| permissions.name()).map(ToString::to_string), now());
+        let user = || Some(shortened(permissions.filter(|_| key.is_none())?.claimed_name()?) + "?");
+        let name = permissions.and_then(|permissions| permissions.name()).map(ToString::to_string).or_else(user);
+        let ip = address.rsplit_once(':').map_or(address.as_str(), |(ip, _)| ip);
+        let peer = key.map_or_else(|| Peer::Host(protocol, ip.to_owned(), name.clone()), Peer::Key);
+        let (id, last) = ((peer, action, subject.to_owned()), now());
         let mut table = self.0.lock();
         *table.totals.entry((action, enforced)).or_default() += 1;
         let (count, first) = table.rows.pop(&id).map_or((1, last), |row| (row.shown.count + 1, row.shown.first));

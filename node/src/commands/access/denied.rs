@@ -19,6 +19,7 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
     let mut rows: Vec<_> = reports.iter().flat_map(|node| node.denied.iter().map(|row| (&node.name, row))).collect();
     rows.sort_by_key(|(_, row)| row.last);
     let lines = suggestions(&session.access().draft()?, rows.iter().map(|(_, row)| *row));
+    let has_unknown_logins = rows.iter().any(|(_, row)| row.key.is_none() && !row.enforced);
     let json = |(node, row): &(&String, &DeniedRow)| {
         json!({
             "node": node, "name": row.name, "key": row.key.map(|key| key.to_string()), "address": row.address,
@@ -48,6 +49,9 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
             format_args!("\n# To allow this, review these lines and put them into `sinew acl edit`:\n{lines}"),
         )?;
     }
+    if has_unknown_logins {
+        output.say("to admit users with a password: sinew grant --import FILE; without a login: sinew role anonymous");
+    }
     for node in &reports {
         if node.head.is_none() {
             output.say_always(format_args!("{} sent no report; see why: sinew realm", node.name));
@@ -62,7 +66,7 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
 fn suggestions<'a>(list: &List, rows: impl Iterator<Item = &'a DeniedRow>) -> BTreeMap<PeerId, String> {
     let mut by_client: BTreeMap<_, Vec<_>> = BTreeMap::new();
     // No added pattern overrides a deny, and braces would be read as a placeholder.
-    let rows = rows.filter(|row| !row.reason.contains(" denies "));
+    let rows = rows.filter(|row| !current_reason(list, row).as_ref().unwrap_or(&row.reason).contains(" denies "));
     for row in rows.filter(|row| row.action.parse::<Verb>().is_ok() && !row.subject.contains(['{', '}'])) {
         by_client.entry(row.key).or_default().push(row);
     }
@@ -83,6 +87,12 @@ fn suggestions<'a>(list: &List, rows: impl Iterator<Item = &'a DeniedRow>) -> BT
         Some((key, format!("{line}  # from {}, first seen {}", clean(&first.address), first.first)))
     };
     by_client.into_iter().filter_map(suggest).collect()
+}
+
+/// What the list says about the row's action now. It may have changed since the refusal.
+fn current_reason(list: &List, row: &DeniedRow) -> Option<String> {
+    let (allowed, reason) = list.explain(row.name.as_deref()?, row.action.parse().ok()?, &row.subject.parse().ok()?);
+    (!allowed).then_some(reason)
 }
 
 /// The client's line with the refused actions added.

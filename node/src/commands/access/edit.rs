@@ -71,6 +71,10 @@ pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocatio
         list
     } else {
         let history = History::fetch(&mut operator.session).await?;
+        ensure!(
+            !history.predates_recovery(version),
+            "the file's version {version} is from before the realm key was replaced; start again from: sinew acl"
+        );
         let base = history.version(&mut operator.session, version).await;
         let merged = base.and_then(|base| Ok(list.merge(&base, &edit.list)?));
         let merged =
@@ -99,11 +103,19 @@ pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocatio
 pub(super) async fn undo(to: Option<u64>, mut operator: Operator) -> Result<Code> {
     let version = to.unwrap_or_else(|| operator.session.signed().list().version().saturating_sub(1));
     ensure!(version > 0, "there is no version before the first");
-    let earlier = History::fetch(&mut operator.session).await?.version(&mut operator.session, version).await?;
+    let history = History::fetch(&mut operator.session).await?;
+    ensure!(
+        to.is_some() || !history.predates_recovery(version),
+        "version {version} is from before the realm key was replaced; to restore it anyway, add --to {version}"
+    );
+    let earlier = history.version(&mut operator.session, version).await?;
     let mut edit = operator.edit(format!("acl undo to version {version}"))?;
     edit.list = operator.session.access().undo(&earlier)?;
     if !earlier.diff(&edit.list).is_empty() {
         operator.output.say_always("revocations are permanent; to give a client a new key: sinew grant NAME");
+    }
+    if to.is_some() {
+        operator.confirm(&mut edit, &format!("Go back to version {version}?")).await?;
     }
     operator.commit(edit).await?.print(operator.output)
 }

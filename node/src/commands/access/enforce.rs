@@ -8,6 +8,7 @@ use super::status::obstacle;
 use crate::exit::Code;
 use crate::operator::change::Operator;
 use crate::operator::clock;
+use crate::operator::outcome::ExpectedNode;
 
 pub(super) async fn open(duration: Option<Duration>, mut operator: Operator) -> Result<Code> {
     let mut edit = operator.edit("realm open")?;
@@ -19,8 +20,9 @@ pub(super) async fn open(duration: Option<Duration>, mut operator: Operator) -> 
 }
 
 pub(super) async fn close(mut operator: Operator) -> Result<Code> {
-    let nodes = operator.session.nodes().iter();
-    let obstacles: String = nodes.filter_map(|node| Some(format!("\n  {}: {}", node.name, obstacle(node)?))).collect();
+    let nodes = ExpectedNode::all(&operator.session).into_iter();
+    let obstacles: String =
+        nodes.filter_map(|node| Some(format!("\n  {}: {}", node.name, obstacle(node.report?)?))).collect();
     ensure!(obstacles.is_empty(), "the realm cannot be closed yet:{obstacles}");
     let mut edit = operator.edit("realm close")?;
     edit.list = edit.list.close()?;

@@ -150,6 +150,9 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
             operator.output.say_always(format_args!("skipping user {login:?}: {reason}"));
         } else {
             let user = (login != name.as_str()).then_some(login);
+            if let Some(user) = user.as_ref().filter(|_| edit.base.get(&format!("clients.{name}")).is_none()) {
+                operator.output.say(format_args!("for user {user:?}, {{name}} in a pattern stands for {name}"));
+            }
             lines.push((name, client(grant, password, user)?));
         }
     }

@@ -12,6 +12,7 @@ use sinew_access::{InviteFile, JoinFile};
 
 use super::invocation::Invocation;
 use crate::cli::HostFlags;
+use crate::cli::secrets::contains_secret;
 use crate::commands::config::node_data_dir;
 use crate::commands::local::{SERVICE_DATA_DIR, running_nodes};
 use crate::exit::{Code, failure, usage};
@@ -57,6 +58,7 @@ pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
 fn read_invite(words: &[String]) -> Result<JoinFile> {
     let text = match words {
         [] => prompt::secret("invite")?,
+        [text] if contains_secret(text) => text.clone(),
         [path] if path == "-" || path.contains(['/', '.']) || Path::new(path).exists() => files::read(Path::new(path))?,
         words => words.concat(),
     };

@@ -56,6 +56,7 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
 
     let number = session.signed().head().version().signer.checked_add(1).context("no key number is left")?;
     file.key = code.realm_key(&recover.name, number, rand::random())?;
+    let list = list.continuing_after(current.version())?;
     let signed = file.key.sign_first(&list, &clock::note(&format!("realm recover from version {version}"))?)?;
     let changes = Diff::new(&session.signed().list().diff(signed.list()));
     // Stored first: a list in force whose key is lost would need another recovery.

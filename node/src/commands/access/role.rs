@@ -34,8 +34,25 @@ pub(super) fn allowed(flags: &RuleFlags) -> impl Iterator<Item = (Verb, &str)> {
         (Verb::Manage, &flags.manage),
     ];
     verbs.into_iter().flat_map(|(verb, patterns)| {
-        patterns.iter().map(String::as_str).chain(flags.everything.then_some(">")).map(move |pattern| (verb, pattern))
+        patterns
+            .iter()
+            .map(String::as_str)
+            .chain(everything(flags, verb).iter().copied())
+            .map(move |pattern| (verb, pattern))
     })
+}
+
+/// The patterns that `--everything` adds. `>` does not match the names that start with `$`.
+fn everything(flags: &RuleFlags, verb: Verb) -> &'static [&'static str] {
+    match verb {
+        _ if !flags.everything => &[],
+        // `--deny publish='>'` is meant to cover those names too.
+        _ if flags.deny.iter().any(|(denied, pattern)| *denied == verb && pattern == ">") => &[">"],
+        Verb::Publish => &[">", "$kv.>", "$queue.>", "$SRV.>"],
+        Verb::Subscribe => &[">", "$kv.>", "$queue.>", "$dead.>", "$SRV.>"],
+        Verb::Manage => &[">", "$store"],
+        Verb::Call | Verb::Serve => &[">"],
+    }
 }
 
 pub(super) fn rules(flags: &RuleFlags) -> Result<Rules> {
