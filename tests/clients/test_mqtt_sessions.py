@@ -57,6 +57,17 @@ def test_a_late_takeover_does_not_mark_a_connected_client_as_offline(nodes, mqtt
     assert [message.payload for message in new.received()] == [b"online"]
 
 
+def test_a_message_does_not_overtake_the_subscription_for_its_answer(mesh, mqtt, name):
+    asker, responder = mqtt(mesh[0], V3), mqtt(mesh[1], V3)
+    responder.subscribe(name)
+    mesh[1].settle()
+    for number in range(5):
+        asker.subscribe(f"{name}/{number}")
+        asker.publish(name, number, qos=0)
+        responder.publish(f"{name}/{responder.payloads(1)[0]}", "answer", qos=0)
+        assert asker.payloads(1) == ["answer"]
+
+
 def test_resuming_cancels_a_delayed_will(mesh, mqtt, name, watcher):
     for payload, delay in ("cancelled", 50), ("delayed", 1):
         will = {"topic": name, "payload": payload, "properties": properties("WILLMESSAGE", WillDelayInterval=delay)}

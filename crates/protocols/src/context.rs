@@ -4,8 +4,12 @@ use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::{Limit, Refusal};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// Sessions that may ask the mesh to settle at once, so that a wave of reconnects does not flood it.
+const MAX_SETTLES: usize = 32;
 
 /// What the listeners and sessions of a node share.
 #[derive(Debug)]
@@ -17,6 +21,7 @@ pub(crate) struct Context {
     pub(crate) discovery: Discovery,
     pub(crate) metrics: Metrics,
     pub(crate) refused_messages: Counter,
+    pub(crate) settles: Semaphore,
     /// A drain waits for these tasks.
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the drain starts.
@@ -36,6 +41,7 @@ impl Context {
             discovery: services.discovery,
             refused_messages: Counter::default(),
             metrics: gateway.metrics().clone(),
+            settles: Semaphore::new(MAX_SETTLES),
             tasks: gateway.tasks(),
             draining: gateway.draining(),
             abort: gateway.abort(),

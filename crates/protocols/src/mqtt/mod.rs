@@ -127,6 +127,7 @@ impl MqttServer {
             None => Box::new(Client { session, codec: MqttCodec::new(&connect, &self.config, now) }),
         };
         client.session.queue().block_reported(true);
+        client.session.settles = true;
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);
         hold.set_connected(true);
         Ok((client, hold))

@@ -8,6 +8,7 @@ mod presence;
 mod requests;
 mod resume;
 mod runs;
+mod settle;
 mod subscriptions;
 
 use std::sync::Arc;
@@ -57,6 +58,8 @@ pub(crate) struct ClientSession {
     phase: Phase,
     /// A message with an unusable topic was logged. Further ones are only counted.
     warned: bool,
+    /// Whether messages wait until the other nodes know the client's earlier subscriptions.
+    pub(crate) settles: bool,
     presence: Presence,
 }
 
@@ -90,6 +93,7 @@ impl ClientSession {
             declined: 0,
             phase: Phase::Serving,
             warned: false,
+            settles: false,
             presence: Presence::new(entry),
         })
     }
@@ -148,6 +152,7 @@ impl ClientSession {
             () = self.unblocked.notified(), if self.runs.publisher.is_blocked() => {
                 self.runs.publisher.advance(Instant::now());
             }
+            held = self.runs.settling.next(), if self.runs.settling.is_holding() => self.runs.submit(held, Instant::now()),
             mut finished = self.requests.finished(), if self.requests.open_calls() > 0 => {
                 let now = Instant::now();
                 while let Some(call) = finished {
@@ -235,7 +240,7 @@ impl ClientSession {
     /// Ends the session after delivering the client's blocked messages.
     pub(crate) async fn finish(mut self) {
         self.subscriptions.end_all();
-        self.flush(Instant::now());
+        self.runs.flush_all(Instant::now());
         drop(self.queue);
         let abort = &self.context.abort;
         abort.run_until_cancelled(self.runs.publisher.drain()).await;
@@ -267,7 +272,8 @@ impl Session for ClientSession {
     }
 
     fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal> {
-        self.flush(now);
+        self.runs.flush_before(|| subscribe.pattern.parse().ok(), now);
+        self.runs.settling.subscribed = self.settles.then_some(now);
         // After a refusal, the client would not repeat the subscription on its next node.
         if self.phase == Phase::Flushing { Ok(()) } else { self.subscriptions.start(subscribe, &self.queue, now) }
     }
@@ -278,12 +284,12 @@ impl Session for ClientSession {
     }
 
     fn unsubscribe(&mut self, number: u32, now: Instant) {
-        self.flush(now);
+        self.runs.flush_before(|| self.subscriptions.pattern(number), now);
         self.subscriptions.end(number);
     }
 
     fn barrier(&mut self, token: u64, now: Instant) {
-        self.flush(now);
+        self.runs.flush_all(now);
         self.runs.publisher.barrier(token);
     }
 

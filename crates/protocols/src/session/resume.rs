@@ -1,5 +1,7 @@
 //! Moves a session from one connection to the next.
 
+use std::time::Instant;
+
 use sinew_wire::PeerId;
 
 use super::ClientSession;
@@ -22,7 +24,8 @@ impl ClientSession {
     }
 
     /// From now on queue groups prefer their other members, and a retained message counts as a will.
-    pub(crate) fn set_disconnected(&self) {
+    pub(crate) fn set_disconnected(&mut self) {
+        self.runs.flush_all(Instant::now());
         self.context.pubsub.set_silent(self.queue.client(), true);
     }
 

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use sinew_core::session::PublishOptions;
 use sinew_pubsub::{Publisher, Run, Submission, Wants};
-use sinew_topic::Topic;
+use sinew_topic::{Pattern, Topic};
 use sinew_wire::entry::{Entry, Summary};
 use sinew_wire::{Limit, MAX_RUN_BYTES, Refusal};
 
 use super::pace::Pace;
+use super::settle::Settling;
 use crate::context::Context;
 
 /// The deadline of a delivery report. It is longer than a full queue can block the publisher.
@@ -39,6 +40,7 @@ pub(super) struct Runs {
     /// Runs that wait for their result. `None` until the client has asked for one.
     open_reports: Option<usize>,
     pub(super) pace: Pace,
+    pub(super) settling: Settling,
 }
 
 impl Runs {
@@ -53,6 +55,7 @@ impl Runs {
             unprocessed: 0,
             open_reports: None,
             pace: Pace::default(),
+            settling: Settling::default(),
         }
     }
 
@@ -131,8 +134,28 @@ impl Runs {
         let wants = report.then_some(Wants::Queued);
         let mut submission = Submission { run, wants, deadline: REPORT_DEADLINE, retain, require_subscribers: false };
         adjust(&mut submission);
+        let Some(submission) = self.settling.hold(submission, &self.context, now) else { return };
         self.publisher.submit(submission, now);
         self.pace.published(bytes, now, || self.publisher.fullest_queue(now));
+    }
+
+    /// Submits the open run, and all runs that wait for the mesh to settle.
+    pub(super) fn flush_all(&mut self, now: Instant) {
+        let held = self.settling.take_all();
+        self.submit(held, now);
+        self.flush(now);
+    }
+
+    /// Flushes before a subscription starts or ends, which must not change who gets the client's earlier messages.
+    pub(super) fn flush_before(&mut self, pattern: impl FnOnce() -> Option<Pattern>, now: Instant) {
+        self.flush(now);
+        if self.settling.is_holding() && pattern().is_some_and(|pattern| self.settling.holds_match(&pattern)) {
+            self.flush_all(now);
+        }
+    }
+
+    pub(super) fn submit(&mut self, held: Vec<Submission>, now: Instant) {
+        held.into_iter().for_each(|submission| self.publisher.submit(submission, now));
     }
 
     /// Queue memory counts a run's length, not its capacity. So the buffer itself is used only if it is nearly full.

@@ -60,6 +60,10 @@ impl Subscriptions {
         Ok(())
     }
 
+    pub(super) fn pattern(&self, number: u32) -> Option<Pattern> {
+        self.active.lock().get(&number).map(|subscription| subscription.pattern().clone())
+    }
+
     pub(super) fn end(&mut self, number: u32) {
         let Some(subscription) = self.active.lock().remove(&number) else { return };
         self.context.pubsub.unsubscribe(&subscription);

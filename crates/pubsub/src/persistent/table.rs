@@ -90,7 +90,11 @@ impl Table {
         let growth = value.slice.bytes().saturating_sub(old.unwrap_or(0));
         let too_many = old.is_none() && all.values.load(Relaxed) >= allowance.of(all.max_values);
         if too_many || (growth > 0 && all.bytes.load(Relaxed) + growth > allowance.of(all.max_bytes)) {
-            all.refused.fetch_add(1, Relaxed);
+            let refused = all.refused.fetch_add(1, Relaxed) + 1;
+            // Ever less often. An MQTT 3.1.1 client gets no error, so the operator has to see it.
+            if refused.is_power_of_two() {
+                tracing::warn!(%topic, refused, "no room for a persistent value: raise limits.retained_values or limits.retained_bytes");
+            }
             return false;
         }
         all.values.fetch_add(old.is_none().into(), Relaxed);
