@@ -47,7 +47,10 @@ pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
     prompt::confirm(invocation.flags.yes, &format!("Remove access control from the node in {shown}?"))?;
     let left = as_owner(&dir, "leave", sinew_node::access::leave)?;
     let text = match left {
-        true => format!("{shown} has left its realm. The operator can remove its line: sinew acl edit"),
+        true => format!(
+            "{shown} has left its realm, but keeps its stored messages. The operator can remove its line \
+             (sinew acl edit) and any replica (sinew store remove)"
+        ),
         false => format!("{shown} has not joined a realm; nothing was changed"),
     };
     invocation.output.result(&json!({ "left": left, "data_dir": dir }), text)?;
