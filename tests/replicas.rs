@@ -99,6 +99,8 @@ async fn the_log_survives_a_killed_leader_a_drain_and_a_damaged_disk() -> Result
     publish(&nodes[1], "first-order").await?;
     let killed = take(&mut nodes, &leader).kill().await?;
     publish(&nodes[0], "second").await?;
+    status_when(&nodes[0], |status| status["may_fail"] == 0).await?;
+    fails(&nodes[0], &format!("store remove {}", nodes[1].id()), "is down").await?;
     nodes.push(killed.start().await?);
 
     let leader = roles(&nodes[2], THREE).await?;
@@ -121,8 +123,9 @@ async fn replicas_are_added_replaced_and_removed() -> Result<()> {
     ensure!(!d.data_dir().join("store").exists());
     fails(d, &format!("store remove {}", a.id()), "last replica").await?;
     fails(d, "store add nobody", "not among the nodes that are up").await?;
-    ok(d, &format!("store add {}", b.id())).await?;
-    roles(d, &["leader", "read-only"]).await?;
+    let added = ok(d, &format!("store add {}", b.id())).await?.remove(0);
+    ensure!(added["wanted"] == 2 && replicas(&added).all(|replica| replica["up"] == true), "{added}");
+    roles(d, &["leader", "spare"]).await?;
     fails(b, "store recover --force", "needs no recovery").await?;
     ok(b, &format!("store add {}", c.id())).await?;
     roles(d, THREE).await?;
@@ -131,7 +134,7 @@ async fn replicas_are_added_replaced_and_removed() -> Result<()> {
     status_when(a, |_| !files(a.data_dir()).exists()).await?;
     roles(a, THREE).await?;
     ok(d, &format!("store remove {}", b.id())).await?;
-    roles(d, &["leader", "read-only"]).await?;
+    roles(d, &["leader", "spare"]).await?;
     ok(d, &format!("store remove {}", c.id())).await?;
     ensure!(roles(d, &["leader"]).await? == d.id());
     holds(a, &["kept"]).await
@@ -142,15 +145,20 @@ async fn a_read_replica_takes_over_and_the_old_leader_returns_as_a_new_replica()
     let mut nodes = Cluster::joined(2, &[]).await?.nodes;
     let (first, second) = (nodes.remove(0), nodes.remove(0));
     create(&first, 3).await?;
-    roles(&second, &["leader", "read-only"]).await?;
+    roles(&second, &["leader", "spare"]).await?;
     publish(&first, "before").await?;
     holds(&second, &["before"]).await?;
     let lost = first.kill().await?;
     holds(&second, &["before"]).await?;
+    let client = sinew_client::connect(second.url("unix")).await?;
+    let mut reader = client.stream("orders").read(sinew_client::streams::Start::Seq(2)).await?;
+    reader.next().await?;
     ok(&second, "store recover --force").await?;
+    let ended = soon("the reader's end", reader.next()).await?;
+    ensure!(ended.as_ref().is_err_and(|error| error.to_string().contains("was recovered")), "{ended:?}");
     publish(&second, "after").await?;
     let first = lost.start().await?;
-    ensure!(roles(&second, &["leader", "read-only"]).await? == second.id());
+    ensure!(roles(&second, &["leader", "spare"]).await? == second.id());
     ensure!(fs::read_dir(first.data_dir().join("store"))?.count() == 2, "the old files are kept");
     holds(&first, &["before", "after"]).await
 }
@@ -192,9 +200,43 @@ async fn deleted_messages_free_their_space_and_a_new_replica_copies_the_rest() -
     }
     status_when(&nodes[0], |status| status["bytes"].as_u64().is_some_and(|bytes| bytes < 8 << 20)).await?;
     ok(&nodes[0], &format!("store add {}", nodes[1].id())).await?;
-    roles(&nodes[1], &["leader", "read-only"]).await?;
+    roles(&nodes[1], &["leader", "spare"]).await?;
     ensure!(nodes[1].metric(r#"sinew_store_total{count="copied_bytes"}"#).await? > 0.0);
+    holds(&nodes[1], &["kept"]).await?;
+
+    let vote = files(nodes[1].data_dir()).join("vote");
+    fs::rename(files(nodes[1].data_dir()), nodes[1].data_dir().join("deleted"))?;
+    status_when(&nodes[0], |_| vote.exists()).await?;
     holds(&nodes[1], &["kept"]).await
+}
+
+#[tokio::test]
+async fn no_second_log_appears_while_the_only_replica_is_shut_down() -> Result<()> {
+    let mut nodes = Cluster::joined(3, &[]).await?.nodes;
+    let (replica, other) = (nodes.remove(2), nodes.remove(1));
+    create(&replica, 1).await?;
+    status_when(&replica, |_| other.data_dir().join("replicas.json").exists()).await?;
+    replica.leave().await?;
+    let other = other.leave().await?.1.start().await?;
+    fails(&other, "stream create second", "may already hold").await?;
+    ensure!(run(&other, "store").await?.code == Some(5));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_inspected_backup_does_not_replace_the_live_log() -> Result<()> {
+    let mut nodes = Cluster::joined(2, &[]).await?.nodes;
+    let (live, (_, joining)) = (nodes.remove(0), nodes.remove(0).leave().await?);
+    let inspecting = Launch::new(ALONE)?;
+    ok(&live, "stream create orders --without all").await?;
+    ok(&live, &format!("store backup {} --data-dir {}", inspecting.data.path().display(), live.data_dir().display()))
+        .await?;
+    publish(&live, "newer").await?;
+    let inspecting = inspecting.start().await?;
+    ok(&inspecting, "store recover --force").await?;
+    let joined = Launch { data: inspecting.leave().await?.1.data, ..joining }.start().await?;
+    status_when(&live, |_| !files(joined.data_dir()).exists()).await?;
+    holds(&live, &["newer"]).await
 }
 
 /// `tests/store-format-1` is never regenerated: see `docs/store-format.md`.

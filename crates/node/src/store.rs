@@ -77,6 +77,10 @@ impl Network for Others {
         self.mesh.tagged(NAME).into_iter().map(|node| (peer(node.peer, node.name, node.up), node.value)).collect()
     }
 
+    fn changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.mesh.members_changed()
+    }
+
     fn set_tag(&self, tag: Option<String>) {
         self.mesh.set_tag(NAME, tag);
     }

@@ -19,6 +19,7 @@ mod metrics;
 mod network;
 mod proposals;
 mod run;
+mod seen;
 pub mod serve;
 mod shared;
 mod status;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use crate::machine::{Application, Location, extent};
 use crate::manage::{accept, create, locate, operator, supervisor};
 use crate::network::{Network, Purpose};
 use crate::proposals::Proposal;
-use crate::shared::{Command, LogConfig, Shared, View};
+use crate::shared::{Command, LogConfig, Phase, Shared, View};
 use crate::status::Status;
 
 /// Capacity of the supervisor's queue. Operators' requests wait when it is full, and invitations are repeated.
@@ -61,6 +61,9 @@ impl Log {
             self.startup.application.get_or_init(|| Arc::downgrade(&application));
             let supervisor = supervisor::Supervisor::new(Arc::clone(&self.shared), application, health);
             self.startup.supervisor.spawn(supervisor.run(commands));
+            tokio::spawn(
+                self.shared.stop.clone().run_until_cancelled_owned(locate::remember_replicas(Arc::clone(&self.shared))),
+            );
         }
         self.shared.stop.clone().drop_guard()
     }
@@ -79,6 +82,24 @@ impl Log {
             let (stop, channel) = (shared.stop.clone(), Channel::over(link, Some(slot)));
             tokio::spawn(stop.run_until_cancelled_owned(accept::serve(shared, application, channel)));
         }
+    }
+
+    /// Waits up to `limit` until a local replica runs, and leads if it is the only one. Before that, plain publishes are
+    /// not stored.
+    pub async fn started(&self, limit: Duration) {
+        let (shared, begun) = (&self.shared, Instant::now());
+        let is_starting = || match shared.phase() {
+            Phase::Starting => true,
+            Phase::Running(_) => shared.members().replicas.len() == 1 && !shared.is_leading(),
+            _ => false,
+        };
+        while is_starting() && begun.elapsed() < limit {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    pub(crate) fn why_unavailable(&self) -> LogError {
+        locate::why_unavailable(&self.shared)
     }
 
     /// Registers the metrics.

@@ -33,6 +33,8 @@ pub(crate) const fn extent(location: Location) -> Extent {
 pub trait Machine: Send {
     /// Applies a batch. An error stops the replica.
     fn apply(&mut self, batch: &Batch) -> Result<(), String>;
+    /// Called by a forced recovery, with the wall clock in milliseconds. Clients may have seen batches that are gone.
+    fn recovered(&mut self, _clock: u64) {}
     /// Encodes the state. The result must not be empty.
     fn snapshot(&self) -> Vec<u8>;
     /// Visits all bytes that may still be read, in any order.

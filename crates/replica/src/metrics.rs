@@ -13,6 +13,10 @@ fn replicas_behind(status: &Status) -> u64 {
     status.replicas.iter().filter(|replica| !replica.up || replica.behind > CAUGHT_UP).count() as u64
 }
 
+const fn is_writable(status: &Status) -> bool {
+    status.leader.is_some() && status.may_fail.is_some()
+}
+
 fn free_bytes(shared: &Shared, status: &Status) -> u64 {
     let own = shared.config.node.to_string();
     status.replicas.iter().find(|replica| replica.node == own).map_or(0, |replica| replica.free_bytes)
@@ -47,7 +51,7 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
         vec![
             ("running", view.replica.into()),
             ("leading", view.leading.into()),
-            ("writable", (status.leader.is_some() && status.may_fail.is_some()).into()),
+            ("writable", is_writable(&status).into()),
             ("may_fail", status.may_fail.unwrap_or(0).into()),
             ("applied", status.applied),
             ("bytes", status.bytes),
@@ -62,6 +66,8 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
 pub(crate) fn health_fact(shared: &Shared, status: &Status) -> serde_json::Value {
     serde_json::json!({
         "has_leader": status.leader.is_some(),
+        "writable": is_writable(status),
+        "problem": status.problem,
         "may_fail": status.may_fail,
         "replicas_behind": replicas_behind(status),
         "free_bytes": free_bytes(shared, status),

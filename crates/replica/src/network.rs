@@ -15,6 +15,8 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn peers(&self) -> Vec<Peer>;
     /// The members that have a tag, including those that have failed.
     fn tagged(&self) -> Vec<(Peer, String)>;
+    /// Signals changes of the members and their tags.
+    fn changes(&self) -> tokio::sync::watch::Receiver<()>;
     /// Sets the tag in this node's membership record.
     fn set_tag(&self, tag: Option<String>);
     /// Whether this node is configured to join other nodes, and has found none yet.
@@ -22,7 +24,7 @@ pub trait Network: Debug + Send + Sync + 'static {
 }
 
 /// Another node.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// Its identity.
     pub node: PeerId,

@@ -53,6 +53,8 @@ pub struct LogConfig {
 pub struct View {
     /// Whether a replica is running here.
     pub replica: bool,
+    /// Whether the local replica gets no batches, because its disk is full. Reads then go to the leader.
+    pub paused: bool,
     /// The leader, if the local replica knows one.
     pub leader: Option<PeerId>,
     /// Whether this node is the leader, and has applied everything from earlier terms.
@@ -144,7 +146,7 @@ pub(crate) struct Counters {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: LogConfig,
-    network: Option<Arc<dyn Network>>,
+    pub(crate) network: Option<Arc<dyn Network>>,
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) local: Mutex<Local>,
     pub(crate) view: watch::Sender<View>,
@@ -169,6 +171,8 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(config: LogConfig, network: Option<Arc<dyn Network>>, commands: mpsc::Sender<Command>) -> Self {
+        let data_dir = config.data_dir.as_ref().filter(|_| network.is_some());
+        let last_seen = data_dir.map(|path| crate::seen::load(path, &config.realm)).unwrap_or_default();
         Self {
             config,
             network,
@@ -184,7 +188,7 @@ impl Shared {
             readable: watch::Sender::default(),
             log_time: AtomicU64::new(0),
             creating: tokio::sync::Mutex::default(),
-            last_seen: Mutex::default(),
+            last_seen: Mutex::new(last_seen),
             draining: AtomicBool::new(false),
             stop: CancellationToken::new(),
             counters: Counters::default(),
@@ -214,6 +218,10 @@ impl Shared {
     /// `None` also if the files are too damaged to tell.
     pub(crate) fn log_id(&self) -> Option<LogId> {
         self.local.lock().vote.map(LogId::of).filter(|id| id.log != 0)
+    }
+
+    pub(crate) fn has_backup(&self) -> bool {
+        self.local.lock().vote.is_some_and(|vote| vote.condition == sinew_store::Condition::Backup)
     }
 
     pub(crate) fn set_vote(&self, vote: Option<Vote>) {

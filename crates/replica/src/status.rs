@@ -53,7 +53,7 @@ pub struct ReplicaStatus {
     pub node: String,
     /// Its node's name.
     pub name: String,
-    /// `leader`, `follower`, `read-only`, `joining` or `leaving`.
+    /// `leader`, `follower`, `spare`, `read-only`, `joining` or `leaving`.
     pub role: String,
     /// Whether it has reported within 2 s.
     pub up: bool,
@@ -82,4 +82,6 @@ pub struct Recovery {
     pub lost: Vec<(u64, u64)>,
     /// Reachable replicas that have more, with their last batch.
     pub ahead: Vec<(String, u64)>,
+    /// Replicas that did not answer, and may still be running.
+    pub silent: Vec<String>,
 }

@@ -68,6 +68,7 @@ fn attempt(from: &Path, to: &Path) -> Result<Backup> {
     let mut writer = crate::recovery::open(&target)?.writer;
     writer.write(&Write::default())?;
     writer.file.handle.truncate(writer.end)?;
+    Vote { condition: Condition::Backup, replica: 0, voted_for: writer.last, ..vote }.write(&target)?;
     Ok(Backup { last: writer.last, bytes: writer.store.bytes(), linked })
 }
 

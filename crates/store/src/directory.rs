@@ -11,6 +11,9 @@ use crate::error::{Result, StoreError};
 /// The suffix of a file that is still being written. Recovery removes such files.
 pub(crate) const TEMPORARY: &str = ".tmp";
 
+const BALLAST: &str = "ballast";
+const BALLAST_BYTES: u64 = 8 << 20;
+
 const ITSELF: &str = "the store's directory";
 
 /// The directory of one replica.
@@ -31,6 +34,24 @@ impl Directory {
     /// The capacity of its file system.
     pub fn space(&self) -> Result<Space> {
         self.disk.space().map_err(failed(ITSELF))
+    }
+
+    /// Holds a little space in an empty file, and releases it when the disk has run out. Deleting log files needs room
+    /// for a new state file first.
+    pub fn adjust_ballast(&self) -> Result<()> {
+        let space = self.space()?;
+        if space.free < BALLAST_BYTES && self.open(BALLAST).is_ok() {
+            self.remove(BALLAST)?;
+        } else if space.can_spare(BALLAST_BYTES) {
+            self.create(BALLAST)?.file.allocate(BALLAST_BYTES);
+        }
+        Ok(())
+    }
+
+    /// Whether somebody has deleted the files. An open log would go on writing to the unlinked ones.
+    pub fn is_erased(&self) -> bool {
+        // The first file always exists, so this needs no listing.
+        matches!(self.open(&log_name(1)), Err(StoreError::Damaged(..)))
     }
 
     pub(crate) fn list(&self) -> Result<Vec<String>> {

@@ -56,6 +56,11 @@ impl Space {
     pub fn is_low(self) -> bool {
         self.free < (self.total / 4).min(1 << 30)
     }
+
+    /// Whether the disk would not be low with this much less.
+    pub(crate) fn can_spare(self, bytes: u64) -> bool {
+        !Self { free: self.free.saturating_sub(bytes), ..self }.is_low()
+    }
 }
 
 /// A directory of the real file system.

@@ -168,6 +168,8 @@ fn a_backup_is_independent_of_later_changes() {
     let Opened { store, vote, .. } = open(&target).unwrap();
     assert_eq!(vote.condition, Condition::Backup);
     (1..=8).for_each(|index| assert_eq!(stored(&store, index), batch(index, 1, 500)));
+    target.remove(&log_name(7)).unwrap();
+    assert_eq!(salvage(&target, None).unwrap().lost, [7..=8]);
 }
 
 #[test]

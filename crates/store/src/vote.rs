@@ -35,7 +35,8 @@ pub struct Vote {
     pub replica: u64,
     /// The highest term that it has seen.
     pub term: u64,
-    /// The replica that it voted for in that term, or 0.
+    /// The replica that it voted for in that term, or 0. A backup with replica 0 has its last batch here, to reveal
+    /// an incomplete copy.
     pub voted_for: u64,
     /// Whether it may run.
     pub condition: Condition,

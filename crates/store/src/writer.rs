@@ -124,8 +124,8 @@ impl Writer {
     }
 
     pub(crate) fn preallocate(&self) {
-        // On a full disk, compaction needs the space more.
-        if self.store.directory.space().is_ok_and(|space| !space.is_low()) {
+        // Preallocation must not be what fills a disk.
+        if self.store.directory.space().is_ok_and(|space| space.can_spare(2 * self.store.directory.file_bytes)) {
             self.file.handle.file.allocate(self.store.directory.file_bytes);
         }
     }

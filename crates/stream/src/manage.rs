@@ -15,7 +15,10 @@ use crate::stream::{Stream, parse_patterns};
 impl State {
     pub(crate) fn create(&mut self, config: StreamConfig) -> Result<(), Rejection> {
         if let Ok(Stream { config: existing, .. }) = self.named(&config.name) {
-            let conflict = format!("the {} {} already exists, with other settings", existing.kind, existing.name);
+            let conflict = format!(
+                "the {} {} already exists, with other settings; `sinew stream set` changes them",
+                existing.kind, existing.name
+            );
             return if *existing == config { Ok(()) } else { Err(Rejection::Conflict(conflict)) };
         }
         self.admit(StreamLimit::Streams)?;

@@ -10,6 +10,9 @@ use crate::ids::Ids;
 use crate::index::Location;
 use crate::stream::{Common, Stream};
 
+/// The bits of a stream id above these hold the time of the last forced recovery.
+const COUNTER_BITS: u32 = 20;
+
 /// All streams of a log, as they are after some batch.
 #[derive(Debug, Default)]
 pub struct State {
@@ -66,7 +69,30 @@ impl State {
     }
 
     pub(crate) fn with_id(&self, id: u64, name: &str) -> Result<&Stream, Rejection> {
-        self.streams.get(&id).ok_or_else(|| Rejection::NoSuchStream(name.to_owned()))
+        self.streams.get(&id).ok_or_else(|| match self.names.get(name) {
+            Some(current) if current >> COUNTER_BITS != id >> COUNTER_BITS => Rejection::Store(format!(
+                "{name} was recovered or restored, and may reuse sequence numbers; start reading it again"
+            )),
+            _ => Rejection::NoSuchStream(name.to_owned()),
+        })
+    }
+
+    /// Gives every stream a new id, which ends its open readers and workers. After a forced recovery they would
+    /// otherwise skip or acknowledge new messages that reuse the numbers of lost ones.
+    pub fn renew_stream_ids(&mut self, clock_ms: u64) {
+        self.last_id = clock_ms.max((self.last_id >> COUNTER_BITS) + 1) << COUNTER_BITS;
+        let renewed: BTreeMap<u64, u64> = self.streams.keys().copied().zip(self.last_id + 1..).collect();
+        self.last_id += renewed.len() as u64;
+        for (&old, &id) in &renewed {
+            let stream = Stream { id, ..self.detach(old) };
+            self.attach(stream);
+        }
+        for (&(expires, old, seq), message_id) in &std::mem::take(&mut self.ids).by_expiry {
+            if let Some(&stream) = renewed.get(&old) {
+                self.ids.insert(expires, stream, seq, message_id);
+            }
+        }
+        self.reschedule();
     }
 
     pub(crate) fn storing(&self, topic: &str) -> Result<&Stream, Rejection> {

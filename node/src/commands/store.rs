@@ -55,7 +55,13 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
         Some(count) => format!("{count} more replicas may fail"),
     };
     output.say(format_args!("{} up to batch {}; {tolerance}", human::bytes(status.bytes as f64), status.applied));
-    if status.replicas.len() < status.wanted.into() {
+    for replica in status.replicas.iter().filter(|replica| replica.role == "joining") {
+        output.say(format_args!(
+            "{} is joining in the background; `sinew store` on that node shows its state",
+            replica.name
+        ));
+    }
+    if status.replicas.iter().filter(|replica| replica.role != "read-only").count() < status.wanted.into() {
         output.say(format_args!("{} replicas are wanted; the others are added when nodes join", status.wanted));
     }
     Ok(())
@@ -77,12 +83,16 @@ fn backup(dir: &Path, host: &HostFlags, output: Output) -> Result<Code> {
     let data_dir = node_data_dir(host)?;
     let (from, to) = (store_directory(&data_dir), store_directory(dir));
     if !from.try_exists().with_context(|| format!("cannot read {}", from.display()))? {
-        let advice = "run this on the host of a replica, and give that node's --data-dir";
+        let advice =
+            "run this on the host of a replica, and give that node's --data-dir (with `up --nodes`, its node-N)";
         return Err(usage(format_args!("{} holds no replica; {advice}", data_dir.display())));
+    } else if std::path::absolute(dir)?.starts_with(std::path::absolute(&from)?) {
+        return Err(usage(format_args!("{} is inside the replica; use another directory", dir.display())));
     } else if to.exists() {
         return Err(usage(format_args!("{} already holds a backup or a replica; use a new directory", dir.display())));
     }
-    let backup = sinew_store::backup(&from, &to).with_context(|| format!("cannot back up {}", from.display()))?;
+    let backup = sinew_store::backup(&from, &to)
+        .with_context(|| format!("cannot back up {} to {}", from.display(), dir.display()))?;
     let result = json!({ "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked });
     let size = human::bytes(backup.bytes as f64);
     output.result(
@@ -107,6 +117,7 @@ async fn recover(force: bool, common: &Common, output: Output) -> Result<Code> {
         _ => format!("lost to damage: batches {first} to {last}"),
     }));
     lines.extend(recovery.ahead.iter().map(|(other, last)| format!("{other} has more: up to batch {last}")));
+    lines.extend(recovery.silent.iter().map(|other| format!("{other} does not answer; make sure that it is stopped")));
     output.result(&recovery, lines.join("\n"))?;
     if recovery.done {
         output.say(format_args!("{node} has taken over; `sinew store` shows the replicas"));

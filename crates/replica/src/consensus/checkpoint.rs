@@ -100,7 +100,7 @@ pub(super) fn for_each_record(
 /// A state rebuilt from the files, independently of the live one.
 pub(crate) struct Checkpoint {
     pub(super) summary: Summary,
-    machine: Box<dyn Machine>,
+    pub(super) machine: Box<dyn Machine>,
 }
 
 impl Checkpoint {

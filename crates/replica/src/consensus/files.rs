@@ -10,6 +10,9 @@ use super::members::{Members, Placement};
 use crate::error::{LogError, Result};
 use crate::machine::Application;
 
+const BACKUP: &str = "its files are a backup. To restore it, stop all other replicas and run `sinew store recover`. \
+    To only read it, start this node with `--mesh off` before that command";
+
 /// What the consensus core starts from.
 #[derive(Debug)]
 pub(crate) struct Loaded {
@@ -32,7 +35,7 @@ pub(crate) fn load(directory: &Directory, application: &dyn Application) -> Resu
     match vote.condition {
         Condition::Intact => {}
         Condition::Damaged => return Err(LogError::Damaged("its files were found damaged earlier".to_owned())),
-        Condition::Backup => return Err(LogError::Damaged("its files are a backup".to_owned())),
+        Condition::Backup => return Err(LogError::Refused(BACKUP.to_owned())),
     }
     let (mut applied, snapshot) = Summary::decode(&state)?;
     application.restore(state.index, snapshot.as_deref()).map_err(LogError::Refused)?;
@@ -73,6 +76,7 @@ pub(crate) fn recover(
     application: &dyn Application,
     fresh: Vote,
     own: Placement,
+    clock: u64,
 ) -> Result<Salvage> {
     // After a crash in between, the replica waits for another recovery, and must not supersede the others yet.
     let unfinished = Vote { condition: Condition::Damaged, generation: 0, ..fresh };
@@ -82,6 +86,7 @@ pub(crate) fn recover(
     let mut checkpoint = Checkpoint::build(&store, application, salvage.last)?;
     let members = &mut checkpoint.summary.members;
     *members = Members { wanted: members.wanted, ..Members::single(fresh.replica, own) };
+    checkpoint.machine.recovered(clock);
     checkpoint.save(&store)?;
     fresh.write(directory)?;
     Ok(Salvage { time: checkpoint.summary.time, ..salvage })

@@ -97,6 +97,13 @@ impl Members {
         self.placements.iter().filter(|placement| !placement.read_only && placement.replaces.is_none())
     }
 
+    /// How many placements the leader should add. Read-only ones do not count.
+    pub(crate) fn missing(&self) -> usize {
+        usize::from(self.wanted)
+            .saturating_sub(self.eligible().count())
+            .min(MAX_REPLICAS.saturating_sub(self.placements.len()))
+    }
+
     /// Whether the replicas match the placements.
     pub(crate) fn is_complete(&self) -> bool {
         self.placements.iter().all(|placement| self.newest_on(placement.node).is_some())

@@ -3,6 +3,7 @@
 use sinew_wire::PeerId;
 
 use super::core::Core;
+use super::leader::CAUGHT_UP;
 use super::members::Members;
 use crate::status::{ReplicaStatus, Status};
 
@@ -56,6 +57,10 @@ impl Overview {
         self.row(node).is_some_and(|(_, row)| row.up)
     }
 
+    pub(crate) fn has_caught_up(&self, node: PeerId) -> bool {
+        self.row(node).is_some_and(|(_, row)| row.up && row.behind < self.applied.min(CAUGHT_UP))
+    }
+
     pub(crate) fn tolerates_failure(&self) -> bool {
         self.spare_voters > Some(0)
     }
@@ -66,13 +71,16 @@ impl Overview {
 
     fn replica_status(&self, node: PeerId) -> ReplicaStatus {
         let has_old_replica = self.members.replicas.iter().filter(|replica| replica.node == node).count() > 1;
-        let role = match (self.members.placement(node), self.row(node)) {
-            _ if self.leader == Some(node) => "leader",
-            (None, _) => "leaving",
-            (_, Some((id, _))) if self.members.votes(*id) => "follower",
-            (Some(placement), Some(_)) if placement.replaces.is_none() && !has_old_replica => "read-only",
-            _ => "joining",
-        };
+        let role =
+            match (self.members.placement(node), self.row(node)) {
+                _ if self.leader == Some(node) => "leader",
+                (None, _) => "leaving",
+                (_, Some((id, _))) if self.members.votes(*id) => "follower",
+                (Some(placement), Some(_)) if placement.replaces.is_none() && !has_old_replica => {
+                    if placement.read_only { "read-only" } else { "spare" }
+                }
+                _ => "joining",
+            };
         let absent = || ReplicaStatus { behind: self.applied, ..ReplicaStatus::default() };
         let row = self.row(node).map_or_else(absent, |(_, row)| row.clone());
         ReplicaStatus { node: node.to_string(), name: self.name(node), role: role.to_owned(), ..row }

@@ -42,6 +42,7 @@ pub(super) struct Info {
     pub(super) full: bool,
     pub(super) creating: bool,
     pub(super) has_replica: bool,
+    pub(super) has_backup: bool,
     pub(super) log: Option<LogId>,
     pub(super) running: bool,
     pub(super) leading: bool,
@@ -62,6 +63,7 @@ impl Info {
             full: space.is_some_and(|space| space.is_low()),
             creating,
             has_replica,
+            has_backup: shared.has_backup(),
             log: shared.log_id(),
             running: view.replica,
             leading: view.leading,
@@ -70,11 +72,17 @@ impl Info {
     }
 
     /// Why the node cannot take a replica of this log.
-    pub(super) fn obstacle(&self, id: Option<LogId>) -> Option<&'static str> {
+    pub(super) fn obstacle(&self, shared: &Shared) -> Option<&'static str> {
+        let (id, bytes) = (shared.log_id(), shared.running().map_or(0, |running| running.store.bytes()));
+        let with_reserve = bytes + (bytes / 3).min(1 << 30);
         if self.free_bytes.is_none() {
             Some("it has no data directory")
+        } else if self.has_backup {
+            Some("its data directory holds a backup")
         } else if self.full {
             Some("its disk is nearly full")
+        } else if self.free_bytes < Some(with_reserve) {
+            Some("its disk is too small for the log")
         } else {
             self.log.zip(id).filter(|(its, ours)| its.log != ours.log).map(|_| "it has a replica of another log")
         }

@@ -20,7 +20,7 @@ pub(crate) async fn ensure(shared: &Shared, without: &[String]) -> Result<()> {
     while !shared.has_replica() && !shared.other_replicas().iter().any(|(peer, _)| peer.up) {
         let is_joining = shared.is_joining() && without.is_empty();
         if Instant::now() > deadline {
-            let alone = format!("{}; if they have none, pass `--without NODE` to `sinew stream create`", not_joined());
+            let alone = format!("{}; if they have none, pass `--without all` to `sinew stream create`", not_joined());
             return Err(if is_joining { LogError::Refused(alone) } else { LogError::no_leader() });
         } else if !is_joining && attempt(shared, without).await? {
             break;
@@ -40,11 +40,11 @@ async fn attempt(shared: &Shared, without: &[String]) -> Result<bool> {
     if answers.iter().any(|(_, info)| info.creating || info.has_replica) {
         return Ok(false);
     }
-    let Some(obstacle) = Info::of(shared).obstacle(None) else {
+    let Some(obstacle) = Info::of(shared).obstacle(shared) else {
         return shared.command(Command::Create).await.map(|()| true);
     };
     drop(creating);
-    match answers.iter().filter(|(_, info)| info.obstacle(None).is_none()).max_by_key(|(_, info)| info.free_bytes) {
+    match answers.iter().filter(|(_, info)| info.obstacle(shared).is_none()).max_by_key(|(_, info)| info.free_bytes) {
         Some((peer, _)) => call(shared, peer.node, &Call::Create { without: without.to_vec() }).await.map(|()| false),
         None => Err(LogError::Refused(format!("node {} cannot store streams: {obstacle}", shared.config.name))),
     }
@@ -59,7 +59,7 @@ async fn ask_members(shared: &Shared, without: &[String]) -> Result<Vec<(Peer, I
     for (peer, info) in survey(shared, peers).await {
         match info {
             Some(info) => answers.push((peer, info)),
-            None if without.iter().any(|text| is_named(peer.node, &peer.name, text)) => {}
+            None if without.iter().any(|text| text == "all" || is_named(peer.node, &peer.name, text)) => {}
             None => silent.push(peer.name),
         }
     }

@@ -1,5 +1,6 @@
 //! Finds the leader or another replica, from any node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_ok;
@@ -9,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::calls::{Call, Info, call_on};
 use crate::error::{LogError, Result};
 use crate::network::{LogId, Peer, Purpose};
+use crate::seen;
 use crate::shared::{REQUEST_TIMEOUT, Shared, View};
 
 const POLL: Duration = Duration::from_millis(50);
@@ -32,7 +34,7 @@ pub(crate) async fn leader(shared: &Shared) -> Result<PeerId> {
 }
 
 pub(crate) async fn any_replica(shared: &Shared) -> Result<PeerId> {
-    let own = |view: &View| view.replica.then_some(shared.config.node);
+    let own = |view: &View| if view.paused { view.leader } else { view.replica.then_some(shared.config.node) };
     match find(shared, own, |info| info.leading, PREFER_LEADER).await {
         Err(LogError::Unavailable(_)) => find(shared, own, |info| info.running, REQUEST_TIMEOUT).await,
         found => found,
@@ -65,11 +67,40 @@ async fn find(
             }
         }
     };
-    timeout(limit, search).await.unwrap_or_else(|_| match shared.fault() {
-        Some(fault) => Err(LogError::Unavailable(fault)),
-        None if has_no_log() => Err(not_joined()),
-        None => Err(LogError::no_leader()),
-    })
+    timeout(limit, search).await.unwrap_or_else(|_| Err(why_unavailable(shared)))
+}
+
+/// The most specific reason why no leader or replica is found.
+pub(crate) fn why_unavailable(shared: &Shared) -> LogError {
+    let others = shared.other_replicas();
+    let names: Vec<_> = others.iter().map(|(peer, _)| peer.name.as_str()).collect();
+    match shared.fault() {
+        Some(fault) => LogError::Unavailable(fault),
+        None if shared.has_replica() || others.iter().any(|(peer, _)| peer.up) => LogError::no_leader(),
+        None if others.is_empty() => not_joined(),
+        None => LogError::Unavailable(format!("no node with a replica is up; last seen: {}", names.join(", "))),
+    }
+}
+
+/// Records the realm's replicas whenever they change, also on a node that has none.
+pub(crate) async fn remember_replicas(shared: Arc<Shared>) {
+    let Some(mut changes) = shared.network.as_ref().map(|network| network.changes()) else { return };
+    let mut saved = Vec::new();
+    loop {
+        let replicas = shared.other_replicas();
+        if replicas != saved
+            && let Some(data_dir) = shared.config.data_dir.clone()
+        {
+            saved.clone_from(&replicas);
+            let realm = shared.config.realm.clone();
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::save(&data_dir, realm, replicas)).await {
+                tracing::warn!(%error, "cannot save the list of replicas in the data directory");
+            }
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 pub(super) fn not_joined() -> LogError {

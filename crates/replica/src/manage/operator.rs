@@ -66,7 +66,7 @@ pub(super) async fn want_here(shared: &Shared, replicas: u8) -> Result<Vec<Strin
     if usize::from(replicas) > before.voters.len() {
         wait_until(shared, Members::is_complete).await;
     }
-    let mut names: Vec<_> = shared.members().placements.into_iter().map(|placement| placement.name).collect();
+    let mut names: Vec<_> = shared.members().eligible().map(|placement| placement.name.clone()).collect();
     names.sort();
     Ok(names)
 }
@@ -103,7 +103,9 @@ async fn wait_until(shared: &Shared, done: impl Fn(&Members) -> bool) {
 
 async fn add(shared: &Shared, new: Placement) -> Result<()> {
     if !shared.members().includes(new.node)
-        && let Some(obstacle) = call::<Info>(shared, new.node, &Call::Info).await?.obstacle(shared.log_id())
+        && let Some(obstacle) = call::<Info>(shared, new.node, &Call::Info)
+            .await
+            .map_or(Some("it does not answer"), |info| info.obstacle(shared))
     {
         return Err(LogError::Refused(format!("node {} cannot take a replica: {obstacle}", new.name)));
     }
@@ -116,19 +118,28 @@ async fn add(shared: &Shared, new: Placement) -> Result<()> {
             Some(placement) => *placement = new,
             None => members.placements.push(new),
         }
+        members.wanted = members.wanted.max(members.eligible().count() as u8);
         check(members)
     };
-    change(shared, edit).await
+    change(shared, edit).await?;
+    wait_until(shared, |_| !shared.is_leading() || shared.overview.lock().has_caught_up(new.node)).await;
+    Ok(())
 }
 
 async fn remove(shared: &Shared, node: PeerId) -> Result<()> {
+    let overview = shared.overview.lock().clone();
+    let votes = |node| overview.members.voters.iter().any(|id| overview.members.node_of(*id) == Some(node));
+    let down = overview.members.placements.iter().find(|other| votes(other.node) && !overview.is_up(other.node));
+    if let Some(Placement { name, .. }) = down.filter(|_| votes(node) && overview.is_up(node)) {
+        return Err(LogError::Refused(format!("{name} is down; start, replace or remove it before a working voter")));
+    }
     let edit = |members: &mut Members| {
         members.placements.retain(|placement| placement.node != node);
         for placement in &mut members.placements {
             placement.replaces.take_if(|old| *old == node);
         }
         // Otherwise the leader would add the replica again.
-        members.wanted = members.wanted.min(members.placements.len() as u8);
+        members.wanted = members.wanted.min(members.eligible().count() as u8);
         check(members)
     };
     change(shared, edit).await
@@ -154,7 +165,10 @@ fn resolve(shared: &Shared, text: &str, has_replica: bool) -> Result<Placement> 
         (shared.members().placements, "nodes with a replica")
     } else {
         let up = shared.peers().into_iter().filter(|peer| peer.up).map(|peer| Placement::new(peer.node, peer.name));
-        (up.chain([Placement::new(shared.config.node, shared.config.name.clone())]).collect(), "nodes that are up")
+        (
+            up.chain([Placement::new(shared.config.node, shared.config.name.clone())]).collect(),
+            "nodes that are up and support streams",
+        )
     };
     let (mut named, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|it| is_named(it.node, &it.name, text));
     let list = |nodes: &[Placement]| {
@@ -179,14 +193,18 @@ async fn recover(shared: &Shared, confirm: bool) -> Result<Recovery> {
     let works = shared.running().is_ok() && shared.read_index().await.is_ok();
     let others = survey(shared, locate::replicas(shared)).await;
     if works || shared.is_leading() || others.iter().any(|(_, info)| info.as_ref().is_some_and(|info| info.leading)) {
-        let advice = "the log has a leader and needs no recovery; to drop a lost node, use `sinew store remove`";
+        let advice = "the log has a leader and needs no recovery; to drop a lost node, use `sinew store remove`, \
+                      and to restore a backup, stop the other replicas first";
         return Err(LogError::Refused(advice.to_owned()));
     }
+    let answered =
+        |node| node == shared.config.node || others.iter().any(|(peer, info)| peer.node == node && info.is_some());
+    let silent = shared.members().placements.into_iter().filter(|it| !answered(it.node)).map(|it| it.name).collect();
     let recovery = shared.command(|reply| Command::Recover { confirm, reply }).await?;
     if confirm {
         locate::leader(shared).await?;
     }
     let others =
         others.into_iter().filter_map(|(peer, info)| Some((peer.name, info.filter(|info| info.running)?.last)));
-    Ok(Recovery { ahead: others.filter(|(_, last)| *last > recovery.last_batch).collect(), ..recovery })
+    Ok(Recovery { ahead: others.filter(|(_, last)| *last > recovery.last_batch).collect(), silent, ..recovery })
 }

@@ -42,7 +42,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     while view.wait_for(|view| view.leading).await.is_ok() {
         let overview = shared.overview.lock().clone();
         let placements = &overview.members.placements;
-        if placements.len() < overview.members.wanted.into() {
+        if overview.members.missing() > 0 {
             let up = shared.peers().iter().filter(|peer| peer.up).count();
             if up != surveyed.0 || surveyed.1.elapsed() >= SURVEY_INTERVAL {
                 surveyed = (up, Instant::now());
@@ -76,21 +76,21 @@ pub(super) async fn add_missing(shared: &Shared) -> Result<()> {
     let members = shared.members();
     let mut peers = shared.peers();
     peers.retain(|peer| peer.up);
-    if members.placements.len() >= members.wanted.into() || peers.iter().all(|peer| members.includes(peer.node)) {
+    if members.missing() == 0 || peers.iter().all(|peer| members.includes(peer.node)) {
         return Ok(());
     }
     let (mut used, mut candidates) = (vec![Info::of(shared)], Vec::new());
     for (peer, info) in survey(shared, peers).await {
         match info {
             Some(info) if members.includes(peer.node) => used.push(info),
-            Some(info) if info.obstacle(shared.log_id()).is_none() => candidates.push((peer, info)),
+            Some(info) if info.obstacle(shared).is_none() => candidates.push((peer, info)),
             _ => {}
         }
     }
-    let chosen = choose(used, candidates, usize::from(members.wanted) - members.placements.len());
+    let chosen = choose(used, candidates, members.missing());
     let add = |members: &mut Members| {
         for peer in &chosen {
-            if members.placements.len() < members.wanted.into() && !members.includes(peer.node) {
+            if members.missing() > 0 && !members.includes(peer.node) {
                 members.placements.push(Placement::new(peer.node, peer.name.clone()));
             }
         }

@@ -34,6 +34,10 @@ const RETRY: Duration = Duration::from_secs(3);
 /// How long a replica looks for the others, to learn whether it has been removed or superseded.
 const SEARCH: Duration = Duration::from_secs(2);
 
+/// Lower generations are for recoveries on a standalone node. So a backup that was opened for inspection cannot
+/// supersede the live log later.
+const FIRST_GENERATION: u64 = 1 << 32;
+
 struct Run {
     task: JoinHandle<std::result::Result<(), Stop>>,
     stop: CancellationToken,
@@ -139,10 +143,11 @@ impl Supervisor {
         let Some(vote) = self.with_files(|directory, _| Ok(sinew_store::inspect(directory)?)).await? else {
             self.shared.set_vote(None);
             self.set_phase(Phase::Absent);
-            return Ok(());
+            return self.application.restore(0, None).map_err(LogError::Refused);
         };
         files::check_realm(vote.label, &self.shared.config.realm)?;
         self.shared.set_vote(Some(vote));
+        self.with_files(|directory, _| Ok(directory.adjust_ballast()?)).await?;
         let opened = self.with_files(files::load).await?;
         let applied = &opened.0.applied;
         if applied.members.node_of(vote.replica).is_some_and(|node| node != self.shared.config.node) {
@@ -166,7 +171,7 @@ impl Supervisor {
         while is_sole_voter
             && members.replicas.len() > 1
             && started.elapsed() < SEARCH
-            && self.shared.other_replicas().is_empty()
+            && !self.shared.other_replicas().iter().any(|(peer, _)| peer.up)
         {
             sleep(place::POLL).await;
         }
@@ -199,8 +204,10 @@ impl Supervisor {
             return Ok(());
         }
         self.set_phase(Phase::Starting);
-        let (vote, own) =
-            (self.fresh_vote(LogId { log: rand::random_range(1..u64::MAX), generation: 1 }), self.placement());
+        let (vote, own) = (
+            self.fresh_vote(LogId { log: rand::random_range(1..u64::MAX), generation: FIRST_GENERATION }),
+            self.placement(),
+        );
         let created = self.with_files(move |directory, _| files::create(directory, vote, own)).await;
         self.start().await;
         created
@@ -225,13 +232,15 @@ impl Supervisor {
         let own = self.shared.log_id().ok_or_else(unreadable)?;
         let generations = self.shared.other_replicas().into_iter().map(|(_, id)| id.generation);
         // The clock orders two recoveries that know nothing of each other, such as from the same backup.
-        let generation = generations.fold(own.generation, u64::max).saturating_add(1).max(wall_clock_ms());
+        let next =
+            generations.fold(own.generation.max(FIRST_GENERATION), u64::max).saturating_add(1).max(wall_clock_ms());
+        let generation = if self.shared.network.is_some() { next } else { rand::random_range(1..FIRST_GENERATION) };
         let (fresh, placement) = (self.fresh_vote(LogId { generation, ..own }), self.placement());
         self.stop().await;
         self.set_phase(Phase::Starting);
         let work = move |directory: &Directory, application: &dyn Application| {
             if confirm {
-                files::recover(directory, application, fresh, placement)
+                files::recover(directory, application, fresh, placement, wall_clock_ms())
             } else {
                 Ok(sinew_store::salvage(directory, None)?)
             }
@@ -244,10 +253,17 @@ impl Supervisor {
         }
         let (node, lost) =
             (self.shared.config.name.clone(), lost.into_iter().map(|range| range.into_inner()).collect());
-        Ok(Recovery { node, done: confirm, last_batch, last_time, lost, ahead: Vec::new() })
+        Ok(Recovery { node, done: confirm, last_batch, last_time, lost, ..Recovery::default() })
     }
 
     async fn review(&mut self) {
+        if self.shared.has_backup() {
+            return;
+        } else if self.run.is_some() && self.directory.is_erased() {
+            error!(directory = %self.path.display(), "the files of the running replica were deleted");
+            self.stop().await;
+            return self.start().await;
+        }
         let superseded = self.is_superseded();
         if superseded || timeout(SEARCH, self.is_member()).await == Ok(Some(false)) {
             if let Err(error) = self.retire(superseded || self.run.is_none()).await {
@@ -261,7 +277,9 @@ impl Supervisor {
     }
 
     fn is_superseded(&self) -> bool {
-        self.shared.log_id().is_some_and(|own| self.shared.other_replicas().iter().any(|(_, id)| id.supersedes(own)))
+        self.shared
+            .log_id()
+            .is_some_and(|own| self.shared.other_replicas().iter().any(|(peer, id)| peer.up && id.supersedes(own)))
     }
 
     /// The leader sends nothing to a removed replica, so a replica without a leader has to ask.

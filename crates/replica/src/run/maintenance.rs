@@ -71,7 +71,9 @@ impl Maintenance {
         let (saved, is_full) = (store.state_index(), store.directory().space()?.is_low());
         let limit = if is_full { index } else { compaction_limit(&files, applied_by_all) };
         let new_bytes: u64 = files.iter().filter(|(last, _)| *last > saved).map(|(_, size)| size).sum();
-        let rewrites = is_full || self.rewritten_at.elapsed() >= REWRITE_INTERVAL;
+        // Each round writes the state, so it waits another second per MiB of that.
+        let interval = REWRITE_INTERVAL + Duration::from_secs(self.state_bytes >> 20);
+        let rewrites = is_full || self.rewritten_at.elapsed() >= interval;
         // A large state is written less often, so that its two copies cost no more than the log does.
         if self.compacted == (index, limit) || (!rewrites && new_bytes <= 2 * self.state_bytes) {
             return Ok(());

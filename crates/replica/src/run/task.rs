@@ -28,6 +28,7 @@ const CLOSE_UNUSED_TICKS: u64 = 250;
 /// A delete frees space only once its file is sealed, so files are also sealed by age.
 const SEAL_MS: u64 = 30_000;
 const SEAL_WHEN_FULL_MS: u64 = 1_000;
+const CLOCK_WARNING_MS: u64 = 60_000;
 
 pub(super) struct Task {
     shared: Arc<Shared>,
@@ -215,7 +216,16 @@ impl Task {
 
     fn publish(&mut self, members_changed: bool) {
         let (core, voters) = (&self.core, self.core.members().voters.len() as u8);
-        let view = View { replica: true, leader: core.leader(), leading: core.is_leading(), term: core.term(), voters };
+        let follows = core.leader().is_some_and(|leader| leader != self.shared.config.node);
+        let paused = core.report.full && follows && !core.disks_full();
+        let view = View {
+            replica: true,
+            paused,
+            leader: core.leader(),
+            leading: core.is_leading(),
+            term: core.term(),
+            voters,
+        };
         if members_changed || view != self.view {
             *self.shared.overview.lock() = Overview::of(core);
         }
@@ -224,6 +234,12 @@ impl Task {
             self.shared.counters.elections.inc();
             let name = core.members().placement(leader).map(|placement| placement.name.as_str());
             info!(leader = %leader.short(), name, term = view.term, "the log has a leader");
+        }
+        if view.leading && !self.view.leading && core.log_time().abs_diff(core.report.clock) > CLOCK_WARNING_MS {
+            warn!(
+                log_time_ms = core.log_time(),
+                "the log's time differs from this host's clock; stored messages get the log's time"
+            );
         }
         if view != self.view {
             self.view = view.clone();

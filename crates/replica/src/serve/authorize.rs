@@ -24,8 +24,9 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
         Request::Get { topic, .. } => check_topic(permit, Verb::Subscribe, topic),
         Request::List(list) => list.name.as_deref().map_or(Ok(()), check_name),
         Request::Consumers { stream, .. } => check_name(stream),
-        Request::Prepare { stream, .. } => check_manage(permit, stream),
-        Request::Store => permit.check(Verb::Manage, STORE).map_err(denied),
+        Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => check_manage(permit, stream),
+        // Replicas belong to the whole realm.
+        Request::Prepare { .. } | Request::Store => permit.check(Verb::Manage, STORE).map_err(denied),
     }
 }
 

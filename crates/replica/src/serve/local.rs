@@ -74,7 +74,7 @@ impl Local {
     }
 
     pub(super) fn has_replica(&self) -> bool {
-        self.view.borrow().replica
+        matches!(*self.view.borrow(), View { replica: true, paused: false, .. })
     }
 
     /// Proposes an item, and answers with its outcome.

@@ -26,8 +26,6 @@ const CONNECT_WAIT: Duration = Duration::from_millis(100);
 /// A node without a replica asks for the leader again when a call has been open for one to two of these periods.
 const OVERDUE: Duration = Duration::from_millis(400);
 
-const NO_LEADER: &str = "there is no leader; a majority of the replicas must be running";
-
 type Queued = (Call, Bytes, Reply);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,12 +124,9 @@ impl Forwarder {
         };
         let decline = async {
             tokio::time::sleep(wait).await;
+            let reason = Rejection::from(log.why_unavailable());
             while let Some((_, _, reply)) = if first.is_some() { first.take() } else { self.calls.recv().await } {
-                reply.send(Response::unavailable(if target == Target::Leader {
-                    NO_LEADER
-                } else {
-                    "no replica answers"
-                }));
+                reply.send(reason.clone());
             }
         };
         tokio::select! {

@@ -139,6 +139,10 @@ impl Machine for State {
         Self::apply(self, batch.index, batch.time, &batch.data).map(drop).map_err(|error| error.to_string())
     }
 
+    fn recovered(&mut self, clock: u64) {
+        self.renew_stream_ids(clock);
+    }
+
     fn snapshot(&self) -> Vec<u8> {
         Self::snapshot(self)
     }

@@ -6,6 +6,7 @@ mod host;
 mod probe;
 mod realm;
 mod report;
+mod store;
 
 use std::time::Duration;
 
@@ -113,9 +114,10 @@ async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<No
         anyhow::Ok((ready, Node { status, peers: peers.as_array().cloned().unwrap_or_default() }))
     };
     match asked.await {
-        Ok(((200, _), node)) => {
+        Ok(((200, report), node)) => {
             lines
                 .push(Line::passed("node", format!("{here} says that it is ready (node {})", node_name(&node.status))));
+            lines.extend(store::line(&report));
             Some(node)
         }
         Ok(((_, report), node)) => {

@@ -1,5 +1,6 @@
 //! `sinew queue work`: runs a command for each job.
 
+use std::collections::HashMap;
 use std::io;
 use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
@@ -20,19 +21,30 @@ use crate::commands::signals::Signals;
 use crate::output::Output;
 
 pub(super) async fn run(client: &Client, flags: &Work, output: Output) -> Result<()> {
+    if flags.exec.trim().is_empty() {
+        return Err(crate::exit::usage("--exec is empty, which would finish every job without doing it"));
+    }
     let mut signals = Signals::listen()?;
     // A prefetched job could wait behind a long one, while other workers are idle.
     let consumer = client.queue(&flags.queue).await?.consumer().prefetch(1);
     let mut worker = configured(consumer, &flags.redelivery).messages().await?;
     output.say(format_args!("working on {}", flags.queue));
     let (mut running, mut left) = (FuturesUnordered::new(), flags.count.unwrap_or(u64::MAX));
+    // After a reconnect, a running job can be delivered again. Holding that delivery keeps it from other workers.
+    let mut repeats = HashMap::<u64, Vec<Delivery>>::new();
     while left > 0 || !running.is_empty() {
         tokio::select! {
             job = worker.next(), if left > 0 && running.len() < flags.parallel.into() => {
-                running.push(process(job.ok_or_else(|| worker.end_reason().unwrap_or(StreamError::Closed))?, flags, output));
+                let job = job.ok_or_else(|| worker.end_reason().unwrap_or(StreamError::Closed))?;
+                if let Some(held) = repeats.get_mut(&job.seq()) {
+                    held.push(job);
+                    continue;
+                }
+                repeats.insert(job.seq(), Vec::new());
+                running.push(process(job, flags, output));
                 left -= 1;
             }
-            Some(processed) = running.next() => processed?,
+            Some(seq) = running.next() => drop(repeats.remove(&seq?)),
             () = signals.next() => break,
         }
     }
@@ -40,10 +52,11 @@ pub(super) async fn run(client: &Client, flags: &Work, output: Output) -> Result
     if !running.is_empty() {
         output.say("finishing the running jobs; interrupt again to kill them");
     }
-    signals.unless(running.try_collect()).await
+    signals.unless(running.map_ok(drop).try_collect()).await
 }
 
-async fn process(job: Delivery, flags: &Work, output: Output) -> Result<()> {
+/// Returns the job's sequence number.
+async fn process(job: Delivery, flags: &Work, output: Output) -> Result<u64> {
     let status = execute(&job, flags, output).await.context("cannot run the command")?;
     let (seq, deliveries) = (job.seq(), job.deliveries());
     if !status.success() {
@@ -57,7 +70,7 @@ async fn process(job: Delivery, flags: &Work, output: Output) -> Result<()> {
             "",
         )?;
     }
-    Ok(())
+    Ok(seq)
 }
 
 /// Runs the command, and keeps the job from timing out meanwhile. Dropping the future kills the process group.
