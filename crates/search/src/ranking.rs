@@ -10,7 +10,8 @@ use crate::about::about;
 use crate::question::Question;
 use crate::score::{Counts, Scorer, Totals};
 
-/// Services with a lower fit are left out of the results. `docs/search.md` says how the value was chosen.
+/// Services with a lower fit are left out, unless they have half of the question's words. `docs/search.md` says how
+/// the value was chosen.
 pub const MIN_FIT: f64 = 0.025;
 
 /// Maximum rows of a shortlist. It exceeds [`MAX_FOUND`], because a word that is common on one node may be rare in the
@@ -100,9 +101,11 @@ impl<'a> Ranking<'a> {
         shortlist
     }
 
-    /// Up to [`MAX_FOUND`] services with at least [`MIN_FIT`], the best first. `instances` gives their instance counts.
+    /// Up to [`MAX_FOUND`] services that [fit](MIN_FIT), the best first. `instances` gives their instance counts.
     pub fn results(&self, instances: impl Fn(&str) -> u32) -> Vec<FoundRow> {
-        let best = self.best_first().take_while(|(row, _)| row.fit() >= MIN_FIT).take(MAX_FOUND);
+        // Among many similar services the shared words weigh almost nothing, and one unknown word would hide them all.
+        let has_half = |counts: &Counts| counts.shared_words() * 2 >= self.question.words.len();
+        let best = self.best_first().filter(|(row, it)| row.fit() >= MIN_FIT || has_half(&it.counts)).take(MAX_FOUND);
         best.map(|(row, candidate)| FoundRow {
             instances: instances(&row.name),
             metadata: candidate.metadata.to_vec(),

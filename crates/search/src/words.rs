@@ -24,7 +24,7 @@ pub(crate) fn for_each_word(text: &str, word: &mut String, mut visit: impl FnMut
             continue;
         }
         word.extend(c.to_lowercase());
-        if chars.peek().is_none_or(|next| !is_accent(*next) && is_boundary(c, *next)) {
+        if chars.peek().is_none_or(|next| !is_accent(*next) && (is_boundary(c, *next) || starts_number(word, *next))) {
             if STOP_WORDS.binary_search(&word.as_str()).is_err() {
                 remove_accents(word);
                 stem(word);
@@ -38,6 +38,11 @@ pub(crate) fn for_each_word(text: &str, word: &mut String, mut visit: impl FnMut
 /// Whether a word ends between two characters. `printLabel` is two words.
 fn is_boundary(last: char, next: char) -> bool {
     !next.is_alphanumeric() || (last.is_lowercase() && next.is_uppercase()) || stands_alone(last) || stands_alone(next)
+}
+
+/// `sensor57` is two words, but `s3` and `mp3` are one each.
+fn starts_number(word: &str, next: char) -> bool {
+    next.is_ascii_digit() && word.len() >= MIN_STEM && word.chars().all(char::is_alphabetic)
 }
 
 /// Thai, Lao, Japanese and Chinese have no spaces between words, so each character counts as one.

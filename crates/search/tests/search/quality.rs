@@ -32,7 +32,8 @@ fn the_expected_service_is_usually_among_the_first_five() {
         answerable.iter().flatten().filter(|(at, fit)| *at < first && *fit >= least).count() as f64
             / answerable.len() as f64
     };
-    for least in (0..40).map(|step| MIN_FIT + f64::from(step) * 0.005) {
+    // The first line counts all results. The others show the effect of a higher minimum.
+    for least in [0.0].into_iter().chain((1..40).map(|step| MIN_FIT + f64::from(step) * 0.005)) {
         let [one, five, ten] = [1, 5, 10].map(|first| among(first, least));
         let (wrong, all) = (unanswerable.iter().filter(|fit| **fit >= Some(least)).count(), unanswerable.len());
         println!("fit {least:.3}: first {one:.3}, top 5 {five:.3}, top 10 {ten:.3}, false results {wrong} of {all}");

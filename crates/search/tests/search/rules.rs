@@ -34,6 +34,7 @@ fn forms_of_a_word_match_each_other() {
         "Größe größe GROSSE",
         "Küche ku\u{308}che kuche",
         "cafés cafe",
+        "sensors sensor57 57",
         "Łódź lodz",
         "thé the\u{301}",
         "打印标签 标签",
@@ -65,6 +66,7 @@ fn one_common_word_is_not_enough() {
     let services: Vec<_> = ids.iter().map(|id| (id.as_str(), "Returns data")).collect();
     assert_eq!(find(&services, "volcano eruption data"), []);
     assert_eq!(find(&services, "data").len(), 20);
+    assert_eq!(find(&services, "current data").len(), 20, "half of the words are enough");
 }
 
 #[test]
