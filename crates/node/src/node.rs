@@ -178,6 +178,7 @@ impl Node {
             None => None,
         };
         access.catch_up().await;
+        handles.log.started(store::START_WAIT).await;
         serving.pass();
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         Ok(Self {
