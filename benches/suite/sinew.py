@@ -6,6 +6,7 @@ import urllib.request
 
 from .process import Failed, Servers, wait_until
 
+MAX_SEEDS = 16  # the limit of mesh.bootstrap
 READY = r'^\{.*"event":\s*"ready".*\}'
 TRANSPORTS = {"quic": "QUIC", "tls": "TLS", "unix": "Unix sockets"}
 
@@ -40,7 +41,7 @@ class Mesh(Servers):
                 binary, "up", "--json", "--data-dir", directory, "--admin", "127.0.0.1:0", *mesh,
                 *(word for url in listeners for word in ("--listen", url)),
                 *(word for setting in settings for word in ("--set", setting)),
-                *(word for seed in self.seeds for word in ("--bootstrap", seed)),
+                *(word for seed in self.seeds[:MAX_SEEDS] for word in ("--bootstrap", seed)),
             ])
             ready = json.loads(process.wait_for(READY).group(0))
             self.seeds += ready["mesh"]
