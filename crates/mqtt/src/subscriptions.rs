@@ -69,11 +69,14 @@ impl Subscriptions {
         let packet_id = body.packet_id()?;
         let id = Properties::read(&mut body, version, properties::OF_SUBSCRIBE)?.number(properties::SUBSCRIPTION_ID);
         let implied = if self.is_bridge { NO_LOCAL | RETAIN_AS_PUBLISHED } else { 0 };
-        let mut codes = Vec::new();
+        let (mut codes, before_packet) = (Vec::new(), self.last_number);
         while codes.is_empty() || !body.is_empty() {
             let (filter, flags) = (body.text()?, body.u8()?);
             check_options(filter, flags, version)?;
-            let options = Options { qos: read::qos(flags)?, flags: flags | implied, id };
+            // Otherwise one packet that repeats `#` could make the node queue every retained value 250,000 times.
+            let is_repeated = self.numbers.get(filter).is_some_and(|&number| number > before_packet);
+            let once = if is_repeated { NO_RETAINED } else { 0 };
+            let options = Options { qos: read::qos(flags)?, flags: flags | implied | once, id };
             codes.push(match self.add(filter, options, session, now) {
                 Ok(()) => options.qos as u8,
                 Err(_) if version == Version::V3 => Reason::UnspecifiedError as u8,
