@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from mqtt_client import V3
 from nodes import HERE, wait_until
 
 
@@ -27,6 +28,14 @@ def test_a_subscriber_that_races_with_a_value_from_another_node_gets_it(mesh, mq
         publisher.publish(f"{name}/{number}", number, qos=0, retain=True)
         subscriber.subscribe(f"{name}/{number}")
         assert subscriber.payloads(1) == [str(number)]
+
+
+def test_a_filter_repeated_in_one_packet_gets_its_value_once(mesh, mqtt, name):
+    client = mqtt(mesh[0], version=V3)
+    client.publish(name, "on", retain=True)
+    client.paho.subscribe([(name, 1)] * 50)
+    assert len(client.answer()[1]) == 50
+    assert [message.payload for message in client.received()] == [b"on"]
 
 
 def test_an_existing_subscriber_gets_each_update_once(mesh, mqtt, name):
