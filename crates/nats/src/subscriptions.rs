@@ -17,7 +17,8 @@ use crate::parse::SubscribeLine;
 pub(crate) struct Subscriptions {
     /// The active ones.
     numbers: HashMap<Box<[u8]>, u32>,
-    /// Also the ended ones that may have messages in the queue. The session bounds them, as each has a barrier there.
+    /// The active subscriptions, and the ended ones that may still have queued messages. Each ended one has a barrier
+    /// in the session's queue, so the session bounds their number.
     all: HashMap<u32, Subscription>,
     last_number: u32,
     encoder: Encoder,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::question::{MAX_WORDS, Question};
 use crate::words::for_each_word;
 
-/// How slowly further occurrences of a word stop adding to the score.
+/// Each repetition of a word adds less to the score. The higher this value, the more slowly the score levels off.
 const K1: f64 = 1.2;
 
 /// How strongly a long text lowers the score.

@@ -109,7 +109,8 @@ impl State {
             let first = first.max(unvisited);
             unvisited = unvisited.max(last.saturating_add(1));
             for (seq, open) in consumer.open_in(first, last) {
-                // A final verdict counts even after the lease has ended. The others must not disturb the next worker.
+                // `Done` and `Dead` are final, and count even after the lease has ended. `Retry` and `Progress` count
+                // only from the holder of the lease, so that they cannot disturb the next worker.
                 match (verdict, open.phase) {
                     _ if open.deliveries == 0 => {}
                     (Verdict::Done, _) => {

@@ -27,7 +27,8 @@ use crate::session::{ClientSession, Credentials, Hello};
 /// How long the CONNACK waits for the other nodes to release the identifier, if the client has a will or a persistent
 /// session.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for any other client. The order of events matters less to it than a delay while a node is failing.
+/// The same for any other client. For such a client, connecting quickly while a node is failing matters more than the
+/// order of events.
 const SHORT_CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a will waits for the other nodes to say whether its client is connected there.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -59,7 +60,8 @@ impl MqttServer {
         });
     }
 
-    /// Joins the takeovers of the realm. A node without an MQTT listener does so with its first WebSocket client.
+    /// Starts exchanging claims on client identifiers with the other nodes, so that takeovers work across the realm. A
+    /// node without an MQTT listener starts when its first WebSocket client connects.
     pub(crate) fn join_realm(&self) {
         self.claims();
     }

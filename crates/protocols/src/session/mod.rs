@@ -66,7 +66,7 @@ pub(crate) struct ClientSession {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Serving,
-    /// The node drains, and this client's turn comes then.
+    /// The node is draining, and starts to close this session at the given time.
     LeavingAt(Instant),
     /// The subscriptions have ended, and the queue is being emptied.
     Flushing,
@@ -274,7 +274,8 @@ impl Session for ClientSession {
     fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal> {
         self.runs.flush_before(|| subscribe.pattern.parse().ok(), now);
         self.runs.settling.subscribed = self.settles.then_some(now);
-        // After a refusal, the client would not repeat the subscription on its next node.
+        // While flushing, report success without subscribing: the client would not repeat a refused subscription on its
+        // next node.
         if self.phase == Phase::Flushing { Ok(()) } else { self.subscriptions.start(subscribe, &self.queue, now) }
     }
 

@@ -165,7 +165,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// A sole voter needs nobody to lead, but a read replica may have taken over while it was down.
+    /// A sole voter could become leader on its own. It waits first, because a read replica may have taken over while
+    /// the voter was down.
     async fn wait_for_read_replicas(&self, members: &Members, own: u64) {
         let (is_sole_voter, started) = (members.voters.iter().eq([&own]), Instant::now());
         while is_sole_voter
@@ -187,7 +188,7 @@ impl Supervisor {
     }
 
     async fn fail(&mut self, mut cause: LogError) {
-        // A damaged replica must not rejoin before its id is invalid.
+        // Mark the files first, so that a damaged replica never rejoins under its old id.
         if matches!(cause, LogError::Damaged(_))
             && let Err(error) = self.with_files(|directory, _| files::mark_damaged(directory)).await
         {

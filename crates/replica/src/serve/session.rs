@@ -277,7 +277,7 @@ impl Task {
         Item::Unnumbered(self.client.peer, Operation::Release { consumer, worker, failed })
     }
 
-    /// Finishes the open writes for the live subscribers, and releases the client's workers.
+    /// Waits for the open writes, so that their messages reach live subscribers. Then releases the client's workers.
     async fn clean_up(&mut self, closed: bool) {
         self.open.retain(|_, open| matches!(open.request, Request::Write(..)));
         while !self.open.is_empty()
