@@ -283,7 +283,7 @@ impl CallQueue {
             chunks.push(block);
         }
         state.bytes -= taken;
-        // At least a quarter of the freed room, or a steady flow of new calls would keep the backlog waiting.
+        // The backlog gets at least a quarter of the freed room. Otherwise a steady flow of new calls would starve it.
         let refill_to = self.data_limit().max(state.bytes + taken / 4).min(self.max.max(1));
         while state.bytes < refill_to
             && !state.closed

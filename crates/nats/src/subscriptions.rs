@@ -147,7 +147,8 @@ impl Subscriptions {
     }
 }
 
-/// Whether nats-server takes the pattern. Sinew's further rules must not cause an error that closes the client.
+/// Whether nats-server accepts the pattern. If not, the error is `Invalid Subject`, which closes the client. A pattern
+/// that breaks only Sinew's stricter rules must not close it, and gets a permissions violation instead.
 fn is_nats_pattern(subject: &str) -> bool {
     subject.split('.').all(|token| !token.is_empty()) && subject.rsplit('.').skip(1).all(|token| token != ">")
 }

@@ -71,7 +71,8 @@ impl Batch for Forwarded {
 pub(crate) struct NodeQueue {
     dropping: Queue<Forwarded>,
     waiting: Queue<Forwarded>,
-    /// For each batch in `waiting`, the value of `entered` when it was queued. It is next once `left` reaches that.
+    /// For each batch in `waiting`, the value of `entered` when it was queued. The batch may leave once `left`
+    /// reaches that value, because all earlier droppable messages are then gone.
     turns: VecDeque<u64>,
     /// Messages that ever entered `dropping`, and that ever left it.
     entered: u64,

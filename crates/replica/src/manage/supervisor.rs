@@ -34,8 +34,8 @@ const RETRY: Duration = Duration::from_secs(3);
 /// How long a replica looks for the others, to learn whether it has been removed or superseded.
 const SEARCH: Duration = Duration::from_secs(2);
 
-/// Lower generations are for recoveries on a standalone node. So a backup that was opened for inspection cannot
-/// supersede the live log later.
+/// The generation of a new log. A recovery on a standalone node gets a lower one, so that a backup that was opened for
+/// inspection cannot supersede the live log later.
 const FIRST_GENERATION: u64 = 1 << 32;
 
 struct Run {

@@ -25,7 +25,7 @@ use super::route::Router;
 /// The memory of one client's open requests. Further requests are declined, and the client repeats them.
 const WINDOW_BYTES: usize = 16 << 20;
 
-/// What a request counts in addition to its size.
+/// Bytes of memory charged for each request in addition to its size.
 const REQUEST_OVERHEAD: usize = 2 << 10;
 
 const MAX_OPEN: usize = WINDOW_BYTES / REQUEST_OVERHEAD;

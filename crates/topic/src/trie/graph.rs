@@ -39,8 +39,8 @@ pub(super) struct Graph {
     nodes: Arena<Node>,
     /// (parent, token) to child, for the literal children that are not in the node.
     edges: HashMap<(Id, Id), Id>,
-    /// The number of additional patterns of one length through a node, if there is more than one. It determines when
-    /// the length is removed from the node's [`Lengths`].
+    /// How many patterns of one length run through a node, not counting the first. A single pattern has no entry here,
+    /// and removing it removes the length from the node's [`Lengths`].
     more: HashMap<(Id, Length), u32>,
 }
 
