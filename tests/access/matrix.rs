@@ -75,7 +75,8 @@ async fn a_denied_topic_is_not_delivered_by_wildcard_group_or_retained_value() -
         let neighbour = plant.connect("staff", plant.nodes.len() - 1).await?;
         let mut allowed = neighbour.subscribe("t.secret.*").await?;
         neighbour.settle(PATIENCE).await?;
-        staff.message("t.secret.retained").payload("x").retain().publish().await?;
+        // The value stays on the node where it is published.
+        neighbour.message("t.secret.retained").payload("x").retain().publish().await?;
         next_is(&mut allowed, "t.secret.retained").await?;
         let mut late = guest.subscription("t.*.retained").last_values().subscribe().await?;
         let mut wildcard = guest.subscribe("t.>").await?;

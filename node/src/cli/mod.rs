@@ -44,14 +44,14 @@ Commands:
   up       run a node                    top      watch the realm live
   pub      publish messages              peers    list the other nodes
   sub      print messages                clients  list connected clients
-  call     call a procedure (also: req)  topics   list recent topics
+  call     call a procedure              topics   list recent topics
   serve    serve a procedure             doctor   diagnose a node
   svc      list and announce services    store    inspect and repair storage
   find     search by description         realm    set up access control
   stream   store and replay messages     grant    admit a client
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
-  also:    invite  role  key  context  config  healthcheck  check  drain
+  also:    req  invite  role  key  context  config  healthcheck  check  drain
            bench  completions  man  version  help COMMAND
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
@@ -227,6 +227,9 @@ mod tests {
                     (_, "workers") => "serve-workers",
                     ("new", "open") => "open-list",
                     ("pub", "lines") => "pub-lines",
+                    ("push", "lines") => "push-lines",
+                    ("rm", "consumer") => "rm-consumer",
+                    ("find", "wait") => "find-wait",
                     _ => long,
                 };
                 let expected = format!("SINEW_{}", name.replace('-', "_").to_uppercase());

@@ -12,7 +12,7 @@ use sinew_protocols::{ListenAddress, check_origin_entry};
 use self::Parser::{List, Single};
 use super::values::{
     MAX_ADDRESS, parse_addresses, parse_admin, parse_count, parse_log_level, parse_path, parse_switch, parse_word,
-    quoted, split,
+    quoted, short_address, split,
 };
 use super::{Secret, format_duration, format_size, name, parse_duration, parse_size};
 
@@ -185,7 +185,7 @@ pub(super) const PORT: Kind<Option<u16>> = kind("port, `off`", Single(parse_port
 
 pub(super) const ORIGINS: Kind<Vec<String>> = Kind {
     name: "list of origins, host names, `*`",
-    check: |list| list.iter().try_for_each(|entry| check_origin_entry(entry)),
+    check: |list| list.iter().try_for_each(|entry| check_origin_entry(short_address(entry)?)),
     ..MULTIADDRESSES
 };
 
@@ -198,7 +198,7 @@ fn parse_listeners(texts: &[String]) -> Result<Option<Vec<Address>>, String> {
 }
 
 fn parse_protocol_addresses(texts: &[String]) -> Result<Vec<ListenAddress>, String> {
-    split(texts).map(|text| text.parse::<ListenAddress>().map_err(|error| error.to_string())).collect()
+    split(texts).map(|text| short_address(text)?.parse::<ListenAddress>().map_err(|error| error.to_string())).collect()
 }
 
 fn parse_port(text: &str) -> Result<Option<u16>, String> {

@@ -21,11 +21,13 @@ pub(super) fn quoted(text: &str) -> String {
 }
 
 pub(super) fn parse_addresses(values: &[String]) -> Result<Vec<Address>, String> {
-    let parse = |text: &str| match text.len() {
-        0..=MAX_ADDRESS => text.parse::<Address>().map_err(|error| format!("{text:?}: {error}")),
-        _ => Err(format!("{} is too long for an address", quoted(text))),
-    };
+    let parse = |text: &str| short_address(text)?.parse::<Address>().map_err(|error| format!("{text:?}: {error}"));
     split(values).map(parse).collect()
+}
+
+/// Checks the length before parsing, because the parsers repeat their input in errors.
+pub(super) fn short_address(text: &str) -> Result<&str, String> {
+    if text.len() <= MAX_ADDRESS { Ok(text) } else { Err(format!("{} is too long for an address", quoted(text))) }
 }
 
 /// The items of a list: several values, or several in one value with commas between them.

@@ -51,6 +51,7 @@ fn enums_without_fields() {
         RefusedRun::OpenAcks,
         RefusedRun::Draining,
         RefusedRun::Denied,
+        RefusedRun::RetainedFull,
     ];
     assert_plain_enum(&refused);
 }
