@@ -299,7 +299,10 @@ mod tests {
         let help = definition().render_long_help().to_string();
         assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() < 80), "{help}");
         for command in definition().get_subcommands() {
-            assert!(help.lines().flat_map(|line| line.split("  ")).any(|cell| cell == command.get_name()), "{command}");
+            assert!(
+                help.lines().flat_map(|line| line.split("  ")).any(|cell| cell.trim() == command.get_name()),
+                "{command}"
+            );
         }
         for flag in definition().get_arguments().filter_map(Arg::get_long) {
             assert!(help.contains(&format!("--{flag}")), "{flag}");
