@@ -33,12 +33,7 @@ pub enum RouteError {
 }
 
 impl Route {
-    /// A route without parameters. `path` starts with `/api/v1/`.
-    pub fn new(path: &'static str, view: Arc<dyn Fn() -> Value + Send + Sync>) -> Self {
-        Self::with_query(path, move |_| Ok(view()))
-    }
-
-    /// A route that reads parameters and may fail.
+    /// A route that reads parameters and may fail. `path` starts with `/api/v1/`.
     pub fn with_query(
         path: &'static str,
         handler: impl Fn(&Query) -> Result<Value, RouteError> + Send + Sync + 'static,
