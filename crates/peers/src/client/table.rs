@@ -190,7 +190,7 @@ fn busiest(subscriptions: &[Arc<Subscription>]) -> Option<(Pattern, u64)> {
 
 impl SlowSubscription {
     /// The row for a subscription, if it is slow.
-    pub fn of(pattern: &Pattern, lagging: Lagging, now: Instant) -> Option<Self> {
+    fn of(pattern: &Pattern, lagging: Lagging, now: Instant) -> Option<Self> {
         let Lagging { queued, capacity, queued_bytes, capacity_bytes, missed, last_missed } = lagging;
         let is_recent = last_missed.is_some_and(|at| now.saturating_duration_since(at) <= RECENT);
         let is_full = queued >= capacity.div_ceil(2) || queued_bytes >= capacity_bytes.div_ceil(2);
