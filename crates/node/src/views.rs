@@ -241,7 +241,7 @@ fn clients(handles: &Handles) -> Value {
             "name": client.name,
             "protocol": client.protocol,
             "access_name": client.access_name,
-            "transport": client.transport.to_string(),
+            "transport": client.transport,
             "remote": client.remote,
             "connected_seconds": client.since.elapsed().as_secs(),
             "subscriptions": client.subscriptions,
