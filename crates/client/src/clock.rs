@@ -54,7 +54,10 @@ impl Clock {
     }
 
     /// Runs a task in the runtime of the client until the handle is dropped.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> AbortOnDropHandle<T> {
         AbortOnDropHandle::new(self.runtime.spawn(task))
     }
 

@@ -49,9 +49,9 @@ impl Shared {
     /// Repeats a request in a task of its own, so that no response is lost when the caller is cancelled.
     pub(super) fn poll(self: &Arc<Self>, request: Request, with_timeout: bool) -> AbortOnDropHandle<Answer> {
         let shared = Arc::clone(self);
-        AbortOnDropHandle::new(self.clock.runtime().spawn(async move {
+        self.clock.spawn(async move {
             if with_timeout { shared.ask(&request).await } else { shared.repeat(&request, &mut String::new()).await }
-        }))
+        })
     }
 
     async fn repeat(&self, request: &Request, problem: &mut String) -> Answer {
