@@ -135,11 +135,6 @@ impl Log {
         self.shared.status()
     }
 
-    /// Log time in milliseconds since 1970, up to 20 ms old. On a follower, the time of the last applied batch.
-    pub fn now(&self) -> u64 {
-        self.shared.log_time.load(Ordering::Relaxed)
-    }
-
     /// Adds an item to the leader's next batch. Items are applied in this order. If the view's `term` or `leading`
     /// changes first, the outcome is unknown.
     pub fn propose(&self, item: &[u8], kind: Proposal) -> Result<()> {

@@ -159,7 +159,6 @@ pub(crate) struct Shared {
     pub(crate) cache: RwLock<Cache>,
     pub(crate) read_tickets: AtomicU64,
     pub(crate) readable: watch::Sender<u64>,
-    pub(crate) log_time: AtomicU64,
     /// Held while this node checks that it may create the log.
     pub(crate) creating: tokio::sync::Mutex<()>,
     /// The last replicas seen. They still count after all of them have left the realm.
@@ -186,7 +185,6 @@ impl Shared {
             cache: RwLock::default(),
             read_tickets: AtomicU64::new(0),
             readable: watch::Sender::default(),
-            log_time: AtomicU64::new(0),
             creating: tokio::sync::Mutex::default(),
             last_seen: Mutex::new(last_seen),
             draining: AtomicBool::new(false),

@@ -201,7 +201,6 @@ impl Task {
         if let Some(range) = output.fetch {
             tokio::spawn(fetch(self.running.clone(), range));
         }
-        self.shared.log_time.store(self.core.log_time(), Ordering::Relaxed);
         for batch in output.committed.iter().filter_map(Batch::of) {
             self.shared.cache.write().push(batch.clone());
             self.application.apply(&batch).map_err(LogError::Refused)?;
