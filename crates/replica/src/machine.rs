@@ -45,8 +45,8 @@ pub trait Machine: Send {
 pub trait Application: Send + Sync + 'static {
     /// Decodes a private copy of a state. `None` is the empty state.
     fn load(&self, snapshot: Option<&[u8]>) -> Result<Box<dyn Machine>, String>;
-    /// Replaces the live state with the one after batch `index`.
-    fn restore(&self, index: u64, snapshot: Option<&[u8]>) -> Result<(), String>;
+    /// Replaces the live state. `None` is the empty state.
+    fn restore(&self, snapshot: Option<&[u8]>) -> Result<(), String>;
     /// Applies the next committed batch, without blocking. An error stops the replica.
     fn apply(&self, batch: &Batch) -> Result<(), String>;
     /// The log time at which the state needs a batch, even an empty one.

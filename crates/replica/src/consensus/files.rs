@@ -38,7 +38,7 @@ pub(crate) fn load(directory: &Directory, application: &dyn Application) -> Resu
         Condition::Backup => return Err(LogError::Refused(BACKUP.to_owned())),
     }
     let (mut applied, snapshot) = Summary::decode(&state)?;
-    application.restore(state.index, snapshot.as_deref()).map_err(LogError::Refused)?;
+    application.restore(snapshot.as_deref()).map_err(LogError::Refused)?;
     applied.replay(&store, committed, |batch| application.apply(batch))?;
     let mut tail = Vec::new();
     for_each_record(&store, committed + 1..=writer.last(), |record| {

@@ -143,7 +143,7 @@ impl Supervisor {
         let Some(vote) = self.with_files(|directory, _| Ok(sinew_store::inspect(directory)?)).await? else {
             self.shared.set_vote(None);
             self.set_phase(Phase::Absent);
-            return self.application.restore(0, None).map_err(LogError::Refused);
+            return self.application.restore(None).map_err(LogError::Refused);
         };
         files::check_realm(vote.label, &self.shared.config.realm)?;
         self.shared.set_vote(Some(vote));
@@ -302,7 +302,7 @@ impl Supervisor {
         blocking(move || move_aside(&path, &aside, keep_files).map_err(|error| io_error(&path, &error))).await?;
         self.shared.set_vote(None);
         self.set_phase(Phase::Absent);
-        self.application.restore(0, None).map_err(LogError::Refused)
+        self.application.restore(None).map_err(LogError::Refused)
     }
 
     /// A missing majority does not fail the check: the node still serves topics and calls, and must stay reachable.

@@ -107,7 +107,7 @@ impl Application for Applier {
         Ok(Box::new(decode(snapshot)?))
     }
 
-    fn restore(&self, _index: u64, snapshot: Option<&[u8]>) -> Result<(), String> {
+    fn restore(&self, snapshot: Option<&[u8]>) -> Result<(), String> {
         let state = decode(snapshot)?;
         if let Some(executor) = self.executor.upgrade() {
             *executor.local.state.write() = state;

@@ -54,7 +54,7 @@ impl Application for Mutex<Keys> {
         Ok(Box::new(Keys::decode(snapshot)))
     }
 
-    fn restore(&self, _: u64, snapshot: Option<&[u8]>) -> Result<(), String> {
+    fn restore(&self, snapshot: Option<&[u8]>) -> Result<(), String> {
         *self.lock() = Keys::decode(snapshot);
         Ok(())
     }
