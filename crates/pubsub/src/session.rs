@@ -85,11 +85,6 @@ impl SessionQueue {
         self.pubsub.0.reassign(ended.group(), slice.requeued());
     }
 
-    /// Changes the limits. Any excess stays queued until the next message arrives.
-    pub fn set_limits(&self, limits: Limits) {
-        self.queue.set_limits(limits);
-    }
-
     /// Whether a full queue blocks publishers that want a report, as policy `block` does. Off by default.
     pub fn block_reported(&self, on: bool) {
         self.queue.block_reported(on);

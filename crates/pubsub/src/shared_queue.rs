@@ -226,13 +226,6 @@ impl SharedQueue {
         left
     }
 
-    pub(crate) fn set_limits(&self, limits: Limits) {
-        let mut state = self.state.lock();
-        state.queue.set_limits(limits);
-        state.max_bytes = limits.bytes;
-        self.after_pop(state);
-    }
-
     pub(crate) fn block_reported(&self, on: bool) {
         let mut state = self.state.lock();
         state.blocks_reported = on;
