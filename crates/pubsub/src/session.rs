@@ -66,14 +66,11 @@ impl SessionQueue {
         Some(item)
     }
 
-    /// Delivers a run to this client's matching subscriptions and to nobody else. Returns whether there are any.
-    pub fn deliver_own(&self, run: Run) -> bool {
+    /// Delivers a run to this client's matching subscriptions and to nobody else.
+    pub fn deliver_own(&self, run: Run) {
         let route = self.pubsub.0.route(&run.topic);
         let slice = Slice::whole(Arc::new(run));
-        let mut own = route.of_client(&self.client).peekable();
-        let is_subscribed = own.peek().is_some();
-        own.for_each(|subscription| subscription.push([slice.clone()]));
-        is_subscribed
+        route.of_client(&self.client).for_each(|subscription| subscription.push([slice.clone()]));
     }
 
     /// Returns popped messages of an ended subscription. They go to another member of its queue group, if there is
