@@ -36,6 +36,11 @@ impl Pattern {
         self.0.split('.')
     }
 
+    /// The text before its first wildcard. Every topic that it matches starts with this.
+    pub fn literal_prefix(&self) -> &str {
+        self.0.split(['*', '>']).next().unwrap_or_default()
+    }
+
     /// Whether it has no wildcard, and so matches the one topic of the same name.
     pub fn is_literal(&self) -> bool {
         !self.0.contains(['*', '>'])

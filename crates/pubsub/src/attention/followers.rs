@@ -76,7 +76,7 @@ impl Followers {
 
     /// The followed topics that a change concerns.
     pub(super) fn matching(&self, pattern: Option<&Pattern>) -> Vec<Topic> {
-        let prefix = pattern.and_then(|pattern| pattern.as_str().split(['*', '>']).next()).unwrap_or_default();
+        let prefix = pattern.map_or("", Pattern::literal_prefix);
         let end = if pattern.is_some_and(Pattern::is_literal) { Bound::Included(prefix) } else { Bound::Unbounded };
         let topics = self.topics.lock();
         let candidates = topics.range::<str, _>((Bound::Included(prefix), end)).map(|(topic, _)| topic);

@@ -135,7 +135,7 @@ impl Table {
 
     /// The values that a pattern matches, oldest first, without the expired ones.
     pub(crate) fn matching(&self, pattern: &Pattern, now: Instant) -> impl Iterator<Item = Slice> {
-        let prefix = pattern.as_str().split(['*', '>']).next().unwrap_or_default();
+        let prefix = pattern.literal_prefix();
         let candidates = self.values.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let mut found: Vec<&Value> = candidates
             .take_while(|(topic, _)| topic.as_str().starts_with(prefix))
