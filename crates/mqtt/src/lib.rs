@@ -4,8 +4,7 @@
 //! between packets and the client's [`Session`](sinew_core::session::Session). The codec holds the MQTT session state,
 //! so a persistent session keeps its codec from one connection to the next.
 //!
-//! Packets are parsed in place. PUBLISH and its acknowledgements allocate nothing, except that a persistent session
-//! copies each message of QoS 1 or 2 in order to resend it.
+//! Packets are parsed in place. A persistent session copies each message of QoS 1 or 2 in order to resend it.
 
 #![warn(missing_docs)]
 
