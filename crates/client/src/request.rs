@@ -53,7 +53,7 @@ impl CallBuilder {
             Err(CallError::Reserved) if !sinew_topic::is_read_only(&self.name) => CallError::NoProvider,
             called => return called,
         };
-        match tokio::time::timeout_at(until, self.ask_subscribers(body)).await {
+        match self.client.shared().clock.timeout_at(until, self.ask_subscribers(body)).await {
             Ok(Err(CallError::NoProvider)) => Err(not_called),
             Ok(answer) => to_reply(&answer?),
             Err(_) => Err(CallError::TimedOut { maybe_executed: true }),

@@ -121,6 +121,7 @@ async fn calls(client: Client) {
     let streams = streams.await.expect("is served");
     assert_eq!(client.call("echo", "1").await.expect("has a result").body, "1");
     assert_eq!(client.call_typed::<_, u32>("double", &21).await, Ok(42));
+    assert_eq!(client.request("nobody", "").await, Err(CallError::NoProvider));
     // The second one waits for the first.
     let (one, other) = join!(client.call("echo", "1"), client.calling("echo").deadline(DEADLINE).send("2"));
     assert_eq!((one.expect("has a result").body, other.expect("has a result").body), ("1".into(), "2".into()));
