@@ -31,7 +31,8 @@ pub(crate) fn save(data_dir: &Path, realm: String, replicas: Vec<(Peer, LogId)>)
     let mut file = fs::File::create(&temporary)?;
     file.write_all(&json(&Seen { version: VERSION, realm, replicas }))?;
     file.sync_all()?;
-    fs::rename(temporary, data_dir.join(NAME))
+    fs::rename(temporary, data_dir.join(NAME))?;
+    fs::File::open(data_dir)?.sync_all()
 }
 
 #[cfg(test)]
