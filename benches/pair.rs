@@ -77,6 +77,7 @@ impl Pair {
             received: now,
             expires: None,
             retained: false,
+            hops: 0,
             ack: None,
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),
             entries,

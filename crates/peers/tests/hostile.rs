@@ -118,6 +118,7 @@ async fn pair() -> ([Node; 2], String) {
 fn forward(out: &mut BytesMut, disguise: &Node, entries: &[u8], messages: u32) {
     let header = ForwardHeader {
         flags: Flags::DIRECT,
+        hops: 0,
         topic: "a",
         messages,
         first_seq: 1,

@@ -155,6 +155,7 @@ impl Inbound {
         };
         let topic = source.publisher.topic(header.topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
         let mut run = source.publisher.read(topic, block, &hub.shared.forwarding.limits, now)?;
+        run.hops = header.hops;
         let bytes = run.entries.len() as u64;
         if source.blocked && self.pending.saturating_add(bytes) > self.hub.shared.budget.limit() as u64 / BLOCKED_SHARE
         {

@@ -15,6 +15,9 @@ use crate::run::Slice;
 use crate::subscriber::Load;
 use crate::subscription::Subscription;
 
+/// Stops a share from circling between nodes that have outdated knowledge of each other's members.
+const MAX_HOPS: u8 = 16;
+
 /// The members of one queue group that match a topic, all over the realm. Each message goes to one of them.
 #[derive(Debug)]
 pub(crate) struct Group {
@@ -147,8 +150,7 @@ impl Group {
         {
             return Some(GroupMember::Local(member));
         }
-        // A share is passed on to a third node at most once.
-        let remotes = if share.is_passed_on() { &[] } else { &self.remotes[..] };
+        let remotes = if self.may_forward(share) { &self.remotes[..] } else { &[] };
         let remote = least_loaded(remotes, turn, |remote| load(GroupMember::Remote(remote)));
         match (local, remote) {
             (Some((member, local)), Some((_, remote))) if remote >= Load::FULL && local <= remote => {
@@ -157,6 +159,12 @@ impl Group {
             (_, Some((remote, _))) => Some(GroupMember::Remote(remote)),
             (local, None) => local.map(|(member, _)| GroupMember::Local(member)),
         }
+    }
+
+    /// A full node passes a share on only once, or shares would circle in an overloaded group. A node without members
+    /// passes it on again, since it could only drop it.
+    fn may_forward(&self, share: &Slice) -> bool {
+        !share.is_passed_on() || (self.members.is_empty() && share.run().hops < MAX_HOPS)
     }
 
     /// Spreads a share over the members that have room, and returns the rest. `forward` queues for another node.

@@ -350,8 +350,10 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     if slice.is_foreign() && features.contains(Features::PASSED_ON) {
         flags = flags.with(Flags::PASSED_ON);
     }
+    let counts_hops = slice.is_foreign() && features.contains(Features::HOPS);
     let header = ForwardHeader {
         flags,
+        hops: if counts_hops { run.hops.saturating_add(1) } else { 0 },
         topic: run.topic.as_str(),
         messages: slice.messages() as u32,
         first_seq: slice.first_seq(),

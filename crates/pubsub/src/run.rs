@@ -46,6 +46,8 @@ pub struct Run {
     pub expires: Option<Instant>,
     /// Whether it is a retained value, delivered because a subscription asked for the last one.
     pub retained: bool,
+    /// How many nodes have passed it on between the publisher's node and this one.
+    pub hops: u8,
     /// Collects the result, if the publisher asked for one.
     pub ack: Option<Arc<Ack>>,
     /// Its reservation of queue memory. `None` if the budget was exhausted; such a run is never queued.
@@ -78,6 +80,7 @@ impl Run {
             received: now,
             expires: None,
             retained: false,
+            hops: 0,
             ack: None,
             memory: None,
         }
@@ -375,6 +378,7 @@ pub(crate) mod testing {
             received: Instant::now(),
             expires: None,
             retained: false,
+            hops: 0,
             ack: None,
             memory: None,
         };

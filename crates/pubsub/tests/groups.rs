@@ -233,6 +233,36 @@ async fn a_share_is_passed_on_once_by_a_node_whose_members_do_not_answer() {
     assert_eq!(mesh.on_the_way(0, 1), 0);
 }
 
+#[tokio::test]
+async fn a_backlog_follows_workers_that_replace_each_other_on_different_nodes() {
+    let mut mesh = Mesh::new(3);
+    let workers: Vec<Client> = (0..6).map(|i| worker(&mesh.nodes[i % 3].service, 100 + i as u64)).collect();
+    let mut member = join(&workers[0]);
+    publish(&mut mesh.nodes[0].service.client(1), &numbers(0..5), Options::default());
+    for (i, next) in workers[1..].iter().enumerate() {
+        let previous = std::mem::replace(&mut member, join(next));
+        mesh.join();
+        mesh.nodes[i % 3].service.hub.unsubscribe(&previous);
+        mesh.join();
+    }
+    assert_eq!(workers[5].payloads(1), numbers(0..5));
+}
+
+/// Neither node learns that the other's member has left.
+#[tokio::test]
+async fn a_share_that_circles_between_nodes_without_members_is_dropped_and_reported() {
+    let mut mesh = Mesh::new(2);
+    let workers = [0, 1].map(|i| worker(&mesh.nodes[i].service, 100 + i as u64));
+    let members = workers.each_ref().map(join);
+    mesh.join();
+    mesh.nodes.iter().zip(&members).for_each(|(node, member)| node.service.hub.unsubscribe(member));
+    let mut publisher = mesh.nodes[0].service.client(1);
+    publish(&mut publisher, &numbers(0..5), acked());
+    (0..20).for_each(|_| mesh.settle());
+    assert_eq!(mesh.nodes.iter().map(|node| node.service.dropped(DropReason::SubscriberGone)).sum::<u64>(), 5);
+    assert_eq!(result(&publisher).dropped, 5);
+}
+
 #[derive(Debug, Clone)]
 enum Step {
     Publish {

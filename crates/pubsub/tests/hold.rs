@@ -329,6 +329,7 @@ async fn many_publishers_of_a_node_pass_through_a_few_places() {
 fn header(topic: &str) -> ForwardHeader<'_> {
     ForwardHeader {
         flags: Flags::DIRECT,
+        hops: 0,
         topic,
         messages: 1,
         first_seq: 1,

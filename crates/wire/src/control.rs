@@ -364,6 +364,9 @@ impl Features {
     /// A node that replicates retained values.
     pub const RETAINED: Self = Self(1 << 19);
 
+    /// A node that knows [`crate::forward::ForwardHeader::hops`].
+    pub const HOPS: Self = Self(1 << 20);
+
     /// All features of this version.
     pub const OURS: Self = Self::LZ4
         .with(Self::LIMITS)
@@ -377,7 +380,8 @@ impl Features {
         .with(Self::PASSED_ON)
         .with(Self::MISSED_BY)
         .with(Self::CHANNELS)
-        .with(Self::RETAINED);
+        .with(Self::RETAINED)
+        .with(Self::HOPS);
 
     /// The features that both sides support.
     pub const fn common(self, other: Self) -> Self {

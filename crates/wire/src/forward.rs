@@ -1,14 +1,13 @@
 //! A run of messages from the publisher's node to another node of the realm.
 //!
 //! ```text
-//! flags u8 | reserved u8 = 0 | topic_len u16 | messages u32 | first_seq u64 | entries_len u32 | ttl_ms u32 | ack u64 |
+//! flags u8 | hops u8 | topic_len u16 | messages u32 | first_seq u64 | entries_len u32 | ttl_ms u32 | ack u64 |
 //! deadline_ms u32 | instance u64 | publisher [u8; 32] | groups u8 | topic | (len u8, name) for each group |
 //! entries, or entries packed by lz4
 //! ```
 //!
 //! The receiving node delivers the run to one member of each listed group and, with [`Flags::DIRECT`], to all
-//! subscriptions outside queue groups. Only a group's messages may be forwarded again, and only once
-//! ([`Flags::PASSED_ON`]).
+//! subscriptions outside queue groups. Only a group's messages may be forwarded again ([`Flags::PASSED_ON`]).
 
 use bytes::{BufMut, BytesMut};
 
@@ -36,8 +35,8 @@ flags! {
         REPORT = 2,
         /// The entries are packed by lz4: [`crate::pack`].
         PACKED = 3,
-        /// The sender received the run for queue groups whose local members cannot take it. It must not be forwarded
-        /// again. Sent only to nodes with [`crate::Features::PASSED_ON`].
+        /// The sender received the run for queue groups whose local members cannot take it. Only a receiver without
+        /// members may forward it again. Sent only to nodes with [`crate::Features::PASSED_ON`].
         PASSED_ON = 4,
     }
 }
@@ -122,6 +121,8 @@ impl GroupList {
 pub struct ForwardHeader<'a> {
     /// Properties.
     pub flags: Flags,
+    /// How often the run was forwarded before. Always 0 for nodes without [`crate::Features::HOPS`].
+    pub hops: u8,
     /// Topic, not yet validated as a name.
     pub topic: &'a str,
     /// How many messages the entries hold.
@@ -151,9 +152,7 @@ impl<'a> ForwardHeader<'a> {
     pub fn decode(body: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
         let mut cursor = Cursor::new(body, "forward header");
         let flags = Flags::decode(cursor.u8()?, "forward flags")?;
-        if cursor.u8()? != 0 {
-            return Err(DecodeError::invalid("forward flags", "are reserved"));
-        }
+        let hops = cursor.u8()?;
         let topic_len = cursor.u16()?;
         let messages = cursor.u32()?;
         let first_seq = cursor.u64()?;
@@ -181,6 +180,7 @@ impl<'a> ForwardHeader<'a> {
         }
         let header = Self {
             flags,
+            hops,
             topic,
             messages,
             first_seq,
@@ -202,7 +202,7 @@ impl<'a> ForwardHeader<'a> {
         out.reserve(HEADER_LEN + head);
         FrameHeader { kind: FrameKind::Forward, len: head + body_entries }.encode(out);
         out.put_u8(self.flags.0);
-        out.put_u8(0);
+        out.put_u8(self.hops);
         out.put_u16_le(self.topic.len() as u16);
         out.put_u32_le(self.messages);
         out.put_u64_le(self.first_seq);

@@ -58,6 +58,7 @@ prop_compose! {
         let publisher = PeerId::from_public_key(key);
         ForwardHeader {
             flags, topic: "", messages, first_seq, entries_len: 0, ttl_ms, ack, deadline_ms, instance, publisher,
+            hops: 0,
             groups: Groups::NONE,
         }
     }
@@ -289,6 +290,7 @@ fn cut_short_at_every_byte() {
 fn forward_body(list: &GroupList) -> BytesMut {
     let header = ForwardHeader {
         flags: forward::Flags::DIRECT.with(forward::Flags::REPORT),
+        hops: 0,
         topic: "grüße",
         messages: 1,
         first_seq: 1,
@@ -333,7 +335,6 @@ fn damaged_forward_headers() {
     };
     assert_eq!(decode(1, 0), Ok(()));
     assert_eq!(decode(0, 1 << 5), invalid("forward flags", "are reserved"));
-    assert_eq!(decode(1, 1), invalid("forward flags", "are reserved"));
     assert_eq!(decode(0, 1), invalid("forward token", "does not fit the flags"));
     let token = forward::FIXED_LEN - 1 - PeerId::LEN - 8 - 4 - 8;
     assert_eq!(decode(token, 0), invalid("forward token", "does not fit the flags"));

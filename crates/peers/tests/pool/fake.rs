@@ -179,6 +179,7 @@ impl Fake {
         Entry { id: &[], headers: &[], payload: self.number.to_string().as_bytes() }.encode(&mut entries);
         let header = ForwardHeader {
             flags: Flags::DIRECT,
+            hops: 0,
             topic: TOUCHED,
             messages: 1,
             first_seq: state.published,

@@ -115,6 +115,7 @@ impl Client {
             received: now,
             expires: None,
             retained: false,
+            hops: 0,
             ack: None,
             packed: None,
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),

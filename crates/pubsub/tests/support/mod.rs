@@ -165,6 +165,7 @@ impl Client {
             received: now,
             expires: options.ttl.map(|ttl| now + ttl),
             retained: false,
+            hops: 0,
             ack: None,
             packed: if options.pack { sinew_wire::pack::pack(&entries).map(Bytes::from) } else { None },
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),

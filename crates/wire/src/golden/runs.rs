@@ -100,6 +100,7 @@ const FORWARD: &str = "5f000000 04 03 00 0300 01000000 8877665544332211 09000000
 fn plain_forward() -> ForwardHeader<'static> {
     ForwardHeader {
         flags: forward::Flags::DIRECT,
+        hops: 0,
         topic: "a.b",
         messages: 1,
         first_seq: 0x1122_3344_5566_7788,
@@ -133,6 +134,14 @@ fn forward_frame() {
     assert_eq!(decoded, header);
     assert_eq!(decoded.groups.iter().collect::<Vec<_>>(), ["g", "wor"]);
     assert_eq!(Entries::new(entries).collect::<Vec<_>>(), [(0, entry)]);
+}
+
+#[test]
+fn forward_hops_follow_the_flags() {
+    let mut frame = BytesMut::new();
+    ForwardHeader { hops: 7, entries_len: 0, ..plain_forward() }.encode(0, &mut frame);
+    assert_eq!(frame[HEADER_LEN + 1], 7);
+    assert_eq!(ForwardHeader::decode(&frame[HEADER_LEN..]).expect("valid").0.hops, 7);
 }
 
 const ENTRIES: &str = "04000000 1100 02 00 6931 03 0700 6b6579 6b69746368656e 01 0000 74 32312e35 00000000 0000 00 00";
