@@ -39,7 +39,7 @@ const DAMAGED: Error = Error::Damaged("access list message");
 /// - At startup, [`restore`](Self::restore) the stored proofs, [`offer`](Self::offer) the stored list, and send a
 ///   [`request`](Self::request) to a few members. Without a valid list, [`access`](Self::access) admits nobody.
 /// - Call [`poll`](Self::poll) after each input and at [`next_poll`](Self::next_poll). It repeats unanswered
-///   requests, so drop those to a member whose reply is still being transferred.
+///   requests. Do not send a repeat while that member's reply is still arriving.
 /// - When [`generation`](Self::generation) changes, admit all peers again. Then store [`Access::carried`] and
 ///   [`Access::signed`], and delete old proofs last, so that a crash loses no revocation.
 ///

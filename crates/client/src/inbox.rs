@@ -88,7 +88,7 @@ struct InboxState {
     resumes: Option<PeerId>,
     /// The node that last confirmed the subscription, if it supports resuming.
     known_at: Option<PeerId>,
-    /// The number of messages that this node has delivered or reported as missed.
+    /// The number of messages that the node in `known_at` has delivered or reported as missed.
     position: u64,
     /// Entry bytes that the application has read since credit was last returned.
     unreturned: u64,

@@ -253,7 +253,7 @@ impl Session {
     fn silent(&mut self, standby: &mut Option<Standby<'_>>) -> Option<SessionEnd> {
         let now = Instant::now();
         let silence = self.liveness.silence(now);
-        // New messages would be lost with the link.
+        // Block publishing while the node is silent: if the link is dead, new messages would be lost.
         self.shared.set_blocked(silence >= SEARCH_AFTER);
         let to = standby.as_mut()?.silent(self.node, silence, now)?;
         Some(SessionEnd::Moved(DisconnectReason::Silent(silence), Box::new(to)))
@@ -277,7 +277,8 @@ impl Session {
         self.handler.inboxes.retain(|_, inbox| inbox.ended().is_none());
         let now = Instant::now();
         let next = self.heard + self.keep_alive;
-        // The margin allows for the round trip of the previous probe.
+        // Probe up to an eighth of the interval early, because the answer to the last probe moved `heard` forward by
+        // one round trip.
         if next.saturating_duration_since(now) > self.keep_alive / 8 {
             if !wrote {
                 // The node closes a link on which it receives nothing, even while it is sending.

@@ -512,13 +512,13 @@ mod tests {
         }
         queue.guard(Duration::ZERO);
         std::thread::sleep(Duration::from_millis(1));
-        assert!(!queue.is_held(), "nobody wanted it");
+        assert!(!queue.is_held(), "the guard holds nothing until `collect` is called");
         assert_eq!(queue.collect(&mut Vec::new(), usize::MAX), 0);
         assert!(queue.is_held());
         queue.heard(Instant::now() + Duration::from_secs(60));
         assert!(!queue.is_held());
         assert!(queue.collect(&mut Vec::new(), 1) > 0);
-        assert_eq!(queue.close(), [5, 6, 7], "those before stood in one block with the first");
+        assert_eq!(queue.close(), [5, 6, 7], "requests 3 and 4 were collected together");
         assert_eq!(queue.close(), []);
     }
 

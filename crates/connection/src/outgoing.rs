@@ -40,7 +40,8 @@ struct State {
     /// Served round-robin.
     ready: VecDeque<Arc<dyn Source>>,
     closing: Option<Closing>,
-    /// The connection has ended. A source refers back to this queue, so one that is scheduled now would leak.
+    /// The connection has ended, and `schedule` ignores sources. Each source refers back to this queue, so keeping one
+    /// would leak a reference cycle.
     ended: bool,
 }
 

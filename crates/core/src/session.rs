@@ -137,7 +137,8 @@ pub enum Item<'a> {
     },
     /// The token of a [`Session::barrier`].
     Barrier(u64),
-    /// The result of messages with [`PublishOptions::report`]. Results overtake messages, and may overtake each other.
+    /// The result of messages with [`PublishOptions::report`]. Results go ahead of the messages queued for this client,
+    /// and may arrive out of publish order.
     Published(&'a PublishResult),
     /// The node has ended a subscription, because the client's permissions changed.
     Ended {

@@ -2,9 +2,10 @@
 //!
 //! quinn has one task per connection, the driver, which sends the written data. A write wakes the driver while still
 //! holding the connection's lock. On a multi-threaded runtime this adds latency: another thread wakes up to run the
-//! driver, finds the lock taken, and has to be woken again. tokio keeps only three tasks in a row on one thread, and a
-//! forwarded message has already passed more (endpoint, incoming connection, reader, writer). So after a small write,
-//! the writer polls the driver itself. The driver's task still handles all other wake-ups and any remaining work.
+//! driver, finds the lock taken, and has to be woken again. tokio does run a newly woken task on the same thread, but
+//! at most three times in a row, and a forwarded message has already gone through four tasks (endpoint, incoming
+//! connection, reader, writer). So after a small write, the writer polls the driver itself. The driver's task still
+//! handles all other wake-ups and any remaining work.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -292,7 +293,7 @@ mod tests {
                     yield_now().await;
                 }
             };
-            timeout(Duration::from_secs(20), waiting).await.expect("comes to be so");
+            timeout(Duration::from_secs(20), waiting).await.expect("the condition holds within 20 s");
         }
     }
 

@@ -43,8 +43,8 @@ const INLINE: usize = 16 << 10;
 const LOCAL_WINDOW: u64 = 1 << 20;
 
 /// Packets that a loopback peer may leave unacknowledged, for up to 25 ms (draft-ietf-quic-ack-frequency). RFC 9000
-/// acknowledges every second packet, so a lightly loaded link sends an extra datagram before it processes every other
-/// message. Loss is still reported at once. Not used between hosts, where slow start needs frequent acknowledgements.
+/// acknowledges every second packet, so on a lightly loaded link every second message waits while an ACK is sent. Loss
+/// is still reported at once. Not used between hosts, where slow start needs frequent acknowledgements.
 const LOCAL_ACKS: u32 = 8;
 
 /// Keep-alive interval of a dialer. A restarted listener answers the next packet with a reset, so an idle link notices

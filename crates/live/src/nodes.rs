@@ -204,7 +204,8 @@ impl TrackedNode {
         })
     }
 
-    /// The node's status, and how long it has been lost or silent while leaving.
+    /// The node's status and a duration: for `Lost` the time since it was lost, for `Leaving` the time since its last
+    /// report, and otherwise zero.
     fn status(&self, now: Instant) -> (NodeState, Duration) {
         let quiet = now.saturating_duration_since(self.heard);
         let dead = self.gone.map(|at| now.saturating_duration_since(at));

@@ -60,7 +60,7 @@ impl NatsCodec {
 
     /// Schedules an `INFO` if the addresses that the client can fail over to have changed.
     pub fn set_connect_urls(&mut self, urls: Vec<String>) {
-        // Clients would take another `INFO` for another notice of the drain.
+        // Send no updates in lame duck mode (`ldm`): clients would treat each `INFO` as a new drain notice.
         if !self.info.ldm {
             self.info_changed |= self.info.connect_urls != urls;
             self.info.connect_urls = urls;

@@ -23,7 +23,7 @@ use crate::session::ClientSession;
 /// Reading pauses while a client leaves this many bytes unread, which bounds the answers to it.
 const MAX_OUTPUT: usize = 4 << 20;
 
-/// The task yields after a read of this size. The subscribers then get the messages while they are in the cache.
+/// The task yields after a read of this size, so that subscribers run while the messages are still in the CPU cache.
 const YIELD_BYTES: usize = 16 << 10;
 
 /// Empty buffers are freed this long after they were first used.
@@ -34,7 +34,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
 thread_local! {
     /// An empty buffer that a connection borrows, and keeps only if its write has to wait. So a thousand subscribers
-    /// share one buffer, which stays in the cache.
+    /// share one buffer, which stays in the CPU cache.
     static SPARE_OUTPUT: Cell<BytesMut> = Cell::default();
 }
 
@@ -163,7 +163,7 @@ impl<C: Codec> Driver<'_, C> {
         self.codec.close(&Refusal::Draining, &mut self.connection.output);
         let abort = self.session.context().abort.clone();
         if let Some(Ok(())) = abort.run_until_cancelled(self.connection.shutdown()).await {
-            // The client publishes until it notices.
+            // Keep reading: the client may go on publishing until it sees that our side is closed.
             self.read_to_end().await;
         }
         End::Closed(Refusal::Draining)

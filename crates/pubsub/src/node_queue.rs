@@ -65,8 +65,8 @@ impl Batch for Forwarded {
 
 /// The queue for one other node. It holds two kinds of runs, which leave in their common order of arrival.
 ///
-/// A droppable run makes room by evicting the oldest droppable ones. A waiting run blocks its publisher until there is
-/// room. Each kind has its own limits, so a flood of one kind never displaces the other.
+/// The kinds are *droppable* and *waiting*. When there is no room, a droppable run evicts the oldest of its kind, and a
+/// waiting run blocks its publisher. Each kind has its own limits, so a flood of one never displaces the other.
 #[derive(Debug)]
 pub(crate) struct NodeQueue {
     dropping: Queue<Forwarded>,
@@ -182,7 +182,7 @@ impl NodeQueue {
 /// Extra bytes that each run charges to the window, which bounds the number of small runs in flight.
 const RUN_OVERHEAD: u64 = 128;
 
-/// A counted frame that was written, and may have to be written again.
+/// A frame that is kept for resending until the other node acknowledges it.
 #[derive(Debug)]
 pub(crate) enum Sent {
     /// A run and the token for its result, or 0 if no result is wanted.
@@ -215,7 +215,7 @@ impl Sent {
     }
 }
 
-/// The counted frames that the other node has not acknowledged.
+/// The frames that the other node has yet to acknowledge.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     frames: VecDeque<Sent>,
@@ -251,8 +251,9 @@ impl InFlight {
         self.next = 0;
     }
 
-    /// Frees the runs and keeps their summaries, to count those that turn out not to have arrived. `fails_over` says
-    /// whether the shares of a token go to other members instead.
+    /// Frees the runs and keeps their summaries, to count those that turn out not to have arrived. If
+    /// `fails_over(token)` is true, that run's shares go to other group members, so its summary covers only direct
+    /// subscriptions.
     pub(crate) fn give_up(&mut self, fails_over: impl Fn(u64) -> bool) {
         let given_up = |sent| match sent {
             Sent::Run(item, token) if fails_over(token) => Sent::Abandoned(item.outside_of_groups().into()),

@@ -48,7 +48,7 @@ pub struct Subscription {
     /// The first version of the node's interest that can include it.
     pub(crate) since_version: u64,
     pub(crate) spec: SubscriptionSpec,
-    /// The delivery worker that serves it. `None` for policy `block`, where the publisher always delivers itself.
+    /// The delivery worker that serves it. `None` for policy `block`, where the publisher's task queues the messages.
     pub(crate) worker: Option<u32>,
     shared: Arc<Shared>,
     pub(crate) client: Arc<ClientState>,
@@ -239,7 +239,8 @@ impl Subscription {
         self.shared.drop_slice(slice, 1, reason);
     }
 
-    /// Counts messages that the queue dropped. Only a publisher at level acked still waits for their result.
+    /// Counts messages that the queue dropped. A report at level fire has already counted them, so only a result at
+    /// level acked is updated.
     fn drop_queued(&self, missed: &mut Lag, slice: Slice, reason: DropReason) {
         missed.add(slice.messages() as u64);
         self.shared.drop_slice(&slice.requeued(), 1, reason);

@@ -160,7 +160,8 @@ impl Stream {
         let before = self.index.runs;
         let removed = self.index.remove(seq, messages)?;
         common.runs -= before - self.index.runs;
-        // Both lookups by `last` find nothing while a part of the run remains.
+        // `expiries` and `key.runs` identify a run by its last sequence number, so their entries stay until the whole
+        // run is removed.
         if let Some(expires) = removed.expires() {
             self.expiries.remove(&(expires, removed.last));
         }

@@ -534,7 +534,7 @@ pub struct PublishResult {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RefusedRun {
-    /// The publisher asked for subscribers, and there are none.
+    /// The publisher required at least one subscriber, and none matched.
     NoSubscribers,
     /// The node's queues are at their memory budget.
     QueueMemory,

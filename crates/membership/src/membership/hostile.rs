@@ -233,7 +233,8 @@ fn a_hundred_thousand_bogus_records() {
     assert!(drain(&mut node).len() < 10);
     // A node that connects directly is still admitted.
     let late = Key25519::new(3);
-    node.handle_message(late.peer(), &with_record(Forged::new(&late).blob()), now).expect("in the place of hearsay");
+    node.handle_message(late.peer(), &with_record(Forged::new(&late).blob()), now)
+        .expect("a connected node replaces one known only from gossip");
     assert!(node.members().any(|member| member.record().peer() == late.peer()));
     assert_eq!(node.counters().members, config().max_members - 1);
 }

@@ -86,7 +86,8 @@ impl Outbound {
         self.backlog.len()
     }
 
-    /// How many new messages [`Self::send`] can take. While older ones wait, [`Self::catch_up`] keeps the window full.
+    /// How many new messages [`Self::send`] can take. For a connected client this is 0 while older messages wait,
+    /// because [`Self::catch_up`] fills the window with them first.
     pub(crate) fn room(&self) -> usize {
         match self.is_online {
             true if self.window.bytes() < MAX_IN_FLIGHT_BYTES => self.receive_maximum.saturating_sub(self.window.len()),

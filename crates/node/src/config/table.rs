@@ -31,8 +31,8 @@ const HOUR: Duration = secs(3_600);
 const DAY: Duration = secs(86_400);
 const TIMEOUTS: RangeInclusive<Duration> = millis(1)..=DAY;
 
-/// A smaller window would put a round trip between any two runs. A larger one would let a client exhaust the memory of
-/// both ends.
+/// The allowed window sizes. Below the minimum, a sender would wait for credit after each run. Above the maximum, a
+/// client could exhaust the memory of both ends.
 const WINDOWS: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
 /// Far more shards or workers than any machine has cores.
@@ -68,7 +68,7 @@ pub struct Key {
 }
 
 declare! {
-    /// All keys of a node: a [`Config`], whose fields are reachable directly, and the keys that it has no field for.
+    /// All settings of a node: a [`Config`], whose fields are reachable directly, and the settings that it lacks.
     /// [`KEYS`] lists each field's name in files, flags and the environment.
     ///
     /// ```
@@ -95,7 +95,7 @@ declare! {
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
-        /// `https`; the last two include WebSocket. `listen` takes these URLs too, and sets this key with them.
+        /// `https`; the last two include WebSocket. You can also put these URLs in the top-level `listen`.
         protocol_listeners as "protocols.listen": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;
         /// Where NATS clients of other nodes can fail over to this one, one URL per scheme. If empty, the listeners
         /// that name a host.
@@ -117,7 +117,7 @@ declare! {
         mqtt_offline_bytes as "mqtt.offline_bytes": u64 = MIB, SIZE;
     }
 
-    /// The basic keys of a node. Its fields are the same in every release; [`Settings`] has the other keys.
+    /// The basic settings of a node. Its fields are the same in every release; [`Settings`] has the others.
     ///
     /// ```
     /// use sinew_node::Config;
@@ -247,9 +247,10 @@ declare! {
         dedup_ids: usize = 100_000, COUNT;
         /// How long a message id is remembered.
         dedup_window: Duration = secs(120), TIME in TIMEOUTS;
-        /// Topics whose last value is retained. Persistent and local values each have this limit.
+        /// Topics whose last value is retained. The limit applies separately to persistent values (saved and
+        /// replicated) and local ones (only in this node's memory).
         retained_values: usize = 10_000, COUNT in ..=MAX_TABLE;
-        /// Bytes of all persistent retained values, and of all local ones.
+        /// Bytes of retained values. Like `retained_values`, the limit applies to each kind separately.
         retained_bytes: u64 = scaled(32 * MIB, MIB), SCALED_SIZE;
         /// Topics whose route (the list of matching subscribers) is cached.
         plan_cache: usize = 16_384, COUNT in 1..=MAX_TABLE;

@@ -278,7 +278,8 @@ impl Task {
         self.swarm.behaviour_mut().gate.remember(entry.libp2p_id, now + FOREIGN, reason);
     }
 
-    /// Closes the connections to a peer's previous incarnation, which would lose all data until they time out.
+    /// Closes the connections to a peer's previous incarnation. Otherwise anything sent on them would be lost until
+    /// they time out.
     fn close_previous_incarnation(&mut self, peer: PeerId, former: &[ConnectionId]) {
         if let Some(entry) = self.peers.get(&peer)
             && let State::Open { connection, stop, .. } = &entry.messages.state

@@ -230,8 +230,8 @@ impl Peer {
         self.connections.iter().map(Connection::links).sum()
     }
 
-    /// Records which incarnation a connection leads to. Returns the connections to close, and marks them as closing:
-    /// older ones to another incarnation, and unidentified ones that are older than those.
+    /// Records which incarnation a connection leads to. Earlier connections to another incarnation are then stale. So
+    /// is every unidentified connection that was opened before a stale one. Marks them as closing, and returns them.
     pub(super) fn set_incarnation(&mut self, id: ConnectionId, incarnation: u64) -> Vec<ConnectionId> {
         let Some(identified) = self.connection(id) else { return Vec::new() };
         identified.incarnation = Some(incarnation);
@@ -336,8 +336,8 @@ mod tests {
         // The peer has restarted.
         connect(&mut peer, 3, TCP);
         assert_eq!(peer.set_incarnation(id(3), 8), [id(0), id(1)]);
-        assert_eq!(best(&peer), Some(id(3)), "the second may lead to either incarnation");
-        assert_eq!(peer.set_incarnation(id(2), 8), [], "to the new one");
+        assert_eq!(best(&peer), Some(id(3)), "connection 2 is unidentified, so it is avoided");
+        assert_eq!(peer.set_incarnation(id(2), 8), [], "connection 2 leads to the new incarnation");
         assert_eq!(best(&peer), Some(id(2)));
     }
 }

@@ -66,8 +66,8 @@ impl Slot {
         }
     }
 
-    /// Removes its link, and cancels a dial for a better path, since any path will do now. A dial that has sent its
-    /// hello continues, because the peer may have accepted it.
+    /// Removes the link and cancels any dial that was meant to upgrade it, because the next dial should accept any
+    /// path. A dial that has sent its hello continues, because the peer may have accepted it.
     fn unlink(&mut self) -> Option<Up> {
         if let Some(search) = self.dial.take_if(|dialling| !dialling.said_hello) {
             search.given_up.cancel();

@@ -372,7 +372,7 @@ impl Driver {
     fn down(&mut self, peer: PeerId, reason: Option<DownReason>) {
         let Some(member) = self.context.members.get(&peer) else { return };
         info!(peer = %peer.short(), name = tags::name(&member.record.load().info), reason = reason.map(tracing::field::debug), "a node is gone");
-        // A failed member is listed as failed before it leaves the live ones, so that it is never in neither list.
+        // Update the list of failed members before the list of live ones, so that a member is always in at least one.
         self.snapshot_failed();
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);

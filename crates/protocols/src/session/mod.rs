@@ -58,7 +58,7 @@ pub(crate) struct ClientSession {
     phase: Phase,
     /// A message with an unusable topic was logged. Further ones are only counted.
     warned: bool,
-    /// Whether messages wait until the other nodes know the client's earlier subscriptions.
+    /// Whether the client's publishes are held until the other nodes know its earlier subscriptions.
     pub(crate) settles: bool,
     presence: Presence,
 }
@@ -246,7 +246,8 @@ impl ClientSession {
         abort.run_until_cancelled(self.runs.publisher.drain()).await;
     }
 
-    /// NATS and MQTT 3.1.1 may have no way to tell the client, so the operator has to see it.
+    /// Counts a refused publish, and logs the first one caused by an invalid name or a limit. NATS and MQTT 3.1.1
+    /// cannot always report a refusal to the client.
     #[cold]
     fn note_refused(&mut self, message: &Publish<'_>, reason: &Refusal) {
         if matches!(reason, Refusal::InvalidName(_) | Refusal::Limit { .. })

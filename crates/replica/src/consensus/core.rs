@@ -27,7 +27,8 @@ const ELECTION_TICKS: Range<usize> = 30..50;
 const REPORT_TICKS: usize = 25;
 /// A replica counts as down after this much silence.
 const SILENCE_MS: u64 = 2_000;
-/// After this much time without a write, a mark confirms the last batch.
+/// After this long without a write, the replica appends a *mark*: an empty record from which recovery can tell that the
+/// last batch was synced.
 const MARK_AFTER_MS: u64 = 200;
 /// The context of an append that starts at the leader's oldest complete batch.
 pub(super) const OLDEST: &[u8] = b"oldest";
@@ -100,7 +101,7 @@ pub(crate) struct Core {
     /// The term and vote that were last scheduled for writing.
     pub(super) vote: (u64, u64),
     pub(super) fetching: bool,
-    /// The term that this replica last led, with the log time and `now` at its start.
+    /// Recorded when this replica last became leader: the term, the log's time, and `self.now`.
     pub(super) log_clock: (u64, u64, u64),
     pub(super) next_handover: u64,
     random: SmallRng,
@@ -170,7 +171,7 @@ impl Core {
     }
 
     pub(crate) fn leader(&self) -> Option<PeerId> {
-        // In raft-rs, a replica without a vote never forgets its leader.
+        // In raft-rs a learner never clears `leader_id`, so ignore it after an election timeout.
         self.node_of(self.node.raft.leader_id).filter(|_| self.node.raft.election_elapsed <= ELECTION_TICKS.end)
     }
 
@@ -193,7 +194,7 @@ impl Core {
         self.members().voters.iter().chain(&self.members().outgoing).all(|id| *id == self.id())
     }
 
-    /// `first_complete` is the store's.
+    /// Call it every `TICK_MS`, with the current value of `Store::first_complete`.
     pub(crate) fn tick(&mut self, first_complete: u64) {
         self.node.mut_store().first_complete = first_complete;
         if self.is_leader() {
@@ -293,7 +294,8 @@ impl Core {
         }
     }
 
-    /// With a single voter, raft-rs confirms reads without asking it, even if the leader is another replica.
+    /// Only a leader that is itself a voter may confirm reads. With one voter, raft-rs skips the quorum check even if
+    /// the leader is not that voter.
     pub(super) fn confirms_reads(&self) -> bool {
         self.is_leading() && self.members().votes(self.id())
     }

@@ -31,8 +31,8 @@ const HELP: [&str; 13] = [
     "/         filter the rows; esc clears the filter",
     "up, down  scroll; home: to the top",
     "",
-    "Rates of nodes are between their last two reports, twice",
-    "a second. Latencies are from request to result, DELIV P99",
+    "Nodes report twice a second, and rates cover the last half",
+    "second. Latencies are from request to result, DELIV P99",
     "from reading a message to handing it to the subscriber.",
     "Events are a sample; counts are exact.",
 ];
