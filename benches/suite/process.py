@@ -161,12 +161,12 @@ class Servers:
         return max(process.memory_mb() for process in self.processes)
 
 
-def wait_until(what, condition, secs=READY_SECS):
+def wait_until(what, condition, secs=READY_SECS, every=0.02):
     deadline = time.monotonic() + secs
     while not condition():
         if time.monotonic() > deadline:
             raise Failed(f"waited {secs} s in vain for {what}")
-        time.sleep(0.02)
+        time.sleep(every)
 
 
 def stolen_secs():

@@ -23,6 +23,8 @@ const STRIPES: usize = 16;
 #[derive(Debug)]
 pub(crate) struct ClientTable {
     stripes: [Stripe; STRIPES],
+    /// The number of clients by protocol, so that reading the metrics does not walk the table.
+    counts: Mutex<HashMap<&'static str, usize>>,
     slots: Arc<Semaphore>,
     max: usize,
     /// One permit for each client that waits for a slot.
@@ -223,6 +225,7 @@ impl ClientTable {
     pub(crate) fn new(slots: usize) -> Arc<Self> {
         Arc::new(Self {
             stripes: Default::default(),
+            counts: Mutex::default(),
             slots: Arc::new(Semaphore::new(slots.min(Semaphore::MAX_PERMITS))),
             max: slots.min(Semaphore::MAX_PERMITS),
             waiting: Semaphore::new(MAX_WAITING),
@@ -254,6 +257,7 @@ impl ClientTable {
     fn insert(self: &Arc<Self>, client: &Arc<Client>, permit: OwnedSemaphorePermit) -> ClientSlot {
         let key = (client.instance, client.session);
         self.stripe(client.instance).lock().insert(key, Arc::clone(client));
+        *self.counts.lock().entry(client.endpoint.protocol).or_default() += 1;
         ClientSlot { table: Arc::clone(self), client: Arc::clone(client), _permit: permit }
     }
 
@@ -269,9 +273,7 @@ impl ClientTable {
     }
 
     pub(crate) fn count_of(&self, protocol: &str) -> usize {
-        let count =
-            |stripe: &Stripe| stripe.lock().values().filter(|client| client.endpoint.protocol == protocol).count();
-        self.stripes.iter().map(count).sum()
+        self.counts.lock().get(protocol).copied().unwrap_or(0)
     }
 
     pub(crate) fn list(&self) -> Vec<ClientInfo> {
@@ -294,6 +296,7 @@ impl ClientTable {
 impl Drop for ClientSlot {
     fn drop(&mut self) {
         self.table.stripe(self.client.instance).lock().remove(&(self.client.instance, self.client.session));
+        self.table.counts.lock().entry(self.client.endpoint.protocol).and_modify(|count| *count -= 1);
     }
 }
 
