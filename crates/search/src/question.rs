@@ -16,7 +16,7 @@ impl Question {
     /// Parses a question. Only its first 32 distinct words count.
     pub fn new(text: &str) -> Self {
         let mut words: Vec<String> = Vec::new();
-        for_each_word(text, &mut String::new(), |word| {
+        for_each_word(text, &mut String::new(), &mut |word| {
             if words.len() < MAX_WORDS && !words.iter().any(|known| known == word) {
                 words.push(word.to_owned());
             }

@@ -60,7 +60,12 @@ impl<'a> Ranking<'a> {
     where
         M: Into<Cow<'a, [(String, String)]>>,
     {
-        let variants = instances.into_iter().map(M::into).map(|metadata| {
+        self.add_best(name, &mut instances.into_iter().map(M::into));
+    }
+
+    /// Not generic, so that the binary has one copy of it and of the map's code.
+    fn add_best(&mut self, name: &str, instances: &mut dyn Iterator<Item = Cow<'a, [(String, String)]>>) {
+        let variants = instances.map(|metadata| {
             let counts = Counts::of(self.question, name, about(&metadata), &mut self.buffer);
             Candidate { metadata, counts }
         });

@@ -26,7 +26,7 @@ impl Counts {
     pub(crate) fn of(question: &Question, name: &str, about: &str, buffer: &mut String) -> Self {
         let mut counts = Self::default();
         for (text, weight) in [(name, NAME_WEIGHT), (about, 1)] {
-            for_each_word(text, buffer, |word| {
+            for_each_word(text, buffer, &mut |word| {
                 counts.length += u32::from(weight);
                 if let Some(index) = question.words.iter().position(|wanted| wanted == word) {
                     counts.occurrences[index] = counts.occurrences[index].saturating_add(weight);

@@ -16,7 +16,7 @@ const STOP_WORDS: &[&str] = &[
 const MIN_STEM: usize = 3;
 
 /// Visits the lower-case stem of every word that is not a stop word. `word` is a reusable buffer.
-pub(crate) fn for_each_word(text: &str, word: &mut String, mut visit: impl FnMut(&str)) {
+pub(crate) fn for_each_word(text: &str, word: &mut String, visit: &mut dyn FnMut(&str)) {
     let mut chars = text.chars().peekable();
     word.clear();
     while let Some(c) = chars.next() {
@@ -63,7 +63,10 @@ fn stem(word: &mut String) {
     }
     strip(word, &["ation", "ator", "ate", "ment", "ion", "er", "at", "e"]);
     match *word.as_bytes() {
-        [_, _, .., b'y'] => word.replace_range(word.len() - 1.., "i"),
+        [_, _, .., b'y'] => {
+            word.pop();
+            word.push('i');
+        }
         [_, _, .., before, last] if before == last && last.is_ascii_alphabetic() => word.truncate(word.len() - 1),
         _ => {}
     }

@@ -1,13 +1,13 @@
 //! Finds services by the words of their names and descriptions.
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use sinew_search::{Question, Ranking, about};
 use sinew_wire::find::{FoundRow, FoundRows, check_question};
-use sinew_wire::{Control, Features, Refusal};
+use sinew_wire::{Control, Features, Refusal, ServiceSummaryRow};
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -75,7 +75,16 @@ impl Client {
     /// # Errors
     /// As [`Client::find`].
     pub async fn find_with_wait(&self, question: impl AsRef<str> + Send, wait: Duration) -> Result<Found, FindError> {
-        let (question, shared) = (question.as_ref(), self.shared());
+        self.boxed_search(question.as_ref(), wait).await
+    }
+
+    /// Boxed, so that the search is compiled once and not for each caller.
+    fn boxed_search<'a>(&'a self, question: &'a str, wait: Duration) -> BoxFuture<'a, Result<Found, FindError>> {
+        Box::pin(self.search(question, wait))
+    }
+
+    async fn search(&self, question: &str, wait: Duration) -> Result<Found, FindError> {
+        let shared = self.shared();
         check_question(question).map_err(FindError::Question)?;
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
         let ask = |request, features: Features| match features.contains(Features::FIND) {
@@ -91,40 +100,40 @@ impl Client {
             Control::ServicePage { services, more: false, .. } => Ok(services),
             _ => shared.clock.timeout_at(until, self.services().all()).await.map_err(timed_out)?,
         };
-        let instances =
-            listing.map_err(|_| FindError::Closed)?.into_iter().map(|row| (row.name, row.instances)).collect();
-        Ok(Found::new(self.rank_by_lookups(&Question::new(question), &instances, wait.max(LOOKUP_TIME), until).await))
+        let services = listing.map_err(|_| FindError::Closed)?;
+        Ok(Found::new(self.rank_by_lookups(&Question::new(question), &services, wait.max(LOOKUP_TIME), until).await))
     }
 
     /// Looks up every service and ranks them here. A service whose lookup fails is ranked by its name alone.
     async fn rank_by_lookups(
         &self,
         question: &Question,
-        instances: &HashMap<String, u32>,
+        services: &[ServiceSummaryRow],
         wait: Duration,
         until: Instant,
     ) -> FoundRows {
-        let look_up = |name: String| async move {
+        let look_up = |index: usize| async move {
+            let name = services[index].name.as_str();
             let outcome = match wait.min(until.saturating_duration_since(Instant::now())) {
                 Duration::ZERO => Err(LookupError::TimedOut(wait)),
-                left => self.lookup_within(&name, left).await,
+                left => self.lookup_within(name, left).await,
             };
             (name, outcome)
         };
-        let names: Vec<_> = instances.keys().cloned().collect();
-        let mut lookups = pin!(stream::iter(names).map(look_up).buffer_unordered(CONCURRENT_LOOKUPS));
+        let mut lookups = pin!(stream::iter(0..services.len()).map(look_up).buffer_unordered(CONCURRENT_LOOKUPS));
         let (mut ranking, mut missing) = (Ranking::new(question), 0);
         while let Some((name, outcome)) = lookups.next().await {
             match outcome {
-                Ok(found) => ranking.add_instances(&name, found.into_iter().map(|instance| instance.metadata)),
+                Ok(found) => ranking.add_instances(name, found.into_iter().map(|instance| instance.metadata)),
                 Err(LookupError::NotFound | LookupError::Refused(Refusal::Denied(_))) => {}
                 Err(_) => {
                     missing += 1;
-                    ranking.add(&name, Vec::new());
+                    ranking.add(name, Vec::new());
                 }
             }
         }
-        FoundRows { rows: ranking.results(|name| instances.get(name).copied().unwrap_or(0)), missing }
+        let instances = |name: &str| services.iter().find(|row| row.name == name).map_or(0, |row| row.instances);
+        FoundRows { rows: ranking.results(instances), missing }
     }
 }
 

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use sinew_access::{Permit, Verb};
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
@@ -275,14 +276,15 @@ impl Discovery {
     ///
     /// # Errors
     /// The question is too long, or [`Refusal::Limit`] with [`Limit::Lookups`] after waiting 2 s for other searches.
-    pub async fn search(
-        &self,
-        permit: &Permit,
-        question: &str,
-        searchable: &[PeerId],
+    pub fn search<'a>(
+        &'a self,
+        permit: &'a Permit,
+        question: &'a str,
+        searchable: &'a [PeerId],
         wait: Duration,
-    ) -> Result<FoundRows, Refusal> {
-        self.shared().search(permit, question, searchable, wait).await
+    ) -> BoxFuture<'a, Result<FoundRows, Refusal>> {
+        // Boxed, or every crate that awaits the search would compile its own copy.
+        Box::pin(self.shared().search(permit, question, searchable, wait))
     }
 
     /// Watches the services whose names begin with `prefix`. Reports the existing ones first, then changes.

@@ -4,16 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::ready;
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use hashbrown::HashSet;
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 use sinew_access::{Permit, Verb};
-use sinew_search::{Question, Ranking};
+use sinew_search::{Question, Ranking, Shortlist};
 use sinew_wire::find::{FoundRows, check_question};
-use sinew_wire::{Limit, LookupOutcome, PeerId, Refusal};
-use tokio::time::timeout;
+use sinew_wire::{DecodeError, Limit, LookupOutcome, PeerId, Refusal};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use crate::find::lookup::request_with_retry;
@@ -36,6 +37,7 @@ struct RunningSearch<'a> {
     shared: &'a Arc<DiscoveryState>,
     permit: &'a Permit,
     ranking: Mutex<Ranking<'a>>,
+    lookup_slots: Semaphore,
     wait: Duration,
 }
 
@@ -46,7 +48,7 @@ struct Sources {
     /// The services of the remaining nodes.
     lookups: Vec<(PeerId, Arc<str>)>,
     /// Nodes whose services exceed [`MAX_LOOKUPS`].
-    skipped: Vec<PeerId>,
+    skipped: HashSet<PeerId>,
 }
 
 impl DiscoveryState {
@@ -66,13 +68,9 @@ impl DiscoveryState {
         self.counts.searches.inc();
         let (question, sources) = (Question::new(text), self.sources(searchable));
         let wait = if wait.is_zero() { DEFAULT_WAIT } else { wait.min(self.config.fetch_timeout) };
-        let search = RunningSearch { shared: self, permit, ranking: Mutex::new(Ranking::new(&question)), wait };
-        let (silent, incomplete, ()) = tokio::join!(
-            search.ask_nodes(text, &sources.searchable),
-            search.look_up(sources.lookups),
-            search.add_local(&question)
-        );
-        let missing: HashSet<_> = silent.into_iter().chain(incomplete).chain(sources.skipped).collect();
+        let (ranking, lookup_slots) = (Mutex::new(Ranking::new(&question)), Semaphore::new(CONCURRENT_LOOKUPS));
+        let search = RunningSearch { shared: self, permit, ranking, lookup_slots, wait };
+        let missing = search.add_all(text, &question, sources).await;
         missing.iter().for_each(|_| self.counts.search_nodes_missing.inc());
         // The directory may not list a new service yet.
         let mut rows = search.ranking.lock().results(|name| self.state.lock().directory.instances(name).max(1));
@@ -91,7 +89,7 @@ impl DiscoveryState {
             let room = MAX_LOOKUPS - sources.lookups.len();
             sources.lookups.extend(names.iter().take(room).map(|name| (*node, Arc::clone(name))));
             if names.len() > room {
-                sources.skipped.push(*node);
+                sources.skipped.insert(*node);
             }
         }
         sources
@@ -103,57 +101,67 @@ impl RunningSearch<'_> {
         self.permit.may(Verb::Call, name)
     }
 
-    async fn add_local(&self, question: &Question) {
-        let permit = self.permit.clone();
-        if let Some(shortlist) = self.shared.shortlist(question.clone(), move |name| permit.may(Verb::Call, name)).await
-        {
-            // The registry has checked the texts already.
-            let _valid = self.ranking.lock().merge(shortlist, |_| true);
-        }
+    fn merge(&self, shortlist: Shortlist) -> Result<(), DecodeError> {
+        self.ranking.lock().merge(shortlist, |name| self.may_call(name))
     }
 
-    /// Merges the shortlists of `nodes`. Returns those that gave none.
-    async fn ask_nodes(&self, text: &str, nodes: &[PeerId]) -> Vec<PeerId> {
+    /// Adds the services of all sources concurrently. Returns the nodes whose services may be missing.
+    async fn add_all(&self, text: &str, question: &Question, sources: Sources) -> HashSet<PeerId> {
+        let Sources { searchable, mut lookups, skipped: mut missing } = sources;
         let search = Search { question: text.to_owned(), within: callable_patterns(self.permit) };
-        let request = &protocol::Question::Search(search).encode();
-        let ask = |node| async move { self.ask(node, request.clone()).await.is_none().then_some(node) };
-        let asking: FuturesUnordered<_> = nodes.iter().copied().map(ask).collect();
-        asking.filter_map(ready).collect().await
+        let request = protocol::Question::Search(search).encode();
+        // A job that fails returns its node.
+        let mut jobs = FuturesUnordered::<BoxFuture<'_, Result<(), PeerId>>>::new();
+        for node in searchable {
+            jobs.push(Box::pin(self.ask(node, &request)));
+        }
+        jobs.push(Box::pin(self.add_local(question)));
+        // Mixes the nodes, so that a silent one does not take all slots at the start.
+        lookups.shuffle(&mut rand::rng());
+        let until = Instant::now() + self.wait.max(LOOKUP_TIME);
+        for (node, name) in lookups.iter().filter(|(_, name)| self.may_call(name)) {
+            jobs.push(Box::pin(self.look_up(*node, name, until)));
+        }
+        while let Some(result) = jobs.next().await {
+            missing.extend(result.err());
+        }
+        missing
     }
 
-    async fn ask(&self, node: PeerId, request: Bytes) -> Option<()> {
-        let answer = request_with_retry(self.shared.overlay.as_ref()?, node, request, self.wait).await.ok()?;
-        let merge = |shortlist| Ok(self.ranking.lock().merge(shortlist, |name| self.may_call(name))?);
-        let merged = Answer::decode_shortlist(&answer).and_then(merge);
-        if let Err(problem) = &merged {
+    async fn add_local(&self, question: &Question) -> Result<(), PeerId> {
+        let permit = self.permit.clone();
+        let keep = Box::new(move |name: &str| permit.may(Verb::Call, name));
+        let shortlist = self.shared.shortlist(question.clone(), keep).await;
+        shortlist.and_then(|shortlist| self.merge(shortlist).ok()).ok_or(self.shared.node)
+    }
+
+    /// Merges the shortlist of another node.
+    async fn ask(&self, node: PeerId, request: &Bytes) -> Result<(), PeerId> {
+        let overlay = self.shared.overlay.as_ref().ok_or(node)?;
+        let answer = request_with_retry(overlay, node, request.clone(), self.wait).await.map_err(|_| node)?;
+        Answer::decode_shortlist(&answer).and_then(|shortlist| Ok(self.merge(shortlist)?)).map_err(|problem| {
             self.shared.counts.answers_refused.inc();
             debug!(%node, ?problem, "a node sent an invalid answer to a search");
-        }
-        merged.ok()
+            node
+        })
     }
 
-    /// Adds services by looking them up. Returns the nodes of those that failed.
-    async fn look_up(&self, mut services: Vec<(PeerId, Arc<str>)>) -> Vec<PeerId> {
-        services.retain(|(_, name)| self.may_call(name));
-        // Mixes the nodes, so that a silent one does not take all slots at the start.
-        services.shuffle(&mut rand::rng());
-        let mut pending: HashSet<usize> = (0..services.len()).collect();
-        let (wait, services) = (self.wait.max(LOOKUP_TIME), &services);
-        let look_up = |index: usize| async move { (index, self.shared.lookup(&services[index].1, wait).await) };
-        let lookups = futures::stream::iter(0..services.len()).map(look_up).buffer_unordered(CONCURRENT_LOOKUPS);
-        let mut lookups = std::pin::pin!(lookups.take_until(tokio::time::sleep(wait)));
-        while let Some((index, outcome)) = lookups.next().await {
-            match outcome {
-                LookupOutcome::Found(instances) => {
-                    let metadata = instances.into_iter().map(|instance| instance.metadata);
-                    self.ranking.lock().add_instances(&services[index].1, metadata);
-                }
-                LookupOutcome::NotFound => {}
-                _ => continue,
-            }
-            pending.remove(&index);
+    /// Adds one service of a node that cannot search.
+    async fn look_up(&self, node: PeerId, name: &str, until: Instant) -> Result<(), PeerId> {
+        let _slot = self.lookup_slots.acquire().await;
+        let left = until.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(node);
         }
-        pending.into_iter().map(|index| services[index].0).collect()
+        match self.shared.lookup(name, left).await {
+            // A lookup that times out still returns the local instances.
+            LookupOutcome::Found(instances) if Instant::now() < until => {
+                self.ranking.lock().add_instances(name, instances.into_iter().map(|instance| instance.metadata));
+                Ok(())
+            }
+            LookupOutcome::NotFound => Ok(()),
+            _ => Err(node),
+        }
     }
 }
 

@@ -16,7 +16,7 @@ impl DiscoveryState {
     pub(crate) async fn shortlist(
         &self,
         question: Question,
-        keep: impl Fn(&str) -> bool + Send + 'static,
+        keep: Box<dyn Fn(&str) -> bool + Send>,
     ) -> Option<Shortlist> {
         let turn = Arc::clone(&self.scans).acquire_owned().await.ok()?;
         let (snapshot, now) = (self.snapshot.load_full(), Instant::now());
@@ -37,7 +37,7 @@ impl DiscoveryState {
             return self.counts.asks_refused.inc();
         };
         let within: Vec<_> = search.within.iter().filter_map(|pattern| Pattern::parse(pattern).ok()).collect();
-        let keep = move |name: &str| within.iter().any(|pattern| pattern.matches(name));
+        let keep = Box::new(move |name: &str| within.iter().any(|pattern| pattern.matches(name)));
         let shared = Arc::clone(self);
         tokio::spawn(async move {
             if let Some(shortlist) = shared.shortlist(Question::new(&search.question), keep).await {
