@@ -11,7 +11,7 @@ use crate::claim::Claim;
 use crate::entry::{ANONYMOUS_ROLE, Entry, InviteScope, Revoked};
 use crate::list::{LOCAL_ROLE, List};
 use crate::login::{Credential, Login, Origin};
-use crate::permissions::{Grant, Permissions, Reason};
+use crate::permissions::{Decision, Grant, Permissions, Reason};
 use crate::refusal::Refusal;
 use crate::rules::{Effect, Rules, Verb};
 use crate::signed::{LineProof, SignedList};
@@ -306,20 +306,39 @@ impl List {
     ///
     /// Ignores dates and `open`. Use it on a [draft](Access::draft), which has all revocations applied.
     pub fn explain(&self, client: &str, verb: Verb, subject: &Pattern) -> (bool, String) {
-        let grant = match self.by_user(client) {
-            Some(Entry::Client(name, _)) => self.grant_of(name),
-            _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name)),
-        };
-        let permissions = permissions(grant.unwrap_or_else(Grant::Nothing), None);
-        let decision = match verb {
-            Verb::Subscribe => permissions.check_subscription(subject, false),
-            _ => permissions.check(verb, subject.as_str()),
-        };
+        let permissions = self.permissions_of(client);
+        let decision = decide(&permissions, verb, subject);
         let mut reasons = vec![decision.reason.to_string()];
         if let Reason::NotAllowed(_) = decision.reason {
             reasons.extend(permissions.allowed(verb).map(|(line, pattern)| Reason::Allowed(line, pattern).to_string()));
         }
         (decision.allowed, reasons.join("; "))
+    }
+
+    /// Whether a deny rule refuses the action, so that allowing more would not help. That includes an allowed
+    /// subscription that a deny rule refuses in a queue group. The arguments are those of [`explain`](Self::explain).
+    pub fn denies(&self, client: &str, verb: Verb, subject: &Pattern) -> bool {
+        let permissions = self.permissions_of(client);
+        match decide(&permissions, verb, subject).reason {
+            Reason::Denied(..) => true,
+            Reason::Allowed(..) => verb == Verb::Subscribe && permissions.needs_filter(subject),
+            _ => false,
+        }
+    }
+
+    fn permissions_of(&self, client: &str) -> Permissions {
+        let grant = match self.by_user(client) {
+            Some(Entry::Client(name, _)) => self.grant_of(name),
+            _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name)),
+        };
+        permissions(grant.unwrap_or_else(Grant::Nothing), None)
+    }
+}
+
+fn decide<'a>(permissions: &'a Permissions, verb: Verb, subject: &Pattern) -> Decision<'a> {
+    match verb {
+        Verb::Subscribe => permissions.check_subscription(subject, false),
+        _ => permissions.check(verb, subject.as_str()),
     }
 }
 

@@ -119,6 +119,8 @@ pub(crate) struct Line {
     /// The left side, such as `clients.hall`. Empty for comments and blank lines.
     pub(crate) id: String,
     pub(crate) entry: Entry,
+    /// The field `was` of a revocation: the id of the line that it has replaced.
+    pub(crate) was: Option<String>,
 }
 
 impl Line {
@@ -129,11 +131,13 @@ impl Line {
         }
         ensure!(!text.trim_start().starts_with('['), "table headers are not supported; {ONE_PER_LINE}");
         let table = text.parse::<Table>().map_err(|error| invalid!("{}; {ONE_PER_LINE}", error.message()))?;
+        let revocation = table.get("revoked").and_then(|section| section.as_table()?.values().next());
+        let was = revocation.and_then(|fields| owned_string(fields.get("was")?));
         let (id, entry) = match table.into_iter().next() {
             None => (String::new(), Entry::Empty),
             Some((key, value)) => parse_entry(&key, value)?,
         };
-        Ok(Self { text: text.to_owned(), id, entry })
+        Ok(Self { text: text.to_owned(), id, entry, was })
     }
 
     /// The trailing comment with the white space before it, or an empty string.

@@ -153,8 +153,7 @@ impl List {
 
     /// Whether a revocation says that it has replaced the line with this id.
     pub fn was_revoked(&self, id: &str) -> bool {
-        let field = format!("was = \"{id}\"");
-        self.lines.iter().any(|line| matches!(line.entry, Entry::Revoked(_)) && line.text.contains(&field))
+        self.lines.iter().any(|line| line.was.as_deref() == Some(id))
     }
 
     /// The client that logs in with this user name.

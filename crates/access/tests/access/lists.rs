@@ -160,3 +160,17 @@ fn a_recovery_continues_the_numbering_even_after_the_highest_version() {
     let recover = |newest| realm_key(2).sign_first(&list("").continuing_after(newest).unwrap(), &note()).unwrap();
     assert_eq!([61, u64::MAX / 2].map(|newest| recover(newest).list().version()), [62, 1 << 32]);
 }
+
+#[test]
+fn the_replaced_line_of_a_revocation_is_read_as_toml() {
+    let list = list(r#"revoked.@1 = {was='clients.a'} # was = "clients.b""#);
+    assert_eq!(["clients.a", "clients.b"].map(|id| list.was_revoked(id)), [true, false]);
+}
+
+#[test]
+fn a_deny_rule_is_distinguished_from_a_missing_permission() {
+    let list = list(r#"clients.a = { key = "@1", subscribe = ["t.>"], deny = { subscribe = ["t.secret"] } }"#);
+    for (subject, denied) in [("t.secret", true), ("t.*", true), ("t.open", false), ("other", false), (">", false)] {
+        assert_eq!(list.denies("a", Verb::Subscribe, &subject.parse().unwrap()), denied, "{subject}");
+    }
+}

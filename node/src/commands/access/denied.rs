@@ -66,7 +66,7 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
 fn suggestions<'a>(list: &List, rows: impl Iterator<Item = &'a DeniedRow>) -> BTreeMap<PeerId, String> {
     let mut by_client: BTreeMap<_, Vec<_>> = BTreeMap::new();
     // No added pattern overrides a deny, and braces would be read as a placeholder.
-    let rows = rows.filter(|row| !current_reason(list, row).as_ref().unwrap_or(&row.reason).contains(" denies "));
+    let rows = rows.filter(|row| !is_denied(list, row));
     for row in rows.filter(|row| row.action.parse::<Verb>().is_ok() && !row.subject.contains(['{', '}'])) {
         by_client.entry(row.key).or_default().push(row);
     }
@@ -89,10 +89,12 @@ fn suggestions<'a>(list: &List, rows: impl Iterator<Item = &'a DeniedRow>) -> BT
     by_client.into_iter().filter_map(suggest).collect()
 }
 
-/// What the list says about the row's action now. It may have changed since the refusal.
-fn current_reason(list: &List, row: &DeniedRow) -> Option<String> {
-    let (allowed, reason) = list.explain(row.name.as_deref()?, row.action.parse().ok()?, &row.subject.parse().ok()?);
-    (!allowed).then_some(reason)
+/// Whether a deny rule refuses the row's action now. The list may have changed since the refusal.
+fn is_denied(list: &List, row: &DeniedRow) -> bool {
+    let (Some(name), Ok(verb), Ok(subject)) = (&row.name, row.action.parse(), row.subject.parse()) else {
+        return false;
+    };
+    list.denies(name, verb, &subject)
 }
 
 /// The client's line with the refused actions added.
