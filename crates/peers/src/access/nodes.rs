@@ -109,6 +109,11 @@ impl NodeGate {
         self.known.lock().values().map(|(node, _)| node.clone()).collect()
     }
 
+    /// Whether [`known`](Self::known) would return `nodes`. Does not allocate.
+    pub(crate) fn knows_exactly(&self, nodes: &[KnownNode]) -> bool {
+        self.known.lock().values().map(|(node, _)| node).eq(nodes)
+    }
+
     pub(crate) fn record(&self, key: PeerId, address: String, refusal: Refusal, enforced: bool) {
         let (source, key, reason) = (&Source { protocol: "sinew", address }, Some(key), refusal.to_string());
         self.denials.record(Denial { key, source, permissions: None, action: JOIN, subject: "", reason, enforced });

@@ -13,15 +13,19 @@ use super::state::{State, blocking};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(state: Arc<State>) {
-    let (mut applied, mut stored) = (state.applied.subscribe(), None);
+    let mut applied = state.applied.subscribe();
+    let (mut stored_generation, mut stored_nodes) = (None, Vec::new());
     loop {
-        let (generation, nodes) = (state.control.shared.generation(), state.control.nodes.known());
-        let (current, access) = (Some((generation, nodes.clone())), state.access());
-        if current != stored && access.signed().is_some() {
-            let store = Arc::clone(&state.parts.store);
-            let result = blocking(move || store.save(&access, &nodes)).await;
+        let (generation, access) = (state.control.shared.generation(), state.access());
+        let is_stored = stored_generation == Some(generation) && state.control.nodes.knows_exactly(&stored_nodes);
+        if !is_stored && access.signed().is_some() {
+            let (store, nodes) = (Arc::clone(&state.parts.store), state.control.nodes.known());
+            let result = blocking(move || store.save(&access, &nodes).map(|()| nodes)).await;
             match result.and_then(|saved| saved.map_err(failed)) {
-                Ok(()) => (stored, state.problems.lock().save) = (current, None),
+                Ok(nodes) => {
+                    (stored_generation, stored_nodes) = (Some(generation), nodes);
+                    state.problems.lock().save = None;
+                }
                 Err(error) => {
                     let problem =
                         format!("the access list applies, but cannot be stored and is lost at a restart: {error}");
