@@ -32,7 +32,9 @@
 #[doc(hidden)]
 pub mod access;
 mod advertise;
+mod atomic_file;
 mod cgroup;
+mod components;
 mod compose;
 mod config;
 mod drain;

@@ -4,15 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use sinew_core::Budget;
-use sinew_link::{Address, Listener};
-use sinew_observe::{
-    Admin, AdminConfig, Allowance, Check, Health, Jam, Metrics, Queues, Readings, Registry, Scope, UsageMeter, Viewers,
-    register_node_info, wall_clock_ms,
-};
-use sinew_peers::{AccessService, Gateway, PeerInfo, Services};
+use sinew_link::Address;
+use sinew_observe::{Admin, AdminConfig, Check, Jam, Scope};
+use sinew_peers::{AccessService, PeerInfo};
 use sinew_protocols::ListenAddress;
-use sinew_pubsub::PubSub;
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -21,17 +16,16 @@ use tokio_util::sync::DropGuard;
 use tracing::{info, warn};
 
 use crate::access::AccessSetup;
+use crate::components::{Components, Monitoring};
 use crate::drain::{DrainBudget, Step};
 use crate::handles::Handles;
 use crate::health::{HealthMonitor, Tasks};
 use crate::live::{Live, LiveProbe};
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
-use crate::protocols::ProtocolListeners;
-use crate::realm::Realm;
 use crate::retained::RetainedValues;
 use crate::storage::Storage;
-use crate::{Config, Settings, StartError, compose, format_size, memory, processors, store, views};
+use crate::{Config, Settings, StartError, format_size, memory, store, views};
 
 /// Time reserved at the end of a drain for goodbyes to other nodes.
 const GOODBYES: Duration = Duration::from_secs(1);
@@ -93,77 +87,14 @@ impl Node {
         log_memory(&config);
         let (storage, (access, config)) = open_storage(config).await?;
         let peer = storage.identity.peer_id();
-
-        let mut registry = Registry::default();
-        let name = config.node_name();
-        register_node_info(&mut registry, &name, peer, &config.realm);
-        let metrics = Metrics::new(&mut registry);
-        metrics.open.set(i64::from(config.open));
-        let health = Health::new();
-        health.export(&mut registry);
-        health.state_fact("open", config.open);
-        let serving = health.check("serving", Scope::Ready);
-
-        let budget = Arc::new(Budget::new(compose::bytes(config.limits.queue_memory)));
+        let mut monitoring = Monitoring::new(&config, peer);
+        let serving = monitoring.health.check("serving", Scope::Ready);
         let admin_listener = bind_admin(config.admin).await?;
-        let listeners = Listener::bind_all(&config.listeners(), &storage.identity, &compose::link(&config)).await?;
-        let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
-        let protocols = ProtocolListeners::bind(&config).await?;
-
-        let forward = compose::forward(&config);
-        let pubsub = PubSub::start_with(compose::pubsub(&config), forward, Arc::clone(&budget), metrics.clone());
-        pubsub.set_node(peer);
-        let mut retained = RetainedValues::load(&config, &pubsub).await?;
-        let realm =
-            Realm::start(&config, &storage.identity, &addresses, &pubsub, &access.control, (&budget, &metrics)).await?;
-        let log = store::log(&config, peer, &realm);
-        let streams = store::streams(&log, &pubsub, &budget, &realm);
-        let services = Services {
-            pubsub: pubsub.clone(),
-            discovery: realm.discovery.clone(),
-            calls: realm.calls.clone(),
-            streams: Some(streams.clone()),
-            mesh: realm.others.as_ref().map(|others| others.mesh.clone()),
-        };
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
-        let gateway =
-            Gateway::new(compose::gateway(&config, peer, admin_address, &access.control), services, metrics.clone());
-        let queues = Queues::new(&mut registry);
-        let mut tasks = Tasks::default();
-        tasks.add(&health, "delivery workers", pubsub.pulses().to_vec());
-        tasks.add_realm(&health, &realm);
-        let readings = Readings::new(&mut registry);
-        retained.start(&config, realm.others.as_ref().map(|others| &others.mesh), &readings);
-        let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
-        usage.export(&mut registry);
-        let access = access.start(&config, &storage.identity, &gateway, (&health, &readings)).await;
-        let log_guard = store::start(&log, &streams, &realm, &health, &readings);
-        for listener in listeners {
-            tasks.serve(&health, &gateway, listener);
-        }
-        let handles = Arc::new(Handles {
-            node: peer,
-            name,
-            realm_name: config.realm.clone(),
-            region: config.mesh.region.clone(),
-            open: config.open,
-            addresses,
-            epoch: wall_clock_ms(),
-            started: Instant::now(),
-            metrics,
-            usage,
-            health: health.clone(),
-            queues,
-            pubsub,
-            log,
-            access: access.status(),
-            gateway,
-            realm,
-            budget,
-            viewers: Viewers::default(),
-        });
-        crate::metrics::register(&handles, &readings, config.mesh.pool_max as u64);
-        let protocol_addresses = protocols.serve(&handles, &readings, &mut tasks);
+        let Components { handles, protocol_addresses, retained, access, log_guard } =
+            Components::start(&config, &storage.identity, access, admin_address, &mut monitoring).await?;
+
+        let Monitoring { registry, health, readings, mut tasks, .. } = monitoring;
         let live = Live::start(&handles, &readings, &mut tasks);
         #[cfg(feature = "otlp")]
         let traces =

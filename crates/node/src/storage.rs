@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use sinew_link::{Identity, IdentityError};
 use tracing::{info, warn};
 
-use crate::{ADMIN_TOKEN_NAME, Config, Secret};
+use crate::{ADMIN_TOKEN_NAME, Config, Secret, atomic_file};
 
 /// A running node locks this file in its data directory.
 const LOCK_NAME: &str = "lock";
@@ -113,15 +113,7 @@ fn load_or_create(path: &Path) -> io::Result<String> {
         _ => {}
     }
     let token = rand::random::<[u8; 16]>().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let temporary = path.with_extension("new");
-    let mut options = OpenOptions::new();
-    options.create(true).truncate(true).write(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&temporary)?;
-    file.write_all(token.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
+    atomic_file::replace(path, |file| file.write_all(token.as_bytes()))?;
     Ok(token)
 }
 

@@ -1,9 +1,11 @@
 //! File names, and durable reads and writes whose errors name the file.
 
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use crate::atomic_file;
 
 pub(super) const LIST: &str = "access.toml";
 pub(super) const SIGNATURE: &str = "access.sig";
@@ -32,28 +34,13 @@ pub(super) fn read(path: &Path) -> io::Result<Option<String>> {
     if_found(fs::read_to_string(path)).map_err(at(path))
 }
 
-/// Where the next content of `path` is written before it replaces the file.
-pub(super) fn staged(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".new");
-    name.into()
-}
-
-/// Writes and syncs the staged file. Only its owner can read it.
 pub(super) fn stage(path: &Path, text: &str) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.create(true).truncate(true).write(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(staged(path)).map_err(at(path))?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(at(path))
+    atomic_file::stage(path, |file| file.write_all(text.as_bytes())).map_err(at(path))
 }
 
-/// Puts the staged file in place.
 pub(super) fn commit(path: &Path) -> io::Result<()> {
-    fs::rename(staged(path), path).map_err(at(path))?;
-    // Some platforms and file systems cannot sync a directory.
-    let _unsupported = path.parent().map(|dir| File::open(dir)?.sync_all());
+    atomic_file::commit(path).map_err(at(path))?;
+    let _unsupported = atomic_file::sync_parent(path);
     Ok(())
 }
 

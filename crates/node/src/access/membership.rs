@@ -6,6 +6,7 @@ use std::{fs, io};
 use sinew_access::{JoinFile, Realm};
 
 use super::disk::{self, HISTORY, LIST, SIGNATURE, STATE, at, if_found, invalid};
+use crate::atomic_file::staged;
 use crate::config::joined::JOIN_NAME;
 use crate::storage::{StorageError, claim, make_private};
 
@@ -43,7 +44,7 @@ pub fn leave(data_dir: &Path) -> io::Result<bool> {
     })?;
     let mut removed = if_found(fs::remove_dir_all(data_dir.join(HISTORY))).map_err(at(data_dir))?.is_some();
     for path in [SIGNATURE, LIST, STATE, JOIN_NAME].map(|name| data_dir.join(name)) {
-        if_found(fs::remove_file(disk::staged(&path))).map_err(at(&path))?;
+        if_found(fs::remove_file(staged(&path))).map_err(at(&path))?;
         removed |= if_found(fs::remove_file(&path)).map_err(at(&path))?.is_some();
     }
     Ok(removed)

@@ -11,6 +11,7 @@ use sinew_peers::{AccessStore, KnownNode, StoredAccess};
 use super::disk::{self, LIST, SIGNATURE, STATE, at, invalid};
 use super::{history, membership, state_file};
 use crate::Settings;
+use crate::atomic_file::staged;
 use crate::config::joined::JOIN_NAME;
 
 /// Without a data directory it stores nothing.
@@ -101,7 +102,7 @@ fn write_list(dir: &Path, signed: &SignedList) -> io::Result<()> {
 fn read_list(dir: &Path) -> io::Result<Option<(String, String)>> {
     let (list, signature) = (dir.join(LIST), dir.join(SIGNATURE));
     // The node crashed between the two renames of `write_list`.
-    if disk::staged(&signature).exists() && !disk::staged(&list).exists() {
+    if staged(&signature).exists() && !staged(&list).exists() {
         disk::commit(&signature)?;
     }
     match (disk::read(&signature)?, disk::read(&list)?) {

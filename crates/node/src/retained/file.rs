@@ -1,12 +1,14 @@
 //! The file of persistent retained values. `docs/retained.md` describes the format.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use bytes::Bytes;
 use sinew_pubsub::PubSub;
+
+use crate::atomic_file;
 
 pub(super) const NAME: &str = "retained";
 const MAGIC: &[u8] = b"SINEWRET";
@@ -38,24 +40,15 @@ impl RetainedFile {
         if changes == self.saved {
             return Ok(0);
         }
-        let temporary = self.path.with_extension("new");
-        let written = write(&temporary, self.pubsub.retained_snapshot().into_chunks());
-        // A partial file would keep a full disk full.
-        let written = written.inspect_err(|_| _ = fs::remove_file(&temporary))?;
-        fs::rename(&temporary, &self.path)?;
-        if let Some(directory) = self.path.parent().filter(|_| cfg!(unix)) {
-            File::open(directory)?.sync_all()?;
-        }
+        let chunks = self.pubsub.retained_snapshot().into_chunks();
+        let written = atomic_file::replace(&self.path, |file| write(file, chunks))?;
+        atomic_file::sync_parent(&self.path)?;
         self.saved = changes;
         Ok(written)
     }
 }
 
-fn write(path: &Path, chunks: impl Iterator<Item = Bytes>) -> io::Result<u64> {
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.create(true).truncate(true).write(true).open(path)?;
+fn write(file: &mut File, chunks: impl Iterator<Item = Bytes>) -> io::Result<u64> {
     file.write_all(&[MAGIC, &VERSION.to_le_bytes()].concat())?;
     let mut checksum = 0;
     for chunk in chunks {
@@ -63,7 +56,6 @@ fn write(path: &Path, chunks: impl Iterator<Item = Bytes>) -> io::Result<u64> {
         file.write_all(&chunk)?;
     }
     file.write_all(&checksum.to_le_bytes())?;
-    file.sync_all()?;
     Ok(file.metadata()?.len())
 }
 

@@ -1,0 +1,131 @@
+//! Starts the components that serve clients, and connects them to each other.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use sinew_core::Budget;
+use sinew_link::{Address, Identity, Listener};
+use sinew_observe::{
+    Allowance, Health, Metrics, Queues, Readings, Registry, UsageMeter, Viewers, register_node_info, wall_clock_ms,
+};
+use sinew_peers::{AccessService, Gateway, Services};
+use sinew_protocols::ListenAddress;
+use sinew_pubsub::PubSub;
+use sinew_replica::serve::Streams;
+use sinew_wire::PeerId;
+use tokio_util::sync::DropGuard;
+
+use crate::access::AccessSetup;
+use crate::handles::Handles;
+use crate::health::Tasks;
+use crate::protocols::ProtocolListeners;
+use crate::realm::Realm;
+use crate::retained::RetainedValues;
+use crate::{Settings, StartError, compose, memory, processors, store};
+
+/// Where the components register their metrics, health checks and tasks.
+pub(crate) struct Monitoring {
+    pub(crate) registry: Registry,
+    pub(crate) health: Health,
+    pub(crate) readings: Readings,
+    pub(crate) tasks: Tasks,
+    metrics: Metrics,
+    queues: Queues,
+}
+
+impl Monitoring {
+    pub(crate) fn new(config: &Settings, peer: PeerId) -> Self {
+        let mut registry = Registry::default();
+        register_node_info(&mut registry, &config.node_name(), peer, &config.realm);
+        let metrics = Metrics::new(&mut registry);
+        metrics.open.set(i64::from(config.open));
+        let health = Health::new();
+        health.export(&mut registry);
+        health.state_fact("open", config.open);
+        let (queues, readings) = (Queues::new(&mut registry), Readings::new(&mut registry));
+        Self { registry, health, readings, tasks: Tasks::default(), metrics, queues }
+    }
+}
+
+/// The running components.
+pub(crate) struct Components {
+    pub(crate) handles: Arc<Handles>,
+    pub(crate) protocol_addresses: Vec<ListenAddress>,
+    pub(crate) retained: RetainedValues,
+    pub(crate) access: AccessService,
+    pub(crate) log_guard: DropGuard,
+}
+
+impl Components {
+    /// Binds the listeners first, so that a port in use fails the start before other nodes see this one.
+    pub(crate) async fn start(
+        config: &Settings,
+        identity: &Identity,
+        access: AccessSetup,
+        admin: Option<SocketAddr>,
+        monitoring: &mut Monitoring,
+    ) -> Result<Self, StartError> {
+        let Monitoring { registry, health, readings, tasks, metrics, queues } = monitoring;
+        let peer = identity.peer_id();
+        let budget = Arc::new(Budget::new(compose::bytes(config.limits.queue_memory)));
+        let listeners = Listener::bind_all(&config.listeners(), identity, &compose::link(config)).await?;
+        let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
+        let protocols = ProtocolListeners::bind(config).await?;
+
+        let forward = compose::forward(config);
+        let pubsub = PubSub::start_with(compose::pubsub(config), forward, Arc::clone(&budget), metrics.clone());
+        pubsub.set_node(peer);
+        let mut retained = RetainedValues::load(config, &pubsub).await?;
+        let realm = Realm::start(config, identity, &addresses, &pubsub, &access.control, (&budget, metrics)).await?;
+        let log = store::log(config, peer, &realm);
+        let streams = store::streams(&log, &pubsub, &budget, &realm);
+        let services = services(&pubsub, &realm, &streams);
+        let gateway = Gateway::new(compose::gateway(config, peer, admin, &access.control), services, metrics.clone());
+
+        tasks.add(health, "delivery workers", pubsub.pulses().to_vec());
+        tasks.add_realm(health, &realm);
+        retained.start(config, realm.others.as_ref().map(|others| &others.mesh), readings);
+        let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
+        usage.export(registry);
+        let access = access.start(config, identity, &gateway, (health, readings)).await;
+        let log_guard = store::start(&log, &streams, &realm, health, readings);
+        for listener in listeners {
+            tasks.serve(health, &gateway, listener);
+        }
+        let handles = Arc::new(Handles {
+            node: peer,
+            name: config.node_name(),
+            realm_name: config.realm.clone(),
+            region: config.mesh.region.clone(),
+            open: config.open,
+            addresses,
+            epoch: wall_clock_ms(),
+            started: Instant::now(),
+            metrics: metrics.clone(),
+            usage,
+            health: health.clone(),
+            queues: queues.clone(),
+            pubsub,
+            log,
+            access: access.status(),
+            gateway,
+            realm,
+            budget,
+            viewers: Viewers::default(),
+        });
+        crate::metrics::register(&handles, readings, config.mesh.pool_max as u64);
+        let protocol_addresses = protocols.serve(&handles, readings, tasks);
+        Ok(Self { handles, protocol_addresses, retained, access, log_guard })
+    }
+}
+
+fn services(pubsub: &PubSub, realm: &Realm, streams: &Streams) -> Services {
+    Services {
+        pubsub: pubsub.clone(),
+        discovery: realm.discovery.clone(),
+        calls: realm.calls.clone(),
+        streams: Some(streams.clone()),
+        mesh: realm.others.as_ref().map(|others| others.mesh.clone()),
+    }
+}
