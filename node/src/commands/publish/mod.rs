@@ -1,5 +1,7 @@
 //! `sinew pub`: publishes messages.
 
+mod outcome;
+
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::pin::pin;
@@ -10,12 +12,12 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use indicatif::ProgressBar;
-use serde::Serialize;
 use sinew_client::{Client, Draft, PublishError, Publisher, Reconnect, Report};
 use sinew_node::{Limits, format_duration};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
 
+use self::outcome::Outcome;
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, denied, few_retries, report_events, within};
 use super::streams::receipts;
 use super::{hints, lines, on_demand, payload};
@@ -43,52 +45,19 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     if let Some(hint) = hints::of_levels(&publish.topic) {
         output.hint(hint);
     }
-    let topic = publish.template.then(|| Template::new(publish.topic.clone(), true)).transpose()?;
-    let headers = Template::headers(&publish.header, publish.template)?;
-    let id = publish.id.clone().filter(|id| publish.template && id.contains("{{"));
-    let id = id.map(|id| Template::new(id, true)).transpose()?;
-    let (payloads, end_input) = stream::abortable(payloads(&publish, output).await?);
-    let payloads = payloads.boxed();
+    let mut job = Job::new(publish, common.timeout())?;
+    let Publish { lines, level, count, .. } = job.publish;
+    let (payloads, end_input) = stream::abortable(payloads(&job.publish, output).await?);
     // A pipe such as `tail -f` has to outlast a restart of the node. A durable publish has its own timeout.
-    let is_pipe = publish.file.as_ref().is_none_or(|path| !path.is_file());
-    let reconnect = if (publish.lines && is_pipe) || publish.level == Level::Durable {
-        Reconnect::default()
-    } else {
-        few_retries()
-    };
+    let is_pipe = lines && job.publish.file.as_ref().is_none_or(|path| !path.is_file());
+    let reconnect = if is_pipe || level == Level::Durable { Reconnect::default() } else { few_retries() };
     let client = connect(&common, "sinew pub", reconnect).await?;
     tokio::spawn(report_events(client.events(), output));
-    let progress = (publish.count >= LONG && output.shows_progress()).then(|| ProgressBar::new(publish.count));
-    let job = Job {
-        topic,
-        id,
-        headers,
-        publish,
-        timeout: common.timeout(),
-        progress,
-        done: Cell::new(0),
-        begun: Cell::new(0),
-    };
-    let wants_report = output.is_json() || job.publish.level == Level::Acked || job.publish.require_subscribers;
-    let work = async {
-        let payloads = job.wanted(&client, payloads, output).await?;
-        let code = if job.publish.level == Level::Durable {
-            job.store(&client, payloads, output).await?
-        } else if wants_report {
-            job.report(&client, payloads, output).await?
-        } else {
-            job.without_reports(&client, payloads, output).await?
-        };
-        match client.close().await {
-            // Durable messages are stored, however the connection ends.
-            Err(error) if job.publish.level != Level::Durable => Err(error.into()),
-            _ => Ok(code),
-        }
-    };
+    job.progress = (count >= LONG && output.shows_progress()).then(|| ProgressBar::new(count));
     let denied = denied(client.events());
     let work = async {
         tokio::select! {
-            code = work => code,
+            code = job.send_all(&client, payloads.boxed(), output) => code,
             error = denied => Err(error),
         }
     };
@@ -96,7 +65,7 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     let interrupted = async {
         let signal = super::signals::interrupted().await;
         // A signal is the normal end of an endless pipe: stop reading, and let the sent lines be confirmed.
-        if job.publish.lines && is_pipe {
+        if is_pipe {
             end_input.abort();
             tokio::time::sleep(CLOSE_TIMEOUT).await;
         }
@@ -114,19 +83,7 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     if let Some(bar) = &job.progress {
         bar.finish_and_clear();
     }
-    let (done, count) = (job.done.get(), job.publish.count);
-    let lines = if done == 1 { "line" } else { "lines" };
-    code.map_err(|error| match job.begun.get().saturating_sub(done) {
-        // The result line has the counts.
-        _ if job.publish.level == Level::Durable => error,
-        0 | 1 if job.publish.lines => error.context(format!("after {done} {lines}")),
-        open if job.publish.lines => {
-            error.context(format!("after {done} {lines}, and up to {open} more without an answer"))
-        }
-        _ if done == count || count == 1 => error,
-        0 => error.context(format!("{done} of {count} sent")),
-        open => error.context(format!("{done} of {count} sent, and up to {open} more without an answer")),
-    })
+    code.map_err(|error| job.with_counts(error))
 }
 
 /// The payloads to publish: the input's lines, or one payload `--count` times.
@@ -216,6 +173,49 @@ struct Job {
 }
 
 impl Job {
+    fn new(publish: Publish, timeout: Duration) -> anyhow::Result<Self> {
+        let topic = publish.template.then(|| Template::new(publish.topic.clone(), true)).transpose()?;
+        let headers = Template::headers(&publish.header, publish.template)?;
+        let id = publish.id.clone().filter(|id| publish.template && id.contains("{{"));
+        let id = id.map(|id| Template::new(id, true)).transpose()?;
+        Ok(Self { publish, topic, id, headers, timeout, progress: None, done: Cell::new(0), begun: Cell::new(0) })
+    }
+
+    /// Publishes all payloads and closes the connection.
+    async fn send_all(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Code> {
+        let wants_report = output.is_json() || self.publish.level == Level::Acked || self.publish.require_subscribers;
+        let payloads = self.wanted(client, payloads, output).await?;
+        let code = if self.publish.level == Level::Durable {
+            self.store(client, payloads, output).await?
+        } else if wants_report {
+            self.report(client, payloads, output).await?
+        } else {
+            self.without_reports(client, payloads, output).await?
+        };
+        match client.close().await {
+            // Durable messages are stored, however the connection ends.
+            Err(error) if self.publish.level != Level::Durable => Err(error.into()),
+            _ => Ok(code),
+        }
+    }
+
+    /// Adds to an error how many messages were sent before it.
+    fn with_counts(&self, error: anyhow::Error) -> anyhow::Error {
+        let (done, count) = (self.done.get(), self.publish.count);
+        let lines = if done == 1 { "line" } else { "lines" };
+        match self.begun.get().saturating_sub(done) {
+            // The result line has the counts.
+            _ if self.publish.level == Level::Durable => error,
+            0 | 1 if self.publish.lines => error.context(format!("after {done} {lines}")),
+            open if self.publish.lines => {
+                error.context(format!("after {done} {lines}, and up to {open} more without an answer"))
+            }
+            _ if done == count || count == 1 => error,
+            0 => error.context(format!("{done} of {count} sent")),
+            open => error.context(format!("{done} of {count} sent, and up to {open} more without an answer")),
+        }
+    }
+
     /// With `--on-demand`, only the payloads that subscribers want.
     async fn wanted(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Payloads> {
         if !self.publish.on_demand {
@@ -363,55 +363,5 @@ impl Job {
         if let Some(bar) = &self.progress {
             bar.inc(1);
         }
-    }
-}
-
-/// The result of `pub`. It counts deliveries: messages times subscribers.
-#[derive(Debug, Serialize)]
-struct Outcome<'a> {
-    topic: &'a str,
-    matched: u64,
-    /// Confirmed (level acked), or queued for the subscriber (level fire).
-    delivered: u64,
-    dropped: u64,
-    /// Deliveries with an unknown outcome. An unanswered message counts as one.
-    #[serde(skip_serializing_if = "is_zero")]
-    unknown: u64,
-    #[serde(skip_serializing_if = "is_zero")]
-    duplicates: u64,
-    /// Whether subscribers acknowledged the deliveries. Absent if there were none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    confirmed: Option<bool>,
-}
-
-fn is_zero(n: &u64) -> bool {
-    *n == 0
-}
-
-impl<'a> Outcome<'a> {
-    fn of(publish: &'a Publish, total: &Report) -> Self {
-        Self {
-            topic: &publish.topic,
-            matched: total.matched,
-            delivered: total.delivered,
-            dropped: total.dropped,
-            unknown: total.unknown,
-            duplicates: total.duplicates.into(),
-            confirmed: (total.delivered > 0).then_some(publish.level == Level::Acked),
-        }
-    }
-
-    fn words(&self) -> String {
-        let Self { topic, matched, delivered, dropped, unknown, duplicates, confirmed } = self;
-        let mut words = format!("{topic}: {delivered} of {matched} delivered, {dropped} dropped");
-        for (n, what) in [(unknown, "unknown"), (duplicates, "suppressed as duplicates")] {
-            if *n > 0 {
-                words.push_str(&format!(", {n} {what}"));
-            }
-        }
-        if *confirmed == Some(false) {
-            words.push_str("; not confirmed (--level acked waits for that)");
-        }
-        words
     }
 }
