@@ -37,6 +37,10 @@ async fn a_client_has_its_permissions_until_it_is_revoked() -> Result<()> {
     user.expect(&format!("sinew pub x 1 --realm plant --server {}", plant.nodes[0].url("tls")), 6, "--identity")
         .await?;
 
+    // The revocation would also count a connection of the commands above that is still closing.
+    for node in &plant.nodes {
+        node.metric_becomes("sinew_clients", |clients| clients == 0.0).await?;
+    }
     let mut listening = user.start("sinew sub config.hall --settle --identity hall.id")?;
     listening.ready().await?;
     user.expect("sinew revoke hall", 2, "--yes").await?;
