@@ -20,7 +20,7 @@ async def connect():
     async def connected(server, **options):
         errors = asyncio.Queue()
         url = server if isinstance(server, str) else server.url("nats")
-        client = await nats.connect(url, **{"error_cb": errors.put, "allow_reconnect": False, **options})
+        client = await nats.connect(url, **{"error_cb": errors.put, "allow_reconnect": False, "connect_timeout": PATIENCE, **options})
         client.errors = errors
         clients.append(client)
         return client
@@ -45,13 +45,17 @@ def serve():
         process.communicate()
 
 
+async def flush(client):
+    """Waits until the node has handled all operations. nats-py writes a PING ahead of its buffered ones, so this takes two."""
+    for _ in range(2):
+        await nats.NATS.flush(client, PATIENCE)
+
+
 async def settle(node, *clients):
     """Waits until all nodes know the subscriptions that these clients have at `node`."""
     for client in clients:
-        # The first PING of nats-py can overtake its buffered operations.
-        await client.flush()
-        await client.flush()
-    await asyncio.to_thread(node.sinew, "sub", "settle", "--settle", "--for", "1ms")
+        await flush(client)
+    await asyncio.to_thread(node.settle)
 
 
 async def eventually(condition, what):
@@ -73,7 +77,7 @@ class Response:
 
 
 def curl(node, path, *arguments, scheme="http", input=None):
-    command = ["curl", "-sSi", *arguments, node.url(scheme) + path]
+    command = ["curl", "-sSi", "--expect100-timeout", str(PATIENCE), *arguments, node.url(scheme) + path]
     output = subprocess.run(command, env=environment(node.home), input=input, stdout=subprocess.PIPE, timeout=PATIENCE, check=True).stdout
     head, body = output.split(b"\r\n\r\n", 1)
     status, headers = head.decode().split("\r\n", 1)

@@ -133,8 +133,10 @@ class Nodes:
         return self.started[-1]
 
     def mesh(self, size, *arguments, **options):
-        """Starts `size` nodes and waits until each knows the others."""
+        """Starts `size` nodes and waits until each knows the others and their internal subscriptions."""
         first = self.node(*arguments, **options)
         mesh = [first] + [self.node(*arguments, "--bootstrap", first.ready["mesh"][0], **options) for _ in range(size - 1)]
         wait_until(lambda: all(node.metric("sinew_peers") == size - 1 for node in mesh), "the mesh is complete")
+        for node in mesh:
+            node.settle()
         return mesh

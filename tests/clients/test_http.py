@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from nats_support import connect, curl, curl_subscribe, json_lines, serve, settle, upper
-from nodes import HERE, SINEW, environment, sinew
+from nodes import HERE, SINEW, environment, sinew, wait_until
 
 
 async def test_curl_publishes_and_subscribes_across_nodes(mesh, name):
@@ -88,7 +88,8 @@ def test_http_is_on_by_default_unless_the_node_has_its_own_listeners(nodes):
             _, second = [json.loads(default.stdout.readline()) for _ in range(2)]
             assert second["protocols"] == ["nats://127.0.0.1:4223", "http://127.0.0.1:4701"]
             assert "quic://127.0.0.1:4401" in second["client"]
-            assert "starting without HTTP" in nodes.node("--set", "http.local_port=4700", listen=()).log.read_text()
+            third = nodes.node("--set", "http.local_port=4700", listen=())
+            wait_until(lambda: "starting without HTTP" in third.log.read_text(), "the warning is logged")
         finally:
             default.kill()
     assert "protocols" not in nodes.node(listen=()).ready

@@ -53,10 +53,12 @@ def test_a_shared_subscription_spreads_messages_over_nodes(mesh, mqtt, name):
 def test_every_delivers_the_first_and_the_newest_message(mesh, mqtt, name):
     client = mqtt(mesh[0])
     client.subscribe(f"$every/1s/{name}/#")
-    for number in range(50):
+    client.publish(f"{name}/level", 0, qos=0)
+    assert client.payloads(1) == ["0"]
+    for number in range(1, 50):
         client.publish(f"{name}/level", number, qos=0)
     before_the_last = list(iter(lambda: client.next().payload, b"49"))
-    assert 1 <= len(before_the_last) < 10
+    assert len(before_the_last) < 9
 
 
 def test_refusals_keep_the_connection(mesh, mqtt, name):

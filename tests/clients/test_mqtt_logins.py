@@ -66,7 +66,8 @@ def test_losing_a_subscription_ends_a_resumed_session(node, mqtt, name):
     resumed = mqtt(node, **options)
     operate(node, "grant", name, "--subscribe", "other")
     assert resumed.session_present and resumed.closed() == NOT_AUTHORIZED
-    assert not mqtt(node, **options).session_present
+    # Without an expiry interval, this client leaves no offline session behind for the next test to count.
+    assert not mqtt(node, **options | {"SessionExpiryInterval": 0}).session_present
 
 
 def test_revoking_removes_connections_sessions_wills_and_retained_values(node, mqtt, admin, name):

@@ -1,5 +1,6 @@
 """Wills, takeovers, persistent sessions and the drain."""
 
+import itertools
 import signal
 import time
 
@@ -45,8 +46,7 @@ def test_a_late_takeover_does_not_mark_a_connected_client_as_offline(nodes, mqtt
     will = {"topic": "state", "payload": "offline", "retain": True}
     old = mqtt(paused, id="device", will=will)
     old.publish("state", "online before", retain=True)
-    for node in staying, paused:
-        node.settle()
+    wait_until(lambda: staying.metric("sinew_retained_persistent_values") == 1, "the value is replicated")
     paused.process.send_signal(signal.SIGSTOP)
     new = mqtt(staying, id="device", will=will)
     new.publish("state", "online", qos=0, retain=True)
@@ -61,10 +61,18 @@ def test_a_message_does_not_overtake_the_subscription_for_its_answer(mesh, mqtt,
     asker, responder = mqtt(mesh[0], V3), mqtt(mesh[1], V3)
     responder.subscribe(name)
     mesh[1].settle()
-    for number in range(5):
-        asker.subscribe(f"{name}/{number}")
-        asker.publish(name, number, qos=0)
-        responder.publish(f"{name}/{responder.payloads(1)[0]}", "answer", qos=0)
+    numbers = itertools.count()
+
+    def ask():
+        """Returns the topic for the answer, unless the node may have reached its longest wait of 250 ms."""
+        topic, start = f"{name}/{next(numbers)}", time.monotonic()
+        asker.subscribe(topic)
+        asker.publish(name, topic, qos=0)
+        assert responder.payloads(1) == [topic]
+        return time.monotonic() - start < 0.25 and topic
+
+    for _ in range(5):
+        responder.publish(wait_until(ask, "a question arrives in time"), "answer", qos=0)
         assert asker.payloads(1) == ["answer"]
 
 
@@ -126,9 +134,10 @@ def test_a_shared_subscription_prefers_connected_members(nodes, mqtt):
 
 def test_clients_and_offline_sessions_are_limited(nodes, mqtt):
     node = nodes.node("--set", "limits.max_clients=2")
-    for id in "abc":
+    for id, offline in zip("abc", (1, 2, 2)):
         mqtt(node, V3, id, clean=False).disconnect()
         wait_until(lambda: node.metric("sinew_clients") == 0, "the client is gone")
+        wait_for_offline(node, offline)
     wait_until(lambda: node.metric("sinew_mqtt_sessions_evicted_total") == 1, "the oldest session is ended")
     assert [mqtt(node, V3, id, clean=False).session_present for id in "ab"] == [False, True]
     assert mqtt(node).reason == 0x97

@@ -10,7 +10,7 @@ import nats
 import nats.micro
 import pytest
 
-from nats_support import connect, eventually, serve, settle, upper
+from nats_support import connect, eventually, flush, serve, settle, upper
 from nodes import PATIENCE
 
 
@@ -42,7 +42,7 @@ async def test_a_new_connection_never_loses_its_first_reply(mesh, connect, name)
     await responder.subscribe(name, cb=upper)
     await settle(mesh[1], responder)
     for number in range(1_000):
-        client = await nats.connect(mesh[0].url("nats"), inbox_prefix="_INBOX" if number % 2 else "replies")
+        client = await nats.connect(mesh[0].url("nats"), connect_timeout=PATIENCE, inbox_prefix="_INBOX" if number % 2 else "replies")
         assert (await client.request(name, b"a", PATIENCE, old_style=number % 3 == 0)).data == b"A"
         await client.close()
 
@@ -98,6 +98,8 @@ async def test_a_queue_group_loses_nothing_when_members_drain_or_reach_their_max
     staying = await connect(mesh[1])
     members = [await client.subscribe(name, queue="workers", cb=work) for client in (limited, leaving, staying)]
     await members[0].unsubscribe(limit=3)
+    # With its own flush, drain() sends the PING before the UNSUB, and discards the messages that arrive after the PONG.
+    leaving.flush = lambda: flush(leaving)
     await settle(mesh[1], limited, leaving, staying)
     for number in range(10_000):
         await publisher.publish(name, b"%d" % number)

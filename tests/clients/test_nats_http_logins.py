@@ -97,7 +97,8 @@ def test_http_logs_in_with_basic_or_bearer(node, certificate, name):
     assert curl(node, f"/pub/{name}", "-d", "anonymous").status == 401
     assert curl(node, "/pub/other", "-d", "denied", *basic).status == 403
     assert curl(node, f"/pub/{name}", "-d", "allowed", *basic, "--cacert", certificate[0], scheme="https").status == 200
+    message = json.loads(subscriber.stdout.readline())
     sinew(node.home, "revoke", name, "--yes")
-    message, end = json_lines(subscriber)
+    [end] = json_lines(subscriber)
     assert message["payload"] == "allowed" and "revoked" in end["reason"]
     assert curl(node, f"/pub/{name}", "-d", "revoked", *basic).status == 401
