@@ -173,6 +173,29 @@ async def test_limits_are_reported_in_words_that_the_client_knows(nodes, connect
     assert (await first.next_msg(PATIENCE)).data == b"still here"
 
 
+async def test_varz_and_connz_count_messages_and_keep_the_totals_of_closed_connections(nodes, connect):
+    def page(path):
+        return json.loads(node.admin(path))
+
+    def counts(row):
+        return [row[field] for field in ("subscriptions", "in_msgs", "in_bytes", "out_msgs", "out_bytes")]
+
+    node = nodes.node()
+    publisher, subscriber = [await connect(node, name=name) for name in ("publisher", "subscriber")]
+    subscription = await subscriber.subscribe("a")
+    await flush(subscriber)
+    await publisher.publish("nobody", b"123")
+    await publisher.publish("a", b"12345", headers={"k": "v"})
+    await subscription.next_msg(PATIENCE)
+    size = len("NATS/1.0\r\nk: v\r\n\r\n12345")
+    assert list(map(counts, page("/connz")["connections"])) == [[0, 2, size + 3, 0, 0], [1, 0, 0, 1, size]]
+    [second] = page("/connz?offset=1&limit=1")["connections"]
+    assert (second["name"], second["cid"]) == ("subscriber", subscriber.client_id)
+    await publisher.close()
+    await eventually(lambda: page("/varz")["connections"] == 1, "the publisher is gone")
+    assert counts(page("/varz")) == [1, 2, size + 3, 1, size]
+
+
 async def test_the_clients_of_a_drained_node_move_to_another(nodes, connect):
     first, warned = nodes.node(), []
 

@@ -1,5 +1,6 @@
 //! The state of one NATS connection.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -11,6 +12,7 @@ use crate::handshake::{Connect, Info, Options};
 use crate::headers;
 use crate::parse::{self, Body, Operation, PublishLine};
 use crate::subscriptions::Subscriptions;
+use crate::traffic::TrafficMeter;
 
 /// A client gets a `PING` after this long without input. Clients send their own only every two minutes.
 const PING_AFTER: Duration = Duration::from_secs(30);
@@ -40,6 +42,7 @@ pub struct NatsCodec {
     headers: BytesMut,
     next_ping: Instant,
     unanswered_pings: u32,
+    meter: Arc<TrafficMeter>,
 }
 
 impl NatsCodec {
@@ -55,7 +58,13 @@ impl NatsCodec {
             headers: BytesMut::new(),
             next_ping: now + PING_AFTER,
             unanswered_pings: 0,
+            meter: Arc::default(),
         }
+    }
+
+    /// The connection's message counts.
+    pub fn meter(&self) -> Arc<TrafficMeter> {
+        Arc::clone(&self.meter)
     }
 
     /// Schedules an `INFO` if the addresses that the client can fail over to have changed.
@@ -131,6 +140,7 @@ impl NatsCodec {
         output: &mut BytesMut,
         now: Instant,
     ) {
+        self.meter.inbound.count(1, line.total);
         self.headers.clear();
         if !body.headers.is_empty()
             && let Err(problem) = headers::decode(body.headers, &mut self.headers)
@@ -180,7 +190,9 @@ impl Codec for NatsCodec {
 
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant) {
         match item {
-            Item::Messages(messages) => self.subscriptions.write(&messages, self.options.headers, session, output, now),
+            Item::Messages(messages) => {
+                self.subscriptions.write(&messages, self.options.headers, &self.meter, session, output, now)
+            }
             Item::Gap { subscription, missed } => self.subscriptions.missed(subscription, missed),
             Item::Barrier(PONG) => {
                 output.extend_from_slice(b"PONG\r\n");

@@ -23,14 +23,15 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// Writes messages. The first one reports `missed`.
+    /// Writes messages. The first one reports `missed`. Returns the bytes of their headers and payloads.
     pub(crate) fn write<'a>(
         &mut self,
         to: Target<'_>,
         entries: impl Iterator<Item = Entry<'a>>,
         mut missed: u64,
         output: &mut BytesMut,
-    ) {
+    ) -> usize {
+        let mut bytes = 0;
         // The payload length that `self.line` was built for. Messages of equal length share their line.
         let mut line_for = None;
         for Entry { headers, payload, .. } in entries {
@@ -46,10 +47,13 @@ impl Encoder {
                 let block: &[u8] = if to.headers { &self.block } else { &[] };
                 write_line(to, reply, block.len(), payload.len(), output);
                 output.extend_from_slice(block);
+                bytes += block.len();
             }
+            bytes += payload.len();
             output.extend_from_slice(payload);
             output.extend_from_slice(b"\r\n");
         }
+        bytes
     }
 }
 

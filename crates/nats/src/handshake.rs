@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::Violation;
 use crate::parse::{self, Operation};
 
-/// Clients need strict semver with the major version 2.
-const VERSION: &str = concat!("2.10.0-sinew.", env!("CARGO_PKG_VERSION"));
+/// The server version that clients see. They need strict semver with the major version 2.
+pub const VERSION: &str = concat!("2.10.0-sinew.", env!("CARGO_PKG_VERSION"));
 
 /// What a node tells a client about itself, at the start and after changes.
 #[derive(Debug, Clone, Serialize)]

@@ -16,10 +16,12 @@ mod parse;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
+mod traffic;
 
 pub use codec::NatsCodec;
 pub use error::{Violation, write_goodbye};
 #[doc(hidden)]
 pub use fuzzing::fuzz;
-pub use handshake::{Connect, Info};
+pub use handshake::{Connect, Info, VERSION};
 pub use headers::{SUBJECT, header_text};
+pub use traffic::{Traffic, TrafficMeter};

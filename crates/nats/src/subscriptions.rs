@@ -12,6 +12,7 @@ use sinew_wire::entry::Entries;
 use crate::encode::{Encoder, Target};
 use crate::error::{refuse_subscription, write_error};
 use crate::parse::SubscribeLine;
+use crate::traffic::TrafficMeter;
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
@@ -125,6 +126,7 @@ impl Subscriptions {
         &mut self,
         messages: &Messages<'_>,
         headers: bool,
+        meter: &TrafficMeter,
         session: &mut impl Session,
         output: &mut BytesMut,
         now: Instant,
@@ -134,7 +136,8 @@ impl Subscriptions {
         let wanted = subscription.max.saturating_sub(subscription.sent).min(messages.count as u64) as usize;
         let entries = Entries::new(messages.entries).map(|(_, entry)| entry).take(wanted);
         let to = Target { subject: messages.topic, sid: &subscription.sid, headers };
-        self.encoder.write(to, entries, std::mem::take(&mut subscription.missed), output);
+        let bytes = self.encoder.write(to, entries, std::mem::take(&mut subscription.missed), output);
+        meter.outbound.count(wanted, bytes);
         subscription.sent += wanted as u64;
         if wanted < messages.count && subscription.group.is_some() {
             session.decline(messages.count - wanted);

@@ -7,7 +7,8 @@ use std::time::Instant;
 use sinew_core::Budget;
 use sinew_link::{Address, Identity, Listener};
 use sinew_observe::{
-    Allowance, Health, Metrics, Queues, Readings, Registry, UsageMeter, Viewers, register_node_info, wall_clock_ms,
+    Allowance, Health, Metrics, Queues, Readings, Registry, Route, UsageMeter, Viewers, register_node_info,
+    wall_clock_ms,
 };
 use sinew_peers::{AccessService, Gateway, Services};
 use sinew_protocols::ListenAddress;
@@ -52,6 +53,7 @@ impl Monitoring {
 pub(crate) struct Components {
     pub(crate) handles: Arc<Handles>,
     pub(crate) protocol_addresses: Vec<ListenAddress>,
+    pub(crate) protocol_routes: Vec<Route>,
     pub(crate) retained: RetainedValues,
     pub(crate) access: AccessService,
     pub(crate) log_guard: DropGuard,
@@ -115,8 +117,8 @@ impl Components {
             viewers: Viewers::default(),
         });
         crate::metrics::register(&handles, readings, config.mesh.pool_max as u64);
-        let protocol_addresses = protocols.serve(&handles, readings, tasks);
-        Ok(Self { handles, protocol_addresses, retained, access, log_guard })
+        let (protocol_addresses, protocol_routes) = protocols.serve(&handles, readings, tasks);
+        Ok(Self { handles, protocol_addresses, protocol_routes, retained, access, log_guard })
     }
 }
 

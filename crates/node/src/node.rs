@@ -91,7 +91,7 @@ impl Node {
         let serving = monitoring.health.check("serving", Scope::Ready);
         let admin_listener = bind_admin(config.admin).await?;
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
-        let Components { handles, protocol_addresses, retained, access, log_guard } =
+        let Components { handles, protocol_addresses, protocol_routes, retained, access, log_guard } =
             Components::start(&config, &storage.identity, access, admin_address, &mut monitoring).await?;
 
         let Monitoring { registry, health, readings, mut tasks, .. } = monitoring;
@@ -103,7 +103,7 @@ impl Node {
         let admin = match admin_listener {
             Some((address, listener)) => {
                 let admin = AdminConfig { token: storage.admin_token.clone(), ..AdminConfig::default() };
-                let serve = Admin::serve(listener, registry, health, views::views(&handles), admin);
+                let serve = Admin::serve(listener, registry, health, views::views(&handles, protocol_routes), admin);
                 Some(serve.map_err(|source| StartError::Admin { address, source })?)
             }
             None => None,

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use sinew_link::ServerTls;
-use sinew_observe::Readings;
+use sinew_observe::{Readings, Route};
 use sinew_protocols::{ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, TlsConfig};
 use tracing::warn;
 
@@ -47,19 +47,26 @@ impl ProtocolListeners {
         Ok(Self { listeners, config, offline })
     }
 
-    /// Starts accepting. Returns the addresses, with the real ports.
-    pub(crate) fn serve(self, handles: &Handles, readings: &Readings, tasks: &mut Tasks) -> Vec<ListenAddress> {
+    /// Starts accepting. Returns the addresses, with the real ports, and the routes for the admin server.
+    pub(crate) fn serve(
+        self,
+        handles: &Handles,
+        readings: &Readings,
+        tasks: &mut Tasks,
+    ) -> (Vec<ListenAddress>, Vec<Route>) {
         let addresses: Vec<_> = self.listeners.iter().map(|listener| listener.address().clone()).collect();
+        let mut routes = Vec::new();
         if !addresses.is_empty() {
             let (message, budget) = (handles.gateway.config().message, Arc::clone(&handles.budget));
             let server =
                 Server::new(&handles.gateway, self.config, MqttConfig { message, offline: self.offline, budget });
             server.export(readings);
+            routes = server.admin_routes();
             for (listener, address) in self.listeners.into_iter().zip(&addresses) {
                 tasks.add_listener(&handles.health, address, server.serve(listener));
             }
         }
-        addresses
+        (addresses, routes)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use sinew_access::Permit;
-use sinew_observe::Views;
+use sinew_observe::{Route, Views};
 use sinew_peers::pool::Closed;
 use sinew_peers::{LostPeer, Path, PeerInfo};
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureView, ProviderView};
@@ -21,7 +21,8 @@ const MAX_SERVICES: usize = 10_000;
 /// Maximum instances listed per procedure.
 const MAX_INSTANCES: usize = 256;
 
-pub(crate) fn views(handles: &Arc<Handles>) -> Views {
+pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
+    routes.push(crate::find::route(handles));
     let view = |show: fn(&Handles) -> Value| {
         let handles = Arc::clone(handles);
         Arc::new(move || show(&handles)) as sinew_observe::View
@@ -36,7 +37,7 @@ pub(crate) fn views(handles: &Arc<Handles>) -> Views {
         pool: view(pool),
         history: view(|handles| Handle::current().block_on(collect_history(handles))),
         live: handles.viewers.clone(),
-        routes: vec![crate::find::route(handles)],
+        routes,
     }
 }
 

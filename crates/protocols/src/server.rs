@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sinew_mqtt::MqttConfig;
-use sinew_observe::{Pulse, Readings};
+use sinew_observe::{Pulse, Readings, Route};
 use sinew_peers::Gateway;
 use tokio::task::JoinHandle;
 
@@ -68,6 +68,11 @@ impl Server {
         let help = "Messages of NATS and MQTT clients that were refused for their topic, size or permissions";
         readings.counter("protocol_refused", help, move || refused.get());
         self.mqtt.export(readings);
+    }
+
+    /// The routes `/varz` and `/connz`, for the admin server.
+    pub fn admin_routes(&self) -> Vec<Route> {
+        self.nats.admin_routes()
     }
 
     fn spawn(&self, protocol: Protocol, accepted: Accepted) {

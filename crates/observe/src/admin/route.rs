@@ -33,7 +33,7 @@ pub enum RouteError {
 }
 
 impl Route {
-    /// A route that reads parameters and may fail. `path` starts with `/api/v1/`.
+    /// A route that reads parameters and may fail. Sinew's own paths start with `/api/v1/`.
     pub fn with_query(
         path: &'static str,
         handler: impl Fn(&Query) -> Result<Value, RouteError> + Send + Sync + 'static,

@@ -102,6 +102,11 @@ impl ClientSession {
         &self.context
     }
 
+    /// Its number in the table of clients, while it has a connection.
+    pub(crate) fn number(&self) -> Option<u64> {
+        self.presence.entry.as_ref().map(ClientEntry::session)
+    }
+
     pub(crate) fn queue(&self) -> &SessionQueue {
         &self.queue
     }
@@ -254,8 +259,7 @@ impl ClientSession {
             && !std::mem::replace(&mut self.warned, true)
         {
             let topic = String::from_utf8_lossy(message.topic);
-            let session = self.presence.entry.as_ref().map(ClientEntry::session);
-            warn!(session, ?topic, %reason, "message refused; further ones are only counted");
+            warn!(session = self.number(), ?topic, %reason, "message refused; further ones are only counted");
         }
         self.context.refused_messages.inc();
     }

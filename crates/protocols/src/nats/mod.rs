@@ -1,5 +1,7 @@
 //! Serves a NATS client: `INFO`, TLS, the login, and then the codec.
 
+mod monitor;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -7,10 +9,12 @@ use std::time::Instant;
 use bytes::BytesMut;
 use sinew_connection::End;
 use sinew_nats::{Connect, Info, NatsCodec, write_goodbye};
+use sinew_observe::Route;
 use sinew_wire::Refusal;
 use tokio::io::AsyncWriteExt;
 use tracing::debug;
 
+use self::monitor::{Monitor, Monitored};
 use crate::address::ListenAddress;
 use crate::connect_urls::{ConnectUrls, usable_by};
 use crate::connection::{Connection, Remote};
@@ -25,12 +29,18 @@ pub(crate) struct NatsServer {
     node_name: String,
     urls: Arc<ConnectUrls>,
     connections: AtomicU64,
+    monitor: Arc<Monitor>,
 }
 
 impl NatsServer {
     pub(crate) fn new(context: &Arc<Context>, node_name: String, named: &[ListenAddress]) -> Arc<Self> {
         let urls = ConnectUrls::start(context, named);
-        Arc::new(Self { context: Arc::clone(context), node_name, urls, connections: AtomicU64::new(0) })
+        let monitor = Monitor::new(Arc::clone(context), node_name.clone());
+        Arc::new(Self { context: Arc::clone(context), node_name, urls, connections: AtomicU64::new(0), monitor })
+    }
+
+    pub(crate) fn admin_routes(&self) -> Vec<Route> {
+        self.monitor.routes()
     }
 
     /// Over TCP the `INFO` goes out in plain text, and TLS starts after it.
@@ -102,8 +112,12 @@ impl NatsServer {
     }
 
     async fn run(&self, connection: &mut Connection, info: Info, session: &mut ClientSession) -> End {
+        let (cid, address) = (info.client_id, connection.remote.address);
         let own_urls = usable_by(&connection.remote, &self.urls.own);
         let (mut codec, mut urls) = (NatsCodec::new(info, own_urls, Instant::now()), self.urls.watch());
+        let _registration = session
+            .number()
+            .map(|number| self.monitor.register(number, Monitored { cid, address, meter: codec.meter() }));
         loop {
             codec.set_connect_urls(usable_by(&connection.remote, &urls.borrow_and_update()));
             tokio::select! {

@@ -1,0 +1,149 @@
+//! `/varz` and `/connz` on the admin server: the NATS clients of this node, with the field names of nats-server.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde_json::{Value, json};
+use sinew_nats::{Traffic, TrafficMeter, VERSION};
+use sinew_observe::{Query, Route, RouteError};
+
+use crate::context::Context;
+
+/// The connections in one response, unless the request has a `limit`.
+const PAGE: usize = 1_024;
+
+#[derive(Debug)]
+pub(super) struct Monitor {
+    context: Arc<Context>,
+    node_name: String,
+    start: SystemTime,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// By the number of the session, so `max_clients` bounds it.
+    open: BTreeMap<u64, Monitored>,
+    /// The sum over all closed connections.
+    closed: Traffic,
+    total_connections: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Monitored {
+    /// The `client_id` in the client's `INFO`.
+    pub(super) cid: u64,
+    pub(super) address: SocketAddr,
+    pub(super) meter: Arc<TrafficMeter>,
+}
+
+/// Lists a connection until it is dropped.
+#[derive(Debug)]
+pub(super) struct Registration<'a> {
+    monitor: &'a Monitor,
+    session: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    cid: u64,
+    ip: IpAddr,
+    port: u16,
+    name: String,
+    subscriptions: usize,
+    #[serde(flatten)]
+    traffic: Traffic,
+}
+
+impl Monitor {
+    pub(super) fn new(context: Arc<Context>, node_name: String) -> Arc<Self> {
+        Arc::new(Self { context, node_name, start: SystemTime::now(), state: Mutex::default() })
+    }
+
+    pub(super) fn register(&self, session: u64, connection: Monitored) -> Registration<'_> {
+        let mut state = self.state.lock();
+        state.open.insert(session, connection);
+        state.total_connections += 1;
+        Registration { monitor: self, session }
+    }
+
+    pub(super) fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let (varz, connz) = (Arc::clone(self), Arc::clone(self));
+        vec![
+            Route::with_query("/varz", move |_| Ok(varz.varz())),
+            Route::with_query("/connz", move |query| connz.connz(query)),
+        ]
+    }
+
+    fn varz(&self) -> Value {
+        let (rows, limits) = (self.rows(), &self.context.limits);
+        let state = self.state.lock();
+        let traffic = state.open.values().fold(state.closed, |sum, open| sum + open.meter.read());
+        json!({
+            "server_id": limits.node.to_string(),
+            "server_name": self.node_name,
+            "version": VERSION,
+            "start": timestamp(self.start),
+            "now": timestamp(SystemTime::now()),
+            "max_connections": limits.max_clients,
+            "max_payload": limits.message.payload,
+            "connections": rows.len(),
+            "total_connections": state.total_connections,
+            "subscriptions": rows.iter().map(|row| row.subscriptions).sum::<usize>(),
+            "in_msgs": traffic.in_msgs,
+            "in_bytes": traffic.in_bytes,
+            "out_msgs": traffic.out_msgs,
+            "out_bytes": traffic.out_bytes,
+        })
+    }
+
+    fn connz(&self, query: &Query) -> Result<Value, RouteError> {
+        query.allow_only(&["offset", "limit"])?;
+        let (offset, limit) = (number(query, "offset", 0)?, number(query, "limit", PAGE)?);
+        let rows = self.rows();
+        let page: Vec<_> = rows.iter().skip(offset).take(limit).collect();
+        Ok(json!({
+            "server_id": self.context.limits.node.to_string(),
+            "now": timestamp(SystemTime::now()),
+            "num_connections": page.len(),
+            "total": rows.len(),
+            "offset": offset,
+            "limit": limit,
+            "connections": page,
+        }))
+    }
+
+    /// The open connections, oldest first.
+    fn rows(&self) -> Vec<Row> {
+        // Copied, so that clients can connect while their subscriptions are counted.
+        let open = self.state.lock().open.clone();
+        let rows = self.context.gateway.clients().into_iter().filter_map(|client| {
+            let Monitored { cid, address, meter } = open.get(&client.session)?;
+            let (name, subscriptions) = (client.name, client.subscriptions);
+            Some(Row { cid: *cid, ip: address.ip(), port: address.port(), name, subscriptions, traffic: meter.read() })
+        });
+        rows.collect()
+    }
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        let mut state = self.monitor.state.lock();
+        if let Some(connection) = state.open.remove(&self.session) {
+            state.closed = state.closed + connection.meter.read();
+        }
+    }
+}
+
+fn number(query: &Query, name: &str, default: usize) -> Result<usize, RouteError> {
+    let Some(text) = query.get(name) else { return Ok(default) };
+    text.parse().map_err(|_| RouteError::BadRequest(format!("parameter {name}={text}: write a whole number")))
+}
+
+fn timestamp(time: SystemTime) -> String {
+    humantime::format_rfc3339_millis(time).to_string()
+}
