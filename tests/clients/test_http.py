@@ -40,6 +40,14 @@ def test_an_interval_skips_to_the_newest_message(mesh, name):
     assert before_last < 100
 
 
+def test_a_quiet_stream_gets_heartbeats_and_its_lines_stay_json(mesh, name):
+    with curl_subscribe(mesh[0], f"/sub/{name}?heartbeat=100ms&count=1") as subscriber:
+        heartbeats = subscriber.stdout.read(2)
+        curl(mesh[0], f"/pub/{name}", "-d", "x")
+        [line] = (heartbeats + subscriber.stdout.read()).splitlines()
+    assert json.loads(line)["payload"] == "x"
+
+
 async def test_requests_reach_services_and_nats_responders(mesh, connect, serve, name):
     serve(mesh[1], f"{name}.service", "tr a-z A-Z", mesh[0])
     serve(mesh[1], f"{name}.fail", "exit 7", mesh[0])

@@ -69,6 +69,11 @@ def test_refusals_keep_the_connection(mesh, mqtt, name):
     assert client.publish(name) == 0
 
 
+def test_suback_reasons_can_be_turned_off(nodes, mqtt):
+    client = mqtt(nodes.node("--set", "mqtt.suback_reasons=false"))
+    assert [client.subscribe(filter) for filter in ("a", "$mqtt/#", "$every/often/a")] == [1, 0x80, 0x80]
+
+
 def test_an_acked_publish_is_confirmed_by_the_puback(mesh, mqtt, name):
     client = mqtt(mesh[2])
     client.subscribe(name)

@@ -116,6 +116,24 @@ def test_a_full_offline_session_reports_what_it_dropped_and_expires(nodes, mqtt)
     wait_until(lambda: node.metric("sinew_subscriptions") == 0, "the session expires")
 
 
+def test_messages_for_a_session_on_an_unreachable_node_are_counted_and_reported(nodes, mqtt):
+    staying, paused = nodes.mesh(2)
+    publisher, client = mqtt(staying), mqtt(paused, id="kept", SessionExpiryInterval=600)
+    client.subscribe("t")
+    client.disconnect()
+    paused.settle()
+    paused.process.send_signal(signal.SIGSTOP)
+    wait_until(lambda: [peer["state"] for peer in staying.api("peers")] == ["down"], "the node counts as failed")
+    assert [publisher.publish("t", "lost") for _ in range(3)] == [0] * 3
+    wait_until(lambda: staying.metric("sinew_dropped_total") >= 3, "the drops are counted")
+    paused.process.send_signal(signal.SIGCONT)
+    client = mqtt(paused, id="kept", clean=False)
+    wait_until(lambda: any(row["missed"] == 3 for row in paused.api("clients")), "the node has learned of the drops")
+    client.publish("t", "next")
+    message = client.next()
+    assert (message.payload, message.properties.UserProperty) == (b"next", [("Sinew-Missed", "3")])
+
+
 def test_a_shared_subscription_prefers_connected_members(nodes, mqtt):
     node = nodes.node()
     offline, online = (mqtt(node, V3, id, clean=False) for id in "ab")

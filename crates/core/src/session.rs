@@ -168,6 +168,12 @@ pub trait Codec {
         now: Instant,
     ) -> Result<usize, Refusal>;
 
+    /// Whether the last read has left complete operations for later, because they are expensive. If so, let other
+    /// tasks run, and then pass the rest of the input again without waiting for more.
+    fn is_paused(&self) -> bool {
+        false
+    }
+
     /// Encodes an item.
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant);
 

@@ -26,8 +26,10 @@ use crate::subscriptions::Subscriptions;
 const SERVER_KEEP_ALIVE: u16 = 60;
 /// Room in a packet for the topic and the framing.
 const PACKET_OVERHEAD: usize = 1024;
+/// Reading pauses after this many subscriptions, because each may queue all retained values.
+const FILTERS_PER_READ: usize = 4;
 
-/// The limits of a session.
+/// The settings of a session.
 #[derive(Debug, Clone)]
 pub struct MqttConfig {
     /// The size of one message.
@@ -36,6 +38,8 @@ pub struct MqttConfig {
     pub offline: OfflineLimits,
     /// The node's queue memory, which pays for the stored messages.
     pub budget: Arc<Budget>,
+    /// Whether a SUBACK of MQTT 5 says why a subscription is refused.
+    pub suback_reasons: bool,
 }
 
 /// The [`Codec`] of one MQTT session.
@@ -70,7 +74,7 @@ impl MqttCodec {
         Self {
             inbound: Inbound::new(connect.version, payload),
             outbound: Outbound::new(connect, Arc::clone(&config.budget), config.offline),
-            subscriptions: Subscriptions::default(),
+            subscriptions: Subscriptions::new(config.suback_reasons),
             max_packet: payload.saturating_add(headers + PACKET_OVERHEAD).min(write::MAX_VARINT),
             is_resumed: false,
             session_expiry: Duration::ZERO,
@@ -130,6 +134,7 @@ impl MqttCodec {
     /// Ends the connection.
     pub fn go_offline(&mut self) {
         self.inbound.reset(self.version());
+        self.subscriptions.cancel_packet();
         self.outbound.go_offline(!self.session_expiry.is_zero());
     }
 
@@ -170,7 +175,7 @@ impl MqttCodec {
         self.outbound.encoder.version
     }
 
-    /// Returns the length of the complete packets, or `None` after a DISCONNECT.
+    /// Returns the length of the handled packets, or `None` after a DISCONNECT.
     fn read_packets(
         &mut self,
         input: &[u8],
@@ -178,9 +183,8 @@ impl MqttCodec {
         out: &mut BytesMut,
         now: Instant,
     ) -> Result<Option<usize>, Violation> {
-        let (version, mut used) = (self.version(), 0);
+        let (version, mut used, mut budget) = (self.version(), 0, FILTERS_PER_READ);
         while let Some(packet) = Packet::split(&input[used..], self.max_packet)? {
-            used += packet.len;
             match packet.first {
                 packet::PUBLISH..packet::PUBACK => self.inbound.publish(packet, session, out, now)?,
                 kind @ (packet::PUBACK | packet::PUBREC | packet::PUBCOMP) => {
@@ -188,13 +192,19 @@ impl MqttCodec {
                     self.outbound.acknowledge(kind, id, accepted, session, out);
                 }
                 packet::PUBREL => self.inbound.release(read_ack(packet.body, version)?.0, out),
-                packet::SUBSCRIBE => self.subscriptions.subscribe(packet.body, version, session, out, now)?,
+                packet::SUBSCRIBE => {
+                    self.subscriptions.subscribe(packet.body, version, &mut budget, session, out, now)?;
+                    if self.subscriptions.is_paused() {
+                        break;
+                    }
+                }
                 packet::UNSUBSCRIBE => self.subscriptions.unsubscribe(packet.body, version, session, out, now)?,
                 packet::PINGREQ => packet.body.finish().map(|()| out.put_slice(&[packet::PINGRESP, 0]))?,
                 packet::DISCONNECT => return self.read_disconnect(packet.body).map(|()| None),
                 packet::CONNECT => return Err(Violation::protocol("the client sent a second CONNECT")),
                 other => return Err(Violation::malformed(&format!("no client packet starts with {other:#04x}"))),
             }
+            used += packet.len;
         }
         self.outbound.catch_up(session, out, now);
         Ok(Some(used))
@@ -286,8 +296,13 @@ impl Codec for MqttCodec {
         }
     }
 
+    fn is_paused(&self) -> bool {
+        self.subscriptions.is_paused()
+    }
+
     fn room(&self) -> usize {
-        self.outbound.room()
+        // Clients expect the SUBACK before the retained messages.
+        if self.is_paused() { 0 } else { self.outbound.room() }
     }
 
     fn deadline(&self) -> Option<Instant> {

@@ -53,24 +53,57 @@ pub(crate) struct Subscriptions {
     replaced: VecDeque<u32>,
     last_number: u32,
     matched: Matched,
+    paused: Option<Progress>,
+    gives_reasons: bool,
     /// A bridge expects two options that MQTT 3.1.1 cannot express. Without them it would loop messages.
     pub(crate) is_bridge: bool,
 }
 
+/// A SUBSCRIBE whose filters are partly handled.
+#[derive(Debug)]
+struct Progress {
+    packet_id: u16,
+    id: Option<u32>,
+    /// The last subscription number before this packet.
+    before_packet: u32,
+    codes: Vec<u8>,
+    /// The bytes of the remaining filters.
+    left: usize,
+}
+
 impl Subscriptions {
+    pub(crate) fn new(gives_reasons: bool) -> Self {
+        Self { gives_reasons, ..Self::default() }
+    }
+
+    /// Forgets a partly handled packet, when its connection has ended.
+    pub(crate) fn cancel_packet(&mut self) {
+        self.paused = None;
+    }
+
+    pub(crate) const fn is_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    /// Handles filters until `budget` is used up. If it then [is paused](Self::is_paused), pass the packet again.
     pub(crate) fn subscribe(
         &mut self,
         mut body: Reader<'_>,
         version: Version,
+        budget: &mut usize,
         session: &mut impl Session,
         out: &mut BytesMut,
         now: Instant,
     ) -> Result<(), Violation> {
-        let packet_id = body.packet_id()?;
-        let id = Properties::read(&mut body, version, properties::OF_SUBSCRIBE)?.number(properties::SUBSCRIPTION_ID);
+        let Progress { packet_id, id, before_packet, mut codes, left } = self.progress(body, version)?;
+        body.0 = &body.0[body.0.len().saturating_sub(left)..];
         let implied = if self.is_bridge { NO_LOCAL | RETAIN_AS_PUBLISHED } else { 0 };
-        let (mut codes, before_packet) = (Vec::new(), self.last_number);
         while codes.is_empty() || !body.is_empty() {
+            if *budget == 0 {
+                self.paused = Some(Progress { packet_id, id, before_packet, codes, left: body.0.len() });
+                return Ok(());
+            }
+            *budget -= 1;
             let (filter, flags) = (body.text()?, body.u8()?);
             check_options(filter, flags, version)?;
             // Otherwise one packet that repeats `#` could make the node queue every retained value 250,000 times.
@@ -79,13 +112,22 @@ impl Subscriptions {
             let options = Options { qos: read::qos(flags)?, flags: flags | implied | once, id };
             codes.push(match self.add(filter, options, session, now) {
                 Ok(()) => options.qos as u8,
-                Err(_) if version == Version::V3 => Reason::UnspecifiedError as u8,
+                Err(_) if version == Version::V3 || !self.gives_reasons => Reason::UnspecifiedError as u8,
                 Err(Refusal::InvalidName(_)) => Reason::TopicFilterInvalid as u8,
                 Err(refusal) => Reason::of_refusal(&refusal) as u8,
             });
         }
         write::packet(packet::SUBACK, version, [&packet_id.to_be_bytes(), &[], &codes], out);
         Ok(())
+    }
+
+    fn progress(&mut self, mut body: Reader<'_>, version: Version) -> Result<Progress, Violation> {
+        if let Some(paused) = self.paused.take() {
+            return Ok(paused);
+        }
+        let packet_id = body.packet_id()?;
+        let id = Properties::read(&mut body, version, properties::OF_SUBSCRIBE)?.number(properties::SUBSCRIPTION_ID);
+        Ok(Progress { packet_id, id, before_packet: self.last_number, codes: Vec::new(), left: body.0.len() })
     }
 
     fn add(&mut self, text: &str, options: Options, session: &mut impl Session, now: Instant) -> Result<(), Refusal> {

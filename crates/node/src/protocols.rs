@@ -18,6 +18,7 @@ pub(crate) struct ProtocolListeners {
     listeners: Vec<Listener>,
     config: ServerConfig,
     offline: OfflineLimits,
+    suback_reasons: bool,
 }
 
 impl ProtocolListeners {
@@ -44,7 +45,7 @@ impl ProtocolListeners {
             messages: settings.mqtt_offline_messages,
             bytes: compose::bytes(settings.mqtt_offline_bytes),
         };
-        Ok(Self { listeners, config, offline })
+        Ok(Self { listeners, config, offline, suback_reasons: settings.mqtt_suback_reasons })
     }
 
     /// Starts accepting. Returns the addresses, with the real ports, and the routes for the admin server.
@@ -58,8 +59,8 @@ impl ProtocolListeners {
         let mut routes = Vec::new();
         if !addresses.is_empty() {
             let (message, budget) = (handles.gateway.config().message, Arc::clone(&handles.budget));
-            let server =
-                Server::new(&handles.gateway, self.config, MqttConfig { message, offline: self.offline, budget });
+            let mqtt = MqttConfig { message, offline: self.offline, budget, suback_reasons: self.suback_reasons };
+            let server = Server::new(&handles.gateway, self.config, mqtt);
             server.export(readings);
             routes = server.admin_routes();
             for (listener, address) in self.listeners.into_iter().zip(&addresses) {

@@ -4,7 +4,7 @@
 //! stays under the queue's limits, and a busy client's writes are large.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll};
@@ -77,11 +77,14 @@ impl<C: Codec> Driver<'_, C> {
             if deadline < timer.deadline() || timer.is_elapsed() {
                 timer.as_mut().reset(deadline);
             }
-            let room = if self.connection.output.len() < MAX_OUTPUT { self.session.input_room() } else { 0 };
-            // In random order, because each of the first two may always be ready.
+            let is_paused = self.codec.is_paused();
+            let may_read = !is_paused && self.connection.output.len() < MAX_OUTPUT;
+            let room = if may_read { self.session.input_room() } else { 0 };
+            // In random order, because each of the first three may always be ready.
             let event = tokio::select! {
                 event = poll_fn(|cx| poll_connection(self.connection, room, has_more, cx)) => event,
                 changed = self.session.changed() => Event::Session(changed),
+                () = ready(()), if is_paused => Event::Read(Ok(())),
                 () = &mut timer => Event::Timer,
             };
             now = Instant::now();
@@ -97,7 +100,7 @@ impl<C: Codec> Driver<'_, C> {
             Event::Read(Ok(())) => {
                 let is_large = self.connection.input.len() >= YIELD_BYTES;
                 self.read(now)?;
-                if is_large {
+                if is_large || self.codec.is_paused() {
                     yield_now().await;
                 }
             }
@@ -179,7 +182,10 @@ impl<C: Codec> Driver<'_, C> {
         let answered = self.connection.output.len();
         let reading = async {
             loop {
-                self.connection.fill().await.ok()?;
+                match self.codec.is_paused() {
+                    true => yield_now().await,
+                    false => self.connection.fill().await.ok()?,
+                }
                 if let Err(end) = self.read(Instant::now()) {
                     return Some(end);
                 }

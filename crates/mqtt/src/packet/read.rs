@@ -6,7 +6,7 @@ use crate::error::Violation;
 use crate::packet::Qos;
 
 /// A complete packet.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Packet<'a> {
     /// The type and the flags.
     pub(crate) first: u8,

@@ -90,3 +90,21 @@ fn user_properties_with_special_names_stay_user_properties() {
     server.deliver(&name, &message, None);
     assert_eq!(server.take(), packet(0x30, body));
 }
+
+#[test]
+fn many_subscriptions_are_spread_over_several_reads() {
+    let mut server = Server::connected(&connect_v3());
+    let filters: Vec<u8> = (b'a'..=b'h').flat_map(|name| [0, 1, name, 1]).collect();
+    let (first, second) = (packet(0x82, &[b"\0\x01", &filters[..]].concat()), packet(0x82, b"\0\x02\0\x01z\0"));
+    let input = [&first[..], &second].concat();
+    assert_eq!(server.read(&input), Ok(0));
+    assert_eq!((server.session.subscriptions.len(), server.codec.is_paused(), server.codec.room()), (4, true, 0));
+    assert_eq!(server.read(&input), Ok(first.len()));
+    assert_eq!(server.take(), packet(0x90, &[0, 1, 1, 1, 1, 1, 1, 1, 1, 1]));
+    assert_eq!(server.read(&second), Ok(second.len()));
+    assert_eq!((server.session.subscriptions.len(), server.codec.is_paused()), (9, false));
+
+    assert_eq!(server.read(&first), Ok(0));
+    server.codec.go_offline();
+    assert!(!server.codec.is_paused());
+}

@@ -69,8 +69,8 @@ impl Server {
         let (connect, len) = Connect::read(input, &mut output).ok()??;
         let (message, offline) =
             (EntryLimits { payload: 1000, headers: 1000 }, OfflineLimits { messages: 2, bytes: 4096 });
-        let codec =
-            MqttCodec::new(&connect, &MqttConfig { message, offline, budget: Arc::new(Budget::new(1 << 20)) }, now);
+        let config = MqttConfig { message, offline, budget: Arc::new(Budget::new(1 << 20)), suback_reasons: true };
+        let codec = MqttCodec::new(&connect, &config, now);
         let mut server = Self { codec, session: Recorder::default(), output, now };
         server.resume(input);
         Some((server, len))

@@ -115,6 +115,8 @@ declare! {
         mqtt_offline_messages as "mqtt.offline_messages": usize = 1_000, COUNT in 1..=MAX_TABLE;
         /// Bytes of the messages that one offline MQTT session stores.
         mqtt_offline_bytes as "mqtt.offline_bytes": u64 = MIB, SIZE;
+        /// Tell MQTT 5 clients why a subscription is refused. Otherwise the code is always 0x80, as in MQTT 3.1.1.
+        mqtt_suback_reasons as "mqtt.suback_reasons": bool = true, SWITCH;
     }
 
     /// The basic settings of a node. Its fields are the same in every release; [`Settings`] has the others.

@@ -24,8 +24,9 @@ use super::parameters::Parameters;
 use crate::json;
 use crate::session::ClientSession;
 
-/// An event stream gets a comment after this long without an event, so that proxies keep it open.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// A stream gets a heartbeat after this long without an event, so that proxies and clients keep it open.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+const MIN_HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// The most messages in one chunk of the response.
 const CHUNK_MESSAGES: usize = 256;
@@ -33,7 +34,8 @@ const CHUNK_MESSAGES: usize = 256;
 const EVENT_STREAM: &str = "text/event-stream";
 
 pub(super) fn subscribe(mut session: ClientSession, pattern: &str, request: &Request) -> Result<Response, HttpError> {
-    let parameters = Parameters::parse(request.uri(), &["queue", "last", "count", "every"])?;
+    let parameters = Parameters::parse(request.uri(), &["queue", "last", "count", "every", "heartbeat"])?;
+    let heartbeat = parameters.duration("heartbeat")?.unwrap_or(HEARTBEAT).max(MIN_HEARTBEAT);
     let count = parameters.get("count", |text| text.parse::<NonZeroUsize>().map_err(|_| "write a number above 0"))?;
     let every = parameters.get("every", str::parse::<Interval>)?.unwrap_or(Interval::ZERO).duration();
     // A URL cannot contain `>`.
@@ -43,7 +45,8 @@ pub(super) fn subscribe(mut session: ClientSession, pattern: &str, request: &Req
 
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_sse = accept.is_some_and(|accept| accept.contains(EVENT_STREAM));
-    let mut feed = Feed { session, is_sse, left: count.map_or(usize::MAX, usize::from), chunk: BytesMut::new() };
+    let mut feed =
+        Feed { session, is_sse, heartbeat, left: count.map_or(usize::MAX, usize::from), chunk: BytesMut::new() };
     if is_sse {
         // A browser that has seen an id sends it when it reconnects. Its value does not matter: nothing is replayed.
         feed.chunk.put_slice(b"retry: 1000\nid: 0\n\n");
@@ -64,6 +67,7 @@ pub(super) fn subscribe(mut session: ClientSession, pattern: &str, request: &Req
 struct Feed {
     session: ClientSession,
     is_sse: bool,
+    heartbeat: Duration,
     /// Messages until the response ends.
     left: usize,
     chunk: BytesMut,
@@ -72,7 +76,7 @@ struct Feed {
 impl Feed {
     async fn next_chunk(&mut self) -> Option<Bytes> {
         while self.chunk.is_empty() && self.left > 0 {
-            match tokio::time::timeout(KEEP_ALIVE, self.session.next(self.left.min(CHUNK_MESSAGES))).await {
+            match tokio::time::timeout(self.heartbeat, self.session.next(self.left.min(CHUNK_MESSAGES))).await {
                 Ok(Ok(Queued::Messages { slice, confirm, .. })) => {
                     self.put_messages(&slice);
                     confirm.into_iter().for_each(|token| self.session.confirm(token));
@@ -82,7 +86,9 @@ impl Feed {
                 }
                 Ok(Err(reason)) => self.end(reason),
                 Err(_) if self.is_sse => self.chunk.put_slice(b":\n\n"),
-                Ok(Ok(_)) | Err(_) => {}
+                // JSON parsers skip a space before the next object, but most would fail on an empty line.
+                Err(_) => self.chunk.put_u8(b' '),
+                Ok(Ok(_)) => {}
             }
         }
         self.session.context().metrics.bytes_out.inc_by(self.chunk.len() as u64);
