@@ -80,3 +80,11 @@ class Mesh(Servers):
     def metric(self, sample, node=0):
         found = re.search(rf"^{re.escape(sample)} (\S+)", self.page("/metrics", node), re.MULTILINE)
         return float(found.group(1)) if found else 0.0
+
+
+def protocol_mesh(run, binary, scheme, count):
+    """A mesh whose `servers` are the HOST:PORT of each node's listener for NATS or MQTT."""
+    mesh = Mesh(run, binary, "quic", count, settings=("log.level=warn", f"protocols.listen={scheme}://127.0.0.1:0"))
+    lines = (json.loads(process.wait_for(READY).group(0)) for process in mesh.processes)
+    mesh.servers = [ready["protocols"][0].removeprefix(f"{scheme}://") for ready in lines]
+    return mesh

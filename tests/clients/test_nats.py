@@ -149,9 +149,10 @@ async def test_a_stalled_subscriber_stays_connected_and_learns_what_it_missed(no
     subscriber = await connect(node)
     subscription = await subscriber.subscribe("flood")
     await settle(node, subscriber)
+    flood = b'CONNECT {"verbose":false}\r\n' + b"PUB flood 10000\r\n%s\r\n" % bytes(10_000) * 3_000 + b"PING\r\n"
     # The blocking socket stalls the event loop, and the subscriber with it.
     with socket.create_connection(("127.0.0.1", node.port("nats"))) as publisher:
-        publisher.sendall(b'CONNECT {"verbose":false}\r\n' + b"PUB flood 10000\r\n%s\r\n" % bytes(10_000) * 3_000 + b"PING\r\n")
+        publisher.sendall(flood)
         assert b"PONG\r\n" in publisher.makefile("rb")
     count = missed = 0
     while count + missed < 3_000:
