@@ -65,9 +65,9 @@ impl Claims {
         self.ask(TAKEOVER, key, limit).await.is_some()
     }
 
-    /// Whether another node says within `limit` that this client is connected to it. Not cancel safe.
-    pub(super) async fn is_connected_elsewhere(&self, key: &Key, limit: Duration) -> bool {
-        self.ask(QUERY, key, limit).await == Some(true)
+    /// Whether this client is connected to another node. `None` if answers are missing after `limit`. Not cancel safe.
+    pub(super) async fn is_connected_elsewhere(&self, key: &Key, limit: Duration) -> Option<bool> {
+        self.ask(QUERY, key, limit).await
     }
 
     /// Returns whether a node has answered "connected", or `None` if answers are missing.

@@ -161,6 +161,17 @@ impl MqttServer {
         }
     }
 
+    /// Whether the client of a closed connection is connected to another node.
+    async fn has_moved(&self, key: &Key) -> bool {
+        match self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT).await {
+            Some(is_connected) => is_connected,
+            None if self.registry.is_held(key) => false,
+            // Another node has claimed the identifier. The client's new retained value may have arrived with that
+            // claim, and the will would replace it.
+            None => self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT * 2).await.unwrap_or(true),
+        }
+    }
+
     /// Runs from the end of the connection until the session ends or is resumed.
     async fn disconnect(&self, mut client: Box<Client>, mut hold: Hold, mut takeover: Option<Takeover>) {
         client.codec.go_offline();
@@ -168,7 +179,7 @@ impl MqttServer {
         client.session.set_disconnected();
         hold.set_connected(false);
         // This node may have missed a takeover. Then the will would report a connected client as offline.
-        if client.codec.will_delay().is_some() && self.claims().is_connected_elsewhere(&hold.key, QUERY_TIMEOUT).await {
+        if client.codec.will_delay().is_some() && self.has_moved(&hold.key).await {
             client.codec.discard_will();
         }
         if client.codec.will_delay().is_some_and(|delay| delay.is_zero()) {

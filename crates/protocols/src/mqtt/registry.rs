@@ -76,6 +76,10 @@ impl Registry {
         self.0.lock().take_over(key, false)
     }
 
+    pub(super) fn is_held(&self, key: &Key) -> bool {
+        self.0.lock().holders.contains_key(key)
+    }
+
     pub(super) fn is_connected(&self, key: &Key) -> bool {
         self.0.lock().holders.get(key).is_some_and(|holder| holder.is_connected)
     }
