@@ -25,6 +25,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod vote;
+mod window;
 mod writer;
 
 pub use backup::{Backup, backup};

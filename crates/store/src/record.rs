@@ -8,7 +8,7 @@ use crate::header;
 pub(crate) const HEADER_LEN: usize = 60;
 /// The bytes that one checksum covers. A reader of one stream need not read whole batches.
 pub(crate) const BLOCK: usize = 4096;
-const MAGIC: &[u8; 4] = b"\xF5REC";
+pub(crate) const MAGIC: &[u8; 4] = b"\xF5REC";
 
 /// What a record holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,13 +112,21 @@ impl Record {
     }
 }
 
+/// The fields of the header at the start of `bytes`, if it is valid.
+fn header_fields(bytes: &[u8], salt: u32, position: u64) -> Option<&[u8]> {
+    let (head, checksum) = bytes.get(..HEADER_LEN)?.split_last_chunk()?;
+    head.strip_prefix(MAGIC).filter(|_| crc32c_append(salt ^ position as u32, head) == u32::from_le_bytes(*checksum))
+}
+
+/// The size of the whole record, if `bytes` start with a valid header.
+pub(crate) fn encoded_len(bytes: &[u8], salt: u32, position: u64) -> Option<usize> {
+    let len = header_fields(bytes, salt, position)?.get_u32_le() as usize;
+    Some(data_offset(len) + len)
+}
+
 /// Decodes the record at the start of `bytes`, which were read from `position`.
 pub(crate) fn decode(bytes: &Bytes, salt: u32, position: u64) -> Option<Found> {
-    let (head, checksum) = bytes.get(..HEADER_LEN)?.split_last_chunk()?;
-    let mut fields = head.strip_prefix(MAGIC)?;
-    if crc32c_append(salt ^ position as u32, head) != u32::from_le_bytes(*checksum) {
-        return None;
-    }
+    let mut fields = header_fields(bytes, salt, position)?;
     let [len, kind, base] = std::array::from_fn(|_| fields.get_u32_le());
     let [index, term, time, synced, committed] = std::array::from_fn(|_| fields.get_u64_le());
     let start = data_offset(len as usize);

@@ -6,11 +6,12 @@ use parking_lot::Mutex;
 
 use crate::directory::{Directory, log_name, missing};
 use crate::error::{Result, if_intact};
-use crate::record::{self, Scan};
+use crate::record::Kind;
 use crate::segment::{LogFile, Segment, Slot};
 use crate::state::{self, State};
 use crate::store::{Files, Store};
 use crate::vote::{Condition, Vote};
+use crate::window::Window;
 use crate::writer::Writer;
 use crate::{header, import, vote};
 
@@ -95,19 +96,22 @@ fn open_files(directory: &Directory, state: &State) -> Result<(Vec<Arc<Segment>>
 
 /// Cuts off a torn write. Returns the file's index, the end of its records and the committed index.
 fn recover_active(file: &LogFile) -> Result<(Vec<Slot>, u64, u64)> {
-    let bytes = file.handle.read_all()?;
-    let scan = Scan::new(&bytes);
-    let slots: Vec<Slot> = record::batches(&scan.prefix)
-        .map(|found| Slot { extent: found.record.extent(), position: found.position })
-        .collect();
+    let (mut window, mut slots) = (Window::new(file)?, Vec::new());
+    let (mut end, mut synced, mut committed) = (header::LEN as u64, 0, 0);
+    while let Some(found) = window.record(end)? {
+        if found.record.kind != Kind::Mark {
+            slots.push(Slot { extent: found.record.extent(), position: found.position });
+        }
+        (end, synced, committed) = (found.end, found.progress.synced, found.progress.committed.max(committed));
+    }
     let in_order = slots.iter().zip(file.first..).take_while(|(slot, index)| slot.extent.index == *index).count();
-    if scan.is_damaged() || in_order < slots.len() {
+    if window.is_damaged_at(end)? || in_order < slots.len() {
         return Err(file.damaged_batch(file.first + in_order as u64));
     }
     // A failed fsync marks the pages as clean. Another fsync alone would skip them, so they are written again.
-    let synced = scan.prefix.last().map_or(0, |found| found.progress.synced).clamp(header::LEN as u64, scan.end);
-    file.handle.write(synced, &bytes[synced as usize..scan.end as usize])?;
-    file.handle.truncate(scan.end)?;
+    let synced = synced.clamp(header::LEN as u64, end);
+    file.handle.write(synced, &window.checked(synced, end)?)?;
+    file.handle.truncate(end)?;
     file.handle.sync()?;
-    Ok((slots, scan.end, scan.prefix.iter().map(|found| found.progress.committed).max().unwrap_or(0)))
+    Ok((slots, end, committed))
 }

@@ -163,7 +163,7 @@ impl Store {
     pub fn export(&self) -> Result<Export> {
         let _unchanged = self.state_index.lock();
         let state = State::read(&self.directory)?;
-        Ok(Export { segments: self.sealed_through(state.index), state })
+        Ok(Export { segments: self.sealed_through(state.index), state, index: Mutex::default() })
     }
 
     pub(crate) fn sealed_through(&self, index: u64) -> Vec<Arc<Segment>> {
@@ -181,13 +181,19 @@ pub struct Export {
     /// The state.
     pub state: State,
     segments: Vec<Arc<Segment>>,
+    /// The first batch and the index of the file that was read last. No file starts at 0.
+    index: Mutex<(u64, Vec<Slot>)>,
 }
 
 impl Export {
     /// The first few megabytes of the records in `range`, and the last index that they cover.
     pub fn records(&self, range: RangeInclusive<u64>) -> Result<(Vec<Record>, u64)> {
         let segment = covering(&self.segments, *range.start()).ok_or(StoreError::Removed)?;
-        let records = segment.file.records(segment::select(&segment.slots()?, &range, CHUNK))?;
+        let mut index = self.index.lock();
+        if index.0 != segment.file.first {
+            *index = (segment.file.first, segment.slots()?);
+        }
+        let records = segment.file.records(segment::select(&index.1, &range, CHUNK))?;
         let through = records.last().map_or(segment.trailer.last, |record| record.index);
         Ok((records, through.min(*range.end())))
     }

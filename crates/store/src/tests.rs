@@ -9,11 +9,12 @@ use crate::fuzz::{VOTE, batch, fuzz_files, sample};
 use crate::header;
 use crate::import::Import;
 use crate::memory::MemoryDisk;
-use crate::record::{Extent, Record};
+use crate::record::{Extent, Record, data_offset};
 use crate::recovery::{Opened, open};
 use crate::salvage::salvage;
 use crate::store::Store;
 use crate::vote::Condition;
+use crate::window::WINDOW;
 use crate::writer::Write;
 
 fn in_memory(len: u64) -> (Arc<MemoryDisk>, Directory, Opened) {
@@ -128,6 +129,24 @@ fn a_flipped_bit_anywhere_is_repaired_or_reported() {
             fuzz_files(&[file as u8, low, high, 1 << (low % 8)]).unwrap();
             fuzz_files(&[file as u8, low, high, 1, 2, 3, 4]).unwrap();
         }
+    }
+}
+
+#[test]
+fn recovery_finds_records_and_damage_across_the_end_of_a_read() {
+    let filling = WINDOW - data_offset(WINDOW);
+    let large = batch(9, 1, 3 * WINDOW as u64);
+    for len in (filling - 5..=filling + 1).chain([large.data.len()]) {
+        let (disk, directory, mut opened) = in_memory(20);
+        let record = Record { data: large.data.slice(..len), ..large.clone() };
+        for write in [Write { seal: true, ..Write::default() }, append(std::slice::from_ref(&record)), Write::default()]
+        {
+            opened.writer.write(&write).unwrap();
+        }
+        assert_eq!(stored(&open(&directory).unwrap().store, 9), record);
+        // Only the mark after the batch tells this from a torn write.
+        disk.flip_bit(&log_name(9), header::LEN as _).unwrap();
+        assert!(matches!(open(&directory), Err(StoreError::Damaged(..))), "{len}");
     }
 }
 
