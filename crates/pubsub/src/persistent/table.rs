@@ -136,7 +136,8 @@ impl Table {
     /// The values that a pattern matches, oldest first, without the expired ones.
     pub(crate) fn matching(&self, pattern: &Pattern, now: Instant) -> impl Iterator<Item = Slice> {
         let prefix = pattern.literal_prefix();
-        let candidates = self.values.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let end = if pattern.is_literal() { Bound::Included(pattern.as_str()) } else { Bound::Unbounded };
+        let candidates = self.values.range::<str, _>((Bound::Included(prefix), end));
         let mut found: Vec<&Value> = candidates
             .take_while(|(topic, _)| topic.as_str().starts_with(prefix))
             .filter(|(topic, value)| pattern.matches(topic.as_str()) && !value.slice.is_expired(now))
