@@ -116,10 +116,10 @@ impl Bucket {
     }
 
     async fn open(&self, pattern: &str, current_only: bool, finite: bool) -> Result<Watch, StreamError> {
-        let info = self.client.stream_info(&self.name).await?;
+        let (info, is_stale) = self.client.find_stream(&self.name).await?;
         check_kind(&info, StreamKind::Bucket)?;
         let fetch = first_fetch(info, vec![format!("$kv.{}.{pattern}", self.name)], Start::First);
-        Reader::open(self.client.clone(), Fetch { current_only, ..fetch }, finite).await.map(Watch)
+        Reader::open(self.client.clone(), Fetch { current_only, ..fetch }, finite, is_stale).await.map(Watch)
     }
 
     async fn read_key(&self, key: &str, stale: bool) -> Result<Option<Entry>, StreamError> {
@@ -181,6 +181,10 @@ pub enum WatchEvent {
     Lagged(u64),
     /// All current values have been yielded.
     CaughtUp,
+    /// The values may be out of date. See [`ReadEvent::Stale`].
+    Stale,
+    /// The leader is reachable again, after [`WatchEvent::Stale`].
+    Resumed,
 }
 
 /// The changes of some keys, in order. Created by [`Bucket::watch`].
@@ -194,6 +198,8 @@ impl Watch {
             ReadEvent::Message(message) => WatchEvent::Entry(Entry::of(&message)),
             ReadEvent::Lagged(missed) => WatchEvent::Lagged(missed),
             ReadEvent::CaughtUp => WatchEvent::CaughtUp,
+            ReadEvent::Stale => WatchEvent::Stale,
+            ReadEvent::Resumed => WatchEvent::Resumed,
         })
     }
 
@@ -202,7 +208,7 @@ impl Watch {
         loop {
             match self.next().await? {
                 WatchEvent::Entry(entry) => entries.push(entry),
-                WatchEvent::Lagged(_) => {}
+                WatchEvent::Lagged(_) | WatchEvent::Stale | WatchEvent::Resumed => {}
                 WatchEvent::CaughtUp => return Ok(entries),
             }
         }

@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::clock::deadline_in;
 
 /// How long a listing waits for the leader before it asks any replica.
-const LEADER_WAIT: Duration = Duration::from_secs(2);
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 /// The time limit of requests that change the replicas. The node's own limit is shorter.
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,7 +75,7 @@ impl Client {
     /// # Errors
     /// No replica answers.
     pub async fn streams(&self) -> Result<Vec<StreamInfo>, StreamError> {
-        self.list_streams(List::default()).await
+        self.list_streams(&mut List::default()).await
     }
 
     /// Like [`Client::streams`], but only those that store a topic that matches `pattern`.
@@ -83,7 +83,7 @@ impl Client {
     /// # Errors
     /// The pattern is invalid, or no replica answers.
     pub async fn streams_for(&self, pattern: &str) -> Result<Vec<StreamInfo>, StreamError> {
-        self.list_streams(List { pattern: Some(pattern.to_owned()), ..List::default() }).await
+        self.list_streams(&mut List { pattern: Some(pattern.to_owned()), ..List::default() }).await
     }
 
     /// Sends one request of `sinew store`. It is never repeated.
@@ -98,8 +98,14 @@ impl Client {
     }
 
     pub(super) async fn stream_info(&self, name: &str) -> Result<StreamInfo, StreamError> {
-        let mut found = self.list_streams(List { name: Some(name.to_owned()), ..List::default() }).await?;
-        found.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned()).into())
+        Ok(self.find_stream(name).await?.0)
+    }
+
+    /// Also returns whether the answer is stale, because no leader has confirmed it.
+    pub(super) async fn find_stream(&self, name: &str) -> Result<(StreamInfo, bool), StreamError> {
+        let mut list = List { name: Some(name.to_owned()), ..List::default() };
+        let info = self.list_streams(&mut list).await?.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned()))?;
+        Ok((info, list.stale))
     }
 
     pub(super) async fn list_consumers(&self, stream: &str) -> Result<(StreamInfo, Vec<ConsumerInfo>), StreamError> {
@@ -117,12 +123,14 @@ impl Client {
     pub(super) async fn ensure_stream(&self, config: StreamConfig) -> Result<(), StreamError> {
         match self.stream_info(&config.name).await {
             Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => self.create_stream(config).await,
+            // It exists. The refusal of the next request names the permission that this request needs.
+            Err(StreamError::Rejected(Rejection::Denied(_))) => Ok(()),
             found => check_kind(&found?, config.kind),
         }
     }
 
     /// Prefers the leader's state. Without a leader it uses any replica's, so that reading continues.
-    async fn list_streams(&self, mut list: List) -> Result<Vec<StreamInfo>, StreamError> {
+    async fn list_streams(&self, list: &mut List) -> Result<Vec<StreamInfo>, StreamError> {
         let (shared, mut all) = (self.shared(), Vec::new());
         loop {
             let limit = if list.stale { shared.config.stream_timeout } else { LEADER_WAIT };

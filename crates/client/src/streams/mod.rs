@@ -23,6 +23,7 @@ mod queue;
 mod reader;
 mod receipt;
 mod requests;
+mod staleness;
 mod stream;
 pub(crate) mod table;
 mod worker;

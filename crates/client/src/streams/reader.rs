@@ -1,11 +1,13 @@
 //! Reads a stream in order.
 
+use futures::future::OptionFuture;
 use sinew_wire::stream::{Fetch, Request, Start, StreamInfo};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
 use super::message::{StoredMessage, Unread};
 use super::requests::Answer;
+use super::staleness::next_change;
 use crate::client::Client;
 
 /// What a [`Reader`] yields.
@@ -18,6 +20,11 @@ pub enum ReadEvent {
     Lagged(u64),
     /// The reader has reached the end of the stream for the first time.
     CaughtUp,
+    /// No leader has been reachable for 2 s, so the stream may have messages that the reader does not get yet. This is
+    /// checked at the start, and then every 5 s.
+    Stale,
+    /// The leader is reachable again, after [`ReadEvent::Stale`]. No message is skipped.
+    Resumed,
 }
 
 /// Yields the stored messages of a stream and then the new ones, each once and in order, across reconnects.
@@ -32,6 +39,10 @@ pub struct Reader {
     missed: u64,
     unread: Unread,
     phase: Phase,
+    is_stale: bool,
+    /// The value of `is_stale` that the application has last seen.
+    reported_stale: bool,
+    stale_changed: AbortOnDropHandle<()>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,9 +77,12 @@ pub(super) fn first_fetch(info: StreamInfo, filter: Vec<String>, start: Start) -
 
 impl Reader {
     /// Fetches the first page, so that a missing permission is reported at once.
-    pub(super) async fn open(client: Client, fetch: Fetch, finite: bool) -> Result<Self, StreamError> {
+    pub(super) async fn open(client: Client, fetch: Fetch, finite: bool, is_stale: bool) -> Result<Self, StreamError> {
         let first = client.shared().ask(&Request::Fetch(fetch.clone())).await;
         let mut reader = Self {
+            is_stale,
+            reported_stale: false,
+            stale_changed: next_change(client.shared(), &fetch.stream, is_stale),
             client,
             fetch,
             finite,
@@ -87,7 +101,10 @@ impl Reader {
     /// The stream was removed, the client has lost its permission, or the client is closed.
     pub async fn next(&mut self) -> Result<ReadEvent, StreamError> {
         loop {
-            if self.missed > 0 {
+            if self.reported_stale != self.is_stale {
+                self.reported_stale = self.is_stale;
+                return Ok(if self.is_stale { ReadEvent::Stale } else { ReadEvent::Resumed });
+            } else if self.missed > 0 {
                 return Ok(ReadEvent::Lagged(std::mem::take(&mut self.missed)));
             } else if let Some(message) = self.unread.pop() {
                 return Ok(ReadEvent::Message(message));
@@ -95,9 +112,24 @@ impl Reader {
                 self.phase = Phase::Live;
                 return Ok(ReadEvent::CaughtUp);
             }
-            let answer = self.request().await.unwrap_or(Err(StreamError::Closed));
-            self.request = None;
-            self.accept(answer)?;
+            self.wait().await?;
+        }
+    }
+
+    /// Waits for the next page, or until `is_stale` changes.
+    async fn wait(&mut self) -> Result<(), StreamError> {
+        self.request();
+        tokio::select! {
+            biased;
+            ended = &mut self.stale_changed => {
+                self.is_stale ^= ended.is_ok();
+                self.stale_changed = next_change(self.client.shared(), &self.fetch.stream, self.is_stale);
+                ended.map_err(|_| StreamError::Closed)
+            }
+            Some(answer) = OptionFuture::from(self.request.as_mut()) => {
+                self.request = None;
+                self.accept(answer.unwrap_or(Err(StreamError::Closed)))
+            }
         }
     }
 
@@ -106,8 +138,8 @@ impl Reader {
         self.fetch.live_after
     }
 
-    fn request(&mut self) -> &mut AbortOnDropHandle<Answer> {
-        self.request.get_or_insert_with(|| self.client.shared().poll(Request::Fetch(self.fetch.clone()), self.finite))
+    fn request(&mut self) {
+        self.request.get_or_insert_with(|| self.client.shared().poll(Request::Fetch(self.fetch.clone()), self.finite));
     }
 
     fn accept(&mut self, answer: Answer) -> Result<(), StreamError> {

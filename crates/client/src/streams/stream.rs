@@ -35,7 +35,8 @@ impl Stream {
     /// Reads the messages from `start` on, and then the new ones. Works while any one replica is running.
     #[doc(alias = "replay")]
     pub async fn read(&self, start: Start) -> Result<Reader, StreamError> {
-        Reader::open(self.client.clone(), first_fetch(self.info().await?, self.filter.clone(), start), false).await
+        let (info, is_stale) = self.client.find_stream(&self.name).await?;
+        Reader::open(self.client.clone(), first_fetch(info, self.filter.clone(), start), false, is_stale).await
     }
 
     /// Names a consumer: a stored position that workers share. [`Consumer::messages`] creates it if necessary.

@@ -6,7 +6,7 @@ use sinew_client::Client;
 use sinew_client::streams::{Bucket, Entry, Put, Rejection, StreamConfig, StreamError, StreamKind, WatchEvent};
 
 use super::manage;
-use super::session::with_client;
+use super::session::{report_stale, with_client};
 use crate::cli::{Common, KeyChange, KeyPath, KvCommand};
 use crate::commands::payload::{self, Payload};
 use crate::commands::signals::Signals;
@@ -98,6 +98,8 @@ async fn watch(client: &Client, keys: &KeyPath, mut left: u64, output: Output) -
                 out.json(&json!({ "event": "lagged", "missed": missed }))?
             }
             WatchEvent::Lagged(missed) => output.say_always(format_args!("lagged: missed {missed} changes")),
+            WatchEvent::Stale => report_stale(true, output),
+            WatchEvent::Resumed => report_stale(false, output),
             _ => {}
         }
         out.write().await?;

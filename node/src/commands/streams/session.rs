@@ -26,3 +26,12 @@ pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
     let consumer = flags.ack_wait.into_iter().fold(consumer, Consumer::ack_wait);
     flags.max_deliveries.into_iter().fold(consumer, Consumer::max_deliveries)
 }
+
+/// Warns even with `--quiet` or `--json`, because the output looks the same as that of a quiet stream.
+pub(crate) fn report_stale(is_stale: bool, output: Output) {
+    output.say_always(if is_stale {
+        "stale: no leader is reachable, so the output may be out of date; check `sinew store`, or use another --server"
+    } else {
+        "resumed: the leader is reachable again"
+    });
+}

@@ -3,7 +3,8 @@
 use std::io::{self, IsTerminal};
 
 use futures::{FutureExt, Stream, StreamExt};
-use serde::Serialize;
+use humantime::Rfc3339Timestamp;
+use serde::{Serialize, Serializer};
 use serde_json::json;
 use sinew_client::streams::StoredMessage;
 use sinew_client::{Event, Headers, Message, PeerId, Run, RunEvent, SubscribeError};
@@ -56,7 +57,8 @@ struct Fields<'a> {
 /// The additional fields of a message from a stream.
 #[derive(Debug, Serialize)]
 struct StoredFields<'a> {
-    time: String,
+    #[serde(serialize_with = "serialize_time")]
+    time: Rfc3339Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]
     deliveries: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,9 +69,13 @@ struct StoredFields<'a> {
     deleted: bool,
 }
 
+fn serialize_time<S: Serializer>(time: &Rfc3339Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(time)
+}
+
 pub(super) struct Printer {
     out: Stdout,
-    output: Output,
+    pub(super) output: Output,
     style: Style,
     /// Messages still to come, when they are counted.
     left: Option<u64>,
@@ -162,7 +168,7 @@ impl Printer {
     }
 
     pub(super) fn stored(&mut self, message: &StoredMessage, deliveries: Option<u32>) -> io::Result<()> {
-        let time = humantime::format_rfc3339_millis(message.time()).to_string();
+        let time = humantime::format_rfc3339_millis(message.time());
         let (source_topic, source_seq) = message.source().unzip();
         self.single(
             message,
@@ -218,7 +224,7 @@ fn print_line(out: &mut Stdout, Format(parts): &Format, message: &Fields<'_>) {
             Part::Field(Field::Seq) => out.put(message.seq.to_string().as_bytes()),
             Part::Field(Field::Publisher) => out.put(message.publisher.to_string().as_bytes()),
             Part::Field(Field::Time) => {
-                out.put(message.stored.as_ref().map_or_else(timestamp, |stored| stored.time.clone()).as_bytes())
+                out.put(message.stored.as_ref().map_or_else(timestamp, |stored| stored.time.to_string()).as_bytes())
             }
         }
     }

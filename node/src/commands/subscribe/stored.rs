@@ -11,7 +11,7 @@ use sinew_client::streams::{Confirmation, Delivery, ReadEvent, Reader, Start, St
 use super::print::Printer;
 use crate::cli::Subscribe;
 use crate::commands::streams::receipts::no_stream;
-use crate::commands::streams::session::configured;
+use crate::commands::streams::session::{configured, report_stale};
 use crate::exit::usage;
 use crate::output::Output;
 
@@ -72,6 +72,8 @@ impl Stored {
             match item {
                 Some(Ok(Item::Read(ReadEvent::Message(message)))) => printer.stored(&message, None)?,
                 Some(Ok(Item::Read(ReadEvent::Lagged(missed)))) => printer.lagged(missed)?,
+                Some(Ok(Item::Read(ReadEvent::Stale))) => report_stale(true, printer.output),
+                Some(Ok(Item::Read(ReadEvent::Resumed))) => report_stale(false, printer.output),
                 Some(Ok(Item::Read(_))) => {}
                 Some(Ok(Item::Delivered(message))) => {
                     printer.stored(&message, Some(message.deliveries()))?;
