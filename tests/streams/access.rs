@@ -14,7 +14,10 @@ async fn stored_messages_need_the_permissions_of_live_ones() -> Result<()> {
     let node =
         site.launch(&[], &["--set", &format!("join_file={}", user.path("secrets/join").display())])?.start().await?;
     user.ok("sinew grant admin --manage > --publish > --subscribe >").await?;
-    user.ok("sinew grant clerk --publish orders.new --subscribe orders.* --deny subscribe=orders.secret").await?;
+    user.ok(
+        "sinew grant clerk --manage notes --publish orders.new --subscribe orders.* --deny subscribe=orders.secret",
+    )
+    .await?;
     for (name, line, code) in [
         ("clerk", "stream create orders", 6),
         ("admin", "stream create orders", 0),
@@ -29,6 +32,19 @@ async fn stored_messages_need_the_permissions_of_live_ones() -> Result<()> {
         ("clerk", "stream rm orders", 6),
     ] {
         user.expect(&format!("sinew {line} --identity {name}.id --timeout 50s"), code, "").await?;
+    }
+    for (name, line, code, text) in [
+        ("clerk", "stream create notes --topics pay.>", 6, "storing pay.> needs the permission to subscribe"),
+        ("clerk", "stream create notes --topics orders.*", 6, "storing orders.* needs"),
+        ("admin", "stream create notes", 0, ""),
+        ("clerk", "stream set notes --topics pay.>", 6, "storing pay.> needs"),
+        ("clerk", "stream rm notes", 0, ""),
+        ("admin", "queue create jobs", 0, ""),
+        ("clerk", "queue push jobs a.png", 6, "may not publish"),
+        ("clerk", "queue work jobs --exec cat", 6, "may not subscribe"),
+        ("clerk", "kv put config/lamp on", 6, "may not publish"),
+    ] {
+        user.expect(&format!("sinew {line} --identity {name}.id --timeout 50s"), code, text).await?;
     }
     let builder = Client::builder().identity(Identity::load(&user.path("clerk.id"))?).server(node.url("tls"));
     let clerk = builder.stream_timeout(PATIENCE).connect().await?;

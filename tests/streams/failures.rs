@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use futures::future::try_join_all;
 use rustix::process::Signal;
 use sinew_client::Client;
-use sinew_client::streams::{Bucket, Replicas, Start, StreamConfig, StreamError};
+use sinew_client::streams::{Bucket, ReadEvent, Replicas, Start, StreamConfig, StreamError, WatchEvent};
 use sinew_tests::workload::{Workload, WorkloadOptions};
 use sinew_tests::{Cluster, Node, Running, signal, soon};
 
@@ -77,6 +77,79 @@ async fn live_delivery_survives_the_leader_and_reads_survive_the_majority() -> R
     assert!(Bucket::existing(&hasty, "config").get("lamp").await.is_err());
     assert_eq!(Bucket::existing(&client, "config").get_stale("lamp").await?.context("a value")?.value, "on");
     assert_eq!(read(&mut client.stream("orders").filter("*.new").read(Start::First).await?).await?.payload(), "0");
+    Ok(())
+}
+
+const NOT_STORED: &str = "sinew_not_stored_total{reason=\"no_leader\"}";
+
+/// Publishes until the node has noticed that the leader is gone, and then checks that it counts exactly.
+async fn assert_counts_unstored(node: &Node, client: &Client) -> Result<()> {
+    let publish = async |topics: &[&str]| {
+        let before = node.metric(NOT_STORED).await?;
+        for topic in topics {
+            client.publish(*topic, "").await?;
+        }
+        client.flush().await?;
+        anyhow::Ok(node.metric(NOT_STORED).await? - before)
+    };
+    soon("a counted message", async {
+        while publish(&["orders.new"]).await? == 0.0 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        anyhow::Ok(())
+    })
+    .await??;
+    assert_eq!(publish(&["orders.new", "weather", "orders.paid"]).await?, 2.0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_without_a_replica_counts_plain_publishes_while_there_is_no_leader() -> Result<()> {
+    let mut nodes = Cluster::joined(2, &[]).await?.nodes;
+    connect(&nodes[0]).await?.create_stream(StreamConfig::new("orders", ["orders.>"])).await?;
+    nodes[1].metric_becomes("sinew_stream_table_entries{table=\"patterns\"}", |patterns| patterns == 1.0).await?;
+    let client = connect(&nodes[1]).await?;
+    let mut reader = client.stream("orders").read(Start::First).await?;
+    client.publish("orders.new", "stored").await?;
+    assert_eq!(read(&mut reader).await?.payload(), "stored");
+    assert_eq!(nodes[1].metric(NOT_STORED).await?, 0.0);
+    nodes.remove(0).terminate().await?;
+    assert_counts_unstored(&nodes[0], &client).await
+}
+
+#[tokio::test]
+async fn a_replica_that_is_cut_off_warns_its_readers_and_counts_plain_publishes() -> Result<()> {
+    let nodes = replicated(3).await?;
+    let client = connect(&nodes[2]).await?;
+    let bucket = client.bucket("config").await?;
+    let mut watch = bucket.watch(">").await?;
+    let signal_others = |which| nodes[..2].iter().try_for_each(|node| signal(node.pid(), which));
+    signal_others(Signal::STOP)?;
+    assert_counts_unstored(&nodes[2], &client).await?;
+    assert!(matches!(client.stream("orders").read(Start::First).await?.next().await?, ReadEvent::Stale));
+    while soon("the warning", watch.next()).await?? != WatchEvent::Stale {}
+    signal_others(Signal::CONT)?;
+    while soon("the end of the warning", watch.next()).await?? != WatchEvent::Resumed {}
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backlog_of_many_pages_is_read_in_order_after_a_restart() -> Result<()> {
+    let (node, client) = orders().await?;
+    let payloads: Vec<_> = (10..50).map(|n| n.to_string().repeat(20_000)).collect();
+    for payload in &payloads {
+        store(&client, "orders.new", payload).await?;
+    }
+    // The restart empties the cache, so the node reads ahead from its files.
+    let node = node.kill_and_restart(&[]).await?;
+    let stream = connect(&node).await?.stream("orders");
+    for (skipped, mut reader) in [(0, stream.read(Start::First).await?), (2, stream.read(Start::Seq(3)).await?)] {
+        for (payload, seq) in payloads.iter().zip(1..).skip(skipped) {
+            let message = read(&mut reader).await?;
+            assert!(message.seq() == seq && message.payload() == payload, "message {seq}");
+        }
+    }
+    assert_eq!(node.metric("sinew_stream_table_entries{table=\"read_ahead\"}").await?, 0.0);
     Ok(())
 }
 

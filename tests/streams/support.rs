@@ -23,7 +23,7 @@ pub(crate) async fn read(reader: &mut Reader) -> Result<StoredMessage> {
     loop {
         match soon("a stored message", reader.next()).await?? {
             ReadEvent::Message(message) => return Ok(message),
-            ReadEvent::CaughtUp => {}
+            ReadEvent::CaughtUp | ReadEvent::Stale | ReadEvent::Resumed => {}
             other => bail!("expected a message, got {other:?}"),
         }
     }

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use sinew_core::{Budget, Interval};
 use sinew_observe::{CacheCounters, Metrics, Pulse};
 use sinew_topic::{Pattern, Topic};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::attention::followers::Followers;
@@ -62,6 +63,7 @@ pub(crate) struct Hub {
     pub(crate) subscriptions: AtomicUsize,
     pub(crate) route_cache: CacheCounters,
     pub(crate) interest: InterestFeed,
+    pub(crate) blocking_changed: Notify,
     pub(crate) suspended: Mutex<Suspended>,
     /// The local members of queue groups, by the address of their `ClientState` and their key.
     pub(crate) group_members: Mutex<BTreeMap<(usize, u64), Arc<Subscription>>>,
@@ -154,6 +156,7 @@ impl PubSub {
             subscriptions: AtomicUsize::new(0),
             route_cache,
             interest: InterestFeed::default(),
+            blocking_changed: Notify::new(),
             suspended: Mutex::new(Suspended { subscriptions: LruCache::unbounded(), has_sweeper: false }),
             group_members: Mutex::default(),
         }))

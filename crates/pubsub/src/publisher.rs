@@ -330,7 +330,7 @@ impl Publisher {
         match &self.sender {
             // The node's own messages are not counted.
             Sender::Client(_) if !self.is_node_itself => {
-                route.count_published(u64::from(messages));
+                route.count_published(u64::from(messages), &self.origin);
                 self.hub.shared.metrics.published.inc_by(u64::from(messages));
             }
             // Too many results are pending: deliver the run, but report its outcome as unknown.

@@ -12,6 +12,7 @@ use sinew_wire::PeerId;
 use crate::hub::PubSub;
 use crate::node::Remote;
 use crate::reach::NodeInterest;
+use crate::stored_topics::StoredTopics;
 
 impl PubSub {
     /// Sets this node's id, which reply addresses and demand messages carry. Only the first call counts.
@@ -44,9 +45,14 @@ impl PubSub {
         let mut interests = remote.interests.lock();
         let Some(known) = interests.as_mut() else { return false };
         let shards = self.0.shards_of(pattern);
+        let notify_if = |blocking_changed| {
+            if blocking_changed {
+                self.0.blocking_changed.notify_one();
+            }
+        };
         let Some(interest) = interest.filter(|interest| !interest.is_empty()) else {
             if let Some(key) = known.remove(pattern) {
-                shards.iter().for_each(|shard| shard.remove_interest(key, pattern));
+                shards.iter().for_each(|shard| notify_if(shard.remove_interest(key, pattern)));
             }
             return true;
         };
@@ -60,8 +66,20 @@ impl PubSub {
             }
         };
         let interest = Arc::new(interest);
-        shards.iter().for_each(|shard| shard.set_interest(key, pattern, remote, &interest));
+        shards.iter().for_each(|shard| notify_if(shard.set_interest(key, pattern, remote, &interest)));
         true
+    }
+
+    /// Waits until another node has added or removed a subscription with policy `block`, as the log's leader does when
+    /// the streams change. Only one task may wait. Cancel safe.
+    pub async fn remote_blocking_changed(&self) {
+        self.0.blocking_changed.notified().await;
+    }
+
+    /// Replaces the topics that streams store. Applies to all later messages.
+    pub fn set_stored_topics(&self, topics: StoredTopics) {
+        let topics = Arc::new(topics);
+        self.0.shards.iter().for_each(|shard| shard.set_stored(Arc::clone(&topics)));
     }
 
     /// Removes a node that has left or restarted. Its queued runs count as dropped, and those in flight as lost or
@@ -69,7 +87,7 @@ impl PubSub {
     pub fn remove_remote(&self, remote: &Arc<Remote>) {
         let Some(interests) = remote.interests.lock().take() else { return };
         for (pattern, key) in interests {
-            self.0.shards_of(&pattern).iter().for_each(|shard| shard.remove_interest(key, &pattern));
+            self.0.shards_of(&pattern).iter().for_each(|shard| _ = shard.remove_interest(key, &pattern));
         }
         self.0.nodes.write().retain(|_, known| !Arc::ptr_eq(known, remote));
         self.0.followers.touch_all();

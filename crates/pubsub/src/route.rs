@@ -9,13 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use sinew_core::Batch;
+use sinew_observe::Counter;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::forward::{GroupList, MAX_GROUPS};
+use sinew_wire::stream::DURABLE_INSTANCE;
 
 use crate::group::{Group, GroupNode};
 use crate::node::Remote;
 use crate::reach::{Listener, NodeInterest, Recipients};
-use crate::run::Slice;
+use crate::run::{Origin, Slice};
 use crate::subscription::Subscription;
 use crate::subscription::absence::RouteCounter;
 use crate::subscription::merge::merge_shared;
@@ -45,6 +47,8 @@ pub(crate) struct Route {
     /// Subscriptions outside of queue groups on other nodes.
     remote_direct: u64,
     pub(crate) counts: Arc<TopicCounts>,
+    /// See [`Matched::unstored`].
+    unstored: Option<Counter>,
     /// Kept if a subscription has `no_local`, to build its client a route without it.
     with_echo: Option<Box<Matched>>,
     /// A subscription here has skipped a message from another node.
@@ -76,6 +80,8 @@ pub(crate) struct TopicCounts {
 pub(crate) struct Matched {
     pub(crate) local: Vec<Arc<Subscription>>,
     pub(crate) remote: Vec<Interested>,
+    /// Set if a stream should store the topic, but none of these subscribers does so.
+    pub(crate) unstored: Option<Counter>,
 }
 
 /// Another node that is interested in a pattern.
@@ -131,6 +137,7 @@ impl Route {
             absent,
             remote_direct,
             counts,
+            unstored: matched.unstored,
             with_echo,
             has_surplus: AtomicBool::new(false),
             asked: Mutex::default(),
@@ -205,10 +212,25 @@ impl Route {
         self.away.iter().find_map(|node| Some((&node.0, find(node)?)))
     }
 
-    pub(crate) fn count_published(&self, messages: u64) {
+    pub(crate) fn count_published(&self, messages: u64, origin: &Origin) {
         self.counts.published.fetch_add(messages, Ordering::Relaxed);
         if self.matched() == 0 {
             self.counts.unheard.fetch_add(messages, Ordering::Relaxed);
+        }
+        if let Some(unstored) = &self.unstored
+            && origin.instance != DURABLE_INSTANCE
+        {
+            self.count_unstored(unstored, messages);
+        }
+    }
+
+    #[cold]
+    fn count_unstored(&self, unstored: &Counter, messages: u64) {
+        let before = unstored.inc_by(messages);
+        let total = before + messages;
+        // Logs each time that the total doubles.
+        if total.checked_ilog2() > before.checked_ilog2() {
+            tracing::warn!(topic = %self.topic, total, "plain publishes may not be stored in their stream, because no leader is reachable; use level durable");
         }
     }
 }

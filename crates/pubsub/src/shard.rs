@@ -14,6 +14,7 @@ use crate::reach::NodeInterest;
 use crate::retained::{Retained, RetainedTotals};
 use crate::route::{Interested, Matched, Route};
 use crate::route_cache::{RouteCache, RouteTotals};
+use crate::stored_topics::StoredTopics;
 use crate::subscription::Subscription;
 
 /// The topics whose first token hashes to this shard, and every pattern that could match one of them.
@@ -34,6 +35,7 @@ struct Patterns {
     subscriptions: HashMap<u64, Arc<Subscription>>,
     /// The patterns of other nodes. Their keys never collide with those of `subscriptions`.
     interests: HashMap<u64, Interested>,
+    stored: Option<Arc<StoredTopics>>,
 }
 
 #[derive(Debug)]
@@ -57,7 +59,12 @@ impl Shard {
         retained: &Arc<RetainedTotals>,
         persistence: &Arc<Persistence>,
     ) -> Self {
-        let patterns = Patterns { trie: PatternTrie::new(), subscriptions: HashMap::new(), interests: HashMap::new() };
+        let patterns = Patterns {
+            trie: PatternTrie::new(),
+            subscriptions: HashMap::new(),
+            interests: HashMap::new(),
+            stored: None,
+        };
         let state = ShardState {
             routes: RouteCache::new(Arc::clone(routes)),
             retained: Retained::new(Arc::clone(retained)),
@@ -110,20 +117,38 @@ impl Shard {
         self.change(|patterns, _| patterns.remove(subscription));
     }
 
-    /// Adds or replaces another node's interest in a pattern.
-    pub(crate) fn set_interest(&self, key: u64, pattern: &Pattern, remote: &Arc<Remote>, interest: &Arc<NodeInterest>) {
+    /// Adds or replaces another node's interest in a pattern. Returns whether its number of subscriptions with policy
+    /// `block` has changed.
+    pub(crate) fn set_interest(
+        &self,
+        key: u64,
+        pattern: &Pattern,
+        remote: &Arc<Remote>,
+        interest: &Arc<NodeInterest>,
+    ) -> bool {
+        let mut replaced = None;
         self.change(|patterns, _| {
             patterns.trie.insert(pattern, key);
             let (remote, interest) = (Arc::clone(remote), Arc::clone(interest));
-            patterns.interests.insert(key, Interested { remote, pattern: pattern.clone(), interest });
+            replaced = patterns.interests.insert(key, Interested { remote, pattern: pattern.clone(), interest });
         });
+        replaced.map_or(0, |replaced| replaced.interest.blocking) != interest.blocking
     }
 
-    pub(crate) fn remove_interest(&self, key: u64, pattern: &Pattern) {
+    /// Returns whether the interest included a subscription with policy `block`.
+    pub(crate) fn remove_interest(&self, key: u64, pattern: &Pattern) -> bool {
+        let mut removed = None;
         self.change(|patterns, _| {
             patterns.trie.remove(pattern, &key);
-            patterns.interests.remove(&key);
+            removed = patterns.interests.remove(&key);
         });
+        removed.is_some_and(|removed| removed.interest.blocking > 0)
+    }
+
+    pub(crate) fn set_stored(&self, topics: Arc<StoredTopics>) {
+        // The previous trie is dropped after the locks are released.
+        let mut other = Some(topics);
+        self.change(|patterns, _| std::mem::swap(&mut patterns.stored, &mut other));
     }
 
     /// Makes all routes stale, after a node or client has become unreachable or has come back.
@@ -159,6 +184,7 @@ impl Patterns {
             Some(_) => {}
             None => matched.remote.extend(self.interests.get(&key).cloned()),
         });
+        matched.unstored = self.stored.as_ref().and_then(|stored| stored.unstored(topic, &matched));
         matched
     }
 }

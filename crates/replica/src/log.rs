@@ -98,6 +98,11 @@ impl Log {
         }
     }
 
+    /// Whether another node has a replica, or had one when it was last seen.
+    pub(crate) fn has_other_replicas(&self) -> bool {
+        !self.shared.other_replicas().is_empty()
+    }
+
     pub(crate) fn why_unavailable(&self) -> LogError {
         locate::why_unavailable(&self.shared)
     }

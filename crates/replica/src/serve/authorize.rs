@@ -3,8 +3,10 @@
 use bytes::BytesMut;
 use sinew_access::{Denied, Permit, Verb};
 use sinew_stream::parse_patterns;
-use sinew_topic::{overlaps, validate_topic};
-use sinew_wire::stream::{ConsumerRef, DEAD_PREFIX, Operation, Rejection, Request, Response, StreamInfo, check_name};
+use sinew_topic::{is_reserved, overlaps, validate_topic};
+use sinew_wire::stream::{
+    ConsumerRef, DEAD_PREFIX, Operation, Rejection, Request, Response, StreamConfig, StreamInfo, check_name,
+};
 
 use super::call::Answer;
 
@@ -36,7 +38,7 @@ fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejecti
             Err(Rejection::Denied("only consumers add dead letters".to_owned()))
         }
         Operation::Append(append) => check_topic(permit, Verb::Publish, &append.topic),
-        Operation::Create(config) | Operation::Update(config) => check_manage(permit, &config.name),
+        Operation::Create(config) | Operation::Update(config) => check_config(permit, config),
         Operation::Remove(stream) => check_manage(permit, stream),
         Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),
         Operation::Consume { consumer, .. } | Operation::Ack { consumer, .. } | Operation::Release { consumer, .. } => {
@@ -48,6 +50,18 @@ fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejecti
 fn check_manage(permit: &Permit, stream: &str) -> Result<(), Rejection> {
     check_name(stream)?;
     permit.check(Verb::Manage, stream).map_err(denied)
+}
+
+/// A stream receives every message on its topics, so no `deny` may overlap them.
+fn check_config(permit: &Permit, config: &StreamConfig) -> Result<(), Rejection> {
+    check_manage(permit, &config.name)?;
+    // The state accepts reserved topics only if they follow from the name, as those of buckets and queues do.
+    for pattern in parse_patterns(&config.topics)?.iter().filter(|pattern| !is_reserved(pattern.as_str())) {
+        permit.check_subscription(pattern, true).map_err(|Denied(reason)| {
+            Rejection::Denied(format!("storing {pattern} needs the permission to subscribe to all of it: {reason}"))
+        })?;
+    }
+    Ok(())
 }
 
 fn check_topic(permit: &Permit, verb: Verb, topic: &str) -> Result<(), Rejection> {

@@ -40,11 +40,13 @@ impl Executor {
     /// Follows the changes of this node's role and of the streams' topics, and stores plain publishes.
     pub(super) async fn run(self: Arc<Self>) {
         let (mut view, mut capture) = (self.local.view.clone(), std::pin::pin!(self.capture.run()));
+        let mut topics = self.local.topics_changed.subscribe();
+        topics.mark_changed();
         loop {
             tokio::select! {
                 biased;
                 Ok(()) = view.changed() => self.local.wake_all(),
-                () = self.local.topics_changed.notified() => self.capture.resubscribe(),
+                Ok(()) = topics.changed() => self.capture.resubscribe(),
                 () = &mut capture => return,
             }
         }

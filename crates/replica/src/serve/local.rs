@@ -8,10 +8,11 @@ use bytes::BytesMut;
 use parking_lot::{Mutex, RwLock};
 use sinew_stream::{FormatError, Item, Outcome, State};
 use sinew_wire::stream::{Operation, Response};
-use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::call::Reply;
 use super::metrics::StreamMetrics;
+use super::read_ahead::ReadAhead;
 use crate::error::LogError;
 use crate::log::Log;
 use crate::machine::Batch;
@@ -49,7 +50,9 @@ pub(super) struct Local {
     pub(super) state: RwLock<State>,
     pub(super) metrics: StreamMetrics,
     pub(super) read_slots: Arc<Semaphore>,
-    pub(super) topics_changed: Notify,
+    pub(super) read_ahead: ReadAhead,
+    /// Also signals a change of the leader.
+    pub(super) topics_changed: watch::Sender<()>,
     proposed: Mutex<Proposed>,
     /// By the id of the stream.
     changes: Mutex<HashMap<u64, watch::Sender<()>>>,
@@ -63,7 +66,8 @@ impl Local {
             state: RwLock::default(),
             metrics: StreamMetrics::default(),
             read_slots: Arc::new(Semaphore::new(READ_SLOTS)),
-            topics_changed: Notify::new(),
+            read_ahead: ReadAhead::default(),
+            topics_changed: watch::Sender::default(),
             proposed: Mutex::new(Proposed { last_ticket: rand::random(), ..Proposed::default() }),
             changes: Mutex::default(),
         }
@@ -121,7 +125,7 @@ impl Local {
         let effects = self.state.write().apply(batch.index, batch.time, &batch.data)?;
         self.metrics.stored.inc_by(effects.stored);
         if effects.topics_changed {
-            self.topics_changed.notify_one();
+            self.topics_changed.send_replace(());
         }
         let voters = self.view.borrow().voters;
         let mut proposed = self.proposed.lock();
@@ -144,7 +148,7 @@ impl Local {
     pub(super) fn wake_all(&self) {
         self.check_term(&mut self.proposed.lock());
         self.changes.lock().retain(|_, change| change.send(()).is_ok());
-        self.topics_changed.notify_one();
+        self.topics_changed.send_replace(());
     }
 
     pub(super) fn wake(&self, stream: u64) {

@@ -1,5 +1,8 @@
 //! The metrics of streams.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use sinew_observe::{Counter, Histogram, Readings};
 use sinew_stream::State;
 use sinew_wire::stream::StreamLimit;
@@ -15,11 +18,13 @@ pub(super) struct StreamMetrics {
     pub(super) lost_queue_full: Counter,
     pub(super) lost_no_leader: Counter,
     pub(super) lost_rejected: Counter,
+    /// The patterns of all streams, as far as this node knows them.
+    pub(super) patterns: Arc<AtomicU64>,
 }
 
 impl StreamMetrics {
     pub(super) fn export(&self, readings: &Readings) {
-        let Self { durable, stored, deferred, lost_queue_full, lost_no_leader, lost_rejected } = self.clone();
+        let Self { durable, stored, deferred, lost_queue_full, lost_no_leader, lost_rejected, .. } = self.clone();
         readings.histogram("durable", "Time from a durable publish to its acknowledgement", durable);
         readings.counter("stored", "Messages that this replica has applied to streams", move || stored.get());
         let help = "Stream requests that clients had to repeat because a queue was full";

@@ -18,9 +18,11 @@ mod metrics;
 mod outbox;
 mod pull;
 mod read;
+mod read_ahead;
 mod route;
 mod session;
 mod streams;
+mod topics;
 
 pub use capture::Settle;
 pub use session::StreamSession;

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_connection::{Outgoing, Source, WriteBatch};
 use sinew_core::{Budget, Reservation};
 use sinew_observe::Counter;
-use sinew_wire::stream::{Response, encode_frame};
+use sinew_wire::stream::{Response, frame_prefix};
 use sinew_wire::{Limit, Refusal};
 
 /// Above this, and when the node's queue memory is used up, large results of reads are discarded. The client repeats
@@ -35,7 +35,8 @@ struct Frames(Mutex<Queue>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    frames: VecDeque<(Bytes, Option<Reservation>)>,
+    /// Each frame is its prefix and its entries.
+    frames: VecDeque<([Bytes; 2], Option<Reservation>)>,
     bytes: usize,
 }
 
@@ -47,17 +48,16 @@ impl Outbox {
     /// Asks the client to send a request again later.
     pub(super) fn defer(&self, id: u64) {
         self.deferred.inc();
-        self.send(id, &Response::unavailable("the node's queues are full"), &[]);
+        self.send(id, &Response::unavailable("the node's queues are full"), Bytes::new());
     }
 
-    pub(super) fn send(&self, id: u64, response: &Response, entries: &[u8]) {
-        let mut frame = BytesMut::new();
-        encode_frame(id, response, entries, &mut frame);
+    pub(super) fn send(&self, id: u64, response: &Response, entries: Bytes) {
+        let prefix = frame_prefix(id, response, entries.len());
+        let len = prefix.len() + entries.len();
         let (mut queue, mut memory) = (self.frames.0.lock(), None);
-        if frame.len() > SMALL_BYTES
-            && matches!(response, Response::Page(_) | Response::Streams(..) | Response::Consumers(..))
+        if len > SMALL_BYTES && matches!(response, Response::Page(_) | Response::Streams(..) | Response::Consumers(..))
         {
-            memory = self.budget.try_reserve(frame.len()).filter(|_| queue.bytes < SOFT_BYTES.min(self.budget.free()));
+            memory = self.budget.try_reserve(len).filter(|_| queue.bytes < SOFT_BYTES.min(self.budget.free()));
             if memory.is_none() {
                 drop(queue);
                 return self.defer(id);
@@ -68,8 +68,8 @@ impl Outbox {
                 .outgoing
                 .close(Refusal::Limit { limit: Limit::ControlQueue, allowed: MAX_BYTES as u64 }, false);
         }
-        queue.bytes += frame.len();
-        queue.frames.push_back((frame.freeze(), memory));
+        queue.bytes += len;
+        queue.frames.push_back(([prefix, entries], memory));
         if queue.frames.len() == 1 {
             self.outgoing.schedule(Arc::<Frames>::clone(&self.frames));
         }
@@ -82,8 +82,10 @@ impl Source for Frames {
         while batch.gathered() < limit
             && let Some((frame, _memory)) = queue.frames.pop_front()
         {
-            queue.bytes -= frame.len();
-            batch.body(frame.len(), |out| out.extend_from_slice(&frame), || frame.clone());
+            for part in frame {
+                queue.bytes -= part.len();
+                batch.body(part.len(), |out| out.extend_from_slice(&part), || part.clone());
+            }
         }
         !queue.frames.is_empty()
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sinew_stream::{Piece, Selection};
-use sinew_wire::stream::{Fetch, List, Rejection, Request, Response};
+use sinew_wire::stream::{Fetch, List, Page, Rejection, Request, Response};
 use tokio::time::{Instant, timeout_at};
 
 use super::call::Answer;
@@ -41,7 +41,7 @@ impl Local {
         }
     }
 
-    async fn fetch(&self, mut fetch: Fetch) -> Result<Answer, Rejection> {
+    async fn fetch(self: &Arc<Self>, mut fetch: Fetch) -> Result<Answer, Rejection> {
         let (mut changes, deadline) = (self.changes(fetch.stream_id), Instant::now() + POLL_TIME);
         loop {
             let selection = self.state.read().fetch(&fetch)?;
@@ -53,8 +53,32 @@ impl Local {
                 self.check_replica()?;
                 continue;
             }
-            return Ok(self.load(selection).await?);
+            if !page.at_end {
+                self.start_read_ahead(&Fetch { from: page.next, ..fetch });
+            }
+            return match self.take_read_ahead(&selection).await {
+                Some(answer) => Ok(answer),
+                None => Ok(self.load(selection).await?),
+            };
         }
+    }
+
+    fn start_read_ahead(self: &Arc<Self>, next: &Fetch) {
+        let Ok(Selection { pieces, .. }) = self.state.read().fetch(next) else { return };
+        if pieces.iter().find_map(Piece::location).is_none_or(|oldest| self.log.cached(oldest).is_some()) {
+            return;
+        }
+        let (this, selection) = (Arc::clone(self), Selection { pieces: pieces.clone(), page: Page::default() });
+        // The page may never be requested, so it must not keep its read slot.
+        let load = async move { this.load(selection).await.ok().map(|answer| Answer { _slot: None, ..answer }) };
+        self.read_ahead.start(pieces, Instant::now().into_std(), load);
+    }
+
+    async fn take_read_ahead(&self, Selection { pieces, page }: &Selection) -> Option<Answer> {
+        let Answer { response, entries, .. } = self.read_ahead.take(pieces)?.await.ok()??;
+        let Response::Page(Page { runs, missed: 0, .. }) = response else { return None };
+        let slot = Arc::clone(&self.read_slots).try_acquire_owned().ok()?;
+        Some(Answer { response: Response::Page(Page { runs, ..*page }), entries, _slot: Some(slot) })
     }
 
     /// Reads the selected messages from the log. Those that it no longer has count as missed.
@@ -73,6 +97,8 @@ impl Local {
             let block = piece.location().and_then(|_| blocks.next()).unwrap_or_default();
             page.runs.push(piece.extract(&block, &mut entries));
         }
+        // A worker may get one message of a large run, and the outbox does not count spare capacity.
+        entries.shrink_to_fit();
         Ok(Answer { response: Response::Page(page), entries: entries.into(), _slot: slot })
     }
 

@@ -120,7 +120,7 @@ impl StreamSession {
         let summary = match entry_summary(&request, entries, &self.limits) {
             // After a reconnect, the client repeats messages that its previous node allowed.
             Err(error @ DecodeError::TooLarge { .. }) => {
-                self.outbox.send(id, &Response::NotExecuted(Rejection::Invalid(error.to_string())), &[]);
+                self.outbox.send(id, &Response::NotExecuted(Rejection::Invalid(error.to_string())), Bytes::new());
                 return Ok(());
             }
             summary => summary?,
@@ -205,7 +205,7 @@ impl Task {
     fn request(&mut self, mut open: Box<Open>) {
         open.generation = self.permit.generation();
         if let Err(rejection) = check_request(&self.permit, &open.request) {
-            return self.outbox.send(open.id, &Response::NotExecuted(rejection), &[]);
+            return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
         }
         self.last_call += 1;
         let (request, entries, reply) =
@@ -241,7 +241,7 @@ impl Task {
         let allowed =
             still_allowed(&self.permit, &open).and_then(|()| filter_answer(&self.permit, &open.request, &mut answer));
         let answer = allowed.map_or_else(Answer::from, |()| answer);
-        self.outbox.send(open.id, &answer.response, &answer.entries);
+        self.outbox.send(open.id, &answer.response, answer.entries);
         let Request::Write(_, operation) = &open.request else { return };
         self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
         match (operation, answer.response, open.summary) {
@@ -265,7 +265,7 @@ impl Task {
                 self.open.insert(call, open);
                 continue;
             };
-            self.outbox.send(open.id, &Response::NotExecuted(rejection), &[]);
+            self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
             if let Request::Pull(pull) = open.request {
                 let release = self.release(pull.worker, pull.consumer, false);
                 self.context.router.send(Call::Propose(release), Bytes::new(), Reply::new(0, &self.answers));

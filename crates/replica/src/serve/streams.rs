@@ -1,6 +1,7 @@
 //! The streams of one node, as the log and the rest of the node see them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use sinew_access::Permit;
 use sinew_connection::Outgoing;
@@ -19,6 +20,7 @@ use super::local::Local;
 use super::metrics::{consumer_lag, table_sizes};
 use super::route::Router;
 use super::session::{Context, StreamSession};
+use super::topics::TopicTracker;
 use crate::channel::Channel;
 use crate::log::Log;
 use crate::machine::{Application, Batch, Machine};
@@ -36,6 +38,8 @@ impl Streams {
         let executor = Arc::new(Executor::new(Arc::new(Local::new(log)), pubsub.clone(), mesh));
         let stopped = CancellationToken::new();
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
+        let tracker = TopicTracker::new(Arc::clone(&executor.local), pubsub.clone());
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(tracker.run()));
         let context = Context { router: Router::start(executor, &stopped), pubsub, budget, stopped: stopped.clone() };
         Self { context: Arc::new(context), _stop: Arc::new(stopped.drop_guard()) }
     }
@@ -72,23 +76,35 @@ impl Streams {
     pub fn export(&self, readings: &Readings) {
         self.local().metrics.export(readings);
         let help = "Messages that a consumer has not acknowledged yet";
-        readings.gauges_by("consumer_lag", help, ["stream", "consumer"], self.reading(consumer_lag));
+        readings.gauges_by(
+            "consumer_lag",
+            help,
+            ["stream", "consumer"],
+            self.reading(|local| consumer_lag(&local.state.read())),
+        );
         readings.gauges_by(
             "stream_table_entries",
             "Entries in the bounded tables of the streams",
             ["table"],
-            self.reading(table_sizes),
+            self.reading(all_table_sizes),
         );
     }
 
-    fn reading<T: 'static>(&self, read: fn(&State) -> Vec<T>) -> impl Fn() -> Vec<T> + Send + Sync + use<T> {
+    fn reading<T: 'static>(&self, read: fn(&Local) -> Vec<T>) -> impl Fn() -> Vec<T> + Send + Sync + use<T> {
         let local = Arc::downgrade(self.local());
-        move || local.upgrade().map(|local| read(&local.state.read())).unwrap_or_default()
+        move || local.upgrade().map(|local| read(&local)).unwrap_or_default()
     }
 
     fn local(&self) -> &Arc<Local> {
         &self.context.router.executor.local
     }
+}
+
+fn all_table_sizes(local: &Local) -> Vec<([String; 1], u64)> {
+    let mut sizes = table_sizes(&local.state.read());
+    sizes.push((["patterns".to_owned()], local.metrics.patterns.load(Ordering::Relaxed)));
+    sizes.push((["read_ahead".to_owned()], local.read_ahead.pages() as u64));
+    sizes
 }
 
 struct Applier {
@@ -111,6 +127,7 @@ impl Application for Applier {
         let state = decode(snapshot)?;
         if let Some(executor) = self.executor.upgrade() {
             *executor.local.state.write() = state;
+            executor.local.read_ahead.clear();
             executor.local.wake_all();
         }
         Ok(())

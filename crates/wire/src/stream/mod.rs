@@ -14,7 +14,7 @@ mod error;
 mod request;
 mod response;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 pub use config::{
     ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, DURABLE_INSTANCE, QUEUE_CONSUMER, Start, StreamConfig, StreamKind,
     WhenFull, check_name,
@@ -39,8 +39,20 @@ pub fn encode_frame(id: u64, head: &impl Serialize, entries: &[u8], out: &mut By
     let start = out.len();
     FrameHeader { kind: FrameKind::Stream, len: 0 }.encode(out);
     encode(id, head, entries, out);
-    let len = (out.len() - start - HEADER_LEN) as u32;
-    out[start..start + 4].copy_from_slice(&len.to_le_bytes());
+    set_frame_len(&mut out[start..], 0);
+}
+
+/// The start of a stream frame, for a caller that sends `entries_len` bytes of entries after it without copying them.
+pub fn frame_prefix(id: u64, head: &impl Serialize, entries_len: usize) -> Bytes {
+    let mut prefix = BytesMut::new();
+    encode_frame(id, head, &[], &mut prefix);
+    set_frame_len(&mut prefix, entries_len);
+    prefix.freeze()
+}
+
+fn set_frame_len(frame: &mut [u8], following: usize) {
+    let len = (frame.len() - HEADER_LEN + following) as u32;
+    frame[..4].copy_from_slice(&len.to_le_bytes());
 }
 
 /// Appends the body of a stream frame to `out`.
