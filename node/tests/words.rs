@@ -21,7 +21,7 @@ async fn what_can_not_be_meant_is_refused_before_anybody_is_asked() -> Result<()
     // Where nobody is: an attempt to connect would be exit code 5.
     let nowhere = ["--server", "unix:///nowhere/sinew.sock"];
     for (arguments, words) in [
-        (&["pub", "cfg.b", "--retain"][..], &["write - to read it from standard input", "--clear"][..]),
+        (&["pub", "cfg.b", "--retain"][..], &["pass '-' to read it from standard input", "--clear"][..]),
         (&["pub", "a", "1", "--realm", &long], &["realm is 65 bytes long, the limit is 64"]),
         (&["pub", "a", "1", "--level", "acked", "--timeout", "10m"], &["--timeout 10m", "5m at most"]),
         (&["bench", "pub", "a", "--level", "acked", "--timeout", "10m"], &["--timeout 10m", "5m at most"]),

@@ -34,10 +34,11 @@ pub struct Access {
 pub enum NodeAdmission {
     /// The realm has no access control.
     Unrestricted,
-    /// The line with this number admits the node: its own or its invite's. The node [proves](SignedList::prove) that
-    /// line to clients.
+    /// The number of the line that admits the node: either the node's own line or the line of its invite. The node
+    /// sends clients a [proof](SignedList::prove) that this line is in the signed list.
     Line(usize),
-    /// The node is admitted only because the list is open.
+    /// The list would refuse this node, but it is *open*: while its `open` line is in effect, only revocations are
+    /// enforced.
     Tolerated(Refusal),
 }
 
@@ -52,7 +53,8 @@ impl Access {
         Self { unrestricted: false, expelled: false, signed: None, carried: Arc::default() }
     }
 
-    /// The same state for a node that is itself revoked. It admits no client, so that they move to other nodes.
+    /// Returns this snapshot with the node itself marked as revoked. The node then refuses all clients, so that they
+    /// move to other nodes.
     #[must_use]
     pub fn expelled(self) -> Self {
         Self { expelled: true, ..self }
@@ -63,8 +65,9 @@ impl Access {
         self.unrestricted
     }
 
-    /// Whether a retained value may stay: its publisher is not revoked, and has no line that forbids the topic. A
-    /// publisher without a line may have a certificate, which only its own node has seen.
+    /// Whether a retained value may stay. It must go if its publisher is revoked, or if the list is enforced and the
+    /// publisher's line does not allow the topic. If the publisher has no line in the list, the value stays, because
+    /// another node may have admitted that publisher by a certificate.
     pub fn may_retain(&self, publisher: PeerId, topic: &str) -> bool {
         let list = self.signed().filter(|signed| !self.is_open(signed.head().note().at)).map(SignedList::list);
         match list.and_then(|list| Some((list, list.by_key(publisher)?.1))) {
@@ -76,7 +79,8 @@ impl Access {
         }
     }
 
-    /// Whether a login as `user` needs a password hash, which can take a tenth of a second.
+    /// Whether `user` logs in with a password. Checking such a login means hashing the password, which can take a tenth
+    /// of a second.
     pub fn has_password(&self, user: &str) -> bool {
         let entry = self.signed().and_then(|signed| signed.list().by_user(user));
         matches!(entry, Some(Entry::Client(_, client)) if matches!(client.credential, Credential::Password(_)))
@@ -214,7 +218,7 @@ impl Access {
             *verified = true;
         }
         if list.invite_for(name) != Some(invite) {
-            return Err(Refusal::Certificate("has a name that does not start with its invite's name and '-'"));
+            return Err(Refusal::Certificate("has a name that does not start with its invite's name followed by '-'"));
         }
         if list.get(&format!("clients.{name}")).is_some() {
             return Err(Refusal::Certificate("has the name of another client"));
@@ -315,8 +319,9 @@ impl List {
         (decision.allowed, reasons.join("; "))
     }
 
-    /// Whether a deny rule refuses the action, so that allowing more would not help. That includes an allowed
-    /// subscription that a deny rule refuses in a queue group. The arguments are those of [`explain`](Self::explain).
+    /// Whether a deny rule refuses the action, so that adding an allow rule would not help. Also true for an allowed
+    /// subscription that includes some denied topics: such a subscription cannot join a queue group. The arguments are
+    /// those of [`explain`](Self::explain).
     pub fn denies(&self, client: &str, verb: Verb, subject: &Pattern) -> bool {
         let permissions = self.permissions_of(client);
         match decide(&permissions, verb, subject).reason {

@@ -53,9 +53,11 @@ const DAMAGED: Error = Error::Damaged("access list message");
 /// | `request SUMMARY` | asks for what the sender lacks; always answered with one `update` |
 /// | `update BASE␀HEAD␀LINES␀PROOF␀PROOF...` | a newer list, if any, and carried revocations; `␀` is a zero byte |
 ///
-/// `SUMMARY` is the signer number, the version, the hash of the signed part of `access.sig`, and a hash of the carried
-/// revocations. Each line of `LINES` is `+TEXT`, or `=START END` to copy a range of lines (from 0, end excluded) from
-/// the list that has the hash `BASE`. `BASE` is empty for a whole list; `HEAD` and `LINES` are empty for no list.
+/// `SUMMARY` is the number of the realm key that signed the list, the list's version, the hash of the signed part of
+/// `access.sig`, and a hash of the carried revocations. In an `update`, `HEAD` is the text of `access.sig`, and `LINES`
+/// builds the new list from an older one, which the hash `BASE` identifies. Each line of `LINES` is either `+TEXT`,
+/// which adds a line, or `=START END`, which copies a range of lines from the older list (from 0, end excluded). If the
+/// update contains the whole list, `BASE` is empty. If it contains no list, `HEAD` and `LINES` are empty too.
 #[derive(Debug, Clone)]
 pub struct Spread {
     node: PeerId,
@@ -69,7 +71,8 @@ pub struct Spread {
     previous: Option<Arc<SignedList>>,
     /// The number of members that get an announcement at the next poll.
     announce_to: usize,
-    /// The last member that announced something this node lacks, its state, and the remaining requests to it.
+    /// The last member that announced something this node lacks, that member's summary, and how many more requests this
+    /// node may send to it.
     ahead: Option<(PeerId, Summary, u8)>,
     next_fetch: Duration,
     next_sync: Duration,

@@ -49,7 +49,7 @@ pub(crate) struct LinkWindow {
     pub(crate) link: u64,
     /// How far the node may overdraw a delivery window, in bytes.
     pub(crate) max_overdraw: u64,
-    /// The node's identity, if it reports missed messages after a [`Control::Resume`].
+    /// The node's identity, or `None` if the node does not support [`Control::Resume`].
     pub(crate) resumes: Option<PeerId>,
 }
 
@@ -286,7 +286,7 @@ impl Inbox {
         self.options.group.is_some()
     }
 
-    /// Returns all outstanding credit, however small.
+    /// Builds a credit frame for the bytes that the application has read since the last one, however few they are.
     pub(crate) fn flush_credit(&self) -> Option<Control> {
         let mut state = self.state.lock();
         let bytes = state.window.flush()?;

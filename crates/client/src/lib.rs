@@ -82,7 +82,7 @@
 //! |---|---|---|
 //! | unsent messages | 256 KiB plus one message | publishing waits |
 //! | messages that the node has not processed | the node's publish window | publishing waits |
-//! | unread messages | the subscription's [window](SubscriptionBuilder::window) | they queue at the node, under its [`Policy`] |
+//! | unread messages | the subscription's [window](SubscriptionBuilder::window) | they queue at the node, under the subscription's [`Policy`] |
 //! | open calls | [`Builder::max_calls`] | further calls wait |
 //! | calls of a served procedure | N running and N queued, where N is the [concurrency](ServeBuilder::concurrency) | [`CallError::Overloaded`] |
 //! | unread data of a call | the call's [window](CallBuilder::window) | the sender waits |

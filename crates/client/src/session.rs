@@ -140,7 +140,7 @@ impl Session {
                     shared.leave();
                     closing = true;
                 }
-                // This branch comes first because the reader may always be ready, and would starve it.
+                // This branch comes before the reader's, which may always be ready and would otherwise starve it.
                 _ = deadlines.tick(), if calls => calls = shared.tick(tokio::time::Instant::now()),
                 readable = self.connection.readable() => {
                     if !self.connection.writer_ended() {
@@ -277,8 +277,8 @@ impl Session {
         self.handler.inboxes.retain(|_, inbox| inbox.ended().is_none());
         let now = Instant::now();
         let next = self.heard + self.keep_alive;
-        // Probe up to an eighth of the interval early, because the answer to the last probe moved `heard` forward by
-        // one round trip.
+        // The answer to the last probe arrived one round trip after this timer was set, so on an idle link the timer
+        // fires just before `next`. If at most an eighth of the interval remains, probe now instead of sleeping again.
         if next.saturating_duration_since(now) > self.keep_alive / 8 {
             if !wrote {
                 // The node closes a link on which it receives nothing, even while it is sending.
@@ -392,7 +392,7 @@ impl FrameHandler {
             }
             Control::Ping { nonce } => {
                 if !self.shared.urgent(self.link, &Control::Pong { nonce }) {
-                    return Err(End::violation("it does not read the answers to its pings"));
+                    return Err(End::violation("the node sends pings but does not read the answers"));
                 }
             }
             Control::Pong { nonce } => self.shared.on_pong(nonce),

@@ -143,7 +143,7 @@ impl CallQueue {
         self.send(None, self.max, head, body.into())
     }
 
-    /// Sends a request, with `body` in place of its own. Fails like [`CallQueue::send_data`].
+    /// Sends a request, using `body` instead of `request.body`. Fails like [`CallQueue::send_data`].
     pub fn send_request(&self, request: &Request<'_>, body: Body<'_>) -> Result<(), CallQueueError> {
         let len = body.as_slice().len();
         self.send(Some((request.call, true)), self.max, |out| request.encode_head(len, out), body)
@@ -155,7 +155,7 @@ impl CallQueue {
         self.send(Some((reply.call, false)), self.max, head, reply.body.into())
     }
 
-    /// Sends a data frame, with `body` in place of its own. `ours` says whether this side opened the call.
+    /// Sends a data frame, using `body` instead of `data.body`. `ours` says whether this side opened the call.
     ///
     /// # Errors
     /// The queue is closed, or neither the queue nor the backlog has room.

@@ -147,7 +147,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.batches.iter()
     }
 
-    /// Changes the byte limit. Any excess stays queued until the next push evicts it.
+    /// Changes the byte limit. Any excess stays queued until it is taken or evicted.
     pub const fn set_byte_limit(&mut self, bytes: usize) {
         self.limits.bytes = bytes;
     }

@@ -86,7 +86,7 @@ impl From<io::Error> for AcceptError {
 
 /// The error text for a peer that closes the connection before or during the handshake.
 pub(crate) const HUNG_UP: &str =
-    "the peer hung up, as a node does when too many handshakes are pending (its limits.max_pending_handshakes)";
+    "the peer hung up, as a node does when too many handshakes are pending (see limits.max_pending_handshakes)";
 
 /// Why a dial failed.
 #[derive(Debug, thiserror::Error)]

@@ -41,8 +41,9 @@ impl Runtime for InlineRuntime {
     }
 }
 
-/// Opens a connection and also returns a waker for its driver. quinn consumes its own waker on the first wake-up, so a
-/// second write before the driver's next poll wakes nothing, and [`run_last`] would not find the driver.
+/// Opens a connection and also returns a waker for its driver. Call this waker in the closure that you pass to
+/// [`run_last`], so that the driver is sure to be polled. A write alone is not enough: quinn does not wake a driver
+/// that is already waiting to be polled.
 pub(crate) fn with_driver<T>(open: impl FnOnce() -> T) -> (T, Option<Waker>) {
     SPAWNED.take();
     let opened = open();

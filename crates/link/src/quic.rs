@@ -338,8 +338,8 @@ impl QuicWriter {
         }
     }
 
-    /// Writes the last chunks and the FIN, in one packet if they fit. The peer's reply then acknowledges the FIN too,
-    /// which it could otherwise delay by 25 ms (`max_ack_delay`).
+    /// Writes the last chunks and the FIN, in one packet if they fit. The peer's reply then acknowledges the FIN too.
+    /// If the FIN were sent separately, the peer could wait 25 ms (`max_ack_delay`) before acknowledging it.
     pub(crate) async fn send_last(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
         let mut ending = pin!(async {
             self.stream.write_all_chunks(chunks).await.map_err(write_error)?;
@@ -391,7 +391,9 @@ pub(crate) fn error_of(error: ConnectionError) -> LinkError {
             None => LinkError::Handshake(error.reason),
         },
         ConnectionError::ConnectionClosed(close) if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
-            LinkError::Rejected("too many handshakes are pending (its limits.max_pending_handshakes)".to_owned())
+            LinkError::Rejected(
+                "too many handshakes are pending (see limits.max_pending_handshakes on that node)".to_owned(),
+            )
         }
         ConnectionError::ConnectionClosed(close) if is_crypto(close.error_code) => {
             let reason = String::from_utf8_lossy(&close.reason);

@@ -52,10 +52,12 @@ pub struct Frame {
     /// Clients of all nodes, those furthest behind first: at most [`MAX_CLIENTS`].
     #[serde(default)]
     pub clients: Vec<OnNode<Client>>,
-    /// Topics without subscribers on all nodes, those with the most messages first: at most [`MAX_TOPICS`].
+    /// Topics that have no subscribers, collected from all nodes. At most [`MAX_TOPICS`], those with the most messages
+    /// first.
     #[serde(default)]
     pub unheard: Vec<OnNode<Unheard>>,
-    /// Topics with intervals on all nodes, the most thinned first: at most [`MAX_TOPICS`].
+    /// Topics whose subscribers have set an interval, collected from all nodes. At most [`MAX_TOPICS`], those with the
+    /// most skipped messages first.
     #[serde(default)]
     pub thinned: Vec<OnNode<Thinned>>,
     /// The realm's streams, as their leader reports them, or else another replica.

@@ -20,10 +20,12 @@ const PING_AFTER: Duration = Duration::from_secs(30);
 /// Pings that a client may leave unanswered.
 const MAX_PINGS: u32 = 2;
 
-/// The time from the first `PONG` to the first update. nats.py needs that `PONG` in a WebSocket frame of its own.
+/// How long to wait after the first `PONG` before sending an updated `INFO`. nats.py needs that `PONG` in a WebSocket
+/// frame of its own.
 const UPDATE_DELAY: Duration = Duration::from_millis(20);
 
-/// The token of the barrier that answers a `PING`. Smaller tokens are subscription numbers.
+/// A `PING` puts a barrier (a marker) with this token into the session's queue, and the `PONG` is written when the
+/// barrier leaves the queue. All other barriers have the number of an ended subscription as their token.
 const PONG: u64 = u64::MAX;
 
 /// The [`Codec`] of a NATS client. Its input includes the `CONNECT` line.
@@ -46,7 +48,8 @@ pub struct NatsCodec {
 }
 
 impl NatsCodec {
-    /// Creates the codec of a client that has received `info`. The notice of a drain leaves out `own_urls`.
+    /// Creates the codec of a client that has received `info`. `own_urls` are this node's entries in
+    /// `info.connect_urls`. They are removed when the node drains, so that the client fails over to another node.
     pub fn new(info: Info, own_urls: Vec<String>, now: Instant) -> Self {
         Self {
             info,

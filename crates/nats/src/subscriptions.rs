@@ -1,4 +1,5 @@
-//! The subscriptions of one connection, by the client's `sid` and by the session's number.
+//! The subscriptions of one connection. Each has two ids: the `sid` that the client chose, and a number that identifies
+//! the subscription to the session.
 
 use std::time::{Duration, Instant};
 
@@ -150,8 +151,9 @@ impl Subscriptions {
     }
 }
 
-/// Whether nats-server accepts the pattern. If not, the error is `Invalid Subject`, which closes the client. A pattern
-/// that breaks only Sinew's stricter rules must not close it, and gets a permissions violation instead.
+/// Whether nats-server would accept the pattern. A pattern that it would reject gets the error `Invalid Subject`, which
+/// makes the client close its connection. A pattern that only Sinew rejects gets a permissions violation instead, so
+/// that the connection stays open.
 fn is_nats_pattern(subject: &str) -> bool {
     subject.split('.').all(|token| !token.is_empty()) && subject.rsplit('.').skip(1).all(|token| token != ">")
 }

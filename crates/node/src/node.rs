@@ -72,7 +72,7 @@ impl Node {
         Self::starting(config.into()).await
     }
 
-    /// Like [`Node::start`], with the keys that [`Config`] has no field for.
+    /// Like [`Node::start`], but also takes the settings that [`Config`] lacks.
     pub async fn start_with(settings: Settings) -> Result<Self, StartError> {
         Self::starting(settings).await
     }
@@ -279,7 +279,7 @@ impl Drop for Node {
 fn log_memory(config: &Config) {
     if let Some(available) = memory::scarce() {
         let queue_memory = format_size(config.limits.queue_memory);
-        info!(memory_mib = available >> 20, queue_memory, "the defaults of queues and caches are sized for the memory");
+        info!(memory_mib = available >> 20, queue_memory, "little memory: reduced the default queue and cache sizes");
     }
 }
 

@@ -232,7 +232,7 @@ impl Collector for UsageMeter {
         let help = "Processors that the process may use";
         add("process_cpu_limit", help, None, &ConstGauge::new(allowance.processors))?;
         if let Some(memory) = allowance.memory {
-            let help = "Memory that the process may have, by its control group or the machine";
+            let help = "Memory limit of the process: its cgroup limit, or the machine's memory";
             add("process_memory_limit", help, Some(Unit::Bytes), &ConstGauge::new(memory))?;
         }
         let help = "Log lines that could not be written";

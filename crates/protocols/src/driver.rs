@@ -20,7 +20,8 @@ use tokio::time::{sleep_until, timeout};
 use crate::connection::Connection;
 use crate::session::ClientSession;
 
-/// Reading pauses while a client leaves this many bytes unread, which bounds the answers to it.
+/// Reading from a client pauses while this many bytes wait to be written to it. Otherwise replies would pile up for a
+/// client that sends but never reads.
 const MAX_OUTPUT: usize = 4 << 20;
 
 /// The task yields after a read of this size, so that subscribers run while the messages are still in the CPU cache.

@@ -251,8 +251,8 @@ impl InFlight {
         self.next = 0;
     }
 
-    /// Frees the runs and keeps their summaries, to count those that turn out not to have arrived. If
-    /// `fails_over(token)` is true, that run's shares go to other group members, so its summary covers only direct
+    /// Replaces each run in flight with a summary, so that its messages can be counted as missed if they never arrived.
+    /// If `fails_over(token)` is true, the run's shares go to other group members, so its summary covers only direct
     /// subscriptions.
     pub(crate) fn give_up(&mut self, fails_over: impl Fn(u64) -> bool) {
         let given_up = |sent| match sent {

@@ -45,7 +45,8 @@ type LatestKey = (Topic, Box<[u8]>);
 #[derive(Debug)]
 pub struct Subscription {
     pub(crate) key: u64,
-    /// The first version of the node's interest that can include it.
+    /// The earliest version of this node's interest that can include this subscription. A node that has seen only older
+    /// versions does not know about the subscription.
     pub(crate) since_version: u64,
     pub(crate) spec: SubscriptionSpec,
     /// The delivery worker that serves it. `None` for policy `block`, where the publisher's task queues the messages.
@@ -56,10 +57,12 @@ pub struct Subscription {
     feed: Option<(Arc<SharedQueue>, Arc<Feed>)>,
     /// Created with the first interval.
     throttle: OnceLock<Arc<Throttle<Slice>>>,
-    /// The generation of the permit in which a denied topic was last recorded.
+    /// The permit's generation when a denied topic was last recorded. The generation increases whenever the client's
+    /// permissions change, and only the first denied topic of each generation is recorded.
     refused_generation: AtomicU64,
     load: Load,
-    /// Whether the node's interest counts it as a silent member. Changed under the lock of the interest feed.
+    /// Whether this subscription is included in its queue group's count of silent members. `InterestFeed` keeps that
+    /// count, and changes this flag under its lock.
     pub(crate) counted_silent: AtomicBool,
     /// Its client was lost and may resume. See [`PubSub::suspend`](crate::PubSub::suspend).
     suspended: AtomicBool,
@@ -80,7 +83,8 @@ struct State {
     silent: bool,
     /// Messages sent or reported as missed. The client keeps the same count across its connections to this node.
     position: u64,
-    /// A generation of the permit, and whether it denies any topic that the pattern matches.
+    /// The cached result of `needs_filter`: the permit's generation at the last check, and whether the permit denied
+    /// any topic that the pattern matches.
     filter: (u64, bool),
     /// Set when it is suspended.
     absence: Option<Box<Suspension>>,
@@ -131,10 +135,12 @@ impl Subscription {
         self.after_push(state);
     }
 
-    /// Queues a slice. The publisher must keep a returned part and retry when `waiter` is notified.
+    /// Queues a slice, and returns any part that was not accepted. The publisher must keep that part and offer it again
+    /// when `waiter` is notified.
     ///
-    /// A part is returned only at level acked, under policy `block`, or by a closed member of a queue group. Otherwise
-    /// this behaves as [`Subscription::push`].
+    /// A part is returned in two cases. Either the queue is full and the publisher has to wait (at level acked or under
+    /// policy `block`), or this subscription is a closed member of a queue group. Otherwise this behaves as
+    /// [`Subscription::push`].
     pub(crate) fn offer(self: &Arc<Self>, slice: Slice, waiter: &Arc<Notify>) -> Option<Slice> {
         let acked = slice.is_acked();
         let mut state = self.state.lock();
@@ -219,7 +225,7 @@ impl Subscription {
         if self.client.is_silent() { ack.unknown(messages) } else { ack.delivered(messages) }
     }
 
-    /// Reports missed messages to the client that were dropped and counted elsewhere, such as on another node.
+    /// Tells the client that it missed messages. They were dropped and counted elsewhere, such as on another node.
     pub(crate) fn missed_elsewhere(self: &Arc<Self>, messages: u64) {
         let mut state = self.state.lock();
         self.add_missed(&mut state, messages);
@@ -239,8 +245,9 @@ impl Subscription {
         self.shared.drop_slice(slice, 1, reason);
     }
 
-    /// Counts messages that the queue dropped. A report at level fire has already counted them, so only a result at
-    /// level acked is updated.
+    /// Counts messages that the queue dropped, in the metrics and for the subscriber's next `Lagged`. At level acked
+    /// they also count as dropped in the publisher's result. At level fire this function leaves the result unchanged,
+    /// because a message is counted there only once, when it is pushed.
     fn drop_queued(&self, missed: &mut Lag, slice: Slice, reason: DropReason) {
         missed.add(slice.messages() as u64);
         self.shared.drop_slice(&slice.requeued(), 1, reason);
@@ -278,7 +285,7 @@ impl Subscription {
         if let Some(untaken) = &mut state.untaken {
             untaken.push(slice, token);
             if self.shared.is_memory_short() {
-                // Free two shares for each one added, so that their memory use falls.
+                // `untaken` keeps sent shares for failover. Free its two oldest for each one added, so that it shrinks.
                 untaken.forget();
                 untaken.forget();
             }

@@ -108,7 +108,8 @@ impl<'a> Ranking<'a> {
 
     /// Up to [`MAX_FOUND`] services that [fit](MIN_FIT), the best first. `instances` gives their instance counts.
     pub fn results(&self, instances: impl Fn(&str) -> u32) -> Vec<FoundRow> {
-        // Among many similar services the shared words weigh almost nothing, and one unknown word would hide them all.
+        // Also keep services that have half the question's words. Common words score almost nothing, so one word that
+        // no service has could push every fit below `MIN_FIT`.
         let has_half = |counts: &Counts| counts.shared_words() * 2 >= self.question.words.len();
         let best = self.best_first().filter(|(row, it)| row.fit() >= MIN_FIT || has_half(&it.counts)).take(MAX_FOUND);
         best.map(|(row, candidate)| FoundRow {

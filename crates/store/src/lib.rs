@@ -1,7 +1,8 @@
 //! The files of the replicated log. `docs/store-format.md` describes their layout.
 //!
 //! [`open`] recovers a directory and returns its one [`Writer`] and a [`Store`] for any number of readers. All calls
-//! block. The contents of batches and of the state are opaque to this crate.
+//! block. The log is a sequence of *batches*, numbered from 1. The *state* is a snapshot: the result of applying the
+//! log up to a certain batch. This crate treats the contents of both as opaque bytes.
 
 #![warn(missing_docs)]
 

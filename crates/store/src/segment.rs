@@ -32,7 +32,8 @@ impl Slot {
     }
 }
 
-/// The first slots within `range`: about `max_bytes`, but at least one batch, and all parts of each batch.
+/// Selects the slots of the first batches in `range`, up to about `max_bytes` of records. It exceeds that size if
+/// necessary to include the first batch, or the remaining slots of the last batch that it selects.
 pub(crate) fn select<'a>(slots: &'a [Slot], range: &RangeInclusive<u64>, max_bytes: u64) -> &'a [Slot] {
     let slots = &slots[slots.partition_point(|slot| slot.extent.index < *range.start())..];
     let Some(first) = slots.first() else { return slots };
@@ -115,7 +116,7 @@ impl LogFile {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Trailer {
-    /// The last batch that the file covers, whether or not anything is left of it.
+    /// The last batch that the file covers, even if compaction has removed that batch.
     pub(crate) last: u64,
     pub(crate) committed: u64,
     pub(crate) records_end: u64,

@@ -14,15 +14,15 @@ use crate::record::{BLOCK, Extent, Record};
 use crate::segment::{self, CHUNK, LogFile, Segment, Slot};
 use crate::state::State;
 
-/// The number of sealed files whose index stays in memory. The one loaded first is dropped first.
+/// The number of sealed files whose slots stay in memory. The one loaded first is dropped first.
 const CACHED_INDEXES: usize = 16;
 
-/// The log files. Together they cover every index from 1, without gaps.
+/// The log files. Together they cover every batch from 1, without gaps.
 #[derive(Debug)]
 pub(crate) struct Files {
     pub(crate) sealed: Vec<Arc<Segment>>,
     pub(crate) active: LogFile,
-    /// The index of the active file.
+    /// The slots of the active file.
     pub(crate) slots: Vec<Slot>,
 }
 
@@ -33,9 +33,10 @@ pub struct Store {
     pub(crate) label: Label,
     /// Never held during I/O.
     pub(crate) files: Mutex<Files>,
-    /// By first batch. Locked before `files`, and held while a sealed file is replaced or truncated.
+    /// The cached slots of sealed files, each with the number of its file's first batch. Locked before `files`, and
+    /// held while a sealed file is replaced or truncated.
     pub(crate) indexes: Mutex<VecDeque<(u64, Vec<Slot>)>>,
-    /// The index of the state file. Held while that file is read or written.
+    /// The last batch that the state file includes. The lock is held while that file is read or written.
     pub(crate) state_index: Mutex<u64>,
 }
 
@@ -128,7 +129,7 @@ impl Store {
         files.sealed.iter().rfind(|segment| segment.trailer.compacted).map_or(1, |segment| segment.trailer.last + 1)
     }
 
-    /// The last index and the size of each sealed file, ascending.
+    /// For each sealed file, oldest first: the number of its last batch, and its size in bytes.
     pub fn sealed(&self) -> Vec<(u64, u64)> {
         self.files.lock().sealed.iter().map(|segment| (segment.trailer.last, segment.size)).collect()
     }
@@ -140,7 +141,9 @@ impl Store {
         active + files.sealed.iter().map(|segment| segment.size).sum::<u64>()
     }
 
-    /// Checks every checksum of the file that covers `index`, if the state includes it. Returns the index to check next.
+    /// Checks every checksum of the sealed file that covers batch `index`, and returns the `index` for the next call:
+    /// the first batch of the next file. If `index` is beyond `state_index`, checks nothing and returns 1, so that the
+    /// caller starts again at the first file.
     pub fn verify(&self, index: u64) -> Result<u64> {
         let Some(segment) = covering(&self.sealed_through(self.state_index()), index).cloned() else { return Ok(1) };
         segment.verify().map(|()| segment.trailer.last + 1)
@@ -151,7 +154,8 @@ impl Store {
         *self.state_index.lock()
     }
 
-    /// Replaces the state file. `index` must be committed, and the last of a sealed file.
+    /// Replaces the state file. `index` is the last batch that `data` includes. That batch must be committed, and must
+    /// be the last batch of a sealed file.
     pub fn write_state(&self, index: u64, data: Bytes) -> Result<()> {
         let mut current = self.state_index.lock();
         State { label: self.label, index, data }.write(&self.directory, "")?;
@@ -159,7 +163,7 @@ impl Store {
         Ok(())
     }
 
-    /// The state and the files up to it.
+    /// The saved state, and the sealed log files whose batches it includes.
     pub fn export(&self) -> Result<Export> {
         let _unchanged = self.state_index.lock();
         let state = State::read(&self.directory)?;
@@ -181,12 +185,14 @@ pub struct Export {
     /// The state.
     pub state: State,
     segments: Vec<Arc<Segment>>,
-    /// The first batch and the index of the file that was read last. No file starts at 0.
+    /// A cache for the file that was read last: the number of its first batch, and its slots. The initial number 0
+    /// matches no file, because batches start at 1.
     index: Mutex<(u64, Vec<Slot>)>,
 }
 
 impl Export {
-    /// The first few megabytes of the records in `range`, and the last index that they cover.
+    /// Reads the first few megabytes of the records in `range`. Also returns the number of the last batch that this
+    /// read covers.
     pub fn records(&self, range: RangeInclusive<u64>) -> Result<(Vec<Record>, u64)> {
         let segment = covering(&self.segments, *range.start()).ok_or(StoreError::Removed)?;
         let mut index = self.index.lock();

@@ -15,7 +15,8 @@ const MAX_PATTERNS: usize = 16;
 /// The size at which the cache of labels is cleared.
 const MAX_LABELS: usize = 16_384;
 
-/// Removed runs that live readers can still get. Beyond that the oldest is forgotten, and reported as missed.
+/// Maximum number of removed runs that [`Common::recent`] keeps for readers that follow a stream as it grows. Beyond
+/// that the oldest is forgotten, and reported as missed.
 const MAX_RECENT: usize = 65_536;
 
 /// Parses the topics of a stream, or a filter.
@@ -94,7 +95,7 @@ pub(crate) struct Stream {
     /// Expiry and last sequence number of the runs with a time to live.
     pub(crate) expiries: BTreeSet<(u64, u64)>,
     pub(crate) consumers: BTreeMap<String, Consumer>,
-    /// Its entry in the timers of the state.
+    /// The deadline under which this stream is listed in `State::timers`, if any.
     pub(crate) due: Option<u64>,
 }
 

@@ -556,7 +556,7 @@ impl<'a> GatheredItem<'a> {
 }
 
 const fn reserved(are_zero: bool) -> Result<(), DecodeError> {
-    if are_zero { Ok(()) } else { Err(DecodeError::invalid(FLAGS, "are reserved")) }
+    if are_zero { Ok(()) } else { Err(DecodeError::invalid("reserved bits of a call frame", "must be zero")) }
 }
 
 fn bounded(field: &'static str, len: u16, allowed: usize) -> Result<(), DecodeError> {

@@ -202,7 +202,8 @@ pub enum Control {
     Resume {
         /// The subscription, with its previous number.
         subscribe: Subscribe,
-        /// The messages received or reported as missed from this node for the subscription, over all connections.
+        /// How many of the subscription's messages this node has delivered or reported as missed, as counted by the
+        /// client over all its connections to the node.
         position: u64,
     },
     /// Node to a client with [`Features::CERTIFICATE`], before the welcome: proves that the node belongs to the realm.
@@ -324,8 +325,8 @@ impl Features {
     /// The client understands [`Control::Limit`].
     pub const LIMITS: Self = Self(2);
 
-    /// The client's delivery credit reflects exactly the messages that the application has consumed, and is all
-    /// returned before [`Control::Unsubscribe`]. The node can then give a queue group member's unconsumed messages to
+    /// The client returns delivery credit only for messages that the application has consumed, and returns all such
+    /// credit before [`Control::Unsubscribe`]. The node can then give a queue group member's unconsumed messages to
     /// another member.
     pub const TAKEN: Self = Self(4);
 
@@ -396,7 +397,7 @@ bit_set!(pub Features);
 pub struct Hello {
     /// Newest protocol version the sender speaks.
     pub version: u16,
-    /// Client or node.
+    /// Client, node or channel.
     pub role: Role,
     /// The realm it wants to be in: [`check_realm`].
     pub realm: String,

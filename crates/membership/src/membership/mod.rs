@@ -150,8 +150,9 @@ impl Membership {
     /// Handles a message from a node that the transport has authenticated.
     ///
     /// # Errors
-    /// The first refusal. Earlier parts of the message have been applied, and so have later parts unless the reason
-    /// [is hostile](Refused::is_hostile).
+    /// Why the message, or a part of it, was refused. Parts that were already accepted stay applied. If the reason [is
+    /// hostile](Refused::is_hostile), the rest of the message is skipped. A record refused for any other reason does
+    /// not stop the rest.
     pub fn handle_message(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
         self.counters.messages_in += 1;
         self.counters.bytes_in += bytes.len() as u64;
@@ -242,7 +243,7 @@ impl Membership {
         self.table.iter_up()
     }
 
-    /// A member that is up, or is remembered.
+    /// Looks up a member that is up, or one that is down but not yet forgotten.
     pub fn member(&self, peer: &PeerId) -> Option<&Member> {
         self.table.get(peer)
     }
@@ -333,7 +334,8 @@ impl Membership {
         let holds = member.map_or_else(Holds::default, |member| Holds {
             epoch: member.record.info.epoch,
             life: member.record.life,
-            // A failed member's replica is not in use, so do not confirm it.
+            // This tells the member which version of its state we have applied. Send 0 to a failed member, because we
+            // are not using our copy of its state.
             version: if member.away { 0 } else { member.replica.version() },
         });
         let message = wire::encode(&Message { summary: self.table.summary(), holds, swim: Blob(swim), records });

@@ -9,7 +9,7 @@
 //! name for the flag and the environment variable. `effective` computes the value to show, if that depends on other
 //! keys. Rules that involve several keys are in `validate.rs`.
 //!
-//! `Config` and its sections get no new rows: a program may name all their fields in a struct literal.
+//! Do not add rows to `Config` or its sections. A new field would break programs that build them with a struct literal.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -68,8 +68,8 @@ pub struct Key {
 }
 
 declare! {
-    /// All settings of a node: a [`Config`], whose fields are reachable directly, and the settings that it lacks.
-    /// [`KEYS`] lists each field's name in files, flags and the environment.
+    /// All settings of a node: a [`Config`] plus further settings. You can use the fields of the `Config` directly, as
+    /// in `settings.limits`. [`KEYS`] lists each field's name in files, flags and the environment.
     ///
     /// ```
     /// use sinew_node::{Config, Node, Settings};
@@ -97,17 +97,19 @@ declare! {
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
         /// `https`; the last two include WebSocket. You can also put these URLs in the top-level `listen`.
         protocol_listeners as "protocols.listen": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;
-        /// Where NATS clients of other nodes can fail over to this one, one URL per scheme. If empty, the listeners
-        /// that name a host.
+        /// This node's URLs for NATS clients that fail over from other nodes, one per scheme. If empty, the node
+        /// advertises its listeners, except those on a wildcard address such as `0.0.0.0`.
         protocol_advertise as "protocols.advertise": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;
         /// PEM file with the certificate chain for `nats+tls`, `mqtts` and `https`. A renewed file needs no restart.
         tls_certificate as "tls.certificate": Option<PathBuf> = None, PATH;
         /// PEM file with the private key of `tls.certificate`.
         tls_key as "tls.key": Option<PathBuf> = None, PATH;
-        /// PEM file with certificate authorities. If set, clients of these listeners need a certificate from one.
+        /// PEM file with certificate authorities. If set, clients of `nats+tls`, `mqtts` and `https` need a certificate
+        /// from one of these authorities.
         tls_client_ca as "tls.client_ca": Option<PathBuf> = None, PATH;
-        /// Port of an HTTP listener on 127.0.0.1, unless the port is taken or an HTTP listener is configured. `sinew up`
-        /// uses 4700 as long as `listen` keeps its default.
+        /// Port of an HTTP listener on 127.0.0.1. This listener is skipped if the port is taken or another HTTP
+        /// listener is configured. Without this key, `sinew up` uses port 4700, unless you have replaced the default
+        /// listeners.
         http_local_port as "http.local_port": Option<u16> = None, PORT;
         /// Web origins and host names that HTTP and WebSocket accept, besides `localhost` and the node's IP addresses.
         http_origins as "http.origins": Vec<String> = Vec::new(), ORIGINS;

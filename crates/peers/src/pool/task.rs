@@ -21,7 +21,7 @@ use crate::realm::context::Context;
 use crate::realm::info::{LinkInfo, Path, PoolInfo};
 use crate::realm::member::Member;
 
-/// How long to wait for the peer's link after our dial has yielded to it.
+/// How long to wait before dialling again when both nodes dialled at once and the peer's dial won.
 const YIELD: Duration = Duration::from_millis(500);
 
 /// The delay before another dial while the pool is full of busy links.
@@ -41,9 +41,10 @@ struct Slot {
     member: Arc<Member>,
     dial: Option<Dialling>,
     link: Option<Up>,
-    /// Numbers the futures that wait for work. Only the latest one counts.
+    /// The number of the latest future that waits for work, that is, for messages or calls that need a link to this
+    /// node. The results of futures with an earlier number are ignored.
     round: u64,
-    /// Ends the current wait for work when it is replaced.
+    /// Dropping or replacing this guard cancels the latest future that waits for work.
     wait: Option<DropGuard>,
     /// The latest of those futures is pending.
     waiting: bool,
@@ -476,7 +477,7 @@ impl Task {
         }
     }
 
-    /// Looks for better paths in place of those over the overlay or over TCP.
+    /// Dials for a better path to the members whose current link uses the overlay or TCP.
     fn upgrade(&mut self) {
         let now = Instant::now();
         let is_upgrade = |slot: &&Slot| slot.dial.as_ref().is_some_and(|dialling| dialling.goal != Goal::Any);

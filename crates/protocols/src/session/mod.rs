@@ -46,7 +46,7 @@ const DRAIN_DELAY_MS: std::ops::Range<u64> = 50..400;
 #[derive(Debug)]
 pub(crate) struct ClientSession {
     context: Arc<Context>,
-    // Dropped before the queue, so that its shares go to other members of their groups.
+    // Dropped before `queue`, so that queued messages for a queue group go to another member of that group.
     subscriptions: Subscriptions,
     runs: Runs,
     requests: Requests,

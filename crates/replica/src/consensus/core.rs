@@ -30,7 +30,9 @@ const SILENCE_MS: u64 = 2_000;
 /// After this long without a write, the replica appends a *mark*: an empty record from which recovery can tell that the
 /// last batch was synced.
 const MARK_AFTER_MS: u64 = 200;
-/// The context of an append that starts at the leader's oldest complete batch.
+/// The `context` of an empty append that tests whether a lagging replica can still catch up from the leader's log. It
+/// can if it has the batch just before the leader's oldest complete (not compacted) batch. Otherwise it must copy the
+/// leader's files.
 pub(super) const OLDEST: &[u8] = b"oldest";
 
 /// Limits that the simulation makes tiny.
@@ -232,7 +234,9 @@ impl Core {
         // raft-rs draws its timeout from the thread's generator, which no seed controls.
         self.node.raft.set_randomized_election_timeout(self.election_ticks);
         self.node.tick();
-        // A replica that has not applied its own promotion yet may be the only one that can win.
+        // raft-rs never starts an election on a learner. But this replica may have been promoted to voter by a batch
+        // that it has not applied yet, and may be the only one that can win. So it campaigns anyway after three
+        // timeouts.
         if self.node.raft.election_elapsed >= 3 * self.election_ticks && self.members().node_of(self.id()).is_some() {
             self.campaign();
         }
@@ -310,7 +314,8 @@ impl Core {
         self.node.report_unreachable(id);
     }
 
-    /// Schedules a mark if the log does not end with a current one. Returns whether nothing is left to write.
+    /// Schedules a mark (see `MARK_AFTER_MS`), unless a write is pending or the last write was a mark with the current
+    /// commit index. Returns whether nothing is left to write.
     pub(crate) fn flush(&mut self) -> bool {
         if self.writes.is_idle() && self.writes.marked != Some(self.node.raft.raft_log.committed) {
             self.writes.schedule();

@@ -272,7 +272,8 @@ impl Discovery {
     /// Ranks the services that the client may call by the words they share with `question`. Cancel safe.
     ///
     /// `searchable` are the members with [`Features::FIND`](sinew_wire::Features::FIND). Each gets `wait` to answer, or
-    /// 200 ms if that is zero. The services of older nodes are looked up one by one, for at least 2 s.
+    /// 200 ms if that is zero. On older nodes each service needs its own lookup. These lookups run concurrently, and
+    /// time out after `wait` or 2 s, whichever is longer.
     ///
     /// # Errors
     /// The question is too long, or [`Refusal::Limit`] with [`Limit::Lookups`] after waiting 2 s for other searches.

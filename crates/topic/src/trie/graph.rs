@@ -39,8 +39,8 @@ pub(super) struct Graph {
     nodes: Arena<Node>,
     /// (parent, token) to child, for the literal children that are not in the node.
     edges: HashMap<(Id, Id), Id>,
-    /// How many patterns of one length run through a node, not counting the first. A single pattern has no entry here,
-    /// and removing it removes the length from the node's [`Lengths`].
+    /// For each node and length, the number of patterns of that length that run through the node, minus one. There is
+    /// no entry if there is only one such pattern: the node's [`Lengths`] already records it.
     more: HashMap<(Id, Length), u32>,
 }
 

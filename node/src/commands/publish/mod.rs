@@ -26,7 +26,7 @@ use crate::exit::{Code, code_of, failure};
 use crate::output::Output;
 use crate::template::Template;
 
-/// Publishes whose results may be awaited at once.
+/// The maximum number of publishes that wait for a result.
 const IN_FLIGHT: usize = 256;
 
 /// Fewest messages for which a progress bar is shown.
@@ -103,7 +103,7 @@ async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads>
     }
     let nothing = publish.payload.is_none() && publish.file.is_none() && !publish.clear;
     if nothing && !io::stdin().is_terminal() {
-        output.hint("an empty message: write - to read the payload from standard input");
+        output.hint("publishing an empty message: to read standard input instead, pass '-' as the payload");
     }
     let payload = payload::read(publish.payload.as_deref(), publish.file.as_deref()).await?;
     if publish.retain && !publish.clear && payload.is_empty() {
@@ -131,7 +131,7 @@ fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
         return Err(failure(Code::Usage, "--on-demand follows one topic: remove the placeholders from it"));
     }
     if publish.retain && !publish.clear && !publish.lines && publish.payload.is_none() && publish.file.is_none() {
-        let words = "--retain without a payload: name it, write - to read it from standard input, or delete the topic's \
+        let words = "--retain without a payload: add one, pass '-' to read it from standard input, or delete the topic's \
                      last value with --clear";
         return Err(failure(Code::Usage, words));
     }
@@ -254,7 +254,8 @@ impl Job {
                 within(self.timeout, "publish", draft.report()).await
             }
         };
-        // A publish that yielded for lack of cooperative budget could be overtaken by the next one.
+        // `unconstrained` keeps the messages in order. Without it, tokio could make one publish yield when the task's
+        // cooperative budget runs out, and the next publish could overtake it.
         let reports = self.drafts(client, payloads)?.map(one).map(unconstrained).buffered(IN_FLIGHT);
         let mut reports = pin!(reports);
         let mut lost = None;

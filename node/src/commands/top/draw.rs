@@ -32,8 +32,8 @@ const HELP: [&str; 13] = [
     "up, down  scroll; home: to the top",
     "",
     "Nodes report twice a second, and rates cover the last half",
-    "second. Latencies are from request to result, DELIV P99",
-    "from reading a message to handing it to the subscriber.",
+    "second. Latency is the time from request to result.",
+    "DELIV P99 is the time that a message spends in the node.",
     "Events are a sample; counts are exact.",
 ];
 
@@ -166,7 +166,7 @@ fn throughput(screen: &mut Frame<'_>, model: &Model, theme: Theme, area: Rect) {
     let shown = history.iter().skip(history.len().saturating_sub(area.width.into()));
     let values: Vec<u64> = shown.map(|rate| rate.max(0.0) as u64).collect();
     let most = values.iter().copied().max().unwrap_or(0);
-    let title = format!("Messages per second, at most {}", count(most as f64));
+    let title = format!("Messages per second, peak {}", count(most as f64));
     let [head, chart] = Layout::vertical([Length(1), Min(0)]).areas(area);
     screen.render_widget(Line::styled(title, theme.head()), head);
     // The newest at the right edge.
@@ -317,7 +317,7 @@ mod tests {
         assert_eq!(lines[2], "2/3 up  15 clients  568 msg/s  123 ev/s  ok 99.75 %  p50/95/99 90us/1.20ms/3.00m");
         let warned = ["node lost: e-three!", "not ready: node-two (overlay)", "2 events are missing in these figures"];
         assert_eq!(lines[3..6], warned);
-        assert_eq!(lines[6], "Messages per second, at most 567");
+        assert_eq!(lines[6], "Messages per second, peak 567");
         assert_eq!(lines[11], "Nodes");
         assert_eq!(lines[12], "NODE      REGION  STATE    CLIENTS  PUB/s  DELIV/s  CALLS/s  DROP/s   P50    P99");
         assert!(lines[13].starts_with("node-one  eu      up            12    100      300"), "{}", lines[13]);
