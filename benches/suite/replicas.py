@@ -52,7 +52,7 @@ class Node:
 
     def start(self):
         command = [*self.inside, "env", *self.environment, self.group.binary, "up", "--json", "--open", "--name", self.name]
-        command += ["--data-dir", self.disk / "data", "--listen", self.url, "--set", "mesh.mdns=false"]
+        command += ["--data-dir", self.disk / "data", "--listen", self.url, "--listen", f"tls://{self.ip}:4400", "--set", "mesh.mdns=false"]
         command += ["--mesh", f"/ip4/{self.ip}/udp/4500/quic-v1"]
         command += [f"--bootstrap=/ip4/{other.ip}/udp/4500/quic-v1" for other in self.group.without(self)]
         self.process = Process(command, self.group.run.scratch)
