@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use sinew_client::streams::{ReadEvent, Start};
 use sinew_tests::{Cluster, Finished, Launch, Node, sinew, soon};
 
 const ALONE: &[&str] = &["--mesh", "off"];
@@ -151,10 +152,15 @@ async fn a_read_replica_takes_over_and_the_old_leader_returns_as_a_new_replica()
     let lost = first.kill().await?;
     holds(&second, &["before"]).await?;
     let client = sinew_client::connect(second.url("unix")).await?;
-    let mut reader = client.stream("orders").read(sinew_client::streams::Start::Seq(2)).await?;
-    reader.next().await?;
+    let mut reader = client.stream("orders").read(Start::Seq(2)).await?;
+    ensure!(matches!(reader.next().await?, ReadEvent::Stale));
+    ensure!(matches!(reader.next().await?, ReadEvent::CaughtUp));
     ok(&second, "store recover --force").await?;
-    let ended = soon("the reader's end", reader.next()).await?;
+    let mut ended = soon("the reader's end", reader.next()).await?;
+    // The reader may notice the new leader before its fetch is refused.
+    if matches!(ended, Ok(ReadEvent::Resumed)) {
+        ended = soon("the reader's end", reader.next()).await?;
+    }
     ensure!(ended.as_ref().is_err_and(|error| error.to_string().contains("was recovered")), "{ended:?}");
     publish(&second, "after").await?;
     let first = lost.start().await?;
