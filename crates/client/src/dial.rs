@@ -29,6 +29,8 @@ pub(crate) struct Established {
     pub(crate) reader: LinkReader,
     pub(crate) writer: LinkWriter,
     pub(crate) welcome: Welcome,
+    /// How long the node took to answer the hello.
+    pub(crate) round_trip: Duration,
 }
 
 /// Dials a server and exchanges the greeting, within the connect timeout.
@@ -40,7 +42,9 @@ pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result
 async fn greet(connector: &Connector, server: Address) -> Result<Established, ConnectError> {
     let Connector { dialer, hello, trusted, limit } = connector;
     let mut greeting = Greeting::new(dialer.dial(&server).await?, *limit);
+    let started = Instant::now();
     let mut answer = exchange(&mut greeting, &server, &Control::Hello(hello.clone())).await?;
+    let round_trip = started.elapsed();
     if let Some(realm) = trusted {
         check_proof(realm, answer, greeting.peer, &server)?;
         answer = exchange(&mut greeting, &server, &Control::Certificate(realm.certificate.clone())).await?;
@@ -52,7 +56,7 @@ async fn greet(connector: &Connector, server: Address) -> Result<Established, Co
     };
     check(&welcome, greeting.peer, hello).map_err(|problem| violation(&server, problem))?;
     let (reader, writer) = greeting.finish();
-    Ok(Established { server, reader, writer, welcome })
+    Ok(Established { server, reader, writer, welcome, round_trip })
 }
 
 /// Sends one frame of the greeting and reads the answer.

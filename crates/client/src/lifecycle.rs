@@ -170,6 +170,24 @@ impl Shared {
         self.done.cancel();
     }
 
+    /// Returns whether stream requests are open, and nothing else that a failover would interrupt. If so, blocks new
+    /// publishes and calls.
+    pub(crate) fn block_if_only_streams(&self) -> bool {
+        let mut state = self.state.lock();
+        let only_streams = state.streams.wants_failover()
+            && state.confirmations.unconfirmed() == 0
+            && state.last_pong == state.last_ping
+            && state.results.open.is_empty()
+            && state.inboxes.is_empty()
+            && state.leases.is_empty()
+            && state.watches.is_empty()
+            && state.queries.is_empty()
+            && state.calls.open.is_empty()
+            && state.serving.open.is_empty();
+        state.blocked |= only_streams;
+        only_streams
+    }
+
     /// Blocks new publishes and calls while the node is silent, or unblocks them.
     pub(crate) fn set_blocked(&self, blocked: bool) {
         let was = std::mem::replace(&mut self.state.lock().blocked, blocked);

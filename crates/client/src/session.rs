@@ -21,7 +21,7 @@ use crate::inbox::Inbox;
 use crate::liveness::{LivenessEvent, NodeMonitor, ResponseTimer, WriteActivity};
 use crate::outgoing::write_loop;
 use crate::received::RunData;
-use crate::standby::{SEARCH_AFTER, Standby};
+use crate::standby::{SEARCH_AFTER, Standby, lossless_failover_after};
 use crate::state::Shared;
 
 /// The shortest keep-alive interval, so that a node cannot make a client spin.
@@ -54,6 +54,7 @@ pub(crate) struct Session {
     /// The time of the last heartbeat check, and the bytes received until then.
     last_heartbeat: (Instant, u64),
     node: PeerId,
+    round_trip: Duration,
     keep_alive: Duration,
     idle_timeout: Duration,
 }
@@ -71,7 +72,7 @@ pub(crate) enum SessionEnd {
 
 /// Attaches a link to the client and starts its writer.
 pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> Session {
-    let Established { server, reader, writer, welcome } = established;
+    let Established { server, reader, writer, welcome, round_trip } = established;
     let config = &shared.config;
     let connection = Connection {
         server: server.clone(),
@@ -110,6 +111,7 @@ pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> S
         },
         activity,
         node: welcome.node,
+        round_trip,
         keep_alive,
         // A timeout below two keep-alive intervals could expire on a healthy link.
         idle_timeout: Duration::from_millis(welcome.idle_timeout_ms).max(keep_alive * 2),
@@ -253,9 +255,10 @@ impl Session {
     fn silent(&mut self, standby: &mut Option<Standby<'_>>) -> Option<SessionEnd> {
         let now = Instant::now();
         let silence = self.liveness.silence(now);
+        let early = silence >= lossless_failover_after(self.round_trip) && self.shared.block_if_only_streams();
         // Block publishing while the node is silent: if the link is dead, new messages would be lost.
-        self.shared.set_blocked(silence >= SEARCH_AFTER);
-        let to = standby.as_mut()?.silent(self.node, silence, now)?;
+        self.shared.set_blocked(early || silence >= SEARCH_AFTER);
+        let to = standby.as_mut()?.silent(self.node, silence, early, now)?;
         Some(SessionEnd::Moved(DisconnectReason::Silent(silence), Box::new(to)))
     }
 

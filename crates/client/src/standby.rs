@@ -13,12 +13,22 @@ pub(crate) const SEARCH_AFTER: Duration = Duration::from_secs(1);
 /// After this much silence the client switches to another link as soon as it has one.
 const FAILOVER_AFTER: Duration = Duration::from_millis(2250);
 
+/// Replaces both timeouts above while a failover loses nothing. See [`lossless_failover_after`].
+const LOSSLESS_FAILOVER_AFTER: Duration = Duration::from_millis(200);
+
 /// Extra time before switching to a new link to the same node. A node that was suspended may answer on the new link
 /// just before the old one, and keeping the old link loses no messages.
 const SAME_NODE_GRACE: Duration = Duration::from_secs(1);
 
 /// The delay between searches. Jitter adds up to as much again, because the node's other clients are searching too.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The silence after which a client fails over if it has only stream requests open, which the next link repeats.
+///
+/// The port probe does not help a busy QUIC client: hosts limit their ICMP replies, and its retransmissions use them up.
+pub(crate) fn lossless_failover_after(round_trip: Duration) -> Duration {
+    (round_trip * 2).clamp(LOSSLESS_FAILOVER_AFTER, SEARCH_AFTER)
+}
 
 /// Dials a replacement for a silent link. The node may be only stopped or slow, so its link is kept until the
 /// replacement is established.
@@ -40,10 +50,13 @@ impl<'a> Standby<'a> {
     }
 
     /// Starts a search if `silence` is long enough. Returns the replacement when it is time to switch.
-    pub(crate) fn silent(&mut self, node: PeerId, silence: Duration, now: Instant) -> Option<Established> {
+    /// With `early`, the client switches to another node as soon as one answers.
+    pub(crate) fn silent(&mut self, node: PeerId, silence: Duration, early: bool, now: Instant) -> Option<Established> {
         if let Some(found) = &self.found {
             let timeout = if found.welcome.node == node {
                 *self.same_since.get_or_insert(silence) + SAME_NODE_GRACE
+            } else if early {
+                Duration::ZERO
             } else {
                 FAILOVER_AFTER
             };
@@ -51,7 +64,7 @@ impl<'a> Standby<'a> {
         }
         let may_begin = self.next.is_none_or(|next| next <= now) && self.search.is_none();
         let and_same = silence >= FAILOVER_AFTER;
-        if may_begin && (and_same || (silence >= SEARCH_AFTER && self.servers.others() > 0)) {
+        if may_begin && (and_same || ((early || silence >= SEARCH_AFTER) && self.servers.others() > 0)) {
             self.search = Some(self.servers.search_others(self.connector, and_same));
         }
         None

@@ -128,7 +128,12 @@ impl Reader {
             }
             Some(answer) = OptionFuture::from(self.request.as_mut()) => {
                 self.request = None;
-                self.accept(answer.unwrap_or(Err(StreamError::Closed)))
+                self.accept(answer.unwrap_or(Err(StreamError::Closed)))?;
+                if self.request.is_some() {
+                    // Lets the next request go out before the application processes this page.
+                    tokio::task::yield_now().await;
+                }
+                Ok(())
             }
         }
     }

@@ -30,6 +30,8 @@ pub(crate) struct StreamTable {
     pub(super) ticking: bool,
     pub(super) reads: HashMap<u64, oneshot::Sender<(Response, Bytes)>>,
     pub(super) last_read: u64,
+    /// The number of workers. A node redelivers their messages when the link ends.
+    pub(super) workers: usize,
     /// The log has answered before.
     log_exists: bool,
 }
@@ -44,6 +46,11 @@ impl StreamTable {
         (self.supported, self.due) = (None, false);
         self.reads.clear();
         self.writes.on_disconnect(Instant::now());
+    }
+
+    /// Whether requests are open, and another link could take over without causing redeliveries.
+    pub(crate) fn wants_failover(&self) -> bool {
+        self.workers == 0 && !(self.writes.is_empty() && self.reads.is_empty())
     }
 
     /// Must follow [`StreamTable::detach`].

@@ -107,6 +107,7 @@ struct Lease {
 
 impl Lease {
     fn new(client: &Client, consumer: ConsumerRef) -> Arc<Self> {
+        client.shared().state.lock().streams.workers += 1;
         Arc::new(Self { client: client.clone(), consumer, worker: rand::random() })
     }
 }
@@ -116,6 +117,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let release = Operation::Release { consumer: self.consumer.clone(), worker: self.worker, failed: false };
         let shared = self.client.shared();
+        shared.state.lock().streams.workers -= 1;
         drop(shared.with(|state| shared.write(state, |writes| writes.push(release, None, false, Instant::now()))));
     }
 }

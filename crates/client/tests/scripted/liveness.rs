@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sinew_client::{ConnectionEvent, DisconnectReason, PublishError};
-use sinew_wire::{Control, Welcome};
+use sinew_wire::{Control, Features, Welcome};
 
 use crate::peer::{Got, Node, Peer, is_pending, soon};
 use crate::reconnect::{disconnected, event};
@@ -118,4 +118,31 @@ async fn a_link_that_stays_silent_is_left_for_a_new_one_to_the_same_node() {
     assert_eq!(unconfirmed, 1);
     client.publish("a", "second").await.expect("is published");
     assert_eq!(new.next_publish().await.messages[0].payload, b"second");
+}
+
+/// Lets a node fall silent during a durable publish. Returns the silence after which the client left it.
+async fn silence_until_failover(with_subscription: bool) -> Duration {
+    let (mut silent, mut other) = (Node::on_unix().await, Node::on_unix().await);
+    let welcome = |node: &Node| Welcome { features: Features::STREAMS, ..node.welcome() };
+    let (client, mut peer) = silent.connected_by(silent.builder().server(&other.url), welcome(&silent)).await;
+    let mut events = client.events();
+    let mut subscriptions = Vec::new();
+    if with_subscription {
+        subscriptions.push(tokio::join!(client.subscribe("b"), peer.confirm_next()).0.expect("subscribes"));
+    }
+    tokio::spawn(async move { client.message("a").payload("x").durable().await });
+    let mut new = other.accept_with(welcome(&other)).await;
+    let (DisconnectReason::Silent(silence), 0) = disconnected(&mut events).await else {
+        panic!("not a clean failover")
+    };
+    // The publish is repeated on the new link.
+    while !matches!(new.next().await, Got::Stream) {}
+    silence
+}
+
+#[tokio::test]
+async fn a_client_fails_over_early_only_if_that_loses_nothing() {
+    let (streams_only, subscriber) = tokio::join!(silence_until_failover(false), silence_until_failover(true));
+    let usual = Duration::from_millis(2_250);
+    assert!(streams_only < usual && usual <= subscriber, "{streams_only:?}, {subscriber:?}");
 }

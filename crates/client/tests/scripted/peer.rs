@@ -158,6 +158,7 @@ pub(crate) enum Got {
     Control(Control),
     Publish(Published),
     Call(Frame),
+    Stream,
     End,
 }
 
@@ -184,6 +185,7 @@ impl Peer {
                 FrameKind::Control => Got::Control(Control::decode(frame.body).expect("is valid")),
                 FrameKind::Publish => Got::Publish(published(frame.body)),
                 FrameKind::Call => Got::Call(CallFrame::decode(frame.body).expect("is valid").into()),
+                FrameKind::Stream => Got::Stream,
                 kind => panic!("a client does not send {kind:?}"),
             }
         })

@@ -116,7 +116,7 @@ async fn nobody_waits_for_ever_beside_one_who_never_pauses() {
                 Got::Control(Control::Ping { nonce }) => peer.send(Control::Pong { nonce }).await,
                 Got::Control(_) => {}
                 Got::End => return,
-                Got::Call(frame) => panic!("no call was made: {frame:?}"),
+                other => panic!("expected only publishes, got {other:?}"),
             }
         }
     });
