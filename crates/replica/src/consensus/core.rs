@@ -24,6 +24,10 @@ use crate::error::{LogError, Result};
 pub(crate) const TICK_MS: u64 = 20;
 const HEARTBEAT_TICKS: usize = 5;
 const ELECTION_TICKS: Range<usize> = 30..50;
+/// A failed election, such as a split vote, is retried after this shorter timeout.
+const QUICK_RETRY_TICKS: Range<usize> = 6..14;
+/// Further retries get the full timeout, so that slow disks and distant replicas have time to vote.
+const QUICK_RETRIES: usize = 3;
 const REPORT_TICKS: usize = 25;
 /// A replica counts as down after this much silence.
 const SILENCE_MS: u64 = 2_000;
@@ -108,6 +112,9 @@ pub(crate) struct Core {
     pub(super) next_handover: u64,
     random: SmallRng,
     election_ticks: usize,
+    retry_ticks: usize,
+    /// The quick retries since this replica last knew a leader.
+    retries: usize,
     ticks: usize,
 }
 
@@ -143,6 +150,8 @@ impl Core {
             next_handover: 0,
             random: SmallRng::seed_from_u64(seed),
             election_ticks: ELECTION_TICKS.start,
+            retry_ticks: QUICK_RETRY_TICKS.start,
+            retries: 0,
             ticks: 0,
         })
     }
@@ -199,6 +208,9 @@ impl Core {
     /// Call it every `TICK_MS`, with the current value of `Store::first_complete`.
     pub(crate) fn tick(&mut self, first_complete: u64) {
         self.node.mut_store().first_complete = first_complete;
+        if self.leader().is_some() {
+            self.retries = 0;
+        }
         if self.is_leader() {
             self.node.tick();
         } else {
@@ -216,6 +228,21 @@ impl Core {
         self.ticks = self.ticks.wrapping_add(1);
     }
 
+    /// How many ticks the caller may sleep through. It must run the missed ones before it passes on the next input.
+    pub(crate) fn idle_ticks(&self) -> usize {
+        let raft = &self.node.raft;
+        if self.now - self.writes.started <= MARK_AFTER_MS {
+            0
+        } else if self.is_leader() {
+            HEARTBEAT_TICKS.saturating_sub(raft.heartbeat_elapsed() + 1)
+        } else if raft.leader_id != raft::INVALID_ID {
+            // The next heartbeat normally arrives first, so an idle follower's timer never fires.
+            (2 * HEARTBEAT_TICKS).saturating_sub(raft.election_elapsed)
+        } else {
+            0
+        }
+    }
+
     fn tick_election(&mut self) {
         if self.is_sole_voter() {
             // It wins at once, and raft-rs requires that a new leader's log is synced.
@@ -230,6 +257,12 @@ impl Core {
         }
         if self.node.raft.election_elapsed == 0 {
             self.election_ticks = self.random.random_range(ELECTION_TICKS);
+            self.retry_ticks = self.random.random_range(QUICK_RETRY_TICKS);
+        }
+        let is_candidate = matches!(self.node.raft.state, StateRole::PreCandidate | StateRole::Candidate);
+        if is_candidate && self.retries < QUICK_RETRIES && self.node.raft.election_elapsed >= self.retry_ticks {
+            self.retries += 1;
+            return self.campaign();
         }
         // raft-rs draws its timeout from the thread's generator, which no seed controls.
         self.node.raft.set_randomized_election_timeout(self.election_ticks);

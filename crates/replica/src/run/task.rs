@@ -1,6 +1,7 @@
 //! The task that connects the consensus core to links, threads and the application. It never waits for the disk.
 
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
@@ -10,7 +11,6 @@ use bytes::Bytes;
 use sinew_observe::wall_clock_ms;
 use sinew_store::{Kind, Write};
 use tokio::sync::mpsc;
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -72,23 +72,29 @@ impl Task {
     }
 
     pub(super) async fn run(mut self, mut events: mpsc::Receiver<Event>, stop: CancellationToken) -> Result<(), Stop> {
-        let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
-        // A burst of ticks after a stall would start an election before the waiting heartbeats are read.
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut received, capacity) = (Vec::new(), events.max_capacity());
+        let (mut timer, mut stopped) = (pin!(tokio::time::sleep(Duration::ZERO)), pin!(stop.cancelled()));
+        let mut last_tick = 0;
         self.tick();
         while !stop.is_cancelled() {
-            let tick = tokio::select! {
-                biased;
-                _ = ticks.tick() => true,
-                _ = events.recv_many(&mut received, capacity) => false,
-                () = self.shared.wake.notified() => false,
-            };
-            self.core.now = self.started.elapsed().as_millis() as u64;
-            received.drain(..).try_for_each(|event| self.handle(event))?;
-            if tick {
-                self.tick();
+            let wake_tick = last_tick + 1 + self.idle_ticks();
+            let deadline = (self.started + Duration::from_millis(wake_tick * TICK_MS)).into();
+            if timer.deadline() != deadline {
+                timer.as_mut().reset(deadline);
             }
+            tokio::select! {
+                biased;
+                _ = events.recv_many(&mut received, capacity) => {}
+                () = self.shared.wake.notified() => {}
+                () = &mut timer => {}
+                () = &mut stopped => {}
+            }
+            self.core.now = self.started.elapsed().as_millis() as u64;
+            let current_tick = self.core.now / TICK_MS;
+            // The ticks of a stall are skipped, or they would start an election before the waiting heartbeats are read.
+            (last_tick..current_tick.min(wake_tick)).for_each(|_| self.tick());
+            let tick = std::mem::replace(&mut last_tick, current_tick) < current_tick;
+            received.drain(..).try_for_each(|event| self.handle(event))?;
             self.core.read(self.shared.read_tickets.load(Ordering::SeqCst));
             // The next write starts before the committed batches are applied. Applying them may permit one too.
             let proposed = self.propose(tick);
@@ -98,6 +104,13 @@ impl Task {
             }
         }
         self.finish(events).await
+    }
+
+    /// [`Core::idle_ticks`], shortened so that the leader wakes when the application has something due.
+    fn idle_ticks(&self) -> u64 {
+        let idle = self.core.idle_ticks() as u64;
+        let due = if idle > 0 && self.core.is_leading() { self.application.next_due() } else { None };
+        due.map_or(idle, |due| idle.min(due.saturating_sub(self.core.log_time()) / TICK_MS))
     }
 
     /// Ends the log with a mark, so that the next start can tell damage in the last batch from a torn write.

@@ -14,10 +14,7 @@ const ROUNDS_TO_CONVERGE: usize = 600;
 
 pub(super) fn run(mut world: World) -> Totals {
     let size = [1, 2, 3, 3, 3, 4, 5, 5][world.random.random_range(0..8)];
-    let placements: Vec<_> = world.nodes[..size].iter().map(Node::placement).collect();
-    world.converge();
-    world.edit(0, |members| members.placements = placements);
-    world.converge();
+    world.form_group(size);
     // Damage and a wrong clock are survivable only while at least three replicas vote.
     let resizes = size < 3 || world.random.random();
     if !resizes {
@@ -38,7 +35,26 @@ pub(super) fn run(mut world: World) -> Totals {
     world.checks.totals
 }
 
+/// Kills the leader and a follower of five replicas under load. Returns the milliseconds until a new leader commits.
+pub(super) fn failover_ms(mut world: World) -> u64 {
+    world.form_group(5);
+    let leader = |world: &World| world.nodes.iter().position(|node| node.core().is_some_and(|core| core.is_leading()));
+    let (victim, killed_at) = (leader(&world).expect("the group has a leader"), world.now);
+    for number in [victim, (victim + world.random.random_range(1..5)) % 5] {
+        world.nodes[number].process = None;
+    }
+    while leader(&world).is_none() && world.step(killed_at + 10_000) {}
+    world.now - killed_at
+}
+
 impl World {
+    fn form_group(&mut self, size: usize) {
+        let placements: Vec<_> = self.nodes[..size].iter().map(Node::placement).collect();
+        self.converge();
+        self.edit(0, |members| members.placements = placements);
+        self.converge();
+    }
+
     /// Runs until all replicas have applied new batches, and match the placements.
     fn converge(&mut self) {
         let goal = self.checks.committed() + 3;
