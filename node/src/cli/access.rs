@@ -124,7 +124,11 @@ pub(crate) enum RealmCommand {
         duration: Option<Duration>,
     },
     /// Enforce the list
-    Close,
+    Close {
+        /// Accept nodes that still run with --open. They enforce the list too; remove the option before their next start
+        #[arg(long)]
+        without_restart: bool,
+    },
     /// Replace a lost or stolen realm key, using the recovery code
     Recover(Recover),
 }

@@ -78,7 +78,7 @@ pub struct Handles {
     pub clients: Gauge,
     /// Subscriptions in place now.
     pub subscriptions: Gauge,
-    /// 1 while the node admits anyone who names its realm.
+    /// 1 if the node was started with --open.
     pub open: Gauge,
     /// Time from reading a message to handing it to the subscriber's link.
     pub deliver_seconds: Histogram,
@@ -148,7 +148,7 @@ impl Metrics {
             peer_bytes_out: register(registry, "peer_bytes_out", "Bytes written to links to other nodes"),
             clients: register(registry, "clients", "Clients connected"),
             subscriptions: register(registry, "subscriptions", "Subscriptions in place"),
-            open: register(registry, "open", "1 while the node admits anyone who names its realm"),
+            open: register(registry, "open", "1 if the node was started with --open"),
             deliver_seconds: histogram(
                 registry,
                 "deliver",

@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use sinew_access::report::NodeReport;
 
 use super::status::obstacle;
 use crate::exit::Code;
 use crate::operator::change::Operator;
 use crate::operator::clock;
 use crate::operator::outcome::ExpectedNode;
+
+const STARTED_OPEN: &str =
+    "it was started with --open; remove that option, then restart the node or run: sinew realm close --without-restart";
 
 pub(super) async fn open(duration: Option<Duration>, mut operator: Operator) -> Result<Code> {
     let mut edit = operator.edit("realm open")?;
@@ -19,7 +23,9 @@ pub(super) async fn open(duration: Option<Duration>, mut operator: Operator) -> 
     operator.commit(edit).await?.print(operator.output)
 }
 
-pub(super) async fn close(mut operator: Operator) -> Result<Code> {
+pub(super) async fn close(without_restart: bool, mut operator: Operator) -> Result<Code> {
+    let obstacle =
+        |node: &NodeReport| obstacle(node).or_else(|| (node.started_open && !without_restart).then_some(STARTED_OPEN));
     let nodes = ExpectedNode::all(&operator.session).into_iter();
     let obstacles: String =
         nodes.filter_map(|node| Some(format!("\n  {}: {}", node.name, obstacle(node.report?)?))).collect();

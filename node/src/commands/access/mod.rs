@@ -44,7 +44,7 @@ async fn realm(command: RealmCommand, invocation: &Invocation) -> Result<Code> {
         RealmCommand::Join { invite, host } => join::join(&invite, &host, invocation.output),
         RealmCommand::Leave(host) => join::leave(&host, invocation),
         RealmCommand::Open { duration } => enforce::open(duration, invocation.operator().await?).await,
-        RealmCommand::Close => enforce::close(invocation.operator().await?).await,
+        RealmCommand::Close { without_restart } => enforce::close(without_restart, invocation.operator().await?).await,
         RealmCommand::Recover(recover) => recover::run(&recover, invocation).await,
     }
 }

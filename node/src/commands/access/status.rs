@@ -87,7 +87,6 @@ pub(super) fn obstacle(node: &NodeReport) -> Option<&'static str> {
         NodeState::Outdated => Some("its version of Sinew admits everybody; upgrade it"),
         NodeState::Silent => Some("it does not answer; run on its host: sinew doctor"),
         NodeState::Answered if !node.joined => Some("it has not joined; run on its host: sinew realm join INVITE"),
-        NodeState::Answered if node.started_open => Some("it was started with --open; restart it without"),
         _ => None,
     }
 }
@@ -102,5 +101,7 @@ pub(super) fn warnings(node: &NodeReport) -> Vec<String> {
             clock::SET_CLOCK
         )
     });
-    [obstacle(node).map(str::to_owned), node.problem.clone(), skew].into_iter().flatten().collect()
+    let started_open =
+        node.started_open.then_some("it was started with --open; remove that option before its next start");
+    [obstacle(node).or(started_open).map(str::to_owned), node.problem.clone(), skew].into_iter().flatten().collect()
 }
