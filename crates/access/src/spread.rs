@@ -17,8 +17,9 @@ use crate::signed::{LineProof, SignedList};
 use crate::text::exactly;
 use crate::{MAX_CARRIED, MAX_MESSAGE_BYTES, delta};
 
-/// How often a node requests an update from one member unprompted. This repairs lost messages and partitions, and
-/// false announcements cannot delay it.
+/// How often a node requests an update from a random member, whether or not anything was announced. This repairs the
+/// effects of lost messages and partitions. It has its own timer, so a member that announces changes it does not have
+/// cannot delay it.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between requests prompted by announcements, so that a node does not fetch one list from many members.
 const FETCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,8 +39,8 @@ const DAMAGED: Error = Error::Damaged("access list message");
 ///
 /// - At startup, [`restore`](Self::restore) the stored proofs, [`offer`](Self::offer) the stored list, and send a
 ///   [`request`](Self::request) to a few members. Without a valid list, [`access`](Self::access) admits nobody.
-/// - Call [`poll`](Self::poll) after each input and at [`next_poll`](Self::next_poll). It repeats unanswered
-///   requests. Do not send a repeat while that member's reply is still arriving.
+/// - Call [`poll`](Self::poll) after each input and at [`next_poll`](Self::next_poll). Its result may repeat an
+///   unanswered request. Skip that request if the member's reply is still arriving.
 /// - When [`generation`](Self::generation) changes, admit all peers again. Then store [`Access::carried`] and
 ///   [`Access::signed`], and delete old proofs last, so that a crash loses no revocation.
 ///
@@ -257,7 +258,8 @@ impl Spread {
         proofs.extend(self.access.carried().cloned());
         // A replaced realm key may have been stolen, so its revocations end with it.
         proofs.retain(|proof| proof.head().version().signer >= signer);
-        // Of two proofs for one subject the map keeps the last, which must be the one by the newer realm key.
+        // Sort the oldest first. If two proofs revoke the same key or name, the map then keeps the one signed by the
+        // newer realm key.
         proofs.sort_by_key(|proof| proof.head().version());
         let mut carried = BTreeMap::new();
         carried.extend(proofs.into_iter().filter_map(|proof| Some((missing(proof.entry())?, proof))));

@@ -460,7 +460,7 @@ mod tests {
                 _ => None,
             }
         };
-        assert_eq!(ask(Some(1)), None, "it has not been there yet");
+        assert_eq!(ask(Some(1)), None, "node 1 has not confirmed the subscription yet");
         inbox.confirm();
         inbox.deliver(run(1, 2)).expect("fits");
         inbox.lag(4);
@@ -471,8 +471,8 @@ mod tests {
         assert_eq!(ask(Some(1)), Some(6));
         assert_eq!(ask(Some(2)), None);
         assert_eq!(ask(None), None);
-        assert_eq!(ask(Some(1)), None, "it was elsewhere meanwhile");
-        assert_eq!(ask(Some(1)), None, "and it is not known whether this node has heard of it");
+        assert_eq!(ask(Some(1)), None, "the client has used another node since");
+        assert_eq!(ask(Some(1)), None, "node 1 has still not confirmed the subscription");
     }
 
     #[test]

@@ -31,8 +31,8 @@ const MIN_KEEP_ALIVE: Duration = Duration::from_millis(50);
 /// node within 10 s.
 const MAX_KEEP_ALIVE: Duration = Duration::from_secs(7);
 
-/// How often a client sends a heartbeat under heavy incoming traffic. On a slow link the node's probe may be stuck
-/// behind that data.
+/// How often a client sends a heartbeat while it receives heavy traffic. On a slow link, the node's liveness probe may
+/// be queued behind that traffic, so the client shows that it is alive without waiting to be asked.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The bytes per interval that count as heavy traffic. Less than this cannot delay a probe for long.

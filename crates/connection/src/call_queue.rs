@@ -52,7 +52,8 @@ struct State {
     stuck: bool,
     closed: bool,
     guard: Option<Guard>,
-    /// Empty unless the queue is more than a quarter full, so the writer needs no extra wake-up for it.
+    /// Frames and credit that did not fit into the queue. Adding to the backlog need not wake the writer: there is a
+    /// backlog only while the queue is more than a quarter full, so the writer already has work.
     backlog: Backlog,
 }
 

@@ -114,7 +114,7 @@ impl Driver {
     }
 
     fn wake_task(&self) {
-        // Without a waker, the task's first poll is still scheduled.
+        // If `task` is not set, the task has not run yet. Its first poll is already scheduled, so it needs no wake-up.
         if let Some(task) = self.task.get() {
             task.wake_by_ref();
         }

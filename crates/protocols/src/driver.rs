@@ -173,7 +173,8 @@ impl<C: Codec> Driver<'_, C> {
         End::Closed(Refusal::Draining)
     }
 
-    /// A client may send its last messages and its goodbye, and close without reading.
+    /// Handles a failed write by reading the remaining input. The client may have sent its last messages and its
+    /// goodbye before it closed the connection, and those must still be processed.
     async fn write_failed(&mut self, error: io::Error) -> End {
         self.read_to_end().await.unwrap_or_else(|| lost(error))
     }

@@ -63,7 +63,7 @@ impl Batch for Forwarded {
     }
 }
 
-/// The queue for one other node. It holds two kinds of runs, which leave in their common order of arrival.
+/// The queue for one other node. It holds two kinds of runs. Runs leave in the order they arrived, whatever their kind.
 ///
 /// The kinds are *droppable* and *waiting*. When there is no room, a droppable run evicts the oldest of its kind, and a
 /// waiting run blocks its publisher. Each kind has its own limits, so a flood of one never displaces the other.
@@ -269,8 +269,8 @@ impl InFlight {
         self.frames.iter().any(|sent| matches!(sent, Sent::Abandoned(_)))
     }
 
-    /// Removes frames up to the total count `received`. Ignores an outdated count. Fails, without any change, if the
-    /// count exceeds the frames sent.
+    /// Removes the frames that the other node has acknowledged. `received` is the total number of frames that it has
+    /// received so far. Ignores an outdated total. Fails, without any change, if the total exceeds the frames sent.
     pub(crate) fn acknowledge(&mut self, received: u64) -> Result<(), Overgranted> {
         let Some(granted) = received.checked_sub(self.acknowledged) else { return Ok(()) };
         let outstanding = self.frames.len() as u64;

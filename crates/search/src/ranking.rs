@@ -14,8 +14,8 @@ use crate::score::{Counts, Scorer, Totals};
 /// the value was chosen.
 pub const MIN_FIT: f64 = 0.025;
 
-/// Maximum rows of a shortlist. It exceeds [`MAX_FOUND`], because a word that is common on one node may be rare in the
-/// realm.
+/// Maximum rows of a shortlist. It exceeds [`MAX_FOUND`], because a service may rank higher after the merge than on its
+/// own node: rare words score more, and a word that is common on one node may be rare in the realm.
 const MAX_SHORTLIST: usize = 64;
 
 /// Maximum encoded size of a shortlist's rows.

@@ -32,8 +32,8 @@ impl Slot {
     }
 }
 
-/// Selects the slots of the first batches in `range`, up to about `max_bytes` of records. It exceeds that size if
-/// necessary to include the first batch, or the remaining slots of the last batch that it selects.
+/// Selects the slots of the first batches in `range`, up to about `max_bytes` of records. The result can exceed
+/// `max_bytes`, because it always includes the first batch and never splits a batch.
 pub(crate) fn select<'a>(slots: &'a [Slot], range: &RangeInclusive<u64>, max_bytes: u64) -> &'a [Slot] {
     let slots = &slots[slots.partition_point(|slot| slot.extent.index < *range.start())..];
     let Some(first) = slots.first() else { return slots };

@@ -38,8 +38,9 @@ pub(crate) struct Common {
     /// Messages stored by the current batch.
     pub(crate) stored: u64,
     labels: HashSet<Arc<Label>>,
-    /// Replaced values and finished jobs, by stream and last sequence number. Without them a watch would miss the first
-    /// of two quick puts. They affect only reads, and are not in snapshots.
+    /// Runs that were removed because a key got a new value or a job was finished, by stream id and last sequence
+    /// number. Readers that follow the stream still get them. Otherwise, if a key were written twice in quick
+    /// succession, a watcher would miss the first value. They affect only reads, and are not in snapshots.
     pub(crate) recent: BTreeMap<(u64, u64), Run>,
     recent_order: VecDeque<(u64, u64)>,
 }

@@ -325,9 +325,9 @@ impl Features {
     /// The client understands [`Control::Limit`].
     pub const LIMITS: Self = Self(2);
 
-    /// The client returns delivery credit only for messages that the application has consumed, and returns all such
-    /// credit before [`Control::Unsubscribe`]. The node can then give a queue group member's unconsumed messages to
-    /// another member.
+    /// The client returns delivery credit only for messages that the application has consumed. Before it sends
+    /// [`Control::Unsubscribe`], it returns the credit for all of those. So the node knows which messages a queue group
+    /// member has not consumed, and can give them to another member.
     pub const TAKEN: Self = Self(4);
 
     /// Supports [`Control::Resume`].

@@ -396,7 +396,11 @@ fn pages_out_of_order_or_of_something_else() {
     assert_eq!(node.handle_response(other, id, Ok(&page(vec![])), now), Err(Refused::Unsolicited));
     let held = wire::encode(&Response::Held { epoch: 1, version: u64::MAX });
     assert_eq!(node.handle_response(peer.peer(), id, Ok(&held), now), Err(Refused::Unsolicited));
-    assert_eq!(node.handle_response(peer.peer(), id, Ok(&page(vec![])), now), Err(Refused::Unsolicited), "done with");
+    assert_eq!(
+        node.handle_response(peer.peer(), id, Ok(&page(vec![])), now),
+        Err(Refused::Unsolicited),
+        "the request has ended"
+    );
 }
 
 #[test]

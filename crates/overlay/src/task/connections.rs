@@ -316,8 +316,8 @@ impl Task {
     fn on_autonat(&mut self, event: &autonat::v2::client::Event) {
         match &event.result {
             Ok(()) => tracing::debug!(address = %event.tested_addr, by = %event.server, "can be dialled"),
-            // A failed address is not tested again. If the tester was at fault, the only cost is a needless
-            // reservation.
+            // An address that failed the test is not tested again. If the testing peer was at fault, this node at worst
+            // reserves a relay address that it does not need.
             Err(error) => {
                 tracing::debug!(address = %event.tested_addr, by = %event.server, %error, "can't be dialled");
             }

@@ -41,12 +41,12 @@ struct Slot {
     member: Arc<Member>,
     dial: Option<Dialling>,
     link: Option<Up>,
-    /// The number of the latest future that waits for work, that is, for messages or calls that need a link to this
-    /// node. The results of futures with an earlier number are ignored.
+    /// Counts the waits that `arm` has started. A wait is a future that resolves when messages or calls need a link to
+    /// this node. Only the result of the latest wait is used.
     round: u64,
     /// Dropping or replacing this guard cancels the latest future that waits for work.
     wait: Option<DropGuard>,
-    /// The latest of those futures is pending.
+    /// Whether the latest wait is still pending.
     waiting: bool,
     /// When to try a better path next, and how many tries have failed.
     upgrade: Instant,

@@ -34,9 +34,9 @@ const SILENCE_MS: u64 = 2_000;
 /// After this long without a write, the replica appends a *mark*: an empty record from which recovery can tell that the
 /// last batch was synced.
 const MARK_AFTER_MS: u64 = 200;
-/// The `context` of an empty append that tests whether a lagging replica can still catch up from the leader's log. It
-/// can if it has the batch just before the leader's oldest complete (not compacted) batch. Otherwise it must copy the
-/// leader's files.
+/// The `context` of an empty append with which the leader tests a lagging replica. The leader can send only batches
+/// that it has not compacted, so the replica must already have the batch just before the first of those. If it does
+/// not, it must copy the leader's files.
 pub(super) const OLDEST: &[u8] = b"oldest";
 
 /// Limits that the simulation makes tiny.
@@ -96,7 +96,8 @@ pub(super) struct Contact {
 pub(crate) struct Core {
     /// Monotonic milliseconds. The caller keeps it current.
     pub(crate) now: u64,
-    /// The caller keeps it current, except for `applied`.
+    /// The status that this replica sends to the others. The core sets `report.applied`, and the caller keeps the other
+    /// fields current.
     pub(crate) report: Report,
     pub(super) node: RawNode<Tail>,
     pub(super) limits: Limits,
@@ -186,7 +187,8 @@ impl Core {
         self.node_of(self.node.raft.leader_id).filter(|_| self.node.raft.election_elapsed <= ELECTION_TICKS.end)
     }
 
-    /// A replica that is behind may not know its leader as a member yet.
+    /// The node of replica `id`. Falls back to `contacts`, because a replica that is behind may not have its leader in
+    /// its list of members yet.
     fn node_of(&self, id: u64) -> Option<PeerId> {
         self.members().node_of(id).or_else(|| self.contacts.get(&id).map(|contact| contact.node))
     }
@@ -251,7 +253,8 @@ impl Core {
             }
             return;
         }
-        // On a slow disk, the timeout would otherwise pass before the vote is even sent.
+        // Pause the election timer until the vote is written. On a slow disk, the timer could otherwise expire before
+        // the vote is even sent.
         if self.writes.has_vote() {
             return;
         }

@@ -32,8 +32,8 @@ const IN_FLIGHT: usize = 256;
 /// Fewest messages for which a progress bar is shown.
 const LONG: u64 = 10_000;
 
-/// How far `--lines --rate` may catch up after its input paused. It covers the timer's resolution without allowing a
-/// burst.
+/// How far `--lines --rate` may fall behind its schedule and still catch up by sending faster. This is enough to make
+/// up for a late timer, but too little to cause a burst after a pause in the input.
 const CATCH_UP: Duration = Duration::from_millis(10);
 
 type Payloads = BoxStream<'static, io::Result<Bytes>>;
@@ -48,7 +48,8 @@ pub(crate) async fn run(mut publish: Publish, common: Common, output: Output) ->
     let mut job = Job::new(publish, common.timeout())?;
     let Publish { lines, level, count, .. } = job.publish;
     let (payloads, end_input) = stream::abortable(payloads(&job.publish, output).await?);
-    // A pipe such as `tail -f` has to outlast a restart of the node. A durable publish has its own timeout.
+    // Keep reconnecting in two cases: a pipe such as `tail -f` must outlast a restart of the node, and a durable
+    // publish is already limited by its own timeout. Otherwise give up after a few attempts.
     let is_pipe = lines && job.publish.file.as_ref().is_none_or(|path| !path.is_file());
     let reconnect = if is_pipe || level == Level::Durable { Reconnect::default() } else { few_retries() };
     let client = connect(&common, "sinew pub", reconnect).await?;

@@ -23,7 +23,7 @@ const ROOM_FOR_CHART: u16 = 18;
 
 const HELP: [&str; 13] = [
     "q         quit",
-    "1 - 8     views; tab and arrows: the next one",
+    "1 - 8     select a view; tab, left, right: switch views",
     "p, space  pause the display; updates are still collected",
     "s         sort by the next column",
     "r         reverse the order",
