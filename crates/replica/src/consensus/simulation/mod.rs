@@ -47,10 +47,10 @@ fn no_fault_loses_or_changes_a_committed_batch() {
 
 #[test]
 fn three_of_five_replicas_elect_a_leader_within_one_and_a_half_seconds() {
-    let mut times: Vec<_> = (0..1_000).map(|seed| faults::failover_ms(World::new(seed))).collect();
-    times.sort_unstable();
-    println!("median {} ms, slowest {:?}", times[500], &times[990..]);
-    assert!(times[990] <= 1_500, "over 1 % of the elections are too slow");
+    for seed in 0..1_000 {
+        let millis = faults::failover_ms(World::new(seed));
+        assert!(millis <= 1_500, "seed {seed}: the election took {millis} ms");
+    }
 }
 
 #[test]
