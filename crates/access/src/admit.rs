@@ -37,8 +37,7 @@ pub enum NodeAdmission {
     /// The number of the line that admits the node: either the node's own line or the line of its invite. The node
     /// sends clients a [proof](SignedList::prove) that this line is in the signed list.
     Line(usize),
-    /// The list would refuse this node, but it is *open*: while its `open` line is in effect, only revocations are
-    /// enforced.
+    /// The list does not allow this node. It is admitted anyway, because an `open` list enforces only revocations.
     Tolerated(Refusal),
 }
 

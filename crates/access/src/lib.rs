@@ -117,7 +117,7 @@ pub const FIELDS: &[&str] = &[
 
 /// Maximum size of a list in bytes, with LF line endings. Revocations have a separate allowance of the same size.
 pub const MAX_LIST_BYTES: usize = 4 << 20;
-/// Maximum number of lines in a list, comments included. Revocations have a separate allowance of as many.
+/// Maximum number of lines in a list, comments included. Revocations have a separate limit of the same size.
 pub const MAX_LINES: usize = 30_000;
 /// Maximum size of a line in bytes.
 pub const MAX_LINE_BYTES: usize = 4 << 10;

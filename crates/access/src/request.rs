@@ -9,7 +9,7 @@ use crate::certificate::Certificate;
 pub enum Request {
     /// A node shows its certificate. Answer: [`JoinAnswer`].
     Join(Introduction),
-    /// A `request` of [`Spread`](crate::Spread). Answer: its `update`.
+    /// Compares lists. Holds a `request` message of [`Spread`](crate::Spread). Answer: an `update` message.
     Sync(String),
     /// A new `access.sig`. Answer: whether to send the list. If so, the next message is the plain text of the list,
     /// and its answer says whether that list is now the current one.
@@ -54,7 +54,7 @@ pub struct Introduction {
     pub certificate: Certificate,
     /// The sender's overlay addresses.
     pub mesh: Vec<String>,
-    /// The dialer's `request`, or the `update` that answers it.
+    /// A message of [`Spread`](crate::Spread): a `request` from the dialer, or an `update` in the answer.
     pub sync: String,
 }
 

@@ -45,7 +45,7 @@ pub(crate) enum InboxItem {
 /// The properties of a link that a subscription needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LinkWindow {
-    /// Its number.
+    /// The link's number, which increases with each reconnect.
     pub(crate) link: u64,
     /// How far the node may overdraw a delivery window, in bytes.
     pub(crate) max_overdraw: u64,
@@ -389,7 +389,7 @@ mod tests {
     fn items_keep_their_order_and_gaps_add_up() {
         let (inbox, _answered) = inbox(1_000);
         assert!(inbox.deliver(run(1, 1)).expect("fits"));
-        assert!(!inbox.lag(2), "is in the reader's list already");
+        assert!(!inbox.lag(2), "the first run has already requested a wake-up");
         inbox.lag(3);
         inbox.deliver(run(2, 1)).expect("fits");
         inbox.wake();
@@ -417,7 +417,7 @@ mod tests {
         let (inbox, _answered) = inbox(1 << 20);
         let mut items = VecDeque::new();
         let mut take = |taken: u64| {
-            assert_eq!(inbox.consume(1, taken), None, "is less than half a window");
+            assert_eq!(inbox.consume(1, taken), None, "no credit is due below half a window");
             inbox.take(&mut items, &mut Context::from_waker(Waker::noop()))
         };
         for _ in 0..400 {

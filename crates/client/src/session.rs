@@ -199,7 +199,7 @@ impl Session {
         if self.shared.closing.is_cancelled() { SessionEnd::Closed } else { SessionEnd::Lost(reason) }
     }
 
-    /// Sends the batch and closes the link, within [`CLOSE_TIMEOUT`].
+    /// Sends the queued frames and a goodbye, and closes the link, all within [`CLOSE_TIMEOUT`].
     async fn say_goodbye(&mut self, reason: Option<Refusal>) {
         if !self.connection.writer_ended() {
             self.shared.finish(reason);

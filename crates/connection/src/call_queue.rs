@@ -37,7 +37,7 @@ const MARGIN: usize = 1 << 20;
 pub struct CallQueue {
     max: usize,
     state: Mutex<State>,
-    /// Saves [`CallQueue::discard`], which runs for every call, from taking the lock.
+    /// Lets [`CallQueue::discard`], which runs for every call, skip the lock while there is no backlog.
     has_backlog: AtomicBool,
     wake: Notify,
 }

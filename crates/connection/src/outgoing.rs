@@ -136,7 +136,7 @@ impl WriteBatch {
 
     /// Frees the buffer of an empty batch. A node has many idle connections.
     pub(crate) fn release(&mut self) {
-        debug_assert!(self.chunks.is_empty() && self.scratch.is_empty(), "what is in it has been written");
+        debug_assert!(self.chunks.is_empty() && self.scratch.is_empty(), "released an unwritten batch");
         *self = Self::default();
     }
 

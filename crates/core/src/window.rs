@@ -10,7 +10,7 @@ pub struct Overgranted {
 
 /// The peer sent more than its credit allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{outstanding} bytes sent without credit returned, at most {allowed} are allowed")]
+#[error("{outstanding} bytes are outstanding, but the window allows only {allowed}")]
 pub struct Overrun {
     /// Bytes outstanding, including the excess.
     pub outstanding: u64,

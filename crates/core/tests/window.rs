@@ -99,7 +99,7 @@ fn a_peer_that_overruns_the_window_is_told_so() {
     assert_eq!(window.receive(120), Ok(()));
     let error = window.receive(1).expect_err("one beyond");
     assert_eq!(error, Overrun { outstanding: 121, allowed: 120 });
-    assert_eq!(error.to_string(), "121 bytes sent without credit returned, at most 120 are allowed");
+    assert_eq!(error.to_string(), "121 bytes are outstanding, but the window allows only 120");
     assert!(window.receive(u64::MAX).is_err());
     assert_eq!((window.consume(u64::MAX), window.outstanding(), window.flush()), (Some(120), 0, None));
 }

@@ -141,9 +141,9 @@ pub struct Window {
     pub p99_us: Option<u32>,
     /// The longest latency.
     pub max_us: Option<u32>,
-    /// By the region of the node that routed it.
+    /// Events by the region of the node that routed them.
     pub by_region: Vec<Row>,
-    /// By the node that routed it.
+    /// Events by the node that routed them.
     pub by_node: Vec<Row>,
     /// Publishes by topic.
     pub by_topic: Vec<Row>,

@@ -15,7 +15,7 @@ use crate::packet::{self, Qos, Version, write};
 
 /// How many replaced subscriptions keep their options, for the messages that are still queued for them.
 const MAX_REPLACED: usize = 1024;
-/// The longest filter, in bytes: a name and its prefixes.
+/// The longest filter in bytes, including any prefix such as `$share/GROUP/`.
 const MAX_FILTER: usize = 1024;
 
 // The subscription options besides the QoS.
@@ -45,7 +45,8 @@ pub(crate) struct Matched {
     pub(crate) ids: Vec<u32>,
 }
 
-/// Each filter has an even subscription number. The next number belongs to its [parent](Filter::parent).
+/// Each filter has an even subscription number. A filter such as `a/#` needs a [second pattern](Filter::parent) to
+/// match `a` itself, and that pattern takes the following odd number.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     numbers: BTreeMap<Box<str>, u32>,

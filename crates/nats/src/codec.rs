@@ -36,7 +36,7 @@ pub struct NatsCodec {
     own_urls: Vec<String>,
     /// The client has not seen the current `info`.
     info_changed: bool,
-    /// From when a further `INFO` may be sent. Before the first `PONG` it would break the client's handshake.
+    /// The earliest time for another `INFO`. An `INFO` before the first `PONG` would break the client's handshake.
     updates_from: Option<Instant>,
     options: Options,
     subscriptions: Subscriptions,

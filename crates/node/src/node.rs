@@ -264,7 +264,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // After a shutdown there is nothing left to drain, and without a runtime nothing runs.
+        // This does nothing after a shutdown. It needs a runtime, which may already be gone.
         if let Ok(runtime) = Handle::try_current() {
             let (gateway, realm) = (self.handles.gateway.clone(), self.handles.realm.clone());
             runtime.spawn(async move {

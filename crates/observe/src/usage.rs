@@ -29,7 +29,7 @@ const SHORT: Duration = Duration::from_secs(10);
 /// The window of the longest-wait metric. At least a usual scrape interval.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Shared by the nodes of a process, as its threads are.
+/// One for the whole process, because its nodes share their threads.
 static RUN_QUEUE: LazyLock<Mutex<RunQueue>> = LazyLock::new(Mutex::default);
 
 /// A process has one log, however many nodes it runs.
@@ -154,7 +154,7 @@ struct Second {
     begin: Instant,
     /// The totals at `begin`.
     totals: Totals,
-    /// The longest wait that ended in it.
+    /// The longest wait that ended in this second.
     wait: Duration,
 }
 

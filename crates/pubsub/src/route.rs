@@ -35,7 +35,7 @@ pub(crate) struct Route {
     /// Local direct subscriptions: first those with policy `block`, then the others sorted by worker.
     pub(crate) direct: Vec<Arc<Subscription>>,
     blocking: usize,
-    /// Where the subscriptions of each worker start in `direct`, followed by its length.
+    /// Worker `i` serves the subscriptions `direct[starts[i]..starts[i + 1]]`.
     starts: Vec<usize>,
     pub(crate) groups: Vec<Group>,
     /// Other nodes with matching subscriptions.
@@ -49,9 +49,10 @@ pub(crate) struct Route {
     pub(crate) counts: Arc<TopicCounts>,
     /// See [`Matched::unstored`].
     unstored: Option<Counter>,
-    /// Kept if a subscription has `no_local`, to build its client a route without it.
+    /// The matches that this route was built from. Kept only if a subscription has `no_local`: when that client
+    /// publishes, it needs a separate route that omits its own subscription.
     with_echo: Option<Box<Matched>>,
-    /// A subscription here has skipped a message from another node.
+    /// A local subscription has skipped a forwarded message because of its interval, so the sender could send fewer.
     has_surplus: AtomicBool,
     /// The numbers of the nodes that were asked to thin this topic since the route was built.
     asked: Mutex<Vec<u64>>,
@@ -171,7 +172,8 @@ impl Route {
     pub(crate) fn count_absent(&self, slice: &Slice) {
         let Some(absent) = &self.absent else { return };
         absent.passed.messages.fetch_add(slice.messages() as u64, Ordering::AcqRel);
-        // Checked after counting: if the route is stale, a client may have resumed and got a count without this slice.
+        // If the route is stale, a client may have resumed just now. Its `Lagged` report would then lack this slice,
+        // so report again.
         if !self.is_current() {
             absent.subscriptions.iter().for_each(|subscription| subscription.report_missed());
         }
@@ -331,7 +333,7 @@ pub(crate) enum Audience {
         /// Whether the direct subscriptions get it.
         direct: bool,
         groups: Arc<GroupList>,
-        /// The sender is not the publisher's node: it passed the share on because none of its members had room.
+        /// The sender is not the publisher's node. It passed the share on because no group member there had room.
         passed_on: bool,
     },
 }

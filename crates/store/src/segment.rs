@@ -120,7 +120,7 @@ pub(crate) struct Trailer {
     pub(crate) last: u64,
     pub(crate) committed: u64,
     pub(crate) records_end: u64,
-    /// Batches may be incomplete or absent.
+    /// The file was rewritten by compaction, so its batches may be incomplete or absent.
     pub(crate) compacted: bool,
 }
 

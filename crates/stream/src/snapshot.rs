@@ -16,11 +16,11 @@ use crate::stream::{Stream, parse_patterns};
 
 const VERSION: u8 = 1;
 
-/// Runs or open messages per record.
+/// The maximum number of runs or unacknowledged messages in one record.
 const CHUNK: usize = 4_096;
 
 /// This is a stored format: add variants at the end, and never change one. Labels, runs and consumers belong to the
-/// stream before them.
+/// preceding `Stream` record.
 #[derive(Serialize, Deserialize)]
 enum Record {
     Stream {
@@ -34,7 +34,7 @@ enum Record {
     /// Last sequence number, time, span and the number of the label.
     Runs(Vec<(u64, u64, Span, u32)>),
     Consumer(ConsumerConfig, Progress),
-    /// Open messages of the consumer before.
+    /// Unacknowledged messages. They belong to the preceding `Consumer` record.
     Open(Vec<(u64, Open)>),
     Response {
         client: ClientId,

@@ -216,7 +216,7 @@ impl Batch {
     /// Encodes the batch, which must be within the bounds that [`Batch::decode`] checks.
     pub fn encode(&self) -> Vec<u8> {
         let bytes = codec::encode(self);
-        debug_assert!(bytes.len() <= MAX_BATCH_BYTES && self.validate().is_ok(), "whoever made it kept to its bounds");
+        debug_assert!(bytes.len() <= MAX_BATCH_BYTES && self.validate().is_ok(), "the batch exceeds its bounds");
         bytes
     }
 
@@ -236,17 +236,17 @@ impl Batch {
         at_most("providers of events", self.peers.len(), MAX_EVENTS)?;
         self.names.iter().try_for_each(|name| check_topic(name))?;
         if self.dropped > self.emitted {
-            return Err(DecodeError::invalid("dropped events", "are more than there were"));
+            return Err(DecodeError::invalid("dropped events", "exceed the number of emitted events"));
         }
         self.events.iter().try_for_each(|event| {
             let provider = event.provider.unwrap_or(0);
             let in_place = usize::from(event.name) < self.names.len()
                 && (event.provider.is_none() || usize::from(provider) < self.peers.len());
             if !in_place {
-                return Err(DecodeError::invalid("event", "names what the batch has not"));
+                return Err(DecodeError::invalid("event", "has a name or provider index out of range"));
             }
             if event.seq >= self.emitted {
-                return Err(DecodeError::invalid("event number", "is beyond the events of the node"));
+                return Err(DecodeError::invalid("event number", "exceeds the node's count of events"));
             }
             Ok(())
         })
@@ -342,8 +342,8 @@ pub struct State {
     pub memory: u64,
     /// Its counters.
     pub totals: Totals,
-    /// Histogram of delivery times since it started, by [`DELIVER_BOUNDS_US`], not cumulative. Empty or
-    /// [`DELIVER_BUCKETS`] long.
+    /// Histogram of all delivery times since the node started, with the bounds [`DELIVER_BOUNDS_US`]. Each delivery
+    /// is counted in one bucket only. Empty, or [`DELIVER_BUCKETS`] long.
     pub deliver: Vec<u64>,
     /// Non-zero drop counts by reason: at most [`MAX_LIST`].
     pub dropped: Vec<(String, u64)>,
@@ -360,7 +360,7 @@ impl State {
     pub fn encode(mut self) -> Vec<u8> {
         self.clip();
         let bytes = codec::encode(&self);
-        debug_assert!(bytes.len() <= MAX_STATE_BYTES, "the bounds of its lists and texts add up to less");
+        debug_assert!(bytes.len() <= MAX_STATE_BYTES, "a clipped state exceeds MAX_STATE_BYTES");
         bytes
     }
 
@@ -397,7 +397,7 @@ impl State {
         at_most("slow subscriptions", self.slow.len(), MAX_SLOW)?;
         at_most("links", self.links.len(), MAX_LIST)?;
         if !self.deliver.is_empty() && self.deliver.len() != DELIVER_BUCKETS {
-            return Err(DecodeError::invalid("delivery times", "have another number of buckets"));
+            return Err(DecodeError::invalid("delivery times", "have the wrong number of buckets"));
         }
         self.failing.iter().try_for_each(|check| check_name(check))?;
         self.dropped.iter().try_for_each(|(reason, _)| check_name(reason))?;

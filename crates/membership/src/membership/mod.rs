@@ -310,7 +310,7 @@ impl Membership {
         self.check_settles(now);
     }
 
-    /// ceil(log2 N) + 1, where N counts this node.
+    /// ceil(log2 N) + 1, where N is the number of members including this node.
     fn fan_out(&self) -> usize {
         let members = self.table.up_len() + 1;
         members.next_power_of_two().trailing_zeros() as usize + 1

@@ -62,17 +62,17 @@ pub struct Handles {
     pub thinning_topics: Gauge,
     /// Topics that left a full thinning table before their interval was over.
     pub thinning_evicted: Counter,
-    /// Retained values forgotten because their bound was reached.
+    /// Retained values that were evicted from a full table.
     pub retained_evicted: Counter,
-    /// Subscriptions of silent clients forgotten because their bound was reached.
+    /// Suspended subscriptions that were evicted from a full table.
     pub suspended_evicted: Counter,
-    /// Bytes read from client links, frames included, encryption not.
+    /// Bytes read from client links, including frame headers but not the overhead of encryption.
     pub bytes_in: Counter,
-    /// Bytes written to client links, frames included, encryption not.
+    /// Bytes written to client links, counted like `bytes_in`.
     pub bytes_out: Counter,
-    /// Bytes read from links to other nodes, frames included, encryption not.
+    /// Bytes read from links to other nodes, counted like `bytes_in`.
     pub peer_bytes_in: Counter,
-    /// Bytes written to links to other nodes, frames included, encryption not.
+    /// Bytes written to links to other nodes, counted like `bytes_in`.
     pub peer_bytes_out: Counter,
     /// Clients connected now.
     pub clients: Gauge,
@@ -94,7 +94,7 @@ pub struct Handles {
     pub pool_opened: Counter,
     /// Dials of other nodes that failed on all their addresses.
     pub pool_dials_failed: Counter,
-    /// Time from the request of a client of this node to its answer.
+    /// Duration of the calls that this node's clients make.
     pub call_seconds: Histogram,
     /// Routing events for the live view.
     pub events: Events,
@@ -136,11 +136,11 @@ impl Metrics {
             thinned: register(registry, "thinned", "Messages skipped because subscribers wanted them less often"),
             thinning_topics: register(registry, "thinning_topics", "Topics being thinned, per subscription or node"),
             thinning_evicted: register(registry, "thinning_evicted", "Topics that left a full thinning table early"),
-            retained_evicted: register(registry, "retained_evicted", "Retained values forgotten at their bound"),
+            retained_evicted: register(registry, "retained_evicted", "Retained values evicted from a full table"),
             suspended_evicted: register(
                 registry,
                 "suspended_evicted",
-                "Subscriptions of silent clients forgotten at their bound",
+                "Suspended subscriptions evicted from a full table",
             ),
             bytes_in: register(registry, "bytes_in", "Bytes read from client links"),
             bytes_out: register(registry, "bytes_out", "Bytes written to client links"),
@@ -289,6 +289,6 @@ pub fn register_node_info(registry: &mut Registry, name: &str, node: PeerId, rea
 /// Everything in the registry as OpenMetrics text.
 pub fn encode(registry: &Registry) -> String {
     let mut text = String::with_capacity(16 << 10);
-    prometheus_client::encoding::text::encode(&mut text, registry).expect("a String takes every write");
+    prometheus_client::encoding::text::encode(&mut text, registry).expect("writing to a String cannot fail");
     text
 }

@@ -312,7 +312,7 @@ impl Task {
     }
 }
 
-/// A stream that is included in the link counts until it is dropped.
+/// The stream of a link. While it exists, it counts as one link of its connection and as one link of the node.
 struct LinkStream {
     stream: Stream,
     _here: Slot,

@@ -157,7 +157,7 @@ impl Session {
             let deadline = self.publisher.deadline();
             tokio::select! {
                 biased;
-                // These two come first, because the connection of a busy client is always readable.
+                // These two branches come first, because a busy client's connection is always readable.
                 () = self.monitor.changed() => self.check_monitor()?,
                 () = unblocked.notified(), if self.publisher.is_blocked() => {
                     self.publisher.advance(Instant::now());
@@ -382,12 +382,13 @@ impl Session {
         let Self { context, client, outgoing, calls, publisher, mut subscriptions, requests, mut endpoint, .. } = self;
         debug!(session = client.session, ?end, "session ends");
         let unwritten = calls.close();
-        // Its leases end first, so that the retries of these calls choose another provider.
+        // Dropping `requests` ends the client's leases. Do it first, so that the unwritten calls are retried on
+        // another provider.
         drop(requests);
         not_sent(unwritten, |frame| _ = endpoint.frame(frame, Instant::now()));
         drop(endpoint);
         if close == CloseReason::Lost {
-            // Passes its unconfirmed messages to the other members of its queue groups.
+            // Passes the client's unconfirmed messages to the other members of its queue groups.
             context.pubsub.set_silent(&subscriptions.state, true);
         }
         subscriptions.end(may_resume).await;

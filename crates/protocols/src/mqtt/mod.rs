@@ -27,8 +27,8 @@ use crate::session::{ClientSession, Credentials, Hello};
 /// How long the CONNACK waits for the other nodes to release the identifier, if the client has a will or a persistent
 /// session.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for any other client. For such a client, connecting quickly while a node is failing matters more than the
-/// order of events.
+/// The same wait for all other clients. They leave no will or session on their previous node, so a failing node
+/// should not delay their connection.
 const SHORT_CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a will waits for the other nodes to say whether its client is connected there.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -60,8 +60,8 @@ impl MqttServer {
         });
     }
 
-    /// Starts exchanging claims on client identifiers with the other nodes, so that takeovers work across the realm. A
-    /// node without an MQTT listener starts when its first WebSocket client connects.
+    /// Starts exchanging claims on client identifiers with the other nodes, so that takeovers work across the realm. On
+    /// a node without an MQTT listener, the exchange starts with the first MQTT client that connects over WebSocket.
     pub(crate) fn join_realm(&self) {
         self.claims();
     }
@@ -88,7 +88,7 @@ impl MqttServer {
         };
         let Client { codec, session } = &mut *client;
         let (end, takeover) = tokio::select! {
-            // First the input, which may hold the DISCONNECT of a client that has already reconnected.
+            // Read the input first: it may hold the DISCONNECT of a client that has already reconnected.
             biased;
             end = drive(&mut connection, codec, session) => (end, None),
             takeover = hold.taken_over() => {
@@ -102,7 +102,7 @@ impl MqttServer {
         Box::pin(self.disconnect(client, hold, takeover)).await;
     }
 
-    /// Afterwards the connection's output holds the CONNACK, also on failure.
+    /// Handles the CONNECT. Writes a CONNACK to the connection's output, even if the login fails.
     async fn connect(&self, connection: &mut Connection) -> Result<(Box<Client>, Hold), Refusal> {
         let connect = self.context.handshake_step(read_connect(connection)).await.unwrap_or_else(Err);
         let connect = connect.inspect_err(|_| _ = self.context.metrics.handshakes_failed.inc())?;
@@ -137,7 +137,8 @@ impl MqttServer {
 
     async fn log_in(&self, hello: Hello, connect: &Connect) -> Result<ClientSession, Refusal> {
         let mut session = ClientSession::open(&self.context, hello).await?;
-        // A will on a reserved topic is only dropped, because mosquitto bridges set one under `$SYS` by default.
+        // A will on a reserved topic does not fail the login, because mosquitto bridges set one under `$SYS` by
+        // default. Such a will is never published.
         match connect.will.as_ref().map(|will| session.may_publish(&will.name)) {
             Some(Err(reason @ (Refusal::InvalidName(_) | Refusal::Denied(_)))) => {
                 session.ended(&End::Refused(reason.clone()));
@@ -166,8 +167,9 @@ impl MqttServer {
         match self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT).await {
             Some(is_connected) => is_connected,
             None if self.registry.is_held(key) => false,
-            // Another node has claimed the identifier. The client's new retained value may have arrived with that
-            // claim, and the will would replace it.
+            // The client has probably reconnected to another node, which has claimed its identifier. If it has
+            // published a retained "online" there, a late will would overwrite that. So ask once more, and assume
+            // that the client has moved if there is still no answer.
             None => self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT * 2).await.unwrap_or(true),
         }
     }

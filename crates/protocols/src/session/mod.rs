@@ -36,7 +36,7 @@ use self::runs::Runs;
 use self::subscriptions::Subscriptions;
 use crate::context::Context;
 
-/// What may wait for one client, as on nats-server. Beyond it the oldest messages are dropped and reported.
+/// The limits of one client's queue, as on nats-server. Beyond them the oldest messages are dropped and reported.
 pub(crate) const QUEUE_LIMITS: Limits = Limits { messages: usize::MAX, bytes: 64 << 20 };
 
 /// A drain closes each client after its own delay in this range, so that they do not all reconnect at once.
@@ -115,7 +115,7 @@ impl ClientSession {
         &mut self.requests
     }
 
-    /// The publisher instance of the client's messages, and of the replies that the node makes for it.
+    /// The number that identifies this client as a publisher. The node's own replies to the client carry this number.
     pub(crate) fn instance(&self) -> u64 {
         self.runs.publisher.origin().instance
     }

@@ -230,7 +230,7 @@ impl Core {
         self.ticks = self.ticks.wrapping_add(1);
     }
 
-    /// How many ticks the caller may sleep through. It must run the missed ones before it passes on the next input.
+    /// How many ticks the caller may sleep through. On waking, it must run the missed ticks before any other input.
     pub(crate) fn idle_ticks(&self) -> usize {
         let raft = &self.node.raft;
         if self.now - self.writes.started <= MARK_AFTER_MS {
@@ -247,7 +247,7 @@ impl Core {
 
     fn tick_election(&mut self) {
         if self.is_sole_voter() {
-            // It wins at once, and raft-rs requires that a new leader's log is synced.
+            // A sole voter wins at once. Wait for the writes, because raft-rs requires a new leader's log to be synced.
             if self.writes.is_idle() {
                 self.campaign();
             }

@@ -29,7 +29,7 @@ use crate::shared::{Command, Phase, Shared, blocking, store_directory};
 use crate::status::Recovery;
 
 const REVIEW: Duration = Duration::from_millis(500);
-/// The pause after a failure that may pass, such as a full disk.
+/// The pause after a failure that may be temporary, such as a full disk.
 const RETRY: Duration = Duration::from_secs(3);
 /// How long a replica looks for the others, to learn whether it has been removed or superseded.
 const SEARCH: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ pub(crate) struct Supervisor {
     shared: Arc<Shared>,
     application: Arc<dyn Application>,
     health: Health,
-    /// Added with the first replica.
+    /// The health check. It is registered when this node first gets a replica.
     check: Option<Check>,
     path: PathBuf,
     directory: Directory,
@@ -317,7 +317,7 @@ impl Supervisor {
     }
 }
 
-/// Renames first, so that a crash leaves all files or none.
+/// Renames the directory before deleting anything, so that a crash leaves `path` complete or absent.
 fn move_aside(path: &Path, aside: &Path, keep: bool) -> io::Result<()> {
     fs::rename(path, aside)?;
     FileSystem(aside.with_file_name("")).sync()?;

@@ -11,7 +11,7 @@ use crate::leases::{AnnounceError, Announced, Ended, Instance, LeaseId, Limits, 
 
 /// The leases of one node.
 ///
-/// One owner changes it. Readers use a [`Snapshot`].
+/// Changes need exclusive access. Concurrent readers use a [`Snapshot`].
 #[derive(Debug)]
 pub struct Registry {
     limits: Limits,

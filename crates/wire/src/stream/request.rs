@@ -40,7 +40,7 @@ pub enum Request {
         /// Unreachable nodes that are known to have no log.
         without: Vec<String>,
     },
-    /// A request of `sinew store`, in place of the entries.
+    /// A request of `sinew store`. Its JSON follows in the frame, where a write has its messages.
     Store,
 }
 
@@ -117,7 +117,7 @@ pub struct Append {
     pub messages: u32,
     /// Whether any entry has an id. A client sends such a message in a run of its own.
     pub any_id: bool,
-    /// Stores only if this is the topic's last sequence number; 0 if it must have no value.
+    /// Stores only if this is the topic's last sequence number. `Some(0)` stores only if the topic has no value.
     pub if_revision: Option<u64>,
     /// Removes the messages after this many milliseconds; 0 for never.
     pub ttl_ms: u64,
@@ -136,8 +136,8 @@ pub struct ConsumerRef {
     pub stream_id: u64,
     /// The consumer's name.
     pub name: String,
-    /// Its filter, or else the topics of the stream. The client's node checks permissions against these, and the
-    /// leader checks that they are true.
+    /// The consumer's filter, or the stream's topics if it has no filter. The client's node checks permissions against
+    /// this list. The leader then checks the list against the stored consumer.
     pub topics: Vec<String>,
 }
 

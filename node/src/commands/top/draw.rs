@@ -31,8 +31,8 @@ const HELP: [&str; 13] = [
     "/         filter the rows; esc clears the filter",
     "up, down  scroll; home: to the top",
     "",
-    "Nodes report twice a second, and rates cover the last half",
-    "second. Latency is the time from request to result.",
+    "Nodes report twice a second. A node's rates cover its last",
+    "report. Latency is the time from request to result.",
     "DELIV P99 is the time that a message spends in the node.",
     "Events are a sample; counts are exact.",
 ];
@@ -379,7 +379,7 @@ mod tests {
         let end = text(&buffer(&mut model, COLOR, (80, 24)));
         assert!(end.contains("de-0099") && model.scroll < 100, "{end}");
         model.key(KeyCode::Up.into());
-        assert!(!text(&buffer(&mut model, COLOR, (80, 24))).contains("de-0099\n"), "it answers at once");
+        assert!(!text(&buffer(&mut model, COLOR, (80, 24))).contains("de-0099\n"), "one Up key scrolls back");
     }
 
     #[test]
