@@ -107,7 +107,8 @@ impl Subscriptions {
             *budget -= 1;
             let (filter, flags) = (body.text()?, body.u8()?);
             check_options(filter, flags, version)?;
-            // Otherwise one packet that repeats `#` could make the node queue every retained value 250,000 times.
+            // A filter that is repeated within one packet gets the retained values only once. Otherwise a packet full
+            // of `#` filters could make the node queue every retained value 250,000 times.
             let is_repeated = self.numbers.get(filter).is_some_and(|&number| number > before_packet);
             let once = if is_repeated { NO_RETAINED } else { 0 };
             let options = Options { qos: read::qos(flags)?, flags: flags | implied | once, id };

@@ -222,7 +222,8 @@ impl Node {
     /// queued messages, says goodbye to clients and leaves the realm. Connections still open after
     /// [`Config::drain_timeout`] are closed. Health and metrics remain available.
     ///
-    /// Cancel safe: the drain continues, but remaining connections are not closed at the timeout.
+    /// If this future is dropped, the remaining steps are skipped and the node stays unready. Call
+    /// [`Node::shutdown`] to finish them.
     pub async fn drain(&self) -> Drained {
         let budget = DrainBudget::new(self.drain_timeout, Instant::now());
         let left = |step| budget.left(step, Instant::now());
@@ -264,7 +265,8 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // This does nothing after a shutdown. It needs a runtime, which may already be gone.
+        // Disconnect the clients and leave the realm, unless the runtime is already gone. After `shutdown`, both are
+        // no-ops.
         if let Ok(runtime) = Handle::try_current() {
             let (gateway, realm) = (self.handles.gateway.clone(), self.handles.realm.clone());
             runtime.spawn(async move {

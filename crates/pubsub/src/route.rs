@@ -81,7 +81,8 @@ pub(crate) struct TopicCounts {
 pub(crate) struct Matched {
     pub(crate) local: Vec<Arc<Subscription>>,
     pub(crate) remote: Vec<Interested>,
-    /// Set if a stream should store the topic, but none of these subscribers does so.
+    /// Counts the publishes that a stream misses. The leader's node stores a stream's topics by subscribing to them, so
+    /// this is set if the topic belongs to a stream and that subscription is not among the matches.
     pub(crate) unstored: Option<Counter>,
 }
 
@@ -352,7 +353,7 @@ impl Audience {
         matches!(self, Self::Here { passed_on: true, .. })
     }
 
-    /// Expected deliveries per message. A named group counts even if its last local member has left.
+    /// Expected deliveries per message. A group listed in `groups` counts even if its last local member has left.
     pub(crate) fn matched(&self, route: &Route) -> u64 {
         match self {
             Self::Realm => route.matched(),

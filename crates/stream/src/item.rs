@@ -25,7 +25,7 @@ pub enum Item {
     Write {
         /// The client.
         client: ClientId,
-        /// A random number that identifies the connection that carried this copy.
+        /// A random number that identifies the client's connection. A retry after a reconnect has another number.
         session: u64,
         /// Its position among the client's writes.
         sequence: Sequence,

@@ -148,7 +148,8 @@ impl MqttServer {
         }
     }
 
-    /// Ends the other sessions with this key in the realm. Returns the one on this node if it continues.
+    /// Disconnects any other client with this key in the realm. If the new connection resumes a session that is stored
+    /// on this node, returns that session.
     async fn take_over(&self, key: Key, connect: &Connect) -> (Hold, Option<Box<Client>>) {
         let (claims, (hold, released)) = (self.claims(), self.registry.hold(key.clone(), !connect.clean_start));
         let has_state = connect.will.is_some() || !connect.session_expiry.is_zero();

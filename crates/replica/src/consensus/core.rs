@@ -345,7 +345,7 @@ impl Core {
         self.reads.wanted = ticket;
     }
 
-    /// An append to this replica could not be sent.
+    /// Reports that an append could not be sent to replica `id`.
     pub(crate) fn unreachable(&mut self, id: u64) {
         self.node.report_unreachable(id);
     }

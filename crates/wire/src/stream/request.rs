@@ -40,7 +40,7 @@ pub enum Request {
         /// Unreachable nodes that are known to have no log.
         without: Vec<String>,
     },
-    /// A request of `sinew store`. Its JSON follows in the frame, where a write has its messages.
+    /// A request of `sinew store`. The rest of the frame is the request as JSON.
     Store,
 }
 

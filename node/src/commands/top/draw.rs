@@ -31,8 +31,8 @@ const HELP: [&str; 13] = [
     "/         filter the rows; esc clears the filter",
     "up, down  scroll; home: to the top",
     "",
-    "Nodes report twice a second. A node's rates cover its last",
-    "report. Latency is the time from request to result.",
+    "The rates of each node cover the last half second.",
+    "Latency is the time from request to result.",
     "DELIV P99 is the time that a message spends in the node.",
     "Events are a sample; counts are exact.",
 ];
