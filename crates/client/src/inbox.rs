@@ -224,7 +224,7 @@ impl Inbox {
         Ok(!std::mem::replace(&mut state.touched, true))
     }
 
-    /// The node has dropped messages at this point of the stream. Returns the same as [`Inbox::deliver`].
+    /// The node has dropped messages after the last queued run. Returns the same as [`Inbox::deliver`].
     pub(crate) fn lag(&self, missed: u64) -> bool {
         let mut state = self.state.lock();
         if state.standing.phase == Phase::Ended {
@@ -235,7 +235,7 @@ impl Inbox {
         !std::mem::replace(&mut state.touched, true)
     }
 
-    /// Wakes the stream, once per batch of frames.
+    /// Wakes the task that reads the subscription. Called once per batch of frames.
     pub(crate) fn wake(&self) {
         let mut state = self.state.lock();
         state.touched = false;
@@ -299,7 +299,7 @@ impl Inbox {
     }
 }
 
-/// Releases the lock, then wakes the stream.
+/// Releases the lock, then wakes the task that reads the subscription.
 fn wake(mut state: parking_lot::MutexGuard<'_, InboxState>) {
     let waker = state.waker.take();
     drop(state);

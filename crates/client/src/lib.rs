@@ -199,7 +199,8 @@ pub use sinew_wire::{
     ServiceInstance, ServiceSummaryRow,
 };
 
-/// Connects to a node, or to the first of several separated by commas, with the defaults of [`Client::builder`].
+/// Connects to a node with the defaults of [`Client::builder`]. `servers` is one URL, or several separated by commas,
+/// which are tried in order.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), sinew_client::ConnectError> {

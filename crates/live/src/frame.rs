@@ -60,7 +60,7 @@ pub struct Frame {
     /// most skipped messages first.
     #[serde(default)]
     pub thinned: Vec<OnNode<Thinned>>,
-    /// The realm's streams, as their leader reports them, or else another replica.
+    /// The realm's streams, from the leader's report. Without one, another replica's report is used.
     pub storage: Option<Storage>,
     /// A sample of recent events, newest last. Consecutive frames may overlap.
     pub sample: Vec<Sample>,

@@ -146,7 +146,7 @@ impl Shard {
     }
 
     pub(crate) fn set_stored(&self, topics: Arc<StoredTopics>) {
-        // The previous trie is dropped after the locks are released.
+        // Swapping lets the previous value, which may be large, be dropped after the locks are released.
         let mut other = Some(topics);
         self.change(|patterns, _| std::mem::swap(&mut patterns.stored, &mut other));
     }

@@ -123,7 +123,7 @@ impl Store {
         find(&segment.file, &indexes[cached.unwrap_or(0)].1, segment.trailer.compacted).ok_or(StoreError::Removed)
     }
 
-    /// The index from which all batches are complete.
+    /// The number of the first batch after the last compacted file.
     pub fn first_complete(&self) -> u64 {
         let files = self.files.lock();
         files.sealed.iter().rfind(|segment| segment.trailer.compacted).map_or(1, |segment| segment.trailer.last + 1)

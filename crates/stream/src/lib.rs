@@ -3,7 +3,7 @@
 //! Every replica applies the same batches of [`Item`]s to a [`State`], with the time that each batch carries, and so
 //! reaches the same state. Conditions, limits, retention, leases and redelivery are all decided here.
 //!
-//! The state holds no payloads. It maps sequence numbers to [`Location`]s in the log, with one entry per run.
+//! The state holds no payloads. For each run it keeps the sequence numbers and a [`Location`] in the log.
 //!
 //! This crate uses no sockets, files or clock. No result depends on the order of a hash table.
 

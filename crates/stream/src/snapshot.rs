@@ -29,9 +29,9 @@ enum Record {
         last_seq: u64,
         trimmed: u64,
     },
-    /// The labels of a stream are numbered from 0.
+    /// The topic and publisher that several runs share. The labels of a stream are numbered from 0.
     Label(Label),
-    /// Last sequence number, time, span and the number of the label.
+    /// For each run: its last sequence number, its time, its position in the log, and the number of its label.
     Runs(Vec<(u64, u64, Span, u32)>),
     Consumer(ConsumerConfig, Progress),
     /// Unacknowledged messages. They belong to the preceding `Consumer` record.

@@ -108,7 +108,8 @@ pub(crate) struct Core {
     /// The term and vote that were last scheduled for writing.
     pub(super) vote: (u64, u64),
     pub(super) fetching: bool,
-    /// Recorded when this replica last became leader: the term, the log's time, and `self.now`.
+    /// The base for the timestamps of new batches. Holds the term in which this replica last became leader, the
+    /// timestamp that it started from, and the value of `now` at that moment.
     pub(super) log_clock: (u64, u64, u64),
     pub(super) next_handover: u64,
     random: SmallRng,
@@ -359,7 +360,7 @@ impl Core {
         self.writes.is_idle()
     }
 
-    /// Ends the active file, so that the next state file can include its batches.
+    /// Closes the log file that is being written and starts a new one. A checkpoint covers only closed files.
     pub(crate) fn seal(&mut self) {
         self.writes.schedule().seal = true;
     }
