@@ -156,7 +156,8 @@ impl Outgoing {
     /// Queues a control frame. If the peer has left 1 MiB of them unread, closes the connection instead.
     pub fn control(&self, control: &Control) {
         let mut state = self.state.lock();
-        // A flush may take long, and requests that arrive meanwhile are still answered.
+        // A closing connection takes no more frames, except during a flush: that may take long, so requests still need
+        // their answers.
         if state.closing.as_ref().is_some_and(|closing| !closing.flush) {
             return;
         }

@@ -6,7 +6,7 @@
 //! - [`Queue`] holds [`Batch`]es within [`Limits`]; its [`Policy`] says what happens beyond them.
 //! - [`Overflow`] is a FIFO queue plus a second queue, ordered by priority, for the items that do not fit.
 //! - [`SendWindow`] and [`ReceiveWindow`] are the two ends of one credit window.
-//! - [`Pacer`] thins messages to one per key and [`Interval`].
+//! - [`Pacer`] *thins* messages: for each key, it passes at most one message per [`Interval`].
 //! - [`Budget`] bounds the memory of all queues together.
 //! - [`Unanswered`] measures how long a ping has gone unanswered.
 //! - [`session`] is the interface to the codecs of other protocols.

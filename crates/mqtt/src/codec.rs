@@ -61,7 +61,7 @@ pub struct MqttCodec {
     last_input: Instant,
     /// Why the node has ended a subscription. MQTT can report that only by ending the session.
     lost_subscription: Option<Refusal>,
-    /// The name of the last delivered message, and its MQTT topic.
+    /// The topic of the last delivered message: `name` in Sinew's form, and `topic` in MQTT's form.
     name: String,
     topic: String,
     fields: Fields,

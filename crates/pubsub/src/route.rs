@@ -334,7 +334,7 @@ pub(crate) enum Audience {
         /// Whether the direct subscriptions get it.
         direct: bool,
         groups: Arc<GroupList>,
-        /// The sender is not the publisher's node. It passed the share on because no group member there had room.
+        /// The share comes by way of an intermediate node, whose own group members had no room for it.
         passed_on: bool,
     },
 }

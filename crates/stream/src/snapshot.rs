@@ -29,7 +29,7 @@ enum Record {
         last_seq: u64,
         trimmed: u64,
     },
-    /// The topic and publisher that several runs share. The labels of a stream are numbered from 0.
+    /// The topic, publisher and options that several runs share. The labels of a stream are numbered from 0.
     Label(Label),
     /// For each run: its last sequence number, its time, its position in the log, and the number of its label.
     Runs(Vec<(u64, u64, Span, u32)>),

@@ -277,7 +277,7 @@ pub struct Totals {
 pub struct Queue {
     /// Its name in metrics.
     pub queue: String,
-    /// Current depth, in the unit given by its name.
+    /// Current depth. The queue's name may end in the unit, as `memory_bytes` does.
     pub depth: u64,
     /// Maximum depth.
     pub capacity: u64,

@@ -242,7 +242,7 @@ impl ClientSession {
         }
     }
 
-    /// Ends the session after delivering the client's blocked messages.
+    /// Ends the session. Waits until the messages that the client has published are in their subscribers' queues.
     pub(crate) async fn finish(mut self) {
         self.subscriptions.end_all();
         self.runs.flush_all(Instant::now());

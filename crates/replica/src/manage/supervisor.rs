@@ -165,8 +165,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// A sole voter could become leader on its own. It waits first, because a read replica may have taken over while
-    /// the voter was down.
+    /// Delays the start of a sole voter, which would become leader at once. While it was down, an operator may have
+    /// forced a recovery on a read replica, and that replica's log then supersedes this one.
     async fn wait_for_read_replicas(&self, members: &Members, own: u64) {
         let (is_sole_voter, started) = (members.voters.iter().eq([&own]), Instant::now());
         while is_sole_voter
