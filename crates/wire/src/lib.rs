@@ -11,8 +11,8 @@
 //! messages are one block of [`entry`] records. A node validates that block once and hands the very same bytes to
 //! every subscriber: only the small header in front of it differs.
 //!
-//! Remote calls use the frames of [`call`]. Everything else is a [`Control`] frame or, between nodes, a [`MeshControl`]
-//! frame. Those are size-limited serde types, encoded by [`codec`].
+//! Remote calls use the frames of [`call`], and durable streams those of [`stream`]. Everything else is a [`Control`]
+//! frame or, between nodes, a [`MeshControl`] frame. These two are size-limited serde types, encoded by [`codec`].
 //!
 //! This crate uses no sockets, clock or randomness. All input is untrusted, so every decoder checks sizes before it
 //! allocates and returns a [`DecodeError`] instead of panicking.

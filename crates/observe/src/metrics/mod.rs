@@ -241,8 +241,8 @@ impl Handles {
         &self.limit_refused[limit as usize]
     }
 
-    /// Links to other nodes closed for this reason. The pool requests every reason at startup, so that all series exist
-    /// from the beginning.
+    /// Links to other nodes closed for this reason. At startup the pool calls this once for each reason, so that all
+    /// series exist from the beginning.
     pub fn pool_closed(&self, reason: &'static str) -> Counter {
         self.pool_closed.get_or_create_owned(&[("reason", reason)])
     }

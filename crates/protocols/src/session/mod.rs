@@ -73,8 +73,8 @@ enum Phase {
 }
 
 impl ClientSession {
-    /// Logs a client in. Fails with `Denied` for its login, with `Limit` at `max_clients`, and with `Draining` or
-    /// `Unavailable` if it should try another node.
+    /// Logs a client in. Fails with `Denied` if the login is refused, with `Limit` at `max_clients`, and with
+    /// `Draining` or `Unavailable` if the client should try another node.
     pub(crate) async fn open(context: &Arc<Context>, hello: Hello) -> Result<Self, Refusal> {
         let entry = hello.log_in(&context.gateway).await?;
         let queue = Arc::new(context.pubsub.session_queue(entry.permit().clone(), QUEUE_LIMITS));

@@ -18,7 +18,7 @@ pub struct Registry {
     leases: HashMap<LeaseId, Lease>,
     /// Leases of each session.
     sessions: HashMap<u64, HashSet<u32>>,
-    /// Maps (identity, client instance, lease number) to the session that holds the lease.
+    /// Maps (peer id, id of the client object, lease number) to the session that holds the lease.
     clients: HashMap<(PeerId, u64, u32), u64>,
     /// The number of leases per client identity.
     publishers: HashMap<PeerId, usize>,
