@@ -96,7 +96,7 @@ pub use spread::Spread;
 pub use text::{Name, Timestamp};
 pub use verifier::NodeVerifier;
 
-/// The fields of a line that this version knows.
+/// The field names that this release of Sinew understands in a line of the list.
 pub const FIELDS: &[&str] = &[
     "key",
     "secret",

@@ -126,9 +126,9 @@ pub struct Window {
     pub failed: u64,
     /// Share of successful events, 0 to 1; `None` without events.
     pub success: Option<f64>,
-    /// Share of successful deliveries and calls, 0 to 1. Unlike in `success`, a message that is dropped from a queue
-    /// counts as a failure. One that policy `latest` replaces does not. Equals `success` in a window without deliveries
-    /// or calls.
+    /// Share of successful deliveries and calls, 0 to 1. `success` judges a publish when it is routed, whereas this
+    /// figure also sees the drops that happen later in a queue. Replacing a message under policy `latest` is not a
+    /// failure. Equals `success` in a window without deliveries or calls.
     pub overall_success: Option<f64>,
     /// Events per second.
     pub rate: f64,

@@ -56,7 +56,8 @@ pub(crate) struct Subscriptions {
     matched: Matched,
     paused: Option<Progress>,
     gives_reasons: bool,
-    /// A bridge expects two options that MQTT 3.1.1 cannot express. Without them it would loop messages.
+    /// The client is a bridge, so its subscriptions get the options No Local and Retain As Published. MQTT 3.1.1
+    /// cannot request them, and without No Local the bridge would loop messages.
     pub(crate) is_bridge: bool,
 }
 

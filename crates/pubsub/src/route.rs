@@ -233,7 +233,8 @@ impl Route {
         let total = before + messages;
         // Logs each time that the total doubles.
         if total.checked_ilog2() > before.checked_ilog2() {
-            tracing::warn!(topic = %self.topic, total, "no leader is reachable, so streams might miss messages; publish with level durable to be sure");
+            tracing::warn!(topic = %self.topic, total,
+                "no leader is reachable, so the stream might miss messages; publish with level durable to be sure");
         }
     }
 }

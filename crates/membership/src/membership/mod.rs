@@ -39,7 +39,8 @@ use crate::{
 /// One node's view of its realm. See the [crate] documentation.
 ///
 /// After each call that takes `&mut self`, drain [`Self::poll_output`] and check [`Self::next_deadline`] again. Apply
-/// the events of [`Self::handle_request`] before sending its response, because the response may confirm those changes.
+/// the events of [`Self::handle_request`] before sending its response: the requester may take the response as proof
+/// that its subscriptions are in effect here.
 pub struct Membership {
     config: MembershipConfig,
     signer: Box<dyn Signer + Send>,

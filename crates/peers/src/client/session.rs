@@ -32,7 +32,8 @@ use crate::client::table::{Client, ClientSlot};
 /// A client that pauses this long between frames is idle, and its buffers are freed after each read.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// Pings and runs that may queue behind a blocked run, whatever their size.
+/// The most runs and pings that may be queued behind a blocked run when another ping arrives. Credit bounds the runs,
+/// but pings cost no credit.
 const MAX_BACKLOG: usize = 65_536;
 
 /// Default deadline of an acknowledged publish.

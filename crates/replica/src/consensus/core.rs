@@ -79,7 +79,8 @@ pub(crate) struct Output {
     /// Read batches from the start of this range, then call [`Core::fetched`].
     pub(crate) fetch: Option<RangeInclusive<u64>>,
     pub(crate) committed: Vec<Record>,
-    /// Once `committed` is applied, readers up to this ticket may proceed.
+    /// Each linearizable read has an increasing number, its *ticket*. Once `committed` is applied, the reads with
+    /// tickets up to this one may proceed.
     pub(crate) readable: Option<u64>,
 }
 

@@ -32,7 +32,7 @@ impl StreamMetrics {
         let lost = [("queue_full", lost_queue_full), ("no_leader", lost_no_leader), ("rejected", lost_rejected)];
         readings.counters_by(
             "not_stored",
-            "Plain publishes on the topics of streams that may not be stored",
+            "Plain publishes on the topics of streams that might not have been stored",
             ["reason"],
             move || lost.iter().map(|(reason, messages)| ([(*reason).to_owned()], messages.get())).collect(),
         );

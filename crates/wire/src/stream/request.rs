@@ -184,7 +184,8 @@ pub struct Fetch {
     pub stream: String,
     /// The stream's id.
     pub stream_id: u64,
-    /// The patterns that the client must be allowed to subscribe to.
+    /// The reader's filter, or the stream's topics if it has no filter. The client's node checks permissions against
+    /// this list.
     pub topics: Vec<String>,
     /// Whether to return only messages that match `topics`.
     pub filtered: bool,
