@@ -319,8 +319,8 @@ impl List {
         (decision.allowed, reasons.join("; "))
     }
 
-    /// Whether a deny rule refuses the action, so that adding an allow rule would not help. Also true for an allowed
-    /// subscription that includes some denied topics: such a subscription cannot join a queue group. The arguments are
+    /// Whether a deny rule can refuse the action, so that adding an allow rule would not help. That includes a
+    /// subscription that only overlaps a deny rule, because it is refused if it names a queue group. The arguments are
     /// those of [`explain`](Self::explain).
     pub fn denies(&self, client: &str, verb: Verb, subject: &Pattern) -> bool {
         let permissions = self.permissions_of(client);

@@ -63,13 +63,13 @@
 //! |---|---|
 //! | [`Client::publish`] | the message is queued for sending; each subscriber gets it at most once (level *fire*) |
 //! | [`Client::flush`] | the node has processed everything published before |
-//! | [`Draft::report`] | the message is queued for [`Report::delivered`] subscribers |
-//! | [`Draft::acked`] | [`Report::delivered`] subscribers have read the message at least once (level *acked*) |
+//! | [`Draft::report`] | the message is in the subscribers' queues; [`Report::delivered`] says in how many |
+//! | [`Draft::acked`] | subscribers have read the message at least once (level *acked*); [`Report::delivered`] says how many |
 //! | [`Draft::durable`] | a majority of the replicas has synced the message to disk (level *durable*) |
 //! | [`Client::announce`] | the node holds a lease and is informing the other nodes |
 //! | [`Client::call`] | the procedure was executed, and this is its result |
 //! | [`ServeBuilder::handler`] | the node holds a lease, and calls may arrive |
-//! | [`Client::settle`] | [`Settled::nodes`] other nodes know all earlier subscriptions |
+//! | [`Client::settle`] | other nodes know all earlier subscriptions; [`Settled::nodes`] says how many |
 //!
 //! Losses are reported. A subscriber sees each gap in its stream ([`Event::Lagged`], [`Event::Resumed`]). A publisher
 //! learns how many messages may have been lost with a connection ([`ConnectionEvent::Disconnected`],

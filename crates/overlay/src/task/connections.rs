@@ -207,7 +207,7 @@ impl Task {
         let unwanted = entry.has_nothing_queued();
         self.bootstrap.hung_up(peer, now);
         if broke {
-            // The peer may be dead. After a clean or idle close, it stays in the routing table.
+            // Only a broken connection suggests that the peer is dead. A clean or idle close does not.
             self.forget_route(&libp2p_id);
         }
         if unwanted {

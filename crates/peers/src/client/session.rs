@@ -297,7 +297,7 @@ impl Session {
         Ok(())
     }
 
-    /// Acts on the monitor's findings and on a drain, and returns any remaining credit.
+    /// Acts on the monitor's findings and on a drain, and sends the client any credit that is still due.
     fn check_monitor(&mut self) -> Result<(), End> {
         if self.context.abort.is_cancelled() {
             return Err(Refusal::Draining.into());
@@ -333,7 +333,7 @@ impl Session {
         }
     }
 
-    /// Returns credit half a window at a time, to save frames. The remainder follows at the monitor's next check.
+    /// Sends credit half a window at a time, to save frames. The remainder follows at the monitor's next check.
     fn return_credit(&mut self) {
         let processed = self.publisher.take_processed();
         if processed == 0 {

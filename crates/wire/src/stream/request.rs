@@ -37,7 +37,7 @@ pub enum Request {
         stream: String,
         /// The least number of replicas; 0 for no change.
         replicas: u8,
-        /// Unreachable nodes that are known to have no log.
+        /// A new log is created only after every member has answered that it has none. These nodes need not answer.
         without: Vec<String>,
     },
     /// A request of `sinew store`. The rest of the frame is the request as JSON.

@@ -96,7 +96,7 @@ fn title(model: &Model, theme: Theme) -> Line<'static> {
         Link::Lost(_) => Piece::styled("RECONNECTING", theme.tone(Tone::Bad)),
     });
     if model.is_paused() {
-        line.push_span(Piece::styled(format!("  PAUSED, {} behind", model.behind), theme.tone(Tone::Warning)));
+        line.push_span(Piece::styled(format!("  PAUSED, {} updates behind", model.behind), theme.tone(Tone::Warning)));
     }
     if let Link::Lost(reason) = &model.link {
         // The address is printed further on.
@@ -356,7 +356,7 @@ mod tests {
         let mut lost = model("");
         lost.link = Link::Lost("127.0.0.1:4600: connection refused".to_owned());
         assert!(text(&buffer(&mut lost, COLOR, (80, 24))).contains("  RECONNECTING  connection refused  127"));
-        assert!(screen("p").contains("live  PAUSED, 0 behind  127"));
+        assert!(screen("p").contains("live  PAUSED, 0 updates behind  127"));
         assert!(screen("/kitch").contains("/kitch_   enter: keep"));
         assert!(screen("3/zzz").contains("no row matches the filter"));
         assert!(screen("w").contains("w 60 s"));
