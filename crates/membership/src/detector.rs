@@ -157,11 +157,20 @@ impl Detector {
     pub(crate) fn packet(&mut self, bytes: &[u8], now: Instant) {
         let done = self.foca.handle_data(bytes, &mut self.effects);
         self.collect_timers(done, now);
+        self.resume_probing(now);
     }
 
     /// Changes this node's identity.
     pub(crate) fn rename(&mut self, id: SwimId, now: Instant) {
         let done = self.foca.change_identity(id, &mut self.effects);
+        self.collect_timers(done, now);
+        self.resume_probing(now);
+    }
+
+    /// After a change of identity, foca stops probing until it applies the next updates. A node that is cut off
+    /// gets none, and would keep all members as up for ever. An empty list of updates restarts the probes.
+    fn resume_probing(&mut self, now: Instant) {
+        let done = self.foca.apply_many(std::iter::empty(), false, &mut self.effects);
         self.collect_timers(done, now);
     }
 
@@ -246,5 +255,33 @@ impl Detector {
 
     pub(crate) fn take_sends(&mut self) -> Vec<(SwimId, Bytes)> {
         std::mem::take(&mut self.effects.sends)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand_core::SeedableRng;
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_hears_nothing_after_changing_its_identity_still_detects_failures() {
+        let [me, other] = [1, 2].map(|key| SwimId { peer: PeerId::from_public_key([key; 32]), epoch: 1, life: 0 });
+        let header = Header { src: other, src_incarnation: 0, dst: me, message: Message::TurnUndead };
+        let verdict = Packet { header, updates: Vec::new() }.write().expect("is small");
+        for is_declared_down in [true, false] {
+            let start = Instant::now();
+            let mut detector = Detector::new(me, &MembershipConfig::new("default"), ChaCha8Rng::seed_from_u64(1));
+            detector.alive(other, start);
+            if is_declared_down {
+                detector.packet(&verdict, start);
+            } else {
+                detector.rename(SwimId { epoch: 2, ..me }, start);
+            }
+            while let Some(now) = detector.next_deadline().filter(|at| *at < start + Duration::from_secs(10)) {
+                detector.handle_timeout(now);
+            }
+            assert!(detector.take_events().contains(&DetectorEvent::Down(other)), "{is_declared_down}");
+        }
     }
 }

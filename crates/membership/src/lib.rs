@@ -2,11 +2,11 @@
 //!
 //! [`Membership`] is one node's view of its realm. It tracks which members are up and keeps a replica of each member's
 //! **published state**: a map from [`Key`] to [`Value`] that lists the subscriptions and services of the member's
-//! clients. The caller sends its [`Output`] to other nodes, passes in their messages, and wakes it at
-//! [`Membership::next_deadline`].
+//! clients. The caller sends each [`Output`] to other nodes, passes in their messages, and calls
+//! [`Membership::handle_timeout`] at [`Membership::next_deadline`].
 //!
 //! - *Failure detection* uses SWIM. Each node probes one member every half second, and asks others to probe it before
-//!   suspecting it. A suspect has [`MembershipConfig::suspicion`] to refute that.
+//!   suspecting it. A suspect is declared down unless it answers within a timeout ([`MembershipConfig::suspicion`]).
 //! - *Records* are signed by their nodes and spread by gossip. A node forwards each new record to ceil(log2 N) + 1
 //!   members. A record carries small state changes inline.
 //! - *Published state* has a version that increases with each change. A node that sees a newer version pulls the

@@ -1,12 +1,13 @@
 //! The libp2p swarm of a node, in one task.
 //!
-//! The overlay is the control plane of a realm: it finds the other nodes, keeps connections to them, carries small messages,
-//! requests and provider records, and, where no direct path exists, streams that carry the frames of the data plane.
+//! The overlay is the control plane of a realm. It finds the other nodes and keeps connections to them. It carries
+//! small messages, requests, and the records of the DHT. Between two nodes without a direct path, it also carries the
+//! frames of the data plane.
 //!
 //! ```text
 //!  Overlay (handle, Clone) ──commands (bounded)──► task: owns the Swarm ──events (bounded)──► membership
 //!                                                   ├── one writer and one reader task per peer that gets messages
-//!                                                   └── asks (bounded) ─────────────────────► discovery
+//!                                                   └── requests (bounded) ─────────────────► discovery
 //! ```
 //!
 //! The task awaits only the swarm, its queues and its timers. When a queue is full, the item is refused or dropped and

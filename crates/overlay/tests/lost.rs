@@ -87,3 +87,23 @@ async fn a_peer_that_is_killed_and_back_is_spoken_to_at_once() {
     }
     drop(first);
 }
+
+#[derive(Debug)]
+struct Nobody;
+
+impl sinew_overlay::PeerFilter for Nobody {
+    fn admits(&self, _: sinew_wire::PeerId) -> bool {
+        false
+    }
+}
+
+#[tokio::test]
+async fn a_peer_that_refuses_this_node_is_redialled_with_backoff() {
+    let filter = Some(std::sync::Arc::new(Nobody) as _);
+    let (refused, refusing) =
+        (node(&[]).await, start(&Identity::generate(), OverlayConfig { filter, ..config() }).await);
+    refused.overlay.add_addresses(refusing.id(), &refusing.addresses());
+    refused.overlay.send(refusing.id(), "hello".into()).unwrap();
+    common::until("the redial is held back", || refused.overlay.status().counters.dials_held_back > 0).await;
+    assert_eq!(refused.overlay.status().counters.dials, 1);
+}

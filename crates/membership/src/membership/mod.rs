@@ -321,7 +321,7 @@ impl Membership {
         self.outputs.push_back(Output::Event(event));
     }
 
-    /// Sends one message, with our record if the receiver may not hold it.
+    /// Sends one message. Attaches our record unless the receiver is known to have that record.
     fn send(&mut self, to: PeerId, swim: Bytes, mut records: Vec<Blob>) {
         if self.outputs.len() >= self.config.max_outputs {
             self.counters.messages_dropped += 1;

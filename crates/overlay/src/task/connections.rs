@@ -86,7 +86,10 @@ impl Task {
                 self.external.remove(&address::split_peer(address).0);
                 self.addresses_dirty = true;
             }
-            SwarmEvent::ListenerError { error, .. } => tracing::warn!(%error, "listener error"),
+            SwarmEvent::ListenerError { error, .. } => {
+                // This concerns one connection attempt. The listener keeps running.
+                tracing::debug!(%error, "an incoming connection failed");
+            }
             _ => {}
         }
     }
@@ -172,7 +175,6 @@ impl Task {
         }
         entry.connections.push(connection);
         tracing::debug!(%peer, ?point, "connected");
-        self.backoff.succeeded(&peer);
         self.bootstrap.established(id, peer);
         if self.peers.get(&peer).is_some_and(Peer::is_member) {
             self.bootstrap.member(peer);
@@ -200,7 +202,11 @@ impl Task {
             entry.early.retain(|early| !matches!(early, Early::Stream { connection, .. } if *connection == id));
             return;
         }
-        entry.member = None;
+        // A peer whose access list refuses this node closes the connection right after the handshake, before it
+        // identifies itself. That counts as a failed dial, so that this node does not redial in a tight loop.
+        if entry.member.take().is_none() {
+            self.backoff.failed(peer, now);
+        }
         entry.foreign = None;
         entry.early.clear();
         entry.rtt = None;
@@ -256,6 +262,7 @@ impl Task {
             self.close_previous_incarnation(peer, &former);
         }
         if new {
+            self.backoff.succeeded(&peer);
             self.bootstrap.member(peer);
             self.event_queue.peer_changed(peer);
             for early in early {
