@@ -84,3 +84,29 @@ def test_revoking_removes_connections_sessions_wills_and_retained_values(node, m
     reader = mqtt(node, login=admin)
     reader.subscribe(f"{name}/#")
     assert reader.received() == []
+
+
+def test_sessions_and_wills_outlast_the_changeover_to_a_list(mqtt, tmp_path):
+    with Nodes(tmp_path) as nodes:
+        node = nodes.node(listen=("quic://127.0.0.1:4482", "mqtt"))
+        dash, other = ("dash", "old password"), ("other", "another")
+        offline = mqtt(node, V3, "kept", clean=False, login=dash)
+        offline.subscribe("jobs/+")
+        offline.disconnect()
+        mqtt(node, V3, "willing", login=dash, will={"topic": "status/willing"}).publish("jobs/a", "before")
+
+        invite = operate(node, "realm", "new", "default", "--open", "--no-wait", "--at", "127.0.0.1:4482")["invite"]
+        operate(node, "realm", "join", invite, "--data-dir", node.directory)
+        wait_until(lambda: sinew(node.home, "realm", check=False).returncode == 0, "the node has the list")
+        (tmp_path / "passwd").touch()
+        for login in dash, other:
+            subprocess.run(["mosquitto_passwd", "-b", tmp_path / "passwd", *login], check=True)
+        operate(node, "grant", "--import", tmp_path / "passwd", "--publish", "jobs.>", "--subscribe", "jobs.>", "--plain")
+        wait_until(lambda: b'"status.willing"' in sinew(node.home, "acl", "denied").stdout, "the will's topic is suggested")
+        operate(node, "realm", "close")
+
+        stranger = mqtt(node, V3, "kept", clean=False, login=other)
+        assert not stranger.session_present
+        stranger.publish("jobs/a", "after")
+        returned = mqtt(node, V3, "kept", clean=False, login=dash)
+        assert returned.session_present and returned.payloads(2) == ["before", "after"]

@@ -87,7 +87,7 @@ impl Subscriptions {
         self.paused.is_some()
     }
 
-    /// Handles filters until `budget` is used up. If it then [is paused](Self::is_paused), pass the packet again.
+    /// Handles filters until `budget` is used up. If [`Self::is_paused`] is then true, pass the packet again.
     pub(crate) fn subscribe(
         &mut self,
         mut body: Reader<'_>,

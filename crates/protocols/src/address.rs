@@ -74,6 +74,11 @@ impl ListenAddress {
         self.scheme.tls
     }
 
+    /// The IP address or host name.
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
     /// The port. 0 lets the system choose.
     pub const fn port(&self) -> u16 {
         self.port

@@ -27,8 +27,8 @@ use crate::session::{ClientSession, Credentials, Hello};
 /// How long the CONNACK waits for the other nodes to release the identifier, if the client has a will or a persistent
 /// session.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same wait for all other clients. They leave no will or session on their previous node, so a failing node
-/// should not delay their connection.
+/// Replaces [`CLAIM_TIMEOUT`] for all other clients. They leave no will or session on their previous node, so a failing
+/// node should not delay their connection.
 const SHORT_CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a will waits for the other nodes to say whether its client is connected there.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -130,8 +130,9 @@ impl MqttServer {
         };
         client.session.queue().block_reported(true);
         client.session.settles = true;
+        client.session.will_topic = connect.will.as_ref().map(|will| will.name.as_str().into());
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);
-        hold.set_connected(true);
+        hold.set_connected(client.session.permit());
         Ok((client, hold))
     }
 
@@ -167,10 +168,11 @@ impl MqttServer {
     async fn has_moved(&self, key: &Key) -> bool {
         match self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT).await {
             Some(is_connected) => is_connected,
+            // The query timed out, but no other node has taken the identifier over.
             None if self.registry.is_held(key) => false,
-            // The client has probably reconnected to another node, which has claimed its identifier. If it has
-            // published a retained "online" there, a late will would overwrite that. So ask once more, and assume
-            // that the client has moved if there is still no answer.
+            // A takeover has removed the identifier from `registry`, so the client has probably moved. Ask once more,
+            // and assume a move if that query times out too: a wrong will could overwrite the client's retained
+            // "online" status.
             None => self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT * 2).await.unwrap_or(true),
         }
     }
@@ -180,9 +182,9 @@ impl MqttServer {
         client.codec.go_offline();
         client.session.queue().block_reported(false);
         client.session.set_disconnected();
-        hold.set_connected(false);
+        hold.set_disconnected();
         // This node may have missed a takeover. Then the will would report a connected client as offline.
-        if client.codec.will_delay().is_some() && self.has_moved(&hold.key).await {
+        if client.codec.will_delay().is_some() && self.has_moved(&hold.key.with_login(client.session.login())).await {
             client.codec.discard_will();
         }
         if client.codec.will_delay().is_some_and(|delay| delay.is_zero()) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sinew_access::Permit;
 use sinew_wire::PeerId;
 use tokio::sync::oneshot;
 
@@ -16,8 +17,17 @@ pub(super) struct Key(pub(super) Bytes);
 
 impl Key {
     pub(super) fn new(login: Option<PeerId>, client_id: &str) -> Self {
+        Self::join(login, client_id.as_bytes())
+    }
+
+    /// The same client identifier within another login.
+    pub(super) fn with_login(&self, login: Option<PeerId>) -> Self {
+        Self::join(login, self.0.get(PeerId::LEN..).unwrap_or_default())
+    }
+
+    fn join(login: Option<PeerId>, client_id: &[u8]) -> Self {
         let login = login.map_or([0; PeerId::LEN], |login| *login.public_key());
-        Self([&login, client_id.as_bytes()].concat().into())
+        Self([&login, client_id].concat().into())
     }
 }
 
@@ -49,11 +59,26 @@ struct Holder {
     takeover: oneshot::Sender<Takeover>,
     /// From the CONNACK to the end of the connection.
     is_connected: bool,
+    /// That of the session, from the CONNACK on.
+    permit: Option<Permit>,
 }
 
 impl State {
+    /// Finds the holder of `key`, and the key under which it is stored.
+    ///
+    /// A session that began before the access list knew its password is stored without a login. It belongs to a login
+    /// as soon as that password matches the login's line.
+    fn find(&self, key: &Key) -> Option<(&Key, &Holder)> {
+        self.holders.get_key_value(key).or_else(|| {
+            let (stored, holder) = self.holders.get_key_value(&key.with_login(None))?;
+            let login = holder.permit.as_ref()?.permissions().id();
+            (key.with_login(login) == *key).then_some((stored, holder))
+        })
+    }
+
     fn take_over(&mut self, key: &Key, resume: bool) -> Option<Released> {
-        let holder = self.holders.remove(key)?;
+        let stored = self.find(key)?.0.clone();
+        let holder = self.holders.remove(&stored)?;
         self.offline.remove(&holder.serial);
         let (done, released) = oneshot::channel();
         holder.takeover.send(Takeover { resume, done }).ok().map(|()| released)
@@ -67,7 +92,7 @@ impl Registry {
         let released = state.take_over(&key, resume);
         state.last_serial += 1;
         let (serial, (takeover, requests)) = (state.last_serial, oneshot::channel());
-        state.holders.insert(key.clone(), Holder { serial, takeover, is_connected: false });
+        state.holders.insert(key.clone(), Holder { serial, takeover, is_connected: false, permit: None });
         (Hold { registry: Arc::clone(self), key, serial, requests }, released)
     }
 
@@ -77,11 +102,11 @@ impl Registry {
     }
 
     pub(super) fn is_held(&self, key: &Key) -> bool {
-        self.0.lock().holders.contains_key(key)
+        self.0.lock().find(key).is_some()
     }
 
     pub(super) fn is_connected(&self, key: &Key) -> bool {
-        self.0.lock().holders.get(key).is_some_and(|holder| holder.is_connected)
+        self.0.lock().find(key).is_some_and(|(_, holder)| holder.is_connected)
     }
 
     pub(super) fn offline(&self) -> usize {
@@ -99,10 +124,18 @@ pub(super) struct Hold {
 }
 
 impl Hold {
-    pub(super) fn set_connected(&self, is_connected: bool) {
+    pub(super) fn set_connected(&self, permit: &Permit) {
+        self.update(|holder| (holder.is_connected, holder.permit) = (true, Some(permit.clone())));
+    }
+
+    pub(super) fn set_disconnected(&self) {
+        self.update(|holder| holder.is_connected = false);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Holder)) {
         let mut state = self.registry.0.lock();
         if let Some(holder) = state.holders.get_mut(&self.key).filter(|holder| holder.serial == self.serial) {
-            holder.is_connected = is_connected;
+            change(holder);
         }
     }
 

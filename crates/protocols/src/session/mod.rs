@@ -42,7 +42,7 @@ pub(crate) const QUEUE_LIMITS: Limits = Limits { messages: usize::MAX, bytes: 64
 /// A drain closes each client after its own delay in this range, so that they do not all reconnect at once.
 const DRAIN_DELAY_MS: std::ops::Range<u64> = 50..400;
 
-/// A session is independent of its connection. Dropping it ends its subscriptions and calls, and frees its slot.
+/// A session can outlive its connection. Dropping it ends its subscriptions and calls, and frees its slot.
 #[derive(Debug)]
 pub(crate) struct ClientSession {
     context: Arc<Context>,
@@ -52,14 +52,16 @@ pub(crate) struct ClientSession {
     requests: Requests,
     queue: Arc<SessionQueue>,
     copies: Option<Copies>,
-    /// The count from [`Session::decline`], for the item being written.
+    /// How many messages of the current item the codec did not write, because their subscription had ended.
     declined: usize,
     unblocked: Arc<Notify>,
     phase: Phase,
-    /// A message with an unusable topic was logged. Further ones are only counted.
+    /// Whether the session has logged a refused publish. Later ones are only counted.
     warned: bool,
     /// Whether the client's publishes are held until the other nodes know its earlier subscriptions.
     pub(crate) settles: bool,
+    /// The topic of an MQTT client's will.
+    pub(crate) will_topic: Option<Box<str>>,
     presence: Presence,
 }
 
@@ -94,6 +96,7 @@ impl ClientSession {
             phase: Phase::Serving,
             warned: false,
             settles: false,
+            will_topic: None,
             presence: Presence::new(entry),
         })
     }
@@ -115,7 +118,8 @@ impl ClientSession {
         &mut self.requests
     }
 
-    /// The number that identifies this client as a publisher. The node's own replies to the client carry this number.
+    /// The number that identifies this session as a publisher. The session publishes the client's messages, and also
+    /// the replies that the node generates for the client's requests.
     pub(crate) fn instance(&self) -> u64 {
         self.runs.publisher.origin().instance
     }
@@ -171,7 +175,13 @@ impl ClientSession {
 
     fn apply(&mut self, event: ClientEvent) -> Result<(), Refusal> {
         match event {
-            ClientEvent::Permissions => self.subscriptions.recheck(),
+            ClientEvent::Permissions => {
+                self.subscriptions.recheck();
+                // If the new list denies the will's topic, this check adds a row to `sinew acl denied`.
+                if let Some(topic) = &self.will_topic {
+                    let _ = self.runs.allowed_topic(topic.as_bytes());
+                }
+            }
             ClientEvent::Refused(refusal) => return Err(access_refused(refusal)),
             ClientEvent::Drain => {
                 let delay = Duration::from_millis(rand::random_range(DRAIN_DELAY_MS));

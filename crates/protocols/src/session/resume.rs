@@ -2,14 +2,20 @@
 
 use std::time::Instant;
 
+use sinew_access::Permit;
 use sinew_wire::PeerId;
 
 use super::ClientSession;
 
 impl ClientSession {
+    /// The session's permit, which follows the access list.
+    pub(crate) fn permit(&self) -> &Permit {
+        self.presence.admission.permit()
+    }
+
     /// The id of the client's login, if it has one.
     pub(crate) fn login(&self) -> Option<PeerId> {
-        self.presence.admission.permit().permissions().id()
+        self.permit().permissions().id()
     }
 
     /// Whether the access list still admits the client.
@@ -19,7 +25,7 @@ impl ClientSession {
 
     /// Whether the permissions of this session are also those of `other`. Without a login they depend on the address.
     pub(crate) fn has_permissions_of(&self, other: &Self) -> bool {
-        let [ours, theirs] = [self, other].map(|session| session.presence.admission.permit().permissions());
+        let [ours, theirs] = [self, other].map(|session| session.permit().permissions());
         (ours.id().is_some() && ours.id() == theirs.id()) || ours.is_equivalent(&theirs)
     }
 
