@@ -86,6 +86,40 @@ async fn a_wrong_configuration_is_a_usage_error_that_names_the_line() -> Result<
 }
 
 #[tokio::test]
+async fn a_check_reads_the_files_that_the_configuration_names() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let junk = tempfile::NamedTempFile::new_in(&dir)?;
+    std::fs::write(&junk, "junk")?;
+    let missing = dir.path().join("missing");
+    for (key, path, code) in [
+        ("data_dir", junk.path(), 2),
+        ("identity", junk.path(), 2),
+        ("join_file", junk.path(), 2),
+        ("join_file", &missing, 2),
+        ("identity", &missing, 0),
+        ("data_dir", &missing, 0),
+    ] {
+        let checked = sinew_with(&[], &["config", "check", "--set", &format!("{key}={}", path.display())]).await?;
+        let complaint = text(&checked.stderr);
+        ensure!(checked.status.code() == Some(code) && complaint.contains(key) == (code != 0), "{key}: {complaint}");
+    }
+    ensure!(!missing.exists(), "a check creates nothing");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_client_takes_the_variables_that_a_node_takes() -> Result<()> {
+    let node = Node::start(&[]).await?;
+    for realm in ["", "default\r"] {
+        let variables =
+            [("SINEW_REALM", realm), ("SINEW_SERVER", ""), ("SINEW_IDENTITY", ""), ("SINEW_CONTEXT", "none\r")];
+        let published = sinew_with(&variables, &["pub", "a", "x", "--server", &node.url("tls")]).await?;
+        ensure!(published.status.success(), "{realm:?}: {}", text(&published.stderr));
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn what_is_taken_is_named_at_the_start() -> Result<()> {
     let node = Node::start(&[]).await?;
     let tls = node.url("tls");

@@ -182,8 +182,8 @@ impl Node {
         self.handles.gateway.client_count()
     }
 
-    /// Returns a liveness probe like `/livez`, for a watchdog. It passes during and after a drain, which is no reason
-    /// for a restart.
+    /// Returns a liveness probe like `/livez`, for a watchdog. The probe still passes during and after a drain, so that
+    /// the watchdog does not restart a draining node.
     pub fn liveness(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let (health, tasks) = (self.handles.health.clone(), self.tasks.ending());
         move || tasks.load(Ordering::Relaxed) || health.report(Scope::Live).ok

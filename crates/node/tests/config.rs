@@ -24,6 +24,36 @@ fn key(name: &str) -> &'static Key {
 }
 
 #[test]
+fn listeners_of_different_keys_cannot_share_a_port() {
+    for (text, other) in [
+        ("listen = 'tls://127.0.0.1:4600'", "admin (127.0.0.1:4600)"),
+        ("listen = 'quic://localhost:4500'", "mesh.listen (/ip4/127.0.0.1/udp/4500/quic-v1)"),
+        ("open = true\nprotocols.listen = 'mqtt://0.0.0.0:4400'", "listen (tls://127.0.0.1:4400)"),
+    ] {
+        assert!(complaint(text).contains(&format!("needs the same port as {other}")), "{}", complaint(text));
+    }
+    for address in ["quic://127.0.0.1:4600", "tls://127.0.0.2:4600", "tls://[::1]:4600"] {
+        read(&format!("listen = '{address}'")).expect(address);
+    }
+}
+
+#[test]
+fn a_mistyped_path_is_not_taken_for_a_relative_one() {
+    assert!(complaint("data_dir = ''").contains("data_dir: is empty"));
+    assert!(complaint("data_dir = '\"/var/lib/sinew\"'").contains("the quotes have become part of the path"));
+    let socket = |text| read(text).expect(text).config.listeners().pop().expect("has listeners").to_string();
+    let (home, here) = (std::env::home_dir().expect("is set"), std::env::current_dir().expect("exists"));
+    assert_eq!(socket("listen = 'unix://~/a.sock'"), format!("unix://{}", home.join("a.sock").display()));
+    assert_eq!(socket("data_dir = 'd'"), format!("unix://{}", here.join("d/sinew.sock").display()));
+}
+
+#[test]
+fn a_key_with_a_short_variable_names_it() {
+    let error = Loader::new(Config::default()).environment([var("SINEW_MESH_LISTEN", "off")]).expect_err("is long");
+    assert_eq!(error.to_string(), "SINEW_MESH_LISTEN: mesh.listen: its variable is SINEW_MESH");
+}
+
+#[test]
 fn flag_beats_environment_beats_file_beats_default() {
     let file = "realm = \"file\"\nopen = true\n[limits]\nmax_clients = 7\nidle-timeout = \"90s\"\n";
     let variables = [var("SINEW_REALM", "env"), var("SINEW_OPEN", "false"), var("SINEW_LIMITS_MAX_CLIENTS", "")];

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use sinew_node::{Address, parse_duration};
 
-use super::values::parse_server;
+use super::values::trimmed;
 
 /// Flags of every command.
 #[derive(Debug, Args)]
@@ -15,13 +15,13 @@ use super::values::parse_server;
 pub(crate) struct Common {
     /// Node to connect to: quic://host:port, tls://host:port or unix:///path; several, comma separated, are tried in turn
     /// [default: quic://127.0.0.1:4400]
-    #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = parse_server)]
+    #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = trimmed::<Address>)]
     pub(crate) server: Vec<Address>,
     /// Saved connection settings to use, or "none" [default: the one set by `sinew context use`]
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME", value_parser = trimmed::<String>)]
     pub(crate) context: Option<String>,
     /// Realm to join or to serve [default: default]
-    #[arg(long, global = true)]
+    #[arg(long, global = true, value_parser = trimmed::<String>)]
     pub(crate) realm: Option<String>,
     /// Key file, such as the NAME.id from `sinew grant`; without it a client gets a new identity on each run
     #[arg(long, global = true, value_name = "FILE")]

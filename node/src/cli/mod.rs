@@ -192,6 +192,10 @@ fn with_variables(command: clap::Command) -> clap::Command {
             |long: &&str| arg.get_env().is_none() && (!configures_node || matches!(*long, "config" | "nodes"));
         let Some(long) = arg.get_long().filter(needs_one) else { return arg };
         let variable = format!("SINEW_{}", long.replace('-', "_").to_uppercase());
+        // An empty variable counts as unset, as it does for the settings of a node.
+        if std::env::var(&variable).is_ok_and(|value| value.trim().is_empty()) {
+            return arg;
+        }
         // clap wants a static string. A process builds the definition at most twice.
         arg.env(&*variable.leak()).hide_env(true)
     };

@@ -1,6 +1,7 @@
 //! Parsers for flag values.
 
-use sinew_link::{Address, AddressError};
+use std::str::FromStr;
+
 use sinew_topic::{NameError, Pattern, validate_topic};
 
 /// A topic, or the name of a procedure or service: the rules are the same.
@@ -38,8 +39,8 @@ pub(super) fn parse_short_header(text: &str) -> Result<(String, String), String>
     }
 }
 
-/// One of several addresses: people write a space after the comma.
-pub(super) fn parse_server(text: &str) -> Result<Address, AddressError> {
+/// Ignores a space after a comma, and the carriage return of an environment file that was saved on Windows.
+pub(super) fn trimmed<T: FromStr>(text: &str) -> Result<T, T::Err> {
     text.trim().parse()
 }
 

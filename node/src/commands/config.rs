@@ -1,17 +1,20 @@
 //! Loads a node's configuration; `sinew config show` and `check`.
 
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::json;
-use sinew_link::ServerTls;
+use sinew_access::JoinFile;
+use sinew_link::{Identity, ServerTls};
 use sinew_node::{Address, Config, ConfigError, HTTP_PORT, Invalid, Key, Loaded, Loader, Settings};
 
 use crate::cli;
 use crate::cli::NodeFlags;
-use crate::exit::{Code, failure};
+use crate::exit::{Code, failure, words};
 use crate::output::Output;
 
 pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
@@ -22,14 +25,33 @@ pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) ->
         }
         cli::Config::Check(flags) => {
             let settings = load(&flags.node(matches)?, matches)?.settings();
-            if let (Some(certificate), Some(key)) = (&settings.tls_certificate, &settings.tls_key) {
-                let loaded = ServerTls::load(certificate, key, settings.tls_client_ca.as_deref());
-                loaded.map_err(|error| failure(Code::Usage, error.to_string()))?;
-            }
+            check_files(&settings).map_err(|error| failure(Code::Usage, words(&error)))?;
             output.result(&json!({ "ok": true }), "the configuration is fine")?;
         }
     }
     Ok(Code::Ok)
+}
+
+/// Reads the files that a node would read at its start, and creates none.
+fn check_files(settings: &Settings) -> anyhow::Result<()> {
+    if let (Some(certificate), Some(key)) = (&settings.tls_certificate, &settings.tls_key) {
+        ServerTls::load(certificate, key, settings.tls_client_ca.as_deref())?;
+    }
+    if let Some(dir) = &settings.data_dir {
+        ensure!(dir.is_dir() || !dir.exists(), "data_dir: {} is not a directory", dir.display());
+    }
+    // The node creates a missing identity, and its user may read files that this one cannot.
+    if let Some(path) = settings.identity_file().filter(|path| File::open(path).is_ok()) {
+        Identity::load(&path).context("identity")?;
+    }
+    if let Some(path) = &settings.join_file {
+        let context = || format!("join_file: {}", path.display());
+        match fs::read_to_string(path) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+            text => drop(text.with_context(context)?.parse::<JoinFile>().with_context(context)?),
+        }
+    }
+    Ok(())
 }
 
 /// Loads defaults, file, environment and flags. Later sources win.

@@ -1,10 +1,11 @@
 //! Values that are derived from other keys when their own key is unset.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use sinew_link::{Address, DEFAULT_PORT};
 
+use super::validate::MAX_SOCKET_PATH;
 use super::{Config, IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME};
 
 impl Mesh {
@@ -49,7 +50,7 @@ impl Config {
         let host = || "127.0.0.1".to_owned();
         let mut listeners =
             vec![Address::Quic { host: host(), port: DEFAULT_PORT }, Address::Tls { host: host(), port: DEFAULT_PORT }];
-        listeners.extend(self.data_dir.as_ref().map(|dir| Address::Unix(dir.join(SOCKET_NAME))));
+        listeners.extend(self.data_dir.as_deref().map(default_socket));
         listeners
     }
 
@@ -70,4 +71,12 @@ impl Config {
     pub fn identity_file(&self) -> Option<PathBuf> {
         self.identity.clone().or_else(|| self.data_dir.as_ref().map(|dir| dir.join(IDENTITY_NAME)))
     }
+}
+
+/// The socket in a data directory. Its path is absolute so that clients can use the URL, unless that is too long.
+fn default_socket(data_dir: &Path) -> Address {
+    let path = data_dir.join(SOCKET_NAME);
+    Address::Unix(
+        std::path::absolute(&path).ok().filter(|full| full.as_os_str().len() <= MAX_SOCKET_PATH).unwrap_or(path),
+    )
 }

@@ -98,6 +98,10 @@ impl Loader {
                 let is_ours = sections.any(|(section, _)| rest.starts_with(&format!("{}_", section.to_uppercase())));
                 if is_ours && !is_of_service(rest, &value) {
                     let guess = rest.to_lowercase().replacen('_', ".", 1);
+                    if let Some(key) = Key::find(&guess) {
+                        let problem = format!("its variable is {}", key.variable());
+                        return Err(ConfigError::Value { origin, key: key.name, problem });
+                    }
                     return Err(ConfigError::UnknownKey { origin, similar: Key::similar_to(&guess), key: guess });
                 }
                 continue;

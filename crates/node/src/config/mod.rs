@@ -8,6 +8,7 @@ mod keys;
 mod kinds;
 mod load;
 mod name;
+mod ports;
 mod protocols;
 mod secret;
 mod settings;

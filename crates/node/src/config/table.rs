@@ -38,7 +38,8 @@ const WINDOWS: RangeInclusive<u64> = 64 << 10..=1 << 30;
 /// Far more shards or workers than any machine has cores.
 const MAX_TASKS: usize = 1_024;
 
-/// Tables are allocated at startup, and one of this size takes hundreds of megabytes even when empty.
+/// The largest size of a cache, such as that of routes. Caches are allocated at startup, and one of this size takes
+/// hundreds of megabytes even when empty.
 const MAX_TABLE: usize = 10_000_000;
 
 /// More links or handshakes than a node could ever serve.
@@ -89,8 +90,7 @@ declare! {
         /// File with an invite to a realm, as `sinew realm new --dir` writes it. If unset, the invite that `sinew realm
         /// join` has stored in the data directory. A node with an invite listens on all interfaces by default.
         join_file: Option<PathBuf> = None, PATH;
-        /// Save and replicate the retained values of SDK clients, like those of MQTT and HTTP clients. A node with an
-        /// MQTT listener always does.
+        /// Save and replicate the retained values of SDK clients. A node with an MQTT listener always does so.
         persist_retained: bool = false, SWITCH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
@@ -108,8 +108,8 @@ declare! {
         /// from one of these authorities.
         tls_client_ca as "tls.client_ca": Option<PathBuf> = None, PATH;
         /// Port of an HTTP listener on 127.0.0.1. This listener is skipped if the port is taken or another HTTP
-        /// listener is configured. Without this key, `sinew up` uses port 4700, unless you have replaced the default
-        /// listeners.
+        /// listener is configured. `sinew up` defaults to 4700, or to `off` if you configure your own `quic`, `tls` or
+        /// `unix` listeners.
         http_local_port as "http.local_port": Option<u16> = None, PORT;
         /// Web origins and host names that HTTP and WebSocket accept, besides `localhost` and the node's IP addresses.
         http_origins as "http.origins": Vec<String> = Vec::new(), ORIGINS;
@@ -168,8 +168,8 @@ declare! {
         bootstrap: Vec<String> = Vec::new(), MULTIADDRESSES, alias "bootstrap";
         /// Find nodes on the local network by multicast DNS. No effect if all mesh listeners are on loopback.
         mdns: bool = true, SWITCH;
-        /// Relay for nodes that can't be reached directly. This node must itself be reachable at its listeners or at
-        /// `mesh.external`, so not behind a NAT.
+        /// Act as a relay for nodes that can't be reached directly. Other nodes must be able to dial this one, at its
+        /// listeners or at `mesh.external`.
         relay_server: bool = false, SWITCH;
         /// When this node reserves an address on a relay.
         use_relays: UseRelays = UseRelays::WhenPrivate, USE_RELAYS;
@@ -229,13 +229,13 @@ declare! {
         handshake_timeout: Duration = secs(3), TIME in TIMEOUTS;
         /// A link that has received nothing for this long is closed.
         idle_timeout: Duration = secs(60), TIME in TIMEOUTS;
-        /// A link that has sent nothing for this long sends a ping. At most half of `idle_timeout`.
+        /// A ping is sent on a link that has been idle for this long. At most half of `idle_timeout`.
         keep_alive: Duration = secs(15), TIME in TIMEOUTS;
         /// Queued messages per subscription.
         max_queue_messages: usize = 65_536, COUNT in 1..;
-        /// Queued bytes per subscription. Must hold the largest message with its headers.
+        /// Queued bytes per subscription; a larger message is dropped. At least `max_message_bytes` plus 4 KiB.
         max_queue_bytes: u64 = 4 * MIB, SIZE;
-        /// Bytes in all queues together. Must hold the largest message with its headers.
+        /// Bytes in all queues together. At least `max_message_bytes` plus 4 KiB.
         queue_memory: u64 = scaled(256 * MIB, 2 * MIB), SCALED_SIZE;
         /// How long a full queue with policy `block` may continuously block its publishers.
         block_timeout: Duration = secs(5), TIME in TIMEOUTS;
@@ -266,7 +266,8 @@ declare! {
         lease_min: Duration = secs(10), TIME in secs(1)..=DAY;
         /// Longest service lease.
         lease_max: Duration = HOUR, TIME in TIMEOUTS;
-        /// Lease of a service that specifies none. Between `lease_min` and `lease_max`.
+        /// Lease of a service that specifies none. Between `lease_min` and `lease_max`. The `sinew` command always
+        /// specifies one, by default 60 s.
         lease_default: Duration = secs(60), TIME in TIMEOUTS;
         /// Concurrent service lookups at other nodes.
         max_lookups: usize = 1_024, COUNT in 1..;
@@ -274,7 +275,8 @@ declare! {
         max_calls: usize = 100_000, COUNT in 1..;
         /// Open calls per client.
         max_calls_per_client: usize = 256, COUNT in 1..;
-        /// Deadline of a call that specifies none. At most `max_call_deadline`.
+        /// Deadline of a call that specifies none. At most `max_call_deadline`. The SDK and `sinew call` always
+        /// specify one, by default 10 s.
         call_deadline: Duration = secs(10), TIME in TIMEOUTS;
         /// Longest deadline that a caller may set.
         max_call_deadline: Duration = secs(300), TIME in TIMEOUTS;

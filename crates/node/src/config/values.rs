@@ -21,7 +21,10 @@ pub(super) fn quoted(text: &str) -> String {
 }
 
 pub(super) fn parse_addresses(values: &[String]) -> Result<Vec<Address>, String> {
-    let parse = |text: &str| short_address(text)?.parse::<Address>().map_err(|error| format!("{text:?}: {error}"));
+    let parse = |text: &str| match short_address(text)?.strip_prefix("unix://") {
+        Some(path) if path.starts_with('~') => parse_path(path).map(Address::Unix),
+        _ => text.parse::<Address>().map_err(|error| format!("{text:?}: {error}")),
+    };
     split(values).map(parse).collect()
 }
 
@@ -68,6 +71,13 @@ pub(super) fn parse_count(text: &str) -> Result<usize, String> {
 
 /// Parses a path and expands a leading `~`, since no shell does that in a configuration file.
 pub(super) fn parse_path(text: &str) -> Result<PathBuf, String> {
+    // Either would be taken for a relative path, and the node would start with a new identity.
+    if text.is_empty() {
+        return Err("is empty: name a path, or leave the setting out".to_owned());
+    }
+    if ['"', '\''].iter().any(|&quote| text.starts_with(quote) && text.ends_with(quote)) {
+        return Err(format!("{text}: the quotes have become part of the path; remove them"));
+    }
     let Some(rest) = text.strip_prefix('~') else {
         if text.starts_with('$') {
             return Err(format!("{}: write the whole path: variables are not replaced here, only ~/ is", quoted(text)));
