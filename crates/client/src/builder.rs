@@ -130,7 +130,8 @@ impl Builder {
         self
     }
 
-    /// The time limit of [`Client::close`]. Default 5 s.
+    /// How long [`Client::close`] waits for the node. The same limit applies to stopping a subscription and to
+    /// withdrawing a service. Default 5 s.
     pub const fn close_timeout(mut self, limit: Duration) -> Self {
         self.config.close_timeout = limit;
         self

@@ -309,7 +309,7 @@ fn wake(mut state: parking_lot::MutexGuard<'_, InboxState>) {
 }
 
 impl InboxState {
-    /// Appends an item. Adjacent gap markers are merged, so that the window bounds their number too.
+    /// Appends an item. Adjacent gap markers are merged, so that they cannot pile up while no runs arrive.
     fn push(&mut self, item: InboxItem) {
         match (self.queue.back_mut(), item) {
             (Some(InboxItem::Lagged(before)), InboxItem::Lagged(missed)) => *before = before.saturating_add(missed),

@@ -34,7 +34,7 @@
 //! | publish | [`Client::publish`]; [`Client::message`] for headers, ids and reports; [`Client::publisher`] for high rates |
 //! | subscribe | [`Client::subscribe`]; [`Client::subscription`] for options; [`Subscription::messages`] to skip gap events |
 //! | store and replay messages, use keys and work queues | the module [`streams`] |
-//! | call | [`Client::call`]; [`Client::calling`] for deadlines, headers, retries and streams |
+//! | call | [`Client::call`]; [`Client::calling`] for deadlines, headers, retries and streamed bodies |
 //! | serve | [`Client::serve`] |
 //! | announce and find services | [`Client::announce`], [`Client::lookup`], [`Client::services`], [`Client::watch_services`] |
 //! | use JSON | [`Draft::json`], [`Message::json`], [`Client::call_typed`], [`Request::json`], [`Response::json`] |

@@ -39,7 +39,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether all expected deliveries succeeded. Also `true` if no subscriber matched.
+    /// Whether all expected deliveries succeeded. Also `true` if no subscriber matched, or if the message was
+    /// suppressed as a duplicate.
     pub const fn is_complete(&self) -> bool {
         self.delivered == self.matched
     }

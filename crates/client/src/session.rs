@@ -280,8 +280,7 @@ impl Session {
         self.handler.inboxes.retain(|_, inbox| inbox.ended().is_none());
         let now = Instant::now();
         let next = self.heard + self.keep_alive;
-        // The answer to the last probe arrived one round trip after this timer was set, so on an idle link the timer
-        // fires just before `next`. If at most an eighth of the interval remains, probe now instead of sleeping again.
+        // A probe is due at `next`. It is sent up to an eighth of the interval early, which saves a wake-up.
         if next.saturating_duration_since(now) > self.keep_alive / 8 {
             if !wrote {
                 // The node closes a link on which it receives nothing, even while it is sending.

@@ -34,7 +34,7 @@ pub enum Event {
     /// A message.
     Message(Message),
     /// This many messages were dropped at this point, usually by the subscription's policy because the application was
-    /// too slow.
+    /// too slow. With [`Policy::DropNewest`](crate::Policy::DropNewest), older messages may still follow.
     Lagged(u64),
     /// The subscription was restored after a reconnect. Messages published in between are missing. An [`Event::Lagged`]
     /// with their number follows only if the link had gone silent (a stopped process or a network cut) and the client

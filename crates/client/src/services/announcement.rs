@@ -165,7 +165,7 @@ impl Announcement {
     }
 
     /// Withdraws the service and waits for the node's confirmation. A lost connection counts as confirmation, since it
-    /// ends the lease too.
+    /// ends the lease too. Waits for at most [`Builder::close_timeout`](crate::Builder::close_timeout).
     ///
     /// Dropping the future still withdraws the service.
     ///

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_wire::{Announce, Control, Refusal, Serve};
+use sinew_wire::{Announce, Control, Limit, Refusal, Serve};
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock::wait_for;
@@ -113,7 +113,11 @@ impl Lease {
     pub(crate) fn refused(&self, refusal: &Refusal, now: Instant) -> AfterRefusal {
         let mut state = self.state.lock();
         let retry_at = now + (state.ttl / 3).max(MIN_RETRY);
-        let temporary = matches!(refusal, Refusal::Limit { .. } | Refusal::Draining | Refusal::Unavailable(_));
+        let temporary = match refusal {
+            // A retry would ask for the same time to live.
+            Refusal::Limit { limit, .. } => *limit != Limit::LeaseTtl,
+            other => matches!(other, Refusal::Draining | Refusal::Unavailable(_)),
+        };
         let (outcome, due) = match state.standing.phase {
             Phase::Active if matches!(refusal, Refusal::Lease(..)) => (AfterRefusal::RetryNow, None),
             // A node that was paused refuses each of the renewals that have queued up meanwhile.

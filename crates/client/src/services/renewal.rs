@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::{Control, Refusal};
 use tokio::sync::oneshot;
 
+use crate::clock::deadline_in;
 use crate::error::services::AnnounceError;
 use crate::events::ConnectionEvent;
 use crate::services::lease::{AfterRefusal, Lease, Offer};
@@ -89,7 +90,7 @@ impl Shared {
         });
     }
 
-    /// Withdraws a lease and waits for the node's confirmation.
+    /// Withdraws a lease and waits for the node's confirmation, for at most the close timeout.
     pub(crate) async fn withdraw_and_wait(&self, lease: &Lease) -> Result<(), AnnounceError> {
         let number = lease.number;
         let done = self.with(|state| {
@@ -104,7 +105,7 @@ impl Shared {
         });
         if let Some(done) = done {
             // The sender is dropped when the node answers or the link is lost. Both end the lease.
-            let _ended = done.await;
+            let _ended_or_timed_out = self.clock.timeout_at(deadline_in(self.config.close_timeout), done).await;
         }
         match lease.ended() {
             Some(AnnounceError::Closed) => Err(AnnounceError::Closed),

@@ -151,6 +151,16 @@ async fn times_to_live_that_are_nonsense_do_no_harm() {
 }
 
 #[tokio::test]
+async fn withdrawing_gives_up_on_a_node_that_does_not_answer() {
+    let mut node = Node::on_unix().await;
+    let builder = node.builder().close_timeout(Duration::from_millis(100));
+    let (client, mut peer) = node.connected_by(builder, node.welcome()).await;
+    let (announcement, asked) = tokio::join!(client.announce("echo"), peer.grant_next(60_000));
+    assert_eq!(soon("the timeout", announcement.expect("is announced").withdraw()).await, Ok(()));
+    assert_eq!(peer.next_control().await, Control::Withdraw { lease: asked.lease });
+}
+
+#[tokio::test]
 async fn withdrawing_waits_for_the_node() {
     let mut node = Node::on_unix().await;
     let (_client, mut peer, announcement, lease) = announced(&mut node, 60_000).await;
@@ -216,13 +226,17 @@ async fn services_are_announced_again_after_a_reconnect() {
 
 #[tokio::test]
 async fn a_node_that_refuses_after_a_reconnect_for_good_ends_it() {
+    refusal_ends_the_lease(Refusal::Denied("not here".to_owned())).await;
+    refusal_ends_the_lease(Refusal::Limit { limit: Limit::LeaseTtl, allowed: 30_000 }).await;
+}
+
+async fn refusal_ends_the_lease(refusal: Refusal) {
     let mut node = Node::on_unix().await;
     let (client, peer, announcement, lease) = announced(&mut node, 60_000).await;
     let mut events = client.events();
     drop(peer);
     let mut peer = node.accept().await;
     peer.next_announce().await;
-    let refusal = Refusal::Denied("not here".to_owned());
     peer.end_lease(lease, refusal.clone()).await;
     assert_eq!(soon("the end", announcement.ended()).await, AnnounceError::Refused(refusal.clone()));
     assert_eq!(announcement.end_reason(), Some(AnnounceError::Refused(refusal.clone())));
