@@ -35,6 +35,10 @@ const EXTENSIONS_TAG: u8 = 0xa3;
 /// because a board without a clock battery boots in 1970.
 const EARLIEST_CLOCK: u64 = 157_766_400;
 
+/// A certificate is accepted this many seconds before its start. A client may make one just before it connects, and its
+/// clock may be ahead of ours.
+const MAX_SKEW: u64 = 24 * 60 * 60;
+
 /// The accepted signature algorithms. The specification requires named curves and hashes of 256 bits or more.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
@@ -148,7 +152,8 @@ impl<'a> Certificate<'a> {
     }
 
     pub(crate) fn check_validity(&self, now: UnixTime) -> Result<(), Rejection> {
-        self.validity.contains(&now.as_secs().max(EARLIEST_CLOCK)).then_some(()).ok_or(Rejection::Validity)
+        let validity = self.validity.start().saturating_sub(MAX_SKEW)..=*self.validity.end();
+        validity.contains(&now.as_secs().max(EARLIEST_CLOCK)).then_some(()).ok_or(Rejection::Validity)
     }
 
     /// Verifies the self-signature and the peer's signature. This is the expensive check.

@@ -92,10 +92,10 @@ fn the_dates_are_checked_even_for_a_cached_certificate() {
     draft.params.not_before = rcgen::date_time_ymd(2000, 1, 1);
     draft.params.not_after = rcgen::date_time_ymd(2001, 1, 1);
     let (der, first, last) = (draft.der(), 946_684_800, 978_307_200);
-    for now in [first, last] {
+    for now in [first - 86_400, first, last] {
         assert_eq!(authenticate(&der, at(now)), Ok(draft.identity.peer_id()));
     }
-    for now in [0, first - 1, last + 1] {
+    for now in [0, first - 86_401, last + 1] {
         assert_eq!(authenticate(&der, at(now)), Err(Rejection::Validity));
     }
     assert_eq!(cross_check(&der), Err(Rejection::Validity));
