@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use sinew_tests::{Place, User};
 
-use crate::plant::{KEY_FILE, Plant};
+use crate::plant::{KEY_FILE, Plant, text};
 
 #[tokio::test]
 async fn a_list_is_edited_applied_and_undone() -> Result<()> {
@@ -95,6 +95,42 @@ async fn the_recovery_code_replaces_a_stolen_key() -> Result<()> {
     thief.expect("sinew pub a x --identity thief.id", 6, "").await?;
     plant.connect("app", 1).await?;
     owner.ok("sinew grant next --publish a").await.map(drop)
+}
+
+#[tokio::test]
+async fn an_invite_is_found_in_what_people_paste() -> Result<()> {
+    let plant = Plant::start(1).await?;
+    let (user, invite) = (&plant.operator, text(&plant.operator.json("sinew invite").await?["invite"])?);
+    let join = |words: &str| format!("sinew realm join {words} --data-dir new");
+    for words in [format!("“{invite}”"), format!("<{invite}>"), format!("{invite}.")] {
+        user.expect(&join(&words), 0, "belongs to realm plant").await?;
+    }
+    let (start, end) = invite.split_at(70);
+    for file in [format!("> {start}\r\n> {end}\r\n"), format!("  sinew realm join {invite} && sinew up\n")] {
+        fs::write(user.path("mail.txt"), file)?;
+        user.expect(&join("mail.txt"), 0, "belongs to realm plant").await?;
+    }
+    let refusal = user.run(&join(&format!("{start}."))).await?.stderr;
+    ensure!(refusal.contains("An invite starts with sinew1") && !refusal.contains(start), "{refusal}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_change_that_removes_retained_values_asks_first() -> Result<()> {
+    let plant = Plant::start(1).await?;
+    let user = &plant.operator;
+    user.ok("sinew role sensor --publish sensors.{name}.>").await?;
+    user.ok("sinew grant hall --role sensor").await?;
+    user.ok("sinew pub sensors.hall.temp 21 --retain --identity hall.id").await?;
+    user.expect("sinew role sensor --publish sensor.{name}.>", 2, "n0 would remove retained values: 1").await?;
+    user.ok("sinew role sensor --publish sensors.>").await.map(drop)
+}
+
+#[tokio::test]
+async fn the_list_of_another_realm_is_named_as_such() -> Result<()> {
+    let plant = Plant::start(1).await?;
+    fs::write(plant.operator.path("other.toml"), "version = 14\nrealm = \"other\"\n")?;
+    plant.operator.expect("sinew acl apply other.toml", 2, "the list of realm other, not of plant").await.map(drop)
 }
 
 #[tokio::test]

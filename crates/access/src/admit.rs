@@ -116,7 +116,8 @@ impl Access {
             || self.signed().is_some_and(|signed| signed.list().revoked.contains(subject))
     }
 
-    /// Admits a client. Without a valid list nobody is admitted. Otherwise the first matching case decides:
+    /// Admits a client. An [unrestricted](Self::unrestricted) node admits everybody. A node that is expelled, or whose
+    /// list is missing, admits nobody. Otherwise the first matching case decides:
     ///
     /// 1. A revoked key or secret is refused. The current realm key cannot be revoked.
     /// 2. The current realm key may do everything.
@@ -128,7 +129,7 @@ impl Access {
     /// 8. [`Login::Anonymous`] gets the role `anonymous`, if there is one.
     /// 9. Everybody else is refused.
     ///
-    /// While the list is open, the only refusal is [`Refusal::Revoked`].
+    /// While the list is open, only case 1 refuses a client.
     pub fn admit(&self, login: &Login<'_>, origin: Origin, clock: Timestamp) -> Result<Arc<Permissions>, Refusal> {
         let permissions = self.judge(Claim::new(login), origin, clock);
         permissions.refusal().map_or_else(|| Ok(Arc::new(permissions)), Err)
@@ -229,9 +230,9 @@ impl Access {
 
     /// Admits a node by its line or certificate, whichever side dialled. The node must have proven possession of `key`.
     ///
-    /// `known` says that this node accepted the same certificate earlier and stored it. Such a certificate stays valid
-    /// after its invite expires, but not after the invite is revoked or removed. Admit the node again at
-    /// [`Self::node_expires`].
+    /// `known` says that the caller accepted the same certificate earlier and stored it. Such a certificate stays valid
+    /// after its invite expires, as long as the invite is in the list and not revoked. Before an expired invite is
+    /// removed, [`Self::enrol`] gives its nodes their own lines. Admit the node again at [`Self::node_expires`].
     pub fn admit_node(
         &self,
         key: PeerId,
@@ -275,7 +276,8 @@ impl Access {
         self.signed().is_some_and(|signed| open_period(signed.list(), signed.head().time(clock)).is_some())
     }
 
-    /// The line of the key that the certificate names as its issuer.
+    /// The line of the key that the certificate names as its issuer. That line may be missing because the invite has
+    /// expired: the next change of the list removes expired invites.
     fn issuer<'a>(&self, list: &'a List, certificate: &Certificate) -> Result<(usize, &'a Entry), Refusal> {
         match list.by_key(certificate.issuer) {
             _ if self.is_revoked(certificate.issuer) => Err(Refusal::Revoked),
@@ -319,9 +321,8 @@ impl List {
         (decision.allowed, reasons.join("; "))
     }
 
-    /// Whether a deny rule can refuse the action, so that adding an allow rule would not help. That includes a
-    /// subscription that only overlaps a deny rule, because it is refused if it names a queue group. The arguments are
-    /// those of [`explain`](Self::explain).
+    /// Whether a deny rule applies to the action, or to some topics of a subscription. An additional allow rule would
+    /// not override it. The arguments are those of [`explain`](Self::explain).
     pub fn denies(&self, client: &str, verb: Verb, subject: &Pattern) -> bool {
         let permissions = self.permissions_of(client);
         match decide(&permissions, verb, subject).reason {
@@ -364,7 +365,7 @@ fn grant(list: &List, name: &Name, line: usize, role: Option<&Name>, own: &Rules
     if let Some(role) = role {
         match list.get(&format!("roles.{role}")).ok_or(Refusal::NoPermissions(line))? {
             (line, Entry::Role(_, role, _)) => rules.extend(role.0.iter().map(|rule| (line, rule.for_client(name)))),
-            // The unknown field may be a restriction, so the client's own rules do not count either.
+            // The role has a field that this release does not know. It may be a restriction, so grant nothing.
             (line, _) => return Err(Refusal::UnknownField(line)),
         }
     }

@@ -25,7 +25,7 @@
 //! let list = List::new(key.realm()).grant(&"hall".parse()?, &client)?;
 //! let signed = key.sign_first(&list, &Note::new("anna@laptop", now, "realm new"))?;
 //!
-//! // A node receives the two files and admits the client.
+//! // A node receives the list and its signature, and admits the client.
 //! let mut spread = Spread::new(node, key.realm().clone(), Version::default());
 //! spread.offer(&signed.head().to_string(), &signed.list().to_string())?;
 //! let permissions = spread.access().admit(&Login::Key(device, None), Origin::Encrypted, now)?;

@@ -63,6 +63,11 @@ impl Preview {
         self.0.readmit(client, clock).refusal()
     }
 
+    /// See [`Access::may_retain`].
+    pub fn may_retain(&self, publisher: PeerId, topic: &str) -> bool {
+        self.0.may_retain(publisher, topic)
+    }
+
     /// The refusal for a member, if any.
     pub fn refuses_node(&self, key: PeerId, certificate: Option<&Certificate>, clock: Timestamp) -> Option<Refusal> {
         self.0.admit_node(key, certificate, true, clock).err()

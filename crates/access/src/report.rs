@@ -72,6 +72,9 @@ pub struct NodeReport {
     pub denied_evicted: u64,
     /// The result of a dry run, if requested.
     pub would_close: Vec<Closing>,
+    /// The number of its retained values that the dry run's list would remove.
+    #[serde(default)]
+    pub would_remove: u64,
     /// The `access.sig` of each list that it has stored, oldest first, if requested.
     pub history: Vec<String>,
 }
@@ -94,6 +97,7 @@ impl NodeReport {
             denied: Vec::new(),
             denied_evicted: 0,
             would_close: Vec::new(),
+            would_remove: 0,
             history: Vec::new(),
         }
     }
@@ -131,8 +135,11 @@ pub struct DeniedRow {
 pub struct Closing {
     /// The peer's key or login id.
     pub key: Option<PeerId>,
-    /// The name of its line or certificate, or the node's name.
+    /// A client's name, as in [`DeniedRow::name`], or the node's name.
     pub name: Option<String>,
+    /// A client's protocol, as in [`DeniedRow::protocol`].
+    #[serde(default)]
+    pub protocol: String,
     /// Where a client is connected from.
     pub address: String,
     /// Whether it is the reporting node itself that would be shut out.

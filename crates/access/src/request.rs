@@ -1,4 +1,4 @@
-//! The requests of the access channel. Each is JSON, and gets one answer: `{"Ok":...}` or `{"Err":...}`.
+//! The requests of the access channel. Each is JSON, and is answered with `{"Ok":...}` or `{"Err":...}`.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,12 +11,13 @@ pub enum Request {
     Join(Introduction),
     /// Compares lists. Holds a `request` message of [`Spread`](crate::Spread). Answer: an `update` message.
     Sync(String),
-    /// A new `access.sig`. Answer: whether to send the list. If so, the next message is the plain text of the list,
-    /// and its answer says whether that list is now the current one.
+    /// Offers a new list by its signature file, `access.sig`. The receiver answers whether it wants the list. If it
+    /// does, the sender follows up with the list as plain text, not JSON. The receiver then answers whether it has
+    /// adopted the list.
     Offer(String),
     /// The proof that the receiver's key or invite is revoked. Answer: `null`.
     Revoked(String),
-    /// Answer: a list of reports, the receiver's first.
+    /// Answer: one report per node, starting with the receiver's own.
     Report {
         /// What the reports contain.
         detail: Detail,

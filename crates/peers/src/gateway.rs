@@ -56,6 +56,10 @@ impl Gateway {
         self.0.monitor.wake_all();
     }
 
+    pub(crate) fn pubsub(&self) -> &sinew_pubsub::PubSub {
+        &self.0.pubsub
+    }
+
     /// Limits and timeouts.
     pub fn config(&self) -> &GatewayConfig {
         &self.0.config

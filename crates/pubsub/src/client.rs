@@ -84,6 +84,15 @@ impl ClientState {
         }
     }
 
+    /// Like [`ClientState::confirm`], but reports `dropped` of the token's messages as dropped.
+    pub fn confirm_except(&self, token: u64, dropped: u64) {
+        let open = self.pending_acks.lock().close(token);
+        if let Some(PendingAck { ack, expected, .. }) = open {
+            ack.dropped(dropped.min(expected));
+            ack.delivered(expected.saturating_sub(dropped));
+        }
+    }
+
     /// Withdraws the last `left` messages of a token, so that another member of the queue group can get them. The
     /// earlier ones count as delivered. Returns `false` if the client has already confirmed the token.
     pub(crate) fn recall(&self, token: u64, left: u64) -> bool {

@@ -103,6 +103,10 @@ impl Retained {
         }
     }
 
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.values.iter().map(|(_, value)| &**value.slice.run())
+    }
+
     /// Removes the values that `keep` rejects.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Run) -> bool) {
         let rejected = self.values.iter().filter(|(_, value)| !keep(value.slice.run()));

@@ -72,7 +72,7 @@ pub(crate) struct TopicCounts {
     pub(crate) published: AtomicU64,
     /// Published messages that had no subscriber.
     pub(crate) unheard: AtomicU64,
-    /// Messages skipped, once for each subscription or node.
+    /// Messages skipped because of an interval, summed over all subscriptions and nodes.
     pub(crate) thinned: AtomicU64,
 }
 
@@ -81,8 +81,8 @@ pub(crate) struct TopicCounts {
 pub(crate) struct Matched {
     pub(crate) local: Vec<Arc<Subscription>>,
     pub(crate) remote: Vec<Interested>,
-    /// Counts the publishes that a stream misses. The leader's node stores a stream's topics by subscribing to them, so
-    /// this is set if the topic belongs to a stream and that subscription is not among the matches.
+    /// Counts the messages that a stream misses. A stream gets its messages through a subscription on the leader's
+    /// node. This field is set if the topic belongs to a stream, but the stream's subscription was not found.
     pub(crate) unstored: Option<Counter>,
 }
 
@@ -204,7 +204,8 @@ impl Route {
         self.groups.iter().find(|group| &*group.name == name)
     }
 
-    /// For a group whose members are all on nodes that are away: one such node, with the group as its only recipient.
+    /// Decides where to count the missed messages of a group whose members are all on nodes that are away. Returns one
+    /// of those nodes, and a [`Recipients`] that names only this group.
     pub(crate) fn away_group(&self, name: &str) -> Option<(&Arc<Remote>, Arc<Recipients>)> {
         let of_group = |listener: &&Listener| listener.group.as_deref() == Some(name);
         let find = |(remote, to): &'_ (Arc<Remote>, Recipients)| {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 use sinew_access::{InviteFile, Realm};
 use sinew_client::{Address, Builder, Client, Identity};
 
@@ -38,6 +38,10 @@ impl Target {
                 realm.get_or_insert_with(|| joined.name().to_owned());
                 // The socket allows everything, which would hide that a given identity is not admitted.
                 if identity.is_none() {
+                    // Falling back to loopback during a restart of the node would change the client's permissions.
+                    if matches!(socket, Address::Unix(path) if path.exists()) {
+                        servers.clear();
+                    }
                     servers.insert(0, socket.clone());
                 }
             }
@@ -63,7 +67,9 @@ fn load_identity(path: &Path) -> Result<Identity> {
         Err(_) if path.is_file() && files::read(path).is_ok_and(|text| text.parse::<InviteFile>().is_ok()) => Err(
             usage(format!("{0} is an invite; make an identity with it: sinew grant NAME --invite {0}", path.display())),
         ),
-        missing if !path.exists() => missing.context("make one with `sinew key new --identity FILE` or `sinew grant`"),
+        Err(error) if !path.exists() => {
+            bail!("{error}; make one with `sinew key new --identity FILE` or `sinew grant`")
+        }
         loaded => Ok(loaded?),
     }
 }

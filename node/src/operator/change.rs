@@ -38,6 +38,8 @@ pub(crate) struct Edit {
     action: String,
     /// The ids of the lost lists that this edit accounts for.
     pub(crate) merges: Vec<String>,
+    /// Set by `realm open` and `realm close`, which have checks of their own.
+    pub(crate) sets_open: bool,
     /// Whether the operator has seen the changes and agreed.
     confirmed: bool,
 }
@@ -47,6 +49,8 @@ pub(crate) struct Edit {
 pub(crate) struct Preview {
     changes: Diff,
     would_close: Vec<Value>,
+    /// The most retained values that one node would remove.
+    would_remove: u64,
     #[serde(skip)]
     pub(crate) text: String,
 }
@@ -55,7 +59,14 @@ impl Operator {
     /// Starts an edit of the current list. `action` goes into the audit log.
     pub(crate) fn edit(&self, action: impl Into<String>) -> Result<Edit> {
         let list = self.session.access().draft()?;
-        Ok(Edit { base: list.clone(), list, action: action.into(), merges: Vec::new(), confirmed: false })
+        Ok(Edit {
+            base: list.clone(),
+            list,
+            action: action.into(),
+            merges: Vec::new(),
+            sets_open: false,
+            confirmed: false,
+        })
     }
 
     /// Asks the nodes which connections the edit would close.
@@ -64,23 +75,28 @@ impl Operator {
         let next = self.sign(edit)?;
         let list = next.access().signed().context("the new list is missing")?.list();
         let changes = Diff::new(&self.session.signed().list().diff(list));
-        let (mut text, mut would_close) = (changes.text.clone(), Vec::new());
+        let (mut text, mut would_close, mut would_remove) = (changes.text.clone(), Vec::new(), 0);
         for node in self.session.client().dry_run(list).await? {
+            if node.would_remove > 0 {
+                would_remove = would_remove.max(node.would_remove);
+                text += &(clean(&format!("{} would remove retained values: {}", node.name, node.would_remove)) + "\n");
+            }
             for closing in node.would_close {
                 let key = closing.key.map(|key| key.to_string());
                 let who = closing.name.as_deref().or(key.as_deref()).unwrap_or("a client");
                 let effect = match closing.node {
                     true => "be shut out of the realm".to_owned(),
-                    false => format!("disconnect {who} ({})", closing.address),
+                    false => format!("disconnect {who} ({} from {})", closing.protocol, closing.address),
                 };
                 text += &(clean(&format!("{} would {effect}", node.name)) + "\n");
                 would_close.push(json!({
-                    "node": node.name, "name": closing.name, "key": key, "address": closing.address, "reason": closing.reason,
+                    "node": node.name, "name": closing.name, "key": key, "protocol": closing.protocol,
+                    "address": closing.address, "reason": closing.reason,
                 }));
             }
         }
         let text = if text.is_empty() { "no entry changes" } else { text.trim_end() }.to_owned();
-        Ok(Preview { changes, would_close, text })
+        Ok(Preview { changes, would_close, would_remove, text })
     }
 
     /// Shows the preview and asks, unless `--yes` was given.
@@ -103,9 +119,11 @@ impl Operator {
 
     /// Signs the edit and waits until the reachable nodes have it.
     pub(crate) async fn commit(&mut self, mut edit: Edit) -> Result<Outcome> {
-        self.check_clock()?;
-        if !edit.confirmed && !self.shut_out(&edit)?.is_empty() {
-            self.confirm(&mut edit, "This shuts out nodes. Continue?").await?;
+        self.check_clock(None)?;
+        if !edit.confirmed
+            && let Some(risk) = self.risk(&edit).await?
+        {
+            self.confirm(&mut edit, &format!("{risk}. Continue?")).await?;
         }
         let (current, next) = (self.session.signed(), self.rebase(&edit)?);
         let changes = Diff::new(&current.list().diff(&next));
@@ -121,6 +139,22 @@ impl Operator {
             self.output.say_always(format_args!("a concurrent change may be lost ({error}); check: sinew realm"));
         }
         Ok(outcome)
+    }
+
+    /// An effect of the edit that the operator may not expect, and has to confirm.
+    async fn risk(&mut self, edit: &Edit) -> Result<Option<&'static str>> {
+        let changes = edit.base.diff(&edit.list);
+        // The dry run asks all nodes, so edits that only add or delete lines skip it.
+        let changes_a_line = changes.iter().any(|change| change.before.and(change.after).is_some());
+        Ok(if !self.shut_out(edit)?.is_empty() {
+            Some("This shuts out nodes")
+        } else if !edit.sets_open && changes.iter().any(|change| change.id == "open") {
+            Some("This opens or closes the realm, without the checks of `sinew realm open` and `close`")
+        } else if changes_a_line && !self.yes && self.preview(edit).await?.would_remove > 0 {
+            Some("This removes retained values for good")
+        } else {
+            None
+        })
     }
 
     /// The nodes that are members now, but not after the edit.
@@ -198,10 +232,10 @@ impl Operator {
         Ok(())
     }
 
-    /// Refuses to sign if every node disagrees with this machine's clock.
-    fn check_clock(&self) -> Result<()> {
+    /// Fails if every node disagrees with this machine's clock. `valid` is as in [`clock::differs`].
+    pub(crate) fn check_clock(&self, valid: Option<Duration>) -> Result<()> {
         let clocks: Vec<_> = self.answering().map(|node| node.clock).filter(|time| clock::is_set(*time)).collect();
-        if let Some(theirs) = clocks.first().filter(|_| clocks.iter().all(|time| clock::differs(*time))) {
+        if let Some(theirs) = clocks.first().filter(|_| clocks.iter().all(|time| clock::differs(*time, valid))) {
             let (ours, command) = (clock::now(), clock::SET_CLOCK);
             bail!("this machine's clock says {ours}, but the nodes say {theirs}; correct the wrong one: {command}");
         }

@@ -89,6 +89,9 @@ impl Connector {
         }
         let next = match code {
             Code::Denied => "If the realm key was replaced, use the new one, or run: sinew realm recover",
+            _ if matches!(self.servers[..], [Address::Unix(_)]) => {
+                "Start the node. If it runs with its own --listen, add that socket to its listeners"
+            }
             _ => "Start a node with `sinew realm join INVITE && sinew up`, or name one with --server URL",
         };
         Err(failure(code, format!("cannot use any node of realm {}:{problems}\n{next}", self.realm.name())))

@@ -10,7 +10,7 @@ use sinew_access::{Login, Origin, Permissions, Permit, Preview, Refusal, SharedA
 use sinew_wire::PeerId;
 use tokio::sync::Notify;
 
-use super::denials::{CONNECT, ClientSink, Denial, Denials, Source, now, shortened};
+use super::denials::{CONNECT, ClientSink, Denial, Denials, Source, now, shortened, shown_name};
 
 /// A client's admission. Its permit follows the access list until the last clone is dropped.
 #[derive(Debug, Clone)]
@@ -124,8 +124,9 @@ impl Admissions {
         let closing = |client: Arc<Admitted>| {
             let permissions = client.permit.permissions();
             let reason = preview.refuses_client(&permissions, now())?.to_string();
-            let (key, name) = (permissions.id(), permissions.name().map(ToString::to_string));
-            Some(Closing { key, name, address: client.source.address.clone(), node: false, reason })
+            let (key, Source { protocol, address }) = (permissions.id(), &*client.source);
+            let name = shown_name(key, &permissions);
+            Some(Closing { key, name, protocol: (*protocol).to_owned(), address: address.clone(), node: false, reason })
         };
         self.list().into_iter().filter_map(closing).collect()
     }

@@ -30,6 +30,12 @@ pub(crate) fn shortened(name: &str) -> String {
     name.chars().take(64).filter(|c| !c.is_control()).collect()
 }
 
+/// The name of a client's line or certificate, or else its unverified user name followed by `?`.
+pub(crate) fn shown_name(key: Option<PeerId>, permissions: &Permissions) -> Option<String> {
+    let user = || Some(shortened(permissions.claimed_name().filter(|_| key.is_none())?) + "?");
+    permissions.name().map(ToString::to_string).or_else(user)
+}
+
 /// Where a peer is connected from.
 #[derive(Debug)]
 pub(crate) struct Source {
@@ -85,8 +91,7 @@ impl Denials {
     pub(crate) fn record(&self, denial: Denial<'_>) {
         let Denial { key, source: Source { protocol, address }, permissions, action, subject, reason, enforced } =
             denial;
-        let user = || Some(shortened(permissions.filter(|_| key.is_none())?.claimed_name()?) + "?");
-        let name = permissions.and_then(|permissions| permissions.name()).map(ToString::to_string).or_else(user);
+        let name = permissions.and_then(|permissions| shown_name(key, permissions));
         let ip = address.rsplit_once(':').map_or(address.as_str(), |(ip, _)| ip);
         let peer = key.map_or_else(|| Peer::Host(protocol, ip.to_owned(), name.clone()), Peer::Key);
         let (id, last) = ((peer, action, subject.to_owned()), now());

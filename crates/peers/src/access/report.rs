@@ -7,10 +7,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use hashbrown::HashSet;
 use serde::de::DeserializeOwned;
-use sinew_access::FIELDS;
-use sinew_access::report::{AccessError, Closing, NodeReport, NodeState};
+use sinew_access::report::{AccessError, Closing, DeniedRow, NodeReport, NodeState};
 use sinew_access::request::{Detail, Request};
+use sinew_access::{Access, Entry, FIELDS, SignedList, Verb};
 use sinew_membership::NodeInfo;
+use sinew_topic::Topic;
 use sinew_wire::{Features, PeerId};
 use tokio::time::timeout;
 
@@ -19,6 +20,7 @@ use super::message::failed;
 use super::nodes::{REALM_TAG, describe};
 use super::state::{State, blocking};
 use super::store::KnownNode;
+use crate::realm::info::LostPeer;
 use crate::realm::tags;
 
 /// How long a member has to answer, and how long if a whole list has to be transferred.
@@ -28,6 +30,9 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 /// Rows of refusals in one answer. Each node gets an equal share, and the rest counts as evicted.
 const MAX_ROWS: usize = 32_768;
 
+/// Rows for one node's retained values. The rest counts as evicted, and appears once these are allowed.
+const MAX_RETAINED_ROWS: usize = 1_024;
+
 pub(super) async fn collect(state: &Arc<State>, detail: Detail, all: bool) -> Result<Vec<NodeReport>, AccessError> {
     let (shared, wanted) = (Arc::clone(state), detail.clone());
     let mut reports = vec![blocking(move || own(&shared, &wanted)).await??];
@@ -36,19 +41,29 @@ pub(super) async fn collect(state: &Arc<State>, detail: Detail, all: bool) -> Re
     let (request, records) = (Request::Report { detail, all: false }, mesh.records());
     reports.extend(join_all(records.iter().map(|record| of_member(state, &record.info, &request, limit))).await);
 
-    let present: HashSet<_> = reports.iter().map(|report| report.key).collect();
-    let lost: HashSet<_> = mesh.lost_peers().iter().map(|peer| peer.info.peer).collect();
-    let mut absent = state.control.nodes.known();
-    absent.retain(|node| {
-        !present.contains(&node.key) && (lost.contains(&node.key) || !state.control.nodes.is_transient(node))
-    });
-    reports.extend(absent.into_iter().map(|node| empty(node, NodeState::Down)));
+    let mut reported: HashSet<_> = reports.iter().map(|report| report.key).collect();
+    let absent = failed_or_known(state, mesh.lost_peers()).filter(|node| reported.insert(node.key));
+    reports.extend(absent.map(|node| empty(node, NodeState::Down)));
     let share = MAX_ROWS / reports.len();
     for report in &mut reports {
         report.denied_evicted += report.denied.len().saturating_sub(share) as u64;
         report.denied.truncate(share);
     }
     Ok(reports)
+}
+
+/// The nodes to report even while they are down. A node may occur twice, first with its certificate.
+fn failed_or_known(state: &State, lost: Vec<LostPeer>) -> impl Iterator<Item = KnownNode> {
+    let mut known = state.control.nodes.known();
+    known.retain(|node| lost.iter().any(|peer| peer.info.peer == node.key) || !state.control.nodes.is_transient(node));
+    // Under an open list, a failed member need not have joined.
+    let failed = lost.into_iter().map(|peer| KnownNode {
+        key: peer.info.peer,
+        name: peer.name.unwrap_or_default(),
+        certificate: None,
+        addresses: Vec::new(),
+    });
+    known.into_iter().chain(failed)
 }
 
 fn own(state: &State, detail: &Detail) -> Result<NodeReport, AccessError> {
@@ -66,18 +81,49 @@ fn own(state: &State, detail: &Detail) -> Result<NodeReport, AccessError> {
     report.denied_evicted = state.control.denials.evicted();
     match detail {
         Detail::None => {}
-        Detail::Denied => report.denied = state.control.denials.rows(),
+        Detail::Denied => {
+            let mut retained = retained_until_closed(state, &access)?;
+            report.denied_evicted += retained.len().saturating_sub(MAX_RETAINED_ROWS) as u64;
+            retained.truncate(MAX_RETAINED_ROWS);
+            report.denied = [retained, state.control.denials.rows()].concat();
+        }
         Detail::History => report.history = state.parts.store.history(),
         Detail::DryRun(list) => {
             let preview = list.parse().and_then(|list| access.preview(&list)).map_err(failed)?;
             report.would_close = state.control.clients.refused_by(&preview);
+            report.would_remove = state.parts.gateway.pubsub().retained_refused_by(&preview).len() as u64;
             if let Some(refusal) = preview.refuses_node(state.node, report.certificate.as_ref(), now()) {
                 let (key, name, reason) = (Some(state.node), Some(report.name.clone()), refusal.to_string());
-                report.would_close.push(Closing { key, name, address: String::new(), node: true, reason });
+                let (protocol, address) = Default::default();
+                report.would_close.push(Closing { key, name, protocol, address, node: true, reason });
             }
         }
     }
     Ok(report)
+}
+
+/// While the list is open, a row for each retained value that closing it would remove. Such a value may be older than
+/// the list, and then no refusal was recorded for it.
+fn retained_until_closed(state: &State, access: &Access) -> Result<Vec<DeniedRow>, AccessError> {
+    let now = now();
+    let Some(list) = access.signed().filter(|_| access.is_open(now)).map(SignedList::list) else {
+        return Ok(Vec::new());
+    };
+    let closed = list.close().and_then(|closed| access.preview(&closed)).map_err(failed)?;
+    let row = |(key, topic): (PeerId, Topic)| DeniedRow {
+        key: Some(key),
+        name: if let Some((_, Entry::Client(name, _))) = list.by_key(key) { Some(name.to_string()) } else { None },
+        address: "a retained value".to_owned(),
+        protocol: "sinew".to_owned(),
+        action: Verb::Publish.as_str().to_owned(),
+        subject: topic.to_string(),
+        reason: "closing the list would remove this value".to_owned(),
+        enforced: false,
+        count: 1,
+        first: now,
+        last: now,
+    };
+    Ok(state.parts.gateway.pubsub().retained_refused_by(&closed).into_iter().map(row).collect())
 }
 
 async fn of_member(state: &State, info: &NodeInfo, request: &Request, limit: Duration) -> NodeReport {

@@ -32,8 +32,8 @@ use crate::client::table::{Client, ClientSlot};
 /// A client that pauses this long between frames is idle, and its buffers are freed after each read.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The most runs and pings that may be queued behind a blocked run when another ping arrives. Credit bounds the runs,
-/// but pings cost no credit.
+/// A ping ends the connection if more than this many runs and pings are already queued behind a blocked run. Pings
+/// need this limit because they cost no credit.
 const MAX_BACKLOG: usize = 65_536;
 
 /// Default deadline of an acknowledged publish.
@@ -58,7 +58,8 @@ struct Session {
     monitor: Registration,
     /// When the last frame arrived.
     heard: Instant,
-    /// When a frame last arrived after a pause so long that the client may have given up on this connection.
+    /// The end of the last [long](Self::is_long) pause between frames. After one, the client may have given up on this
+    /// connection.
     heard_late: Option<Instant>,
     /// The generation of the permit that subscriptions and leases were last checked against.
     permit_generation: u64,
@@ -245,7 +246,7 @@ impl Session {
     fn control(&mut self, control: Control, now: Instant) -> Result<(), End> {
         match control {
             Control::DeliverCredit { subscription, bytes } => {
-                // An unknown number is no error: the credit may have crossed the subscription's end on the link.
+                // An unknown number is no error: the subscription may have ended while this frame was in transit.
                 if let Some(subscription) = self.subscriptions.active.get(&subscription) {
                     subscription.grant(bytes).map_err(|_| End::violation("more delivery credit than was spent"))?;
                 }
@@ -357,7 +358,7 @@ impl Session {
         pause > self.context.config.idle_timeout * 3 / 4
     }
 
-    /// Whether the session ended by a timeout on either side, so that the client may come back.
+    /// Whether the client is probably still running and will resume its subscriptions, as it does after a timeout.
     fn may_resume(&self, end: &End) -> bool {
         match end {
             End::Goodbye(Refusal::Idle(_))

@@ -37,7 +37,7 @@ pub(crate) struct Opened {
     pub(crate) member: Arc<Member>,
     pub(crate) admission: Admission,
     pub(crate) greeting: Greeting,
-    /// From the peer's answer to our hello. `None` if the peer dialled.
+    /// How much the peer has received on earlier links. Known only if this node dialled.
     pub(crate) position: Option<Position>,
     pub(crate) features: Features,
 }
@@ -190,7 +190,7 @@ struct Session<'a> {
     signs: Signs,
     /// The counters of `signs` at the last check.
     last_signs: (u64, Option<u64>, u64),
-    /// When ping number `pings` was sent, until its pong arrives.
+    /// When the last ping was sent. `None` once its pong has arrived.
     ping: Option<Instant>,
     pings: u64,
     /// Messages forwarded to the member as of the last check.
@@ -262,7 +262,8 @@ impl Session<'_> {
         deadline: Option<Instant>,
     ) -> Result<(), End> {
         match readable {
-            // Only an overflow closes the outgoing queue while the session runs.
+            // `Closed` here means that the outgoing queue has overflowed because the peer does not read, so report it
+            // as the peer's fault.
             Err(End::Closed(reason)) => return Err(End::Refused(reason)),
             // A write failed. The peer's goodbye, if there is one, has the better reason.
             Err(end) if connection.writer_ended() => {
@@ -316,7 +317,8 @@ impl Session<'_> {
         self.liveness.pinged(now);
         self.outgoing.control(&Control::Ping { nonce: self.pings });
         if self.calls.is_held() {
-            // Calls are waiting, so restart the probe instead of waiting for its next retry.
+            // Over QUIC, `liveness` also tests periodically whether the peer's port is closed. Calls are waiting, so
+            // restart that test now.
             self.liveness.set_probing(false);
             self.liveness.set_probing(true);
         }
@@ -351,7 +353,7 @@ impl Handler for Session<'_> {
                 _ => return Err(End::violation("a frame that nodes don't send each other")),
             },
             FrameKind::Publish | FrameKind::Deliver | FrameKind::Stream => {
-                return Err(End::violation("a node neither publishes nor delivers to another"));
+                return Err(End::violation("a kind of frame that is only for links to clients"));
             }
         }
         Ok(())

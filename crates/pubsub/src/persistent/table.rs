@@ -118,6 +118,10 @@ impl Table {
         }
     }
 
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.values.values().map(|value| &**value.slice.run())
+    }
+
     /// Deletes the values that `keep` rejects. They keep their stamps, because every node decides the same by itself.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Run) -> bool) {
         let rejected: Vec<Value> = self.values.values().filter(|value| !keep(value.slice.run())).cloned().collect();

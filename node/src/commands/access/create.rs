@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use futures::future::{OptionFuture, try_join_all};
+use futures::future::{OptionFuture, join_all, try_join_all};
 use serde_json::json;
 use sinew_access::{InviteScope, JoinFile, List, RecoveryCode};
-use sinew_client::PeerId;
+use sinew_client::{Address, Client, ConnectError, PeerId, Reconnect, Refusal};
 use tokio::time::sleep;
 
 use super::invite::{JOIN_FILE, ONE_DAY, PendingInvite, write_join_file};
@@ -18,9 +18,12 @@ use crate::exit::{Code, failure, usage, words};
 use crate::operator::archive::Archive;
 use crate::operator::key_file::{KeyFile, addresses};
 use crate::operator::session::Connector;
-use crate::operator::{clock, files};
+use crate::operator::{clock, files, prompt};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long `realm new` looks for nodes that are already running.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After this many failed attempts the operator sees why a host is still missing.
 const EXPLAIN_AFTER: u32 = 20;
@@ -35,6 +38,9 @@ pub(super) async fn run(new: &NewRealm, invocation: &Invocation) -> Result<Code>
     if let Some(path) = &join_path {
         ensure!(!path.exists(), "{} exists: choose another --dir, or remove the file", path.display());
         files::ensure_writable(path)?;
+    }
+    if join_path.is_none() {
+        check_running_nodes(new, &file, invocation).await?;
     }
     let pending = PendingInvite::new(None, InviteScope::Nodes, join_path.is_none().then_some(ONE_DAY))?;
     let list = pending.add_to(&List::new(file.key.realm()))?;
@@ -68,6 +74,36 @@ pub(super) async fn run(new: &NewRealm, invocation: &Invocation) -> Result<Code>
         (Some(_), _) => {}
     }
     Ok(Code::Ok)
+}
+
+/// Catches the two mistakes that would interrupt a running mesh once its hosts join: another name, and no `--open`.
+async fn check_running_nodes(new: &NewRealm, file: &KeyFile, invocation: &Invocation) -> Result<()> {
+    let connect = async |server: Address| {
+        let builder = Client::builder().server(server.to_string()).realm(&new.name).name("sinew realm new");
+        let client = builder.reconnect(Reconnect::never()).connect_timeout(PROBE_TIMEOUT).connect().await?;
+        let _only_the_welcome_counts = client.close().await;
+        Ok(server)
+    };
+    for answer in join_all(addresses(file.client_hosts())?.into_iter().map(connect)).await {
+        match answer {
+            Err(ConnectError::Refused { server, refusal: Refusal::Realm(_) }) if new.open => {
+                return Err(usage(format!(
+                    "the node at {server} serves another realm than {}. To add a list to it, use the name in its \
+                     configuration, which is `default` unless it was changed",
+                    new.name
+                )));
+            }
+            Ok(server) if !new.open => {
+                invocation.output.say_always(format_args!(
+                    "the node at {server} runs without a list. Once it joins, it disconnects its clients and the \
+                     nodes that have not joined; to keep them, add --open"
+                ));
+                return prompt::confirm(invocation.flags.yes, "Create an enforced list anyway?");
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Repeating `--dir` succeeds, so that a deployment can run it at every start.

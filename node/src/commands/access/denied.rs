@@ -50,7 +50,10 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
         )?;
     }
     if has_unknown_logins {
-        output.say("to admit users with a password: sinew grant --import FILE; without a login: sinew role anonymous");
+        output.say(
+            "to admit users with a password: sinew grant --import FILE; without a login: sinew role anonymous; \
+             without TLS, both need --plain",
+        );
     }
     for node in &reports {
         if node.head.is_none() {

@@ -67,6 +67,10 @@ pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocatio
     let mut operator = invocation.operator().await?;
     let mut edit = operator.edit("acl apply")?;
     let version = list.version();
+    if list.realm() != edit.list.realm() {
+        let (path, theirs, ours) = (path.display(), list.realm(), edit.list.realm());
+        return Err(usage(format!("{path} is the list of realm {theirs}, not of {ours}; nothing was changed")));
+    }
     edit.list = if overwrite || version == edit.list.version() {
         list
     } else {

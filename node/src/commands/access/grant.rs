@@ -34,6 +34,8 @@ pub(super) async fn run(grant: &Grant, invocation: &Invocation) -> Result<Code> 
     {
         return Err(usage(format!("there is no role \"{role}\"; to create it: sinew role {role} --publish PATTERN")));
     }
+    // The commit checks the clock too, but only after the identity file is written.
+    operator.check_clock(None)?;
     operator.confirm_patterns(&rules(&grant.rules)?.warnings())?;
     match &grant.import {
         Some(path) => import(path, grant, operator).await,

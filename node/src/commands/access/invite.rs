@@ -51,6 +51,7 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
     let (mut operator, output) = (invocation.operator().await?, invocation.output);
     let for_clients = new.role.is_some();
     let valid = new.duration.or_else(|| (!for_clients && new.dir.is_none()).then_some(ONE_DAY));
+    operator.check_clock(valid)?;
     let pending = PendingInvite::new(new.name, new.role.map_or(InviteScope::Nodes, InviteScope::Role), valid)?;
     let name = &pending.name;
     let hosts = hosts_or(&new.at, if for_clients { operator.file.client_hosts() } else { &operator.file.nodes })?;

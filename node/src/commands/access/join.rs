@@ -32,7 +32,9 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
     };
     let next = match is_running {
         true => {
-            format!("The node is running. Unless it already serves realm {name} to other hosts, restart it: {start}")
+            format!(
+                "The node is running, and needs no restart if it serves realm {name} to other hosts. Otherwise: {start}"
+            )
         }
         false => format!("Start the node: {start}"),
     };
@@ -61,19 +63,27 @@ pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
 fn read_invite(words: &[String]) -> Result<JoinFile> {
     let text = match words {
         [] => prompt::secret("invite")?,
-        [text] if contains_secret(text) => text.clone(),
+        [text] if contains_secret(text) || contains_secret(&without_decoration(text)) => text.clone(),
         [path] if path == "-" || path.contains(['/', '.']) || Path::new(path).exists() => files::read(Path::new(path))?,
         words => words.concat(),
     };
     if text.parse::<InviteFile>().is_ok() {
         return Err(usage("this invite issues client certificates. To get one for a node: sinew invite"));
     }
-    text.parse().map_err(|error| match text.trim_start().starts_with("sinew-recovery") {
-        true => usage("this is the recovery code, which does not belong on a node. To get an invite: sinew invite"),
-        false => {
-            usage(format!("{error}. An invite starts with sinew1; the operator can print a new one: sinew invite"))
+    text.parse().or_else(|error| without_decoration(&text).parse().map_err(|_| error)).map_err(|error| {
+        match text.trim_start().starts_with("sinew-recovery") {
+            true => usage("this is the recovery code, which does not belong on a node. To get an invite: sinew invite"),
+            false => {
+                usage(format!("{error}. An invite starts with sinew1; the operator can print a new one: sinew invite"))
+            }
         }
     })
+}
+
+/// The invite in a text that also has quotes, punctuation, the marks of a quoted email, or the printed command.
+fn without_decoration(text: &str) -> String {
+    let from_start = text.find("sinew1").map_or("", |start| &text[start..]);
+    from_start.chars().take_while(|&c| !matches!(c, '&' | '/')).filter(char::is_ascii_alphanumeric).collect()
 }
 
 /// A running node holds an exclusive lock on this file.

@@ -8,7 +8,7 @@ use sinew_link::Identity;
 
 use super::invocation::Invocation;
 use crate::cli::Recover;
-use crate::exit::Code;
+use crate::exit::{Code, code_of, failure};
 use crate::operator::archive::Archive;
 use crate::operator::change::wait_for_nodes;
 use crate::operator::history::{self, History};
@@ -82,7 +82,14 @@ async fn newest(code: &RecoveryCode, file: &KeyFile, invocation: &Invocation) ->
     };
     let sessions = join_all(file.client_hosts().iter().map(connect)).await;
     let version = |session: &Result<Session>| session.as_ref().ok().map(|session| session.signed().head().version());
-    sessions.into_iter().max_by_key(version).context("name at least one node: --at HOST")?
+    match sessions.into_iter().max_by_key(version).context("name at least one node: --at HOST")? {
+        Err(error) if code_of(&error) == Code::Denied => Err(failure(
+            Code::Denied,
+            "the nodes do not accept this recovery code; it belongs to another realm, perhaps an earlier one of the \
+             same name. Check the code and --at",
+        )),
+        session => session,
+    }
 }
 
 /// Shows the latest changes, oldest first.

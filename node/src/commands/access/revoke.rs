@@ -37,6 +37,7 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
     if before.entries().any(|(_, entry)| matches!(entry, Entry::Invite(_, _, InviteScope::Nodes, None))) {
         operator.output.say_always("the join file admits no more nodes; write a new one: sinew invite --dir DIR");
     }
+    operator.output.hint("remove the node's address from the realm's key file, or new clients will still dial it");
     operator.output.hint("if the node held a replica of the store: sinew store replace OLD NEW");
     let invite =
         pending.finish(operator.file.key.realm(), operator.session.signed(), operator.file.nodes.clone())?.reveal();

@@ -48,6 +48,10 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
             .iter()
             .for_each(|text| output.say(format_args!("{}: {text}", node.name)));
     }
+    // An expelled node is not in the table, but still answers on its own socket.
+    for report in session.nodes().iter().filter(|report| nodes.iter().all(|node| node.key != report.key)) {
+        report.problem.iter().for_each(|text| output.say_always(format_args!("{}: {text}", report.name)));
+    }
     if !lost.text.is_empty() {
         output.result(
             &(),
@@ -93,7 +97,7 @@ pub(super) fn obstacle(node: &NodeReport) -> Option<&'static str> {
 
 /// Everything about this node that needs the operator's attention.
 pub(super) fn warnings(node: &NodeReport) -> Vec<String> {
-    let skew = (node.state == NodeState::Answered && clock::differs(node.clock)).then(|| {
+    let skew = (node.state == NodeState::Answered && clock::differs(node.clock, None)).then(|| {
         format!(
             "its clock says {}, and this machine's {}; correct the wrong one: {}",
             node.clock,
