@@ -293,3 +293,41 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: more than one call in twenty fails"
           runbook: docs/operating/runbooks/node-loss.md
+
+  - name: sinew-store
+    rules:
+      - alert: SinewStoreNotWritable
+        expr: |
+          max by (job, instance) (sinew_store_now{count="writable"}) == 0
+            and max by (job, instance) (sinew_store_now{count="running"}) == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reaches no majority of replicas with room, so it cannot store messages"
+          runbook: docs/operating/runbooks/store.md
+
+      - alert: SinewReplicasBehind
+        expr: sinew_replicas_behind > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value }} replicas are down or behind"
+          runbook: docs/operating/runbooks/store.md
+
+      # A replica takes no messages below 1 GiB.
+      - alert: SinewStoreDiskLow
+        expr: |
+          max by (job, instance) (sinew_store_now{count="free_bytes"}) < 2 * 2^30
+            and max by (job, instance) (sinew_store_now{count="running"}) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: the disk of its replica has {{ $value | humanize1024 }}B left"
+          runbook: docs/operating/runbooks/store.md
+
+      - alert: SinewPublishesNotStored
+        expr: increase(sinew_not_stored_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: plain publishes are missing from their streams ({{ $labels.reason }})"
+          runbook: docs/operating/runbooks/store.md

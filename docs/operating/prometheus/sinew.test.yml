@@ -411,3 +411,52 @@ tests:
             exp_annotations:
               summary: "c can't write its log: a full disk, or a stalled reader"
               runbook: docs/operating/runbooks/slow-node.md
+
+  - # the store: a has lost its majority, b is well, and c has no replica
+    interval: 15s
+    input_series:
+      - { series: 'sinew_store_now{job="sinew", instance="a", count="running"}', values: '1+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="b", count="running"}', values: '1+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="c", count="running"}', values: '0+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="a", count="writable"}', values: '1+0x4 0+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="b", count="writable"}', values: '1+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="c", count="writable"}', values: '0+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="a", count="free_bytes"}', values: '1610612736+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="b", count="free_bytes"}', values: '9000000000+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="c", count="free_bytes"}', values: '0+0x60' }
+      - { series: 'sinew_replicas_behind{job="sinew", instance="a"}', values: '0+0x4 2+0x60' }
+      - { series: 'sinew_replicas_behind{job="sinew", instance="b"}', values: '0+0x60' }
+      - { series: 'sinew_not_stored_total{job="sinew", instance="a", reason="no_leader"}', values: '0+0x4 0+3x60' }
+      - { series: 'sinew_not_stored_total{job="sinew", instance="b", reason="no_leader"}', values: '0+0x60' }
+    alert_rule_test:
+      - alertname: SinewStoreNotWritable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: sinew, instance: a }
+            exp_annotations:
+              summary: "a reaches no majority of replicas with room, so it cannot store messages"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewReplicasBehind
+        eval_time: 3m
+        exp_alerts: [] # long enough for a restart
+      - alertname: SinewReplicasBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a }
+            exp_annotations:
+              summary: "a: 2 replicas are down or behind"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewStoreDiskLow
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a }
+            exp_annotations:
+              summary: "a: the disk of its replica has 1.5GiB left"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewPublishesNotStored
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a, reason: no_leader }
+            exp_annotations:
+              summary: "a: plain publishes are missing from their streams (no_leader)"
+              runbook: docs/operating/runbooks/store.md

@@ -23,7 +23,7 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
         StoreCommand::Add { node, read_only } => StoreRequest::Add { node, read_only },
         StoreCommand::Remove { node } => StoreRequest::Remove { node },
         StoreCommand::Replace { old, new } => StoreRequest::Replace { old, new },
-        StoreCommand::Backup { dir, host } => return backup(&dir, &host, output),
+        StoreCommand::Backup { dir, host } => return backup(&dir, &host, &common, output),
         StoreCommand::Recover { force } => return recover(force, &common, output).await,
     };
     let status: Status = ask(&common, &request).await?;
@@ -79,7 +79,13 @@ fn cells(replica: &ReplicaStatus) -> [String; 6] {
     [replica.name.clone(), id, replica.role.clone(), state.to_owned(), replica.behind.to_string(), free]
 }
 
-fn backup(dir: &Path, host: &HostFlags, output: Output) -> Result<Code> {
+fn backup(dir: &Path, host: &HostFlags, common: &Common, output: Output) -> Result<Code> {
+    let is_named = host.data_dir.is_some() || host.config.is_some() || std::env::var_os("SINEW_DATA_DIR").is_some();
+    if let (Some(server), false) = (common.named_servers().first(), is_named) {
+        return Err(usage(format_args!(
+            "a backup copies files and cannot use the server {server}; run it on that host, with the node's --data-dir"
+        )));
+    }
     let data_dir = node_data_dir(host)?;
     let (from, to) = (store_directory(&data_dir), store_directory(dir));
     if !from.try_exists().with_context(|| format!("cannot read {}", from.display()))? {

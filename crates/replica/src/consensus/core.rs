@@ -26,17 +26,16 @@ const HEARTBEAT_TICKS: usize = 5;
 const ELECTION_TICKS: Range<usize> = 30..50;
 /// A failed election, such as a split vote, is retried after this shorter timeout.
 const QUICK_RETRY_TICKS: Range<usize> = 6..14;
-/// Further retries get the full timeout, so that slow disks and distant replicas have time to vote.
+/// After this many quick retries the full timeout applies, so that slow disks and distant replicas have time to vote.
 const QUICK_RETRIES: usize = 3;
 const REPORT_TICKS: usize = 25;
 /// A replica counts as down after this much silence.
 const SILENCE_MS: u64 = 2_000;
-/// After this long without a write, the replica appends a *mark*: an empty record from which recovery can tell that the
-/// last batch was synced.
+/// After this long without a write, the replica appends an empty *mark* to its log file. After a crash, the mark shows
+/// that the last batch was synced.
 const MARK_AFTER_MS: u64 = 200;
-/// The `context` of an empty append with which the leader tests a lagging replica. The leader can send only batches
-/// that it has not compacted, so the replica must already have the batch just before the first of those. If it does
-/// not, it must copy the leader's files.
+/// The `context` of an empty append with which the leader tests a lagging replica. The leader cannot send batches that
+/// it has compacted. So a replica that lacks the last compacted batch must copy the leader's files.
 pub(super) const OLDEST: &[u8] = b"oldest";
 
 /// Limits that the simulation makes tiny.
@@ -93,6 +92,16 @@ pub(super) struct Contact {
     pub(super) behind: u64,
 }
 
+/// The moment at which a new leader had applied everything from earlier terms.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct LogClock {
+    pub(super) term: u64,
+    /// The moment in milliseconds since 1970.
+    pub(super) time: u64,
+    /// The same moment as a value of [`Core::now`].
+    pub(super) started: u64,
+}
+
 /// One replica's part in the consensus. Call [`Core::output`] after any number of inputs.
 pub(crate) struct Core {
     /// Monotonic milliseconds. The caller keeps it current.
@@ -109,9 +118,8 @@ pub(crate) struct Core {
     /// The term and vote that were last scheduled for writing.
     pub(super) vote: (u64, u64),
     pub(super) fetching: bool,
-    /// The base for the timestamps of new batches. Holds the term in which this replica last became leader, the
-    /// timestamp that it started from, and the value of `now` at that moment.
-    pub(super) log_clock: (u64, u64, u64),
+    /// Set when this replica starts to lead. New batches get their timestamps from it.
+    pub(super) log_clock: LogClock,
     pub(super) next_handover: u64,
     random: SmallRng,
     election_ticks: usize,
@@ -149,7 +157,7 @@ impl Core {
             output: Output::default(),
             vote,
             fetching: false,
-            log_clock: (0, 0, 0),
+            log_clock: LogClock::default(),
             next_handover: 0,
             random: SmallRng::seed_from_u64(seed),
             election_ticks: ELECTION_TICKS.start,
@@ -181,7 +189,7 @@ impl Core {
 
     /// Whether this replica is the leader, and has applied everything from earlier terms.
     pub(crate) fn is_leading(&self) -> bool {
-        self.is_leader() && self.log_clock.0 == self.term()
+        self.is_leader() && self.log_clock.term == self.term()
     }
 
     pub(crate) fn leader(&self) -> Option<PeerId> {
@@ -240,7 +248,7 @@ impl Core {
         } else if self.is_leader() {
             HEARTBEAT_TICKS.saturating_sub(raft.heartbeat_elapsed() + 1)
         } else if raft.leader_id != raft::INVALID_ID {
-            // The next heartbeat normally arrives first, so an idle follower's timer never fires.
+            // A follower may sleep for two heartbeat intervals. Normally the next heartbeat wakes it earlier.
             (2 * HEARTBEAT_TICKS).saturating_sub(raft.election_elapsed)
         } else {
             0
@@ -314,7 +322,9 @@ impl Core {
         let Some(message) = message.filter(|message| self.accepts(message)) else { return Ok(()) };
         let log = &self.node.raft.raft_log;
         if message.msg_type == MessageType::MsgHeartbeat && message.commit > log.last_index() {
-            let problem = format!("it acknowledged batch {}, but its log ends at {}", message.commit, log.last_index());
+            // The leader sends only a commit index that this replica has acknowledged. So the replica has lost batches.
+            let (commit, last) = (message.commit, log.last_index());
+            let problem = format!("this replica once acknowledged batch {commit}, but its log now ends at {last}");
             return Err(LogError::Damaged(problem).into());
         }
         if message.context == OLDEST

@@ -5,7 +5,7 @@ use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 use sinew_store::{Kind, Record};
 
-use super::core::{Core, OLDEST};
+use super::core::{Core, LogClock, OLDEST};
 use super::members::Members;
 use super::message::to_entry;
 use crate::channel::json;
@@ -29,12 +29,13 @@ impl Core {
             clocks.sort_unstable();
             let is_majority = clocks.len() > self.members().voters.len() / 2;
             let median = if is_majority { clocks[(clocks.len() - 1) / 2] } else { 0 };
-            self.log_clock = (self.term(), median.max(self.applied().time).max(1), self.now);
+            let time = median.max(self.applied().time).max(1);
+            self.log_clock = LogClock { term: self.term(), time, started: self.now };
         }
     }
 
     pub(crate) fn log_time(&self) -> u64 {
-        let (_, time, started) = self.log_clock;
+        let LogClock { time, started, .. } = self.log_clock;
         if self.is_leading() { time.saturating_add(self.now - started) } else { self.applied().time }
     }
 

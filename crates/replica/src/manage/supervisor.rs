@@ -34,8 +34,10 @@ const RETRY: Duration = Duration::from_secs(3);
 /// How long a replica looks for the others, to learn whether it has been removed or superseded.
 const SEARCH: Duration = Duration::from_secs(2);
 
-/// The generation of a new log. A copy of a log supersedes the copies with a lower generation. Recovery on a standalone
-/// node picks a generation below this one, so that a backup opened for inspection cannot supersede the live log later.
+/// The generation of a new log. A copy of a log supersedes the copies with a lower generation.
+///
+/// Operators inspect a backup by recovering it on a standalone node. That recovery picks a generation below this
+/// constant, so that the backup can never supersede the live log.
 const FIRST_GENERATION: u64 = 1 << 32;
 
 struct Run {
@@ -232,8 +234,8 @@ impl Supervisor {
         let unreadable = || LogError::Refused(self.shared.fault().unwrap_or_else(|| LogError::NoLog.to_string()));
         let own = self.shared.log_id().ok_or_else(unreadable)?;
         let generations = self.shared.other_replicas().into_iter().map(|(_, id)| id.generation);
-        // The generation is at least the wall clock time. So if two nodes recover independently, for example from the
-        // same backup, the later recovery gets the higher generation.
+        // On a node with a mesh, the new generation is at least the wall clock time. So if two such nodes recover
+        // independently, the later recovery gets the higher generation.
         let next =
             generations.fold(own.generation.max(FIRST_GENERATION), u64::max).saturating_add(1).max(wall_clock_ms());
         let generation = if self.shared.network.is_some() { next } else { rand::random_range(1..FIRST_GENERATION) };

@@ -128,7 +128,8 @@ impl Capture {
         confirm: Option<u64>,
     ) {
         let metrics = &self.local.metrics;
-        let (counter, lost) = match async { proposal?.await.map_err(|_| LogError::NotLeader) }.await {
+        let outcome = async { proposal?.await.map_err(|_| LogError::NotLeader) }.await;
+        let (counter, lost) = match &outcome {
             Ok(Outcome::Response(Response::Appended(run))) => {
                 (&metrics.lost_rejected, messages - u64::from(run.messages))
             }
@@ -136,8 +137,9 @@ impl Capture {
             _ => (&metrics.lost_rejected, messages),
         };
         counter.inc_by(lost);
-        if let (0, Some(token)) = (lost, confirm) {
-            self.queue.client().confirm(token);
+        // Without an outcome, the next leader may still store the messages, so the publisher's result stays unknown.
+        if let (Ok(_), Some(token)) = (outcome, confirm) {
+            self.queue.client().confirm_except(token, lost);
         }
     }
 }

@@ -54,6 +54,7 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
         queues(check, &after),
         drops(check, (&before, &after), seconds),
     ];
+    findings.extend(store(&readiness["store"]));
     findings.extend(links(check, &pool));
     findings.extend(blocked(&after));
     findings.extend(away(check, (&before, &after), seconds));
@@ -116,6 +117,17 @@ fn ready(status: u16, readiness: &Value) -> Finding {
         }
         _ => Finding::new("ready", State::Unknown, format!("/readyz answers {status} without a readiness state")),
     }
+}
+
+/// The state of the log; `None` for a node without a replica.
+fn store(fact: &Value) -> Option<Finding> {
+    if !fact["writable"].as_bool()? {
+        let problem = fact["problem"].as_str().unwrap_or("the log has no leader");
+        return Some(Finding::new("store", State::Critical, format!("{problem}: see `sinew store`")));
+    }
+    let behind = fact["replicas_behind"].as_f64()?;
+    let figure = Figure::at_most("replicas_behind", behind, "", 0.0, None);
+    Some(Finding::measured("store", format!("{behind} replicas are down or behind"), vec![figure]))
 }
 
 fn peers(check: &Check, samples: &Samples<'_>) -> Finding {
@@ -212,6 +224,15 @@ mod tests {
         let states = [ready(200, &json!({ "ok": true })), ready(503, &red), ready(404, &json!({})), ready(200, &red)];
         assert_eq!(states.map(|finding| finding.state), [State::Ok, State::Critical, State::Unknown, State::Unknown]);
         assert_eq!(ready(200, &json!({ "ok": true, "alone": true })).state, State::Warning);
+    }
+
+    #[test]
+    fn the_store_is_critical_without_a_majority_and_warns_of_a_missing_replica() {
+        let state = |fact| store(&fact).map(|finding| finding.state);
+        assert_eq!(state(Value::Null), None);
+        assert_eq!(state(json!({ "writable": true, "replicas_behind": 0 })), Some(State::Ok));
+        assert_eq!(state(json!({ "writable": true, "replicas_behind": 1 })), Some(State::Warning));
+        assert_eq!(state(json!({ "writable": false, "replicas_behind": 2 })), Some(State::Critical));
     }
 
     #[test]
