@@ -9,7 +9,7 @@ pub(crate) fn use_small_pages() {
     refuse_huge_pages(true);
 }
 
-/// Restores the default, because child processes inherit the setting.
+/// Restores the default. Call it before starting other programs, which would otherwise inherit the setting.
 pub(crate) fn use_any_pages() {
     refuse_huge_pages(false);
 }

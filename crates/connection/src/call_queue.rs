@@ -30,9 +30,10 @@ const MARGIN: usize = 1 << 20;
 /// The call frames waiting to be written to one connection. Any task may add frames, and the connection's writer takes
 /// them.
 ///
-/// The queue is bounded in bytes. Data and credit may fill only a quarter of it, which leaves the rest for short calls.
-/// The `send_*` methods put a frame that does not fit into a per-call backlog. Each time the writer makes room, the
-/// calls in the backlog take turns to refill the queue.
+/// The queue is bounded in bytes. The frames of streamed bodies (data and credit) may fill only a quarter of it, which
+/// leaves the rest for requests and replies.
+/// If the queue is full, the `send_*` methods put the frame into a per-call backlog. Each time the writer makes room,
+/// the calls in the backlog take turns to refill the queue.
 #[derive(Debug)]
 pub struct CallQueue {
     max: usize,
@@ -220,7 +221,7 @@ impl CallQueue {
 
     /// Queues a small frame that must get through, such as a cancel or a failure reply. Such frames may exceed the
     /// limit by 1 MiB. Beyond that the frame is dropped and the queue is [stuck](CallQueue::stuck), which ends the
-    /// connection. Callers must therefore bound how many of these frames one peer can cause for another.
+    /// connection. So code that uses this method must limit how many such frames it sends.
     pub fn push_always(&self, frame: impl FnOnce(&mut BytesMut)) {
         let mut state = self.state.lock();
         if state.closed || state.stuck {

@@ -80,7 +80,7 @@ impl WriteBatch {
     const INLINE_BYTES: usize = 2 << 10;
     const SCRATCH_BYTES: usize = 16 << 10;
 
-    /// Bytes in the batch.
+    /// Bytes in `chunks`.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -187,7 +187,8 @@ impl Outgoing {
         self.wake.notify_one();
     }
 
-    /// Forgets the scheduled sources, for an owner that polls its only source directly.
+    /// Empties the list of scheduled sources, which is normally the writer's job. When one of the node's own tasks
+    /// subscribes to a topic, there is no connection and no writer, so that task calls this method.
     pub fn unschedule_all(&self) {
         self.state.lock().ready.clear();
     }

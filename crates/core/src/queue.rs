@@ -45,7 +45,7 @@ pub struct Queue<B, K = ()> {
     bytes: usize,
     limits: Limits,
     policy: Policy,
-    /// The last push found too little room, and nothing was taken since.
+    /// A push has run out of room since the last pop.
     is_full: bool,
     /// Only under [`Policy::Latest`].
     index: Option<Index<K>>,
@@ -182,8 +182,8 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
         self.room().fitting(batch) > 0
     }
 
-    /// Whether another message is likely to fit: neither limit is reached, and the last push fitted completely. The
-    /// second test matters for large messages, which stop fitting well below the byte limit.
+    /// Whether another message is likely to fit: neither limit is reached, and no push has run out of room since the
+    /// last pop. The second test matters for large messages, which stop fitting well below the byte limit.
     pub const fn has_room(&self) -> bool {
         (self.messages == 0 || !self.is_full) && self.messages < self.limits.messages && self.bytes < self.limits.bytes
     }

@@ -89,9 +89,9 @@ pub struct Intake {
     pub dropped: u64,
     /// Reports that were malformed or did not come from the node they named.
     pub forged: u64,
-    /// Queued batches.
+    /// Reports that this node has received but not yet processed.
     pub depth: u64,
-    /// Capacity of that queue.
+    /// The limit on `depth`.
     pub capacity: u64,
 }
 

@@ -94,7 +94,8 @@ impl Nodes {
         }
     }
 
-    /// Merges one inventory list of all nodes that are not lost, and returns the `max` rows of highest rank.
+    /// Collects rows from all nodes that are not lost, and returns the `max` rows with the highest rank. `list` selects
+    /// the rows of one node, such as its clients.
     pub(crate) fn top<T: Clone, R: Ord>(
         &self,
         list: fn(&Inventory) -> &[T],
@@ -146,7 +147,8 @@ impl Nodes {
         });
     }
 
-    /// Removes the node that has been lost the longest. Returns false if all are up.
+    /// Among the nodes that are lost or leaving, removes the one that has been silent the longest. Returns false if all
+    /// nodes are up.
     fn evict_lost(&mut self, now: Instant) -> bool {
         let lost = self.nodes.iter().filter_map(|(peer, known)| match known.status(now) {
             (NodeState::Up, _) => None,

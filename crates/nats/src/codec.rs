@@ -158,7 +158,8 @@ impl NatsCodec {
             Err(Refusal::InvalidName(_)) if self.options.pedantic => write_error("Invalid Publish Subject", output),
             // As on nats-server, an invalid subject matches no subscription.
             Ok(_) | Err(Refusal::InvalidName(_)) => self.acknowledge(output),
-            // The session answers with 503. That is how clients find out that there is no JetStream.
+            // A request on a reserved subject, such as JetStream's `$JS.API.INFO`, is not an error. The session replies
+            // with status 503 (no responders), from which the client learns that there is no JetStream.
             Err(Refusal::Reserved) if reply.is_some() => self.acknowledge(output),
             Err(refusal) => refuse_publish(topic, refusal, output),
         }

@@ -10,8 +10,8 @@ use crate::about::about;
 use crate::question::Question;
 use crate::score::{Counts, Scorer, Totals};
 
-/// Services with a lower fit are left out, unless they have half of the question's words. `docs/search.md` says how
-/// the value was chosen.
+/// A service's *fit* is its score divided by the best possible score. Services with a lower fit than this are left out,
+/// unless they have half of the question's words. `docs/search.md` says how the value was chosen.
 pub const MIN_FIT: f64 = 0.025;
 
 /// Maximum rows of a shortlist. It exceeds [`MAX_FOUND`], because a service may rank higher after the merge than on its
@@ -63,7 +63,7 @@ impl<'a> Ranking<'a> {
         self.add_best(name, &mut instances.into_iter().map(M::into));
     }
 
-    /// Not generic, so that the binary has one copy of it and of the map's code.
+    /// Not generic, so that the binary has only one copy of this function.
     fn add_best(&mut self, name: &str, instances: &mut dyn Iterator<Item = Cow<'a, [(String, String)]>>) {
         let variants = instances.map(|metadata| {
             let counts = Counts::of(self.question, name, about(&metadata), &mut self.buffer);
@@ -108,8 +108,8 @@ impl<'a> Ranking<'a> {
 
     /// Up to [`MAX_FOUND`] services that [fit](MIN_FIT), the best first. `instances` gives their instance counts.
     pub fn results(&self, instances: impl Fn(&str) -> u32) -> Vec<FoundRow> {
-        // Also keep services that have half the question's words. Common words score almost nothing, so one word that
-        // no service has could push every fit below `MIN_FIT`.
+        // Also keep services that have half the question's words. Otherwise one unknown word could hide all results:
+        // it accounts for most of the best possible score, which pushes every fit below `MIN_FIT`.
         let has_half = |counts: &Counts| counts.shared_words() * 2 >= self.question.words.len();
         let best = self.best_first().filter(|(row, it)| row.fit() >= MIN_FIT || has_half(&it.counts)).take(MAX_FOUND);
         best.map(|(row, candidate)| FoundRow {

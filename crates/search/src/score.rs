@@ -76,7 +76,7 @@ pub(crate) struct Scorer {
 impl Scorer {
     pub(crate) fn new(question: &Question, totals: &Totals) -> Self {
         let services = f64::from(totals.services.max(1));
-        // A word that no service has weighs as much as the rarest one, and so lowers every fit.
+        // If a word occurs in no service, it gets the highest weight, and so lowers every fit.
         let rarity = |with_word: &u32| ((services + 1.0) / (f64::from(*with_word).clamp(1.0, services) + 0.5)).ln();
         let rarities = totals.with_word.iter().take(question.words.len()).map(rarity);
         let sum: f64 = rarities.clone().sum();

@@ -8,7 +8,7 @@
 //! | [`leases`] | grants, renews and expires the leases of this node's clients | [`leases::Registry`] |
 //! | [`find`] | lists and looks up the services of the whole realm | [`find::Discovery`] |
 //! | [`choice`] | picks the provider for a call, by latency, load and failures | [`choice::Balancer`] |
-//! | [`calls`] | forwards calls and streams, and queues, retries and times them out | [`calls::Calls`] |
+//! | [`calls`] | forwards each call with its data, and handles queueing, retries and timeouts | [`calls::Calls`] |
 //!
 //! `find` builds on `leases`, and `calls` on `find` and `choice`. `leases` and `choice` use no runtime, socket or
 //! clock.

@@ -3,6 +3,9 @@
 //! [`open`] recovers a directory and returns its one [`Writer`] and a [`Store`] for any number of readers. All calls
 //! block. The log is a sequence of *batches*, numbered from 1. The *state* is a snapshot: the result of applying the
 //! log up to a certain batch. This crate treats the contents of both as opaque bytes.
+//!
+//! A file stores each batch as one *record*: a header and checksummed content. Compaction keeps only the parts of a
+//! batch that are still needed, and each such part is a record. An [`Extent`] is a range of bytes within a batch.
 
 #![warn(missing_docs)]
 

@@ -3,13 +3,15 @@
 //! ```text
 //! len u32 | log u8 = 0 | ticket u64 | head_len u32 | head | entries
 //! ```
+//!
+//! `log` is the number of the log, and always 0. It is reserved for realms with several logs.
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{Operation, Pull, Sequence};
 use sinew_wire::{DecodeError, PeerId};
 
-/// One client object, across its reconnects.
+/// Identifies a client across its reconnects. Clients that share a key differ in `instance`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClientId {
     /// The authenticated peer.
@@ -32,7 +34,8 @@ pub enum Item {
         /// The change.
         operation: Operation,
     },
-    /// A change that a node makes for this client, such as storing a plain publish.
+    /// A change that a node makes on behalf of the given client. For example, the node stores a message that the
+    /// client has published at level fire or acked.
     Unnumbered(PeerId, Operation),
     /// Leases messages to a worker.
     Pull(Pull),
@@ -49,7 +52,7 @@ impl Item {
         }
     }
 
-    /// Appends the item to `out`. Its outcome will carry `ticket`.
+    /// Appends the item to `out`. `ticket` is any number by which the caller will recognize the item's outcome.
     pub fn encode(&self, ticket: u64, entries: &[u8], out: &mut BytesMut) {
         put_record(out, |out| sinew_wire::stream::encode(ticket, self, entries, out));
     }

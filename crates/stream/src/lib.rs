@@ -1,7 +1,8 @@
 //! The state of durable streams, consumers and buckets.
 //!
 //! Every replica applies the same batches of [`Item`]s to a [`State`], with the time that each batch carries, and so
-//! reaches the same state. Conditions, limits, retention, leases and redelivery are all decided here.
+//! reaches the same state. This crate decides on conditional writes, limits and retention, and on which worker gets
+//! which message.
 //!
 //! The state holds no payloads. For each run it keeps the sequence numbers and a [`Location`] in the log.
 //!

@@ -14,8 +14,8 @@
 //! # Reserved names
 //!
 //! Names that start with `$` belong to the system. As in MQTT, a leading wildcard never matches them: `>` matches all
-//! application topics and no system topics. Name those explicitly, as in `$node.>`. Clients may use a few of them: see
-//! [`is_internal`].
+//! application topics and no system topics. A pattern for system topics must spell out its first token, as in `$kv.>`.
+//! Clients may use a few such prefixes, including `$kv.`. The other system names are [only for nodes](is_internal).
 //!
 //! # Parts
 //!

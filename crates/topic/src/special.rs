@@ -2,7 +2,7 @@
 
 use crate::name::is_reserved;
 
-/// `$demand.TOPIC` carries the rate at which the subscribers of `TOPIC` want its messages.
+/// `$demand.TOPIC` carries the demand for `TOPIC`: the shortest interval among its subscribers.
 pub const DEMAND_PREFIX: &str = "$demand.";
 
 /// NATS clients receive their replies on names with this prefix.

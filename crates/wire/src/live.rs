@@ -111,7 +111,7 @@ impl Outcome {
         if status == Status::Ok { Self::Ok } else { Self::Failed(status) }
     }
 
-    /// The name that viewers see: `ok`, `unheard`, `dropped`, or that of the status of the call, with hyphens.
+    /// The name that viewers see: `ok`, `unheard`, `dropped`, or for a failed call its status, such as `no-provider`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -277,7 +277,7 @@ pub struct Totals {
 pub struct Queue {
     /// Its name in metrics.
     pub queue: String,
-    /// Current depth. The queue's name may end in the unit, as `memory_bytes` does.
+    /// Current depth: in bytes if the queue's name ends in `_bytes`, and otherwise in items.
     pub depth: u64,
     /// Maximum depth.
     pub capacity: u64,

@@ -58,9 +58,9 @@ pub struct Handles {
     pub duplicates: Counter,
     /// Messages skipped because a subscription or another node wanted them less often. They are not drops.
     pub thinned: Counter,
-    /// Topics being thinned now, once for each subscription or node.
+    /// Topics being thinned now. A topic is counted once for each subscription or node that has an interval.
     pub thinning_topics: Gauge,
-    /// Topics that left a full thinning table before their interval was over.
+    /// Topics whose interval was cut short, because the table that tracks intervals was full.
     pub thinning_evicted: Counter,
     /// Retained values that were evicted from a full table.
     pub retained_evicted: Counter,
@@ -135,7 +135,11 @@ impl Metrics {
             duplicates: register(registry, "duplicates", "Messages suppressed because their id had been seen before"),
             thinned: register(registry, "thinned", "Messages skipped because subscribers wanted them less often"),
             thinning_topics: register(registry, "thinning_topics", "Topics being thinned, per subscription or node"),
-            thinning_evicted: register(registry, "thinning_evicted", "Topics that left a full thinning table early"),
+            thinning_evicted: register(
+                registry,
+                "thinning_evicted",
+                "Intervals cut short because their table was full",
+            ),
             retained_evicted: register(registry, "retained_evicted", "Retained values evicted from a full table"),
             suspended_evicted: register(
                 registry,

@@ -18,7 +18,8 @@ pub struct Registry {
     leases: HashMap<LeaseId, Lease>,
     /// Leases of each session.
     sessions: HashMap<u64, HashSet<u32>>,
-    /// Maps (peer id, id of the client object, lease number) to the session that holds the lease.
+    /// The session that holds each lease, by a key that survives a reconnect: the client's peer id, the random number
+    /// in its hello, and the lease number.
     clients: HashMap<(PeerId, u64, u32), u64>,
     /// The number of leases per client identity.
     publishers: HashMap<PeerId, usize>,
@@ -45,8 +46,8 @@ impl Registry {
         Self::numbering_from(limits, 0)
     }
 
-    /// An empty registry whose first instance gets the number `before + 1`. A different start after each restart keeps
-    /// requests for old instances from reaching new ones.
+    /// An empty registry whose first instance gets the number `before + 1`. Pass a different `before` each time the
+    /// node starts, so that requests for old instances cannot reach new ones.
     pub fn numbering_from(limits: Limits, before: u64) -> Self {
         Self {
             limits,

@@ -9,7 +9,7 @@ use super::config::{ConsumerConfig, Start, StreamConfig};
 /// The head of a frame from a client to its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Changes the state, once and in order however often it is sent.
+    /// Changes the state. A client's writes are executed in order, and each only once, even if it is sent again.
     Write(Sequence, Operation),
     /// Reads messages in order.
     Fetch(Fetch),
@@ -37,7 +37,8 @@ pub enum Request {
         stream: String,
         /// The least number of replicas; 0 for no change.
         replicas: u8,
-        /// A new log is created only after every member has answered that it has none. These nodes need not answer.
+        /// Before a node creates the log, it asks the members whether one exists. It does not wait for an answer from
+        /// the members named here.
         without: Vec<String>,
     },
     /// A request of `sinew store`. The rest of the frame is the request as JSON.
@@ -103,7 +104,7 @@ pub enum Operation {
         consumer: ConsumerRef,
         /// The worker.
         worker: u64,
-        /// Whether these deliveries count as failed. They do not if the application never saw them.
+        /// Whether each unacknowledged message counts as a failed delivery. False if the application never saw them.
         failed: bool,
     },
 }
@@ -115,7 +116,7 @@ pub struct Append {
     pub topic: String,
     /// The number of entries.
     pub messages: u32,
-    /// Whether any entry has an id. A client sends such a message in a run of its own.
+    /// Whether the run contains a message with an id. A client's run must then consist of exactly one message.
     pub any_id: bool,
     /// Stores only if this is the topic's last sequence number. `Some(0)` stores only if the topic has no value.
     pub if_revision: Option<u64>,

@@ -34,7 +34,7 @@ const HELP: [&str; 13] = [
     "The rates of each node cover the last half second.",
     "Latency is the time from request to result.",
     "DELIV P99 is the time that a message spends in the node.",
-    "Events are a sample; counts are exact.",
+    "The Events view is a sample. Other views count all events.",
 ];
 
 /// Text styles, with or without colour.
