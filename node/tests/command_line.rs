@@ -91,17 +91,17 @@ async fn a_check_reads_the_files_that_the_configuration_names() -> Result<()> {
     let junk = tempfile::NamedTempFile::new_in(&dir)?;
     std::fs::write(&junk, "junk")?;
     let missing = dir.path().join("missing");
-    for (key, path, code) in [
-        ("data_dir", junk.path(), 2),
-        ("identity", junk.path(), 2),
-        ("join_file", junk.path(), 2),
-        ("join_file", &missing, 2),
-        ("identity", &missing, 0),
-        ("data_dir", &missing, 0),
+    for (key, path, code, is_named) in [
+        ("data_dir", junk.path(), 2, true),
+        ("identity", junk.path(), 2, true),
+        ("join_file", junk.path(), 2, true),
+        ("join_file", &missing, 0, true),
+        ("identity", &missing, 0, false),
+        ("data_dir", &missing, 0, false),
     ] {
         let checked = sinew_with(&[], &["config", "check", "--set", &format!("{key}={}", path.display())]).await?;
         let complaint = text(&checked.stderr);
-        ensure!(checked.status.code() == Some(code) && complaint.contains(key) == (code != 0), "{key}: {complaint}");
+        ensure!(checked.status.code() == Some(code) && complaint.contains(key) == is_named, "{key}: {complaint}");
     }
     ensure!(!missing.exists(), "a check creates nothing");
     Ok(())

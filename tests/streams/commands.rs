@@ -16,7 +16,7 @@ async fn an_acked_publish_learns_whether_it_was_stored() -> Result<()> {
     let steps = [
         ("stream create one --keep-count 1 --full refuse", 0, "stores one.>"),
         ("pub one.a x --level acked --json", 0, r#""delivered":1"#),
-        ("pub one.a y --level acked --json", 1, r#""dropped":1"#),
+        ("pub one.a y --level acked --json", 3, r#""dropped":1"#),
     ];
     script(&User::at(&Place::Host)?, &Node::start(&[]).await?, &steps).await
 }

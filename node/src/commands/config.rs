@@ -25,7 +25,7 @@ pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) ->
         }
         cli::Config::Check(flags) => {
             let settings = load(&flags.node(matches)?, matches)?.settings();
-            check_files(&settings).map_err(|error| failure(Code::Usage, words(&error)))?;
+            check_files(&settings, output).map_err(|error| failure(Code::Usage, words(&error)))?;
             output.result(&json!({ "ok": true }), "the configuration is fine")?;
         }
     }
@@ -33,7 +33,7 @@ pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) ->
 }
 
 /// Reads the files that a node would read at its start, and creates none.
-fn check_files(settings: &Settings) -> anyhow::Result<()> {
+fn check_files(settings: &Settings, output: Output) -> anyhow::Result<()> {
     if let (Some(certificate), Some(key)) = (&settings.tls_certificate, &settings.tls_key) {
         ServerTls::load(certificate, key, settings.tls_client_ca.as_deref())?;
     }
@@ -47,7 +47,10 @@ fn check_files(settings: &Settings) -> anyhow::Result<()> {
     if let Some(path) = &settings.join_file {
         let context = || format!("join_file: {}", path.display());
         match fs::read_to_string(path) {
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+            // A configuration is often checked before the host has joined, or where the secret is not mounted.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+                output.say_always(format_args!("warning: {}: {error}; the node needs this file to start", context()));
+            }
             text => drop(text.with_context(context)?.parse::<JoinFile>().with_context(context)?),
         }
     }

@@ -135,7 +135,7 @@ async fn more_than_the_window_allows() {
         frames.freeze()
     })
     .await;
-    assert!(text.contains("without credit"), "{text}");
+    assert!(text.contains("but the window allows only"), "{text}");
 }
 
 #[tokio::test]
