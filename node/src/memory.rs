@@ -2,9 +2,9 @@
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Turns off transparent huge pages. The first touch of one clears 2 MiB and stalls a link for milliseconds, which
-/// happens ten or more times in a node's first second (for socket receive buffers). Latency matters more than the few
-/// percent of throughput that huge pages give.
+/// Turns off transparent huge pages. Each new huge page makes the kernel clear 2 MiB, which stalls a link for
+/// milliseconds. A node's receive buffers take ten or more such pages in its first second. Latency matters more than
+/// the few percent of throughput that huge pages give.
 pub(crate) fn use_small_pages() {
     refuse_huge_pages(true);
 }

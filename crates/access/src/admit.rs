@@ -105,8 +105,8 @@ impl Access {
         self.carried.values()
     }
 
-    /// Whether a client is revoked: the check for messages and calls that another node forwards. A client that logs in
-    /// without a key is identified by a `PeerId` derived from its credential.
+    /// Whether a key is revoked. A client that logs in without a key is identified by a `PeerId` derived from its
+    /// credential.
     pub fn is_revoked(&self, key: PeerId) -> bool {
         self.has_revoked(&Revoked::Key(key)) && self.signed().is_none_or(|signed| signed.head().signer.key != key)
     }

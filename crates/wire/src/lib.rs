@@ -117,5 +117,5 @@ pub const MAX_VARY: usize = 8;
 /// Longest text in a [`Refusal`], in bytes. Longer texts are truncated when sent.
 pub const MAX_TEXT: usize = 1024;
 
-/// Starts the text of a [`Refusal::Unavailable`] for a client that the access list does not admit at present.
+/// The prefix of the text in a [`Refusal::Unavailable`], if the access list does not admit the client at present.
 pub const ACCESS_PREFIX: &str = "access: ";

@@ -97,7 +97,7 @@ impl MqttServer {
             }
         };
         session.ended(&end);
-        // A dead client makes closing slow, and its next connection must not wait for that.
+        // Closing a dead connection is slow, and the client's next connection must not wait for that.
         self.context.tasks.spawn(connection.close());
         Box::pin(self.disconnect(client, hold, takeover)).await;
     }

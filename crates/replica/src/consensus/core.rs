@@ -34,8 +34,8 @@ const SILENCE_MS: u64 = 2_000;
 /// After this long without a write, the replica appends an empty *mark* to its log file. After a crash, the mark shows
 /// that the last batch was synced.
 const MARK_AFTER_MS: u64 = 200;
-/// The `context` of an empty append with which the leader tests a lagging replica. The leader cannot send batches that
-/// it has compacted. So a replica that lacks the last compacted batch must copy the leader's files.
+/// The `context` of an empty append that tests whether a lagging replica has the leader's last compacted batch. If it
+/// has not, the replica must copy the leader's files, because the leader cannot send compacted batches.
 pub(super) const OLDEST: &[u8] = b"oldest";
 
 /// Limits that the simulation makes tiny.
