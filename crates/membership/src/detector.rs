@@ -265,6 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "time has to begin somewhere")]
     fn a_node_that_hears_nothing_after_changing_its_identity_still_detects_failures() {
         let [me, other] = [1, 2].map(|key| SwimId { peer: PeerId::from_public_key([key; 32]), epoch: 1, life: 0 });
         let header = Header { src: other, src_incarnation: 0, dst: me, message: Message::TurnUndead };
