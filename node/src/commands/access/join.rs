@@ -33,7 +33,8 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
     let next = match is_running {
         true => {
             format!(
-                "The node is running, and needs no restart if it serves realm {name} to other hosts. Otherwise: {start}"
+                "The node is running. If it serves realm {name} to other hosts, leave it running. Otherwise \
+                 restart it: {start}"
             )
         }
         false => format!("Start the node: {start}"),
