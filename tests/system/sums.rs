@@ -4,15 +4,13 @@
 //! In CI it runs for a short while. By hand, for longer and with a seed of its own:
 //!
 //! ```sh
-//! SINEW_SUMS_SECS=1800 SINEW_SUMS_SEED=7 cargo test -p sinew-system-tests --features root --test sums -- --nocapture
+//! SINEW_SUMS_SECS=1800 SINEW_SUMS_SEED=7 cargo test -p sinew-system-tests --features root --test system sums -- --nocapture
 //! ```
-
-mod driver;
 
 use std::time::{Duration, Instant};
 
+use crate::driver::{Fault, Mesh};
 use anyhow::Result;
-use driver::{Fault, Mesh};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -23,7 +23,7 @@ use crate::health::Tasks;
 use crate::protocols::ProtocolListeners;
 use crate::realm::Realm;
 use crate::retained::RetainedValues;
-use crate::{Settings, StartError, compose, memory, processors, store};
+use crate::{Settings, StartError, component_config, memory, processors, replicated_log};
 
 /// Where the components register their metrics, health checks and tasks.
 pub(crate) struct Monitoring {
@@ -70,20 +70,22 @@ impl Components {
     ) -> Result<Self, StartError> {
         let Monitoring { registry, health, readings, tasks, metrics, queues } = monitoring;
         let peer = identity.peer_id();
-        let budget = Arc::new(Budget::new(compose::bytes(config.limits.queue_memory)));
-        let listeners = Listener::bind_all(&config.listeners(), identity, &compose::link(config)).await?;
+        let budget = Arc::new(Budget::new(component_config::bytes(config.limits.queue_memory)));
+        let listeners = Listener::bind_all(&config.listeners(), identity, &component_config::link(config)).await?;
         let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
         let protocols = ProtocolListeners::bind(config).await?;
 
-        let forward = compose::forward(config);
-        let pubsub = PubSub::start_with(compose::pubsub(config), forward, Arc::clone(&budget), metrics.clone());
+        let forward = component_config::forward(config);
+        let pubsub =
+            PubSub::start_with(component_config::pubsub(config), forward, Arc::clone(&budget), metrics.clone());
         pubsub.set_node(peer);
         let mut retained = RetainedValues::load(config, &pubsub).await?;
         let realm = Realm::start(config, identity, &addresses, &pubsub, &access.control, (&budget, metrics)).await?;
-        let log = store::log(config, peer, &realm);
-        let streams = store::streams(&log, &pubsub, &budget, &realm);
+        let log = replicated_log::log(config, peer, &realm);
+        let streams = replicated_log::streams(&log, &pubsub, &budget, &realm);
         let services = services(&pubsub, &realm, &streams);
-        let gateway = Gateway::new(compose::gateway(config, peer, admin, &access.control), services, metrics.clone());
+        let gateway =
+            Gateway::new(component_config::gateway(config, peer, admin, &access.control), services, metrics.clone());
 
         tasks.add(health, "delivery workers", pubsub.pulses().to_vec());
         tasks.add_realm(health, &realm);
@@ -91,7 +93,7 @@ impl Components {
         let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
         usage.export(registry);
         let access = access.start(config, identity, &gateway, (health, readings)).await;
-        let log_guard = store::start(&log, &streams, &realm, health, readings);
+        let log_guard = replicated_log::start(&log, &streams, &realm, health, readings);
         for listener in listeners {
             tasks.serve(health, &gateway, listener);
         }

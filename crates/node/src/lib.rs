@@ -34,9 +34,10 @@ pub mod access;
 mod advertise;
 mod atomic_file;
 mod cgroup;
+mod component_config;
 mod components;
-mod compose;
 mod config;
+mod data_dir;
 mod drain;
 mod error;
 mod find;
@@ -51,16 +52,16 @@ mod otlp;
 mod processors;
 mod protocols;
 mod realm;
+mod replicated_log;
 mod retained;
-mod storage;
-mod store;
-mod views;
+mod snapshots;
 
 pub use config::{
     ADMIN_PORT, ADMIN_TOKEN_NAME, Config, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader,
     Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Settings, Trace, UseRelays, format_duration,
     format_size, parse_duration, parse_size,
 };
+pub use data_dir::StorageError;
 pub use error::StartError;
 #[doc(hidden)]
 pub use live::LiveProbe;
@@ -69,4 +70,3 @@ pub use sinew_link::{Address, DEFAULT_PORT};
 pub use sinew_observe::count_lost_log_line;
 pub use sinew_protocols::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use sinew_wire::{PROTOCOL_VERSION, PeerId};
-pub use storage::StorageError;

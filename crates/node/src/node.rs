@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use crate::access::AccessSetup;
 use crate::components::{Components, Monitoring};
+use crate::data_dir::Storage;
 use crate::drain::{DrainBudget, Step};
 use crate::handles::Handles;
 use crate::health::{HealthMonitor, Tasks};
@@ -24,8 +25,7 @@ use crate::live::{Live, LiveProbe};
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
 use crate::retained::RetainedValues;
-use crate::storage::Storage;
-use crate::{Config, Settings, StartError, format_size, memory, store, views};
+use crate::{Config, Settings, StartError, format_size, memory, replicated_log, snapshots};
 
 /// Time reserved at the end of a drain for goodbyes to other nodes.
 const GOODBYES: Duration = Duration::from_secs(1);
@@ -103,13 +103,14 @@ impl Node {
         let admin = match admin_listener {
             Some((address, listener)) => {
                 let admin = AdminConfig { token: storage.admin_token.clone(), ..AdminConfig::default() };
-                let serve = Admin::serve(listener, registry, health, views::views(&handles, protocol_routes), admin);
+                let serve =
+                    Admin::serve(listener, registry, health, snapshots::views(&handles, protocol_routes), admin);
                 Some(serve.map_err(|source| StartError::Admin { address, source })?)
             }
             None => None,
         };
         access.catch_up().await;
-        handles.log.started(store::START_WAIT).await;
+        handles.log.started(replicated_log::START_WAIT).await;
         serving.pass();
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         Ok(Self {
@@ -231,10 +232,10 @@ impl Node {
         self.tasks.end();
         self.live.leave().await;
         info!(name = self.handles.name, clients = self.client_count(), "draining");
-        self.handles.log.hand_over(left(Step::Calls).min(store::DRAIN_STEP)).await;
+        self.handles.log.hand_over(left(Step::Calls).min(replicated_log::DRAIN_STEP)).await;
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
-        let _late = timeout(store::DRAIN_STEP, self.handles.log.stop()).await;
+        let _late = timeout(replicated_log::DRAIN_STEP, self.handles.log.stop()).await;
         // Links close after the clients, whose last messages may still be on their way to other nodes.
         let links = left(Step::Links);
         if timeout(links.max(GOODBYES), self.handles.realm.leave(links.saturating_sub(GOODBYES))).await.is_err() {

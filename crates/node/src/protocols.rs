@@ -10,7 +10,7 @@ use tracing::warn;
 
 use crate::handles::Handles;
 use crate::health::Tasks;
-use crate::{Settings, StartError, compose};
+use crate::{Settings, StartError, component_config};
 
 /// Bound listeners that do not accept yet.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl ProtocolListeners {
         let config = ServerConfig { name: settings.node_name(), advertise, origins: settings.http_origins.clone() };
         let offline = OfflineLimits {
             messages: settings.mqtt_offline_messages,
-            bytes: compose::bytes(settings.mqtt_offline_bytes),
+            bytes: component_config::bytes(settings.mqtt_offline_bytes),
         };
         Ok(Self { listeners, config, offline, suback_reasons: settings.mqtt_suback_reasons })
     }

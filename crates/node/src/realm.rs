@@ -14,7 +14,7 @@ use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::Features;
 
-use crate::{MESH_PORT, Settings, advertise, compose};
+use crate::{MESH_PORT, Settings, advertise, component_config};
 
 /// How often a drain checks for open calls.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -47,10 +47,10 @@ impl Realm {
     ) -> Result<Self, OverlayError> {
         let peer = identity.peer_id();
         let call = |discovery: &Discovery| {
-            let (config, discovery) = (compose::calls(config), discovery.clone());
+            let (config, discovery) = (component_config::calls(config), discovery.clone());
             Calls::start(config, peer, discovery, Arc::clone(budget), metrics.clone())
         };
-        let discovery = compose::discovery(config);
+        let discovery = component_config::discovery(config);
         if config.mesh_listeners().is_empty() {
             let (discovery, _changes) = Discovery::start(discovery, peer, None, None, metrics.clone());
             return Ok(Self { calls: call(&discovery), discovery, others: None });
@@ -72,7 +72,7 @@ impl Realm {
             features: Features::OURS.0,
         };
         let mesh = Mesh::start(MeshParts {
-            config: MeshConfig { access: access.clone(), ..compose::mesh(config) },
+            config: MeshConfig { access: access.clone(), ..component_config::mesh(config) },
             info,
             client_addresses: Box::new(client_addresses),
             signer: Box::new(Key(identity.clone())),
@@ -82,7 +82,7 @@ impl Realm {
             discovery: discovery.clone(),
             changes,
             calls: calls.clone(),
-            dialer: Dialer::new(identity.clone(), compose::link(config)),
+            dialer: Dialer::new(identity.clone(), component_config::link(config)),
             metrics: metrics.clone(),
         });
         Ok(Self { discovery, calls, others: Some(Others { overlay, mesh }) })
@@ -114,7 +114,7 @@ async fn start_overlay(
     identity: &Identity,
     access: &AccessControl,
 ) -> Result<Started, OverlayError> {
-    let mut overlay = compose::overlay(config);
+    let mut overlay = component_config::overlay(config);
     overlay.filter = Some(access.peer_filter());
     let usual = (Ipv4Addr::LOCALHOST, MESH_PORT);
     let is_free = || UdpSocket::bind(usual).is_ok() && TcpListener::bind(usual).is_ok();

@@ -1,4 +1,4 @@
-//! The certificate rules of the libp2p TLS specification. `tests/handshake.rs` has the rules for the handshake.
+//! The certificate rules of the libp2p TLS specification. `tests/link/handshake.rs` has the rules for the handshake.
 
 use std::time::Duration;
 

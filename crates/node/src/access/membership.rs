@@ -8,7 +8,7 @@ use sinew_access::{JoinFile, Realm};
 use super::disk::{self, HISTORY, LIST, SIGNATURE, STATE, at, if_found, invalid};
 use crate::atomic_file::staged;
 use crate::config::joined::JOIN_NAME;
-use crate::storage::{StorageError, claim, make_private};
+use crate::data_dir::{StorageError, claim, make_private};
 
 /// Stores an invite in a data directory. A node that is running there picks it up.
 pub fn join(data_dir: &Path, file: &JoinFile) -> io::Result<()> {

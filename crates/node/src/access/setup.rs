@@ -10,8 +10,8 @@ use sinew_peers::{AccessControl, AccessParts, AccessService, AccessStore, Gatewa
 
 use super::disk::{SIGNATURE, invalid};
 use super::store::FileStore;
-use crate::storage::StorageError;
-use crate::{Config, Invalid, Settings, StartError, compose};
+use crate::data_dir::StorageError;
+use crate::{Config, Invalid, Settings, StartError, component_config};
 
 #[derive(Debug)]
 pub(crate) struct AccessSetup {
@@ -59,7 +59,7 @@ impl AccessSetup {
                 .filter_map(|address| Some(address.split('/').nth(2)?.to_owned()))
                 .collect(),
             gateway: gateway.clone(),
-            dialer: Dialer::new(identity.clone(), compose::link(settings)),
+            dialer: Dialer::new(identity.clone(), component_config::link(settings)),
             store: Arc::new(self.store),
         };
         let service = AccessService::start(parts, self.join_file).await;

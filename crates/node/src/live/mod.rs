@@ -6,16 +6,16 @@
 //! | `state` | takes a snapshot of this node's state |
 //! | `inventory` | lists its clients, notable topics and streams |
 //! | `history` | collects all nodes' last 15 minutes on request |
-//! | `view` | aggregates all nodes' reports into frames while this node has viewers |
+//! | `aggregator` | aggregates all nodes' reports into frames while this node has viewers |
 //!
 //! Reports are ordinary messages on reserved topics. A node with viewers subscribes to them, which is what makes the
 //! other nodes report. `docs/paths/observe.md` follows an event through the code.
 
+mod aggregator;
 mod history;
 mod inventory;
 mod report;
 mod state;
-mod view;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,9 +26,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::aggregator::ViewTask;
 pub(crate) use self::history::collect_history;
 use self::report::ReportTask;
-use self::view::ViewTask;
 use crate::handles::Handles;
 use crate::health::Tasks;
 use crate::metrics::reader;

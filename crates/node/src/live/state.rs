@@ -53,7 +53,7 @@ impl Handles {
         let Some(others) = &self.realm.others else { return Vec::new() };
         let link = |peer: PeerInfo| LinkState {
             to: peer.info.peer,
-            path: crate::views::path(&peer).to_owned(),
+            path: crate::snapshots::path(&peer).to_owned(),
             rtt_us: peer.rtt.map(|rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
             sent: peer.sent_messages,
             received: peer.received_messages,

@@ -14,8 +14,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tracing::warn;
 
 use self::file::RetainedFile;
-use crate::storage::StorageError;
-use crate::{Settings, compose};
+use crate::data_dir::StorageError;
+use crate::{Settings, component_config};
 
 /// The shortest and the longest pause between two saves.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ impl RetainedValues {
             self.tasks.spawn(Arc::clone(saver).run(self.pubsub.clone()));
         }
         if let Some(mesh) = mesh {
-            let max_payload = compose::bytes(config.limits.max_message_bytes);
+            let max_payload = component_config::bytes(config.limits.max_message_bytes);
             self.tasks.spawn(repair::receive_repairs(mesh.clone(), self.pubsub.clone(), max_payload));
             self.tasks.spawn(repair::send_repairs(mesh.clone(), self.pubsub.clone()));
         }

@@ -7,7 +7,7 @@ mod courier;
 mod crowd;
 mod fake;
 mod player;
-#[path = "../support/mod.rs"]
+#[path = "../peers/support/mod.rs"]
 mod support;
 mod table;
 

@@ -8,7 +8,7 @@ use sinew_wire::stream::{
     ConsumerRef, DEAD_PREFIX, Operation, Rejection, Request, Response, StreamConfig, StreamInfo, check_name,
 };
 
-use super::call::Answer;
+use super::errand::Answer;
 
 /// The name for which `sinew store` needs the permission `manage`. The pattern `>` does not match it.
 const STORE: &str = "$store";

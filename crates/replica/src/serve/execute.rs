@@ -1,4 +1,4 @@
-//! Executes calls on this node's replica, for its own clients and for other nodes.
+//! Executes errands on this node's replica, for its own clients and for other nodes.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use sinew_stream::{Item, Outcome};
 use sinew_wire::stream::{self, Operation, Response};
 use tokio::sync::mpsc;
 
-use super::call::{Answer, Call, Reply};
 use super::capture::{Capture, Settle};
+use super::errand::{Answer, Errand, Reply};
 use super::local::Local;
 use super::pull::Pulls;
 use crate::channel::Channel;
 
-/// Open calls of one node to another. Further ones are declined, and their clients repeat them.
-pub(super) const MAX_CHANNEL_CALLS: usize = 65_536;
+/// Open errands of one node to another. Further ones are declined, and their clients repeat them.
+pub(super) const MAX_CHANNEL_ERRANDS: usize = 65_536;
 
 pub(super) fn channel_message(id: u64, head: &impl Serialize, entries: &[u8]) -> Bytes {
     let mut message = BytesMut::new();
@@ -53,11 +53,11 @@ impl Executor {
     }
 
     /// Never waits. Writes enter the log in the order of these calls.
-    pub(super) fn execute(self: &Arc<Self>, call: Call, entries: &[u8], reply: Reply) {
-        let item = match call {
-            Call::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
-            Call::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
-            Call::Propose(item) => item,
+    pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
+        let item = match errand {
+            Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
+            Errand::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
+            Errand::Propose(item) => item,
         };
         match item.operation() {
             Some(Operation::Create(_) | Operation::Update(_)) => return self.change_topics(&item, reply),
@@ -80,13 +80,13 @@ impl Executor {
         });
     }
 
-    /// Executes the calls of another node until the channel closes.
+    /// Executes the errands of another node until the channel closes.
     pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx }: Channel) {
-        let (answers, mut answered) = mpsc::channel::<(u64, Answer)>(MAX_CHANNEL_CALLS);
+        let (answers, mut answered) = mpsc::channel::<(u64, Answer)>(MAX_CHANNEL_ERRANDS);
         let receive = async {
             while let Some(message) = rx.recv().await {
                 match stream::decode(&message) {
-                    Ok((id, call, entries)) => self.execute(call, entries, Reply::new(id, &answers)),
+                    Ok((id, errand, entries)) => self.execute(errand, entries, Reply::new(id, &answers)),
                     Err(error) => {
                         return tracing::warn!(peer = %peer.short(), %error, "invalid stream request from a node");
                     }

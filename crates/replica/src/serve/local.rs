@@ -10,7 +10,7 @@ use sinew_stream::{FormatError, Item, Outcome, State};
 use sinew_wire::stream::{Operation, Response};
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use super::call::Reply;
+use super::errand::Reply;
 use super::metrics::StreamMetrics;
 use super::read_ahead::ReadAhead;
 use crate::error::LogError;

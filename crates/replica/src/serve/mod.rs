@@ -9,16 +9,16 @@
 //! reads on any replica. No node repeats a client's request: after a failure it says so, and the SDK sends it again.
 
 mod authorize;
-mod call;
 mod capture;
+mod errand;
 mod execute;
-mod live;
 mod local;
 mod metrics;
 mod outbox;
 mod pull;
 mod read;
 mod read_ahead;
+mod republish;
 mod route;
 mod session;
 mod streams;

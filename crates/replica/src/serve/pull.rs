@@ -10,7 +10,7 @@ use sinew_wire::stream::{ConsumerRef, Page, Pull, Rejection, Response};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::call::Answer;
+use super::errand::Answer;
 use super::local::{Local, POLL_TIME};
 use crate::error::LogError;
 

@@ -7,7 +7,7 @@ use sinew_stream::{Piece, Selection};
 use sinew_wire::stream::{Fetch, List, Page, Rejection, Request, Response};
 use tokio::time::{Instant, timeout_at};
 
-use super::call::Answer;
+use super::errand::Answer;
 use super::local::{Local, POLL_TIME};
 use crate::error::LogError;
 

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use sinew_stream::Piece;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::call::Answer;
+use super::errand::Answer;
 
 /// Further pages are read only when they are requested.
 const MAX_PAGES: usize = 16;

@@ -1,4 +1,4 @@
-//! Takes calls to a replica that can execute them: this node's, or another node's over a channel.
+//! Takes errands to a replica that can execute them: this node's, or another node's over a channel.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,21 +12,21 @@ use sinew_wire::stream::{self, Rejection, Response};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::call::{Answer, Call, Reply, WRONG_NODE};
-use super::execute::{Executor, MAX_CHANNEL_CALLS, channel_message};
+use super::errand::{Answer, Errand, Reply, WRONG_NODE};
+use super::execute::{Executor, MAX_CHANNEL_ERRANDS, channel_message};
 use super::local::Local;
 use super::read::may_be_stale;
 use crate::channel::Channel;
 use crate::error::LogError;
 
-/// How long calls wait while a replica is searched. After that they are declined, so that a client at its timeout knows
+/// How long errands wait while a replica is searched. After that they are declined, so that a client at its timeout knows
 /// that nothing was stored.
 const CONNECT_WAIT: Duration = Duration::from_millis(100);
 
-/// A node without a replica asks for the leader again when a call has been open for one to two of these periods.
+/// A node without a replica asks for the leader again when an errand has been open for one to two of these periods.
 const OVERDUE: Duration = Duration::from_millis(400);
 
-type Queued = (Call, Bytes, Reply);
+type Queued = (Errand, Bytes, Reply);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
@@ -44,8 +44,8 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn start(executor: Arc<Executor>, stopped: &CancellationToken) -> Self {
         let remote = [Target::Leader, Target::AnyReplica].map(|target| {
-            let (sender, calls) = mpsc::channel(MAX_CHANNEL_CALLS);
-            let forwarder = Forwarder { local: Arc::clone(&executor.local), target, calls };
+            let (sender, errands) = mpsc::channel(MAX_CHANNEL_ERRANDS);
+            let forwarder = Forwarder { local: Arc::clone(&executor.local), target, errands };
             tokio::spawn(stopped.clone().run_until_cancelled_owned(forwarder.run()));
             sender
         });
@@ -56,7 +56,7 @@ impl Router {
     pub(super) async fn propose_until_applied(&self, item: Item) {
         let (answers, mut answered) = mpsc::channel(1);
         loop {
-            self.send(Call::Propose(item.clone()), Bytes::new(), Reply::new(0, &answers));
+            self.send(Errand::Propose(item.clone()), Bytes::new(), Reply::new(0, &answers));
             match answered.recv().await.map(|(_, answer)| answer.response) {
                 Some(Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_))) => {}
                 _ => return,
@@ -66,16 +66,16 @@ impl Router {
     }
 
     /// Never waits.
-    pub(super) fn send(&self, call: Call, entries: Bytes, reply: Reply) {
+    pub(super) fn send(&self, errand: Errand, entries: Bytes, reply: Reply) {
         let local = &self.executor.local;
-        let (is_here, target) = match &call {
-            Call::Propose(_) => (local.is_leading(), Target::Leader),
-            Call::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
-            Call::Read(_) => (local.has_replica(), Target::Leader),
+        let (is_here, target) = match &errand {
+            Errand::Propose(_) => (local.is_leading(), Target::Leader),
+            Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
+            Errand::Read(_) => (local.has_replica(), Target::Leader),
         };
         if is_here {
-            self.executor.execute(call, &entries, reply);
-        } else if let Err(full) = self.remote[target as usize].try_send((call, entries, reply)) {
+            self.executor.execute(errand, &entries, reply);
+        } else if let Err(full) = self.remote[target as usize].try_send((errand, entries, reply)) {
             defer(local, full.into_inner().2);
         }
     }
@@ -86,25 +86,27 @@ fn defer(local: &Local, reply: Reply) {
     reply.send(Response::unavailable("the node has too many open requests"));
 }
 
-/// Keeps one channel to its target, from the first call on.
+/// Keeps one channel to its target, from the first errand on.
 struct Forwarder {
     local: Arc<Local>,
     target: Target,
-    calls: mpsc::Receiver<Queued>,
+    errands: mpsc::Receiver<Queued>,
 }
 
 impl Forwarder {
     async fn run(mut self) {
         let mut wait = CONNECT_WAIT;
-        while let Some(first) = self.calls.recv().await {
+        while let Some(first) = self.errands.recv().await {
             let mut first = Some(first);
             let connected = self.connect(&mut first, wait).await;
             wait = if matches!(connected, Err(LogError::Unavailable(_))) { Duration::ZERO } else { CONNECT_WAIT };
             match connected {
                 Ok(channel) => self.forward(first, channel).await,
                 Err(error) => {
-                    let queued = first.into_iter().chain(std::iter::from_fn(|| self.calls.try_recv().ok()));
-                    queued.take(MAX_CHANNEL_CALLS).for_each(|(_, _, reply)| reply.send(Rejection::from(error.clone())));
+                    let queued = first.into_iter().chain(std::iter::from_fn(|| self.errands.try_recv().ok()));
+                    queued
+                        .take(MAX_CHANNEL_ERRANDS)
+                        .for_each(|(_, _, reply)| reply.send(Rejection::from(error.clone())));
                 }
             }
         }
@@ -125,7 +127,7 @@ impl Forwarder {
         let decline = async {
             tokio::time::sleep(wait).await;
             let reason = Rejection::from(log.why_unavailable());
-            while let Some((_, _, reply)) = if first.is_some() { first.take() } else { self.calls.recv().await } {
+            while let Some((_, _, reply)) = if first.is_some() { first.take() } else { self.errands.recv().await } {
                 reply.send(reason.clone());
             }
         };
@@ -136,23 +138,23 @@ impl Forwarder {
         }
     }
 
-    /// Returns when the channel is no longer useful. Its open calls are then interrupted.
+    /// Returns when the channel is no longer useful. Its open errands are then interrupted.
     async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx }: Channel) {
         let open = Mutex::new(HashMap::<u64, Reply>::new());
-        // The open calls that a working leader answers at once.
+        // The open errands that a working leader answers at once.
         let prompt = Mutex::new(BTreeSet::new());
         let send = async {
             for id in 0.. {
-                let (call, entries, reply) = if first.is_some() { first.take() } else { self.calls.recv().await }?;
-                if open.lock().len() >= MAX_CHANNEL_CALLS {
+                let (errand, entries, reply) = if first.is_some() { first.take() } else { self.errands.recv().await }?;
+                if open.lock().len() >= MAX_CHANNEL_ERRANDS {
                     defer(&self.local, reply);
                     continue;
                 }
                 open.lock().insert(id, reply);
-                if self.target == Target::Leader && !matches!(call, Call::Propose(Item::Pull(_))) {
+                if self.target == Target::Leader && !matches!(errand, Errand::Propose(Item::Pull(_))) {
                     prompt.lock().insert(id);
                 }
-                tx.send(channel_message(id, &call, &entries)).await.ok()?;
+                tx.send(channel_message(id, &errand, &entries)).await.ok()?;
             }
             Some(())
         };
@@ -185,12 +187,12 @@ async fn replaced(local: &Local, node: PeerId) {
     let _ = view.wait_for(|view| view.leader.is_some_and(|leader| leader != node)).await;
 }
 
-/// Like [`replaced`], for a node without a replica, which has to ask. It does so only while one of `calls` is overdue.
-async fn replaced_while_overdue(local: &Local, node: PeerId, calls: &Mutex<BTreeSet<u64>>) {
+/// Like [`replaced`], for a node without a replica, which has to ask. It does so only while one of `errands` is overdue.
+async fn replaced_while_overdue(local: &Local, node: PeerId, errands: &Mutex<BTreeSet<u64>>) {
     loop {
-        let oldest = calls.lock().first().copied();
+        let oldest = errands.lock().first().copied();
         tokio::time::sleep(OVERDUE).await;
-        let is_overdue = oldest.is_some_and(|id| calls.lock().contains(&id));
+        let is_overdue = oldest.is_some_and(|id| errands.lock().contains(&id));
         if is_overdue && local.log.leader().await.is_ok_and(|leader| leader != node) {
             return;
         }

@@ -17,9 +17,10 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::authorize::{check_request, filter_answer};
-use super::call::{Answer, Call, Reply};
-use super::live::LivePublisher;
+use super::errand::{Answer, Errand, Reply};
+use super::local::Local;
 use super::outbox::Outbox;
+use super::republish::Republisher;
 use super::route::Router;
 
 /// The memory of one client's open requests. Further requests are declined, and the client repeats them.
@@ -40,6 +41,7 @@ const CLEANUP_TIME: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) router: Router,
+    pub(super) local: Arc<Local>,
     pub(super) pubsub: PubSub,
     pub(super) budget: Arc<Budget>,
     pub(super) stopped: CancellationToken,
@@ -85,7 +87,7 @@ impl StreamSession {
         limits: EntryLimits,
     ) -> Self {
         let ((events, received), (answers, answered)) = (mpsc::channel(MAX_OPEN), mpsc::channel(MAX_OPEN));
-        let deferred = context.router.executor.local.metrics.deferred.clone();
+        let deferred = context.local.metrics.deferred.clone();
         let outbox = Outbox::new(outgoing, Arc::clone(&context.budget), deferred);
         let task = Task {
             context: Arc::clone(context),
@@ -93,11 +95,11 @@ impl StreamSession {
             session: rand::random(),
             permit,
             outbox: outbox.clone(),
-            live: LivePublisher::new(&context.pubsub, client.peer),
+            republisher: Republisher::new(&context.pubsub, client.peer),
             answers,
             answered,
             open: HashMap::new(),
-            last_call: 0,
+            last_errand: 0,
             workers: HashMap::new(),
             has_written: false,
         };
@@ -174,12 +176,12 @@ struct Task {
     session: u64,
     permit: Permit,
     outbox: Outbox,
-    live: LivePublisher,
+    republisher: Republisher,
     answers: mpsc::Sender<(u64, Answer)>,
     answered: mpsc::Receiver<(u64, Answer)>,
-    /// By the number of the call, because a client could reuse its ids.
+    /// By the number of the errand, because a client could reuse its ids.
     open: HashMap<u64, Box<Open>>,
-    last_call: u64,
+    last_errand: u64,
     workers: HashMap<u64, ConsumerRef>,
     has_written: bool,
 }
@@ -189,8 +191,8 @@ impl Task {
         let closed = loop {
             tokio::select! {
                 biased;
-                Some((call, answer)) = self.answered.recv() => self.answer(call, answer),
-                () = self.live.advance(), if self.live.is_blocked() => {}
+                Some((errand, answer)) = self.answered.recv() => self.answer(errand, answer),
+                () = self.republisher.advance(), if self.republisher.is_blocked() => {}
                 event = events.recv() => match event {
                     Some(Event::Request(open)) => self.request(open),
                     Some(Event::PermissionsChanged) => self.recheck(),
@@ -207,20 +209,20 @@ impl Task {
         if let Err(rejection) = check_request(&self.permit, &open.request) {
             return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
         }
-        self.last_call += 1;
+        self.last_errand += 1;
         let (request, entries, reply) =
-            (open.request.clone(), open.entries.clone(), Reply::new(self.last_call, &self.answers));
-        self.open.insert(self.last_call, open);
-        let log = || self.context.router.executor.local.log.clone();
-        let call = match request {
+            (open.request.clone(), open.entries.clone(), Reply::new(self.last_errand, &self.answers));
+        self.open.insert(self.last_errand, open);
+        let log = || self.context.local.log.clone();
+        let errand = match request {
             Request::Write(sequence, operation) => {
-                Call::Propose(Item::Write { client: self.client, session: self.session, sequence, operation })
+                Errand::Propose(Item::Write { client: self.client, session: self.session, sequence, operation })
             }
             Request::Pull(pull) => {
                 if self.workers.len() < MAX_WORKERS {
                     self.workers.entry(pull.worker).or_insert_with(|| pull.consumer.clone());
                 }
-                Call::Propose(Item::Pull(pull))
+                Errand::Propose(Item::Pull(pull))
             }
             Request::Prepare { replicas, without, .. } => {
                 let log = log();
@@ -231,13 +233,13 @@ impl Task {
                 let log = log();
                 return reply.spawn(async move { Ok(Answer::new(Response::Done, log.manage(&entries).await?.into())) });
             }
-            read => Call::Read(read),
+            read => Errand::Read(read),
         };
-        self.context.router.send(call, entries, reply);
+        self.context.router.send(errand, entries, reply);
     }
 
-    fn answer(&mut self, call: u64, mut answer: Answer) {
-        let Some(open) = self.open.remove(&call) else { return };
+    fn answer(&mut self, errand: u64, mut answer: Answer) {
+        let Some(open) = self.open.remove(&errand) else { return };
         let allowed =
             still_allowed(&self.permit, &open).and_then(|()| filter_answer(&self.permit, &open.request, &mut answer));
         let answer = allowed.map_or_else(Answer::from, |()| answer);
@@ -246,10 +248,10 @@ impl Task {
         self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
         match (operation, answer.response, open.summary) {
             (Operation::Append(append), Response::Appended(stored), Some(summary)) => {
-                let (now, metrics) = (Instant::now(), &self.context.router.executor.local.metrics);
+                let (now, metrics) = (Instant::now(), &self.context.local.metrics);
                 metrics.durable.observe(now.saturating_duration_since(open.received), stored.messages.into());
                 if stored.session == self.session && !stored.duplicate {
-                    self.live.publish(append, stored, open.entries, summary, now);
+                    self.republisher.publish(append, stored, open.entries, summary, now);
                 }
             }
             (Operation::Release { worker, .. }, Response::Done | Response::Rejected(_), _) => {
@@ -260,15 +262,15 @@ impl Task {
     }
 
     fn recheck(&mut self) {
-        for (call, open) in std::mem::take(&mut self.open) {
+        for (errand, open) in std::mem::take(&mut self.open) {
             let Err(rejection) = still_allowed(&self.permit, &open) else {
-                self.open.insert(call, open);
+                self.open.insert(errand, open);
                 continue;
             };
             self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
             if let Request::Pull(pull) = open.request {
                 let release = self.release(pull.worker, pull.consumer, false);
-                self.context.router.send(Call::Propose(release), Bytes::new(), Reply::new(0, &self.answers));
+                self.context.router.send(Errand::Propose(release), Bytes::new(), Reply::new(0, &self.answers));
             }
         }
     }
@@ -277,13 +279,13 @@ impl Task {
         Item::Unnumbered(self.client.peer, Operation::Release { consumer, worker, failed })
     }
 
-    /// Waits for the open writes, so that their messages reach live subscribers. Then releases the client's workers.
+    /// Waits for the open writes, so that their messages reach ordinary subscribers. Then releases the client's workers.
     async fn clean_up(&mut self, closed: bool) {
         self.open.retain(|_, open| matches!(open.request, Request::Write(..)));
         while !self.open.is_empty()
-            && let Some((call, answer)) = self.answered.recv().await
+            && let Some((errand, answer)) = self.answered.recv().await
         {
-            self.answer(call, answer);
+            self.answer(errand, answer);
         }
         self.answered.close();
         // The queued pages hold read slots.
@@ -293,8 +295,8 @@ impl Task {
         let items: Vec<_> = items.chain((closed && self.has_written).then_some(Item::Closed(self.client))).collect();
         let router = &self.context.router;
         futures::future::join_all(items.into_iter().map(|item| router.propose_until_applied(item))).await;
-        while self.live.is_blocked() {
-            self.live.advance().await;
+        while self.republisher.is_blocked() {
+            self.republisher.advance().await;
         }
     }
 }

@@ -40,7 +40,9 @@ impl Streams {
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
         let tracker = TopicTracker::new(Arc::clone(&executor.local), pubsub.clone());
         tokio::spawn(stopped.clone().run_until_cancelled_owned(tracker.run()));
-        let context = Context { router: Router::start(executor, &stopped), pubsub, budget, stopped: stopped.clone() };
+        let local = Arc::clone(&executor.local);
+        let context =
+            Context { router: Router::start(executor, &stopped), local, pubsub, budget, stopped: stopped.clone() };
         Self { context: Arc::new(context), _stop: Arc::new(stopped.drop_guard()) }
     }
 
@@ -96,7 +98,7 @@ impl Streams {
     }
 
     fn local(&self) -> &Arc<Local> {
-        &self.context.router.executor.local
+        &self.context.local
     }
 }
 

@@ -11,7 +11,7 @@ use sinew_topic::Pattern;
 use sinew_wire::stream::{self, List, Request, Response};
 use tokio::time::sleep;
 
-use super::call::Call;
+use super::errand::Errand;
 use super::execute::channel_message;
 use super::local::Local;
 use crate::error::{LogError, Result};
@@ -84,8 +84,8 @@ impl TopicTracker {
         let mut channel = log.connect(leader).await?;
         let (mut patterns, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next {
-            let call = Call::Read(Request::List(List { after, ..List::default() }));
-            channel.send_bytes(channel_message(0, &call, &[])).await?;
+            let errand = Errand::Read(Request::List(List { after, ..List::default() }));
+            channel.send_bytes(channel_message(0, &errand, &[])).await?;
             let Ok((_, Response::Streams(streams, more), _)) = stream::decode(&channel.receive_bytes().await?) else {
                 return Err(LogError::NotLeader);
             };

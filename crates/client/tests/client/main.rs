@@ -1,0 +1,13 @@
+//! The SDK against real nodes, and against a node that follows a script.
+
+mod any_thread;
+mod calls;
+mod conveniences;
+mod mesh;
+mod node;
+mod scripted;
+#[path = "../../../../tests/harness/soon.rs"]
+mod soon;
+
+/// How long `soon` waits.
+const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);

@@ -1,0 +1,9 @@
+//! The queues, budgets and timers, through their public API.
+
+mod budget;
+mod liveness;
+mod model;
+mod overflow;
+mod pacer;
+mod queue;
+mod window;

@@ -1,0 +1,6 @@
+//! The aggregation of reports.
+
+mod aggregate;
+mod hostile;
+mod ring;
+mod windows;

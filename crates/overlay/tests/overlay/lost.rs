@@ -1,0 +1,107 @@
+//! Peers that vanish.
+
+use std::time::{Duration, Instant};
+
+use crate::common::{config, node, start};
+use sinew_link::Identity;
+use sinew_overlay::OverlayConfig;
+use tokio::runtime::{Builder, Runtime};
+
+fn runtime() -> Runtime {
+    Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
+}
+
+/// A peer whose process is killed says no goodbye. Here its runtime is dropped: sockets close, and no packet leaves. That it does
+/// not answer is found out above the overlay.
+#[tokio::test]
+async fn the_connections_of_a_peer_that_is_taken_for_gone_close() {
+    for transport in ["quic-v1", "tcp"] {
+        let mut first = node(&[]).await;
+        let bootstrap = first.addresses().into_iter().filter(|address| address.contains(transport)).collect();
+        let doomed = runtime();
+        let config = OverlayConfig { bootstrap, listen: Vec::new(), ..config() };
+        let second = doomed.spawn(async move { start(&Identity::generate(), config).await }).await.unwrap();
+        let id = second.id();
+        first.connected(id).await;
+        doomed.shutdown_background();
+        let overlay = first.overlay.clone();
+        // It stays connected while it may just be busy.
+        let insisting = async {
+            loop {
+                overlay.disconnect(id);
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::select! {
+            () = insisting => {}
+            _ = first.disconnected(id) => {}
+        }
+        drop(second);
+    }
+}
+
+/// Connections that nothing uses close, and both sides agree on it.
+#[tokio::test]
+async fn idle_connections_close() {
+    let idle = || OverlayConfig { idle_timeout: Duration::from_millis(500), ..config() };
+    let (mut first, mut second) =
+        (start(&Identity::generate(), idle()).await, start(&Identity::generate(), idle()).await);
+    first.overlay.add_addresses(second.id(), &second.addresses());
+    first.overlay.send(second.id(), "hello".into()).unwrap();
+    first.connected(second.id()).await;
+    second.message().await;
+    first.disconnected(second.id()).await;
+    second.disconnected(first.id()).await;
+    let closed = first.overlay.status().counters.closed_idle + second.overlay.status().counters.closed_idle;
+    assert!(closed >= 1);
+    // It is dialled again when it is needed.
+    first.overlay.send(second.id(), "again".into()).unwrap();
+    assert_eq!(second.message().await.1.as_ref(), b"again");
+}
+
+/// A quickly restarted peer leaves stale connections behind. Messages must use the connection to its new process.
+#[tokio::test]
+async fn a_peer_that_is_killed_and_back_is_spoken_to_at_once() {
+    let mut first = node(&[]).await;
+    let identity = Identity::generate();
+    let again = || OverlayConfig { bootstrap: first.addresses(), ..config() };
+    let (doomed, before, former) = (runtime(), again(), identity.clone());
+    let second = doomed.spawn(async move { start(&former, before).await }).await.unwrap();
+    let (id, config) = (second.id(), again());
+    first.connected(id).await;
+    first.overlay.send(id, "opens the stream of messages".into()).unwrap();
+    doomed.shutdown_background();
+
+    let mut second = start(&identity, config).await;
+    second.connected(first.id()).await;
+    let back = Instant::now();
+    while let Err(_lost) = tokio::time::timeout(Duration::from_millis(100), async {
+        first.overlay.send(id, "are you back?".into()).unwrap();
+        second.message().await
+    })
+    .await
+    {
+        assert!(back.elapsed() < Duration::from_secs(3), "messages go to the former process");
+    }
+    drop(first);
+}
+
+#[derive(Debug)]
+struct Nobody;
+
+impl sinew_overlay::PeerFilter for Nobody {
+    fn admits(&self, _: sinew_wire::PeerId) -> bool {
+        false
+    }
+}
+
+#[tokio::test]
+async fn a_peer_that_refuses_this_node_is_redialled_with_backoff() {
+    let filter = Some(std::sync::Arc::new(Nobody) as _);
+    let (refused, refusing) =
+        (node(&[]).await, start(&Identity::generate(), OverlayConfig { filter, ..config() }).await);
+    refused.overlay.add_addresses(refusing.id(), &refusing.addresses());
+    refused.overlay.send(refusing.id(), "hello".into()).unwrap();
+    crate::common::until("the redial is held back", || refused.overlay.status().counters.dials_held_back > 0).await;
+    assert_eq!(refused.overlay.status().counters.dials, 1);
+}

@@ -1,0 +1,100 @@
+//! A request on its way to a replica, and the path back for its response.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use sinew_stream::Item;
+use sinew_wire::stream::{Rejection, Request, Response};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use crate::error::LogError;
+
+/// The reason with which a node declines an errand that needs the leader or a replica. The caller then looks for another.
+pub(super) const WRONG_NODE: &str = "the leader has changed";
+
+/// What the client's node asks of a replica, after it has checked the permissions.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Errand {
+    Propose(Item),
+    Read(Request),
+}
+
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) response: Response,
+    pub(super) entries: Bytes,
+    /// Limits the pages that are read but not yet passed on.
+    pub(super) _slot: Option<OwnedSemaphorePermit>,
+}
+
+impl Answer {
+    pub(super) const fn new(response: Response, entries: Bytes) -> Self {
+        Self { response, entries, _slot: None }
+    }
+}
+
+impl From<Response> for Answer {
+    fn from(response: Response) -> Self {
+        Self::new(response, Bytes::new())
+    }
+}
+
+impl From<Rejection> for Answer {
+    fn from(rejection: Rejection) -> Self {
+        Response::NotExecuted(rejection).into()
+    }
+}
+
+/// Takes the one answer to an errand. If it is dropped without one, the answer is [`Response::Interrupted`].
+#[derive(Debug)]
+pub(super) struct Reply {
+    id: u64,
+    to: Option<mpsc::Sender<(u64, Answer)>>,
+}
+
+impl Reply {
+    /// The channel must have room for all open errands of its owner.
+    pub(super) fn new(id: u64, to: &mpsc::Sender<(u64, Answer)>) -> Self {
+        Self { id, to: Some(to.clone()) }
+    }
+
+    pub(super) fn send(mut self, answer: impl Into<Answer>) {
+        self.finish(answer.into());
+    }
+
+    /// Answers with the result of `work`, in a new task. The work is cancelled if the caller is gone.
+    pub(super) fn spawn(self, work: impl Future<Output = Result<Answer, Rejection>> + Send + 'static) {
+        let Some(to) = self.to.clone() else { return };
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = to.closed() => {}
+                answer = work => self.send(answer.unwrap_or_else(Answer::from)),
+            }
+        });
+    }
+
+    fn finish(&mut self, answer: Answer) {
+        if let Some(to) = self.to.take() {
+            let _caller_gone = to.try_send((self.id, answer));
+        }
+    }
+}
+
+impl Drop for Reply {
+    fn drop(&mut self) {
+        self.finish(Response::Interrupted.into());
+    }
+}
+
+impl From<LogError> for Rejection {
+    fn from(error: LogError) -> Self {
+        match error {
+            LogError::NoLog => Self::NoLog,
+            LogError::DiskFull => Self::DiskFull,
+            LogError::NotLeader => Self::Unavailable(WRONG_NODE.to_owned()),
+            LogError::Unavailable(reason) => Self::Unavailable(reason),
+            LogError::Busy | LogError::Removed => Self::Unavailable(error.to_string()),
+            _ => Self::Store(error.to_string()),
+        }
+    }
+}

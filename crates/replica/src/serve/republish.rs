@@ -1,0 +1,61 @@
+//! Passes a client's stored messages to the ordinary subscribers of their topics.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sinew_access::Permit;
+use sinew_connection::sleep_until;
+use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Submission};
+use sinew_wire::entry::{self, Summary};
+use sinew_wire::stream::{Append, Appended, DURABLE_INSTANCE};
+use sinew_wire::{Features, PeerId};
+
+#[derive(Debug)]
+pub(super) struct Republisher(Publisher);
+
+impl Republisher {
+    pub(super) fn new(pubsub: &PubSub, peer: PeerId) -> Self {
+        // The permission was checked before the messages were stored.
+        let client = ClientState::new(Features::default(), Permit::unrestricted());
+        Self(pubsub.publisher(Arc::new(Origin { peer, instance: DURABLE_INSTANCE }), client))
+    }
+
+    /// Publishes the stored part of a run, under its sequence numbers in the stream.
+    pub(super) fn publish(
+        &mut self,
+        append: &Append,
+        stored: Appended,
+        mut entries: Bytes,
+        summary: Summary,
+        now: Instant,
+    ) {
+        let Ok(topic) = self.0.topic(&append.topic) else { return };
+        let messages = summary.messages.min(stored.messages as usize);
+        if messages < summary.messages {
+            entries.truncate(entry::prefix_len(&entries, messages));
+        }
+        let ttl_ms = u32::try_from(append.ttl_ms).unwrap_or(0);
+        let run = self.0.run(topic, entries, Summary { messages, ..summary }, stored.first_seq, ttl_ms, now);
+        self.0.submit(
+            Submission { run, wants: None, deadline: Duration::ZERO, retain: false, require_subscribers: false },
+            now,
+        );
+    }
+
+    /// Whether a subscriber with policy `block` is full. Later runs then queue up, within the node's queue memory.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.0.is_blocked()
+    }
+
+    /// Waits until a blocked run may continue, and continues it. Cancel safe.
+    pub(super) async fn advance(&mut self) {
+        let woken = self.0.woken();
+        tokio::select! {
+            () = woken.notified() => {}
+            () = sleep_until(self.0.deadline()) => {}
+        }
+        self.0.advance(Instant::now());
+        tokio::task::yield_now().await;
+    }
+}

@@ -1,0 +1,12 @@
+//! Calls between nodes in one process, with real frames and simulated links.
+
+mod access;
+mod extras;
+mod hostile;
+mod lost;
+mod other_protocols;
+mod simulation;
+mod streams;
+mod stress;
+mod support;
+mod unary;

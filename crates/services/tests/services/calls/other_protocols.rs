@@ -1,0 +1,49 @@
+//! Calls on behalf of clients that have no call frames.
+
+use std::time::Duration;
+
+use sinew_access::Permit;
+use sinew_services::calls::CallsConfig;
+use sinew_wire::call::{CallFrame, DataFlags, Status};
+use sinew_wire::{Headers, Limit, Procedure, Refusal};
+
+use super::support::{World, both, data, peer, soon};
+use crate::permits::permit;
+
+#[test]
+fn a_result_in_several_frames_is_joined_up_to_the_limit() {
+    both(async |mut world, there| {
+        let provider = world.provider(there, "a", Procedure::default());
+        for (limit, status) in [(90_001, Status::Ok), (90_000, Status::Unknown)] {
+            let caller = world.nodes[0].calls.unary_caller(peer(7), Permit::unrestricted(), limit);
+            let reply = caller.call("a", Headers::default(), b"in", Duration::ZERO);
+            let frame = world.next(provider).await;
+            let request = frame.request();
+            assert_eq!((request.caller, request.body), (peer(7), &b"in"[..]));
+            (0..3).for_each(|_| world.send(provider, &data(request.call, DataFlags::default(), &[1; 30_000])));
+            world.answer(provider, request.call, Status::Ok, &[1]);
+            world.pump();
+            let reply = soon("the reply", reply).await;
+            assert_eq!((reply.status, reply.body == vec![1; 90_001]), (status, status == Status::Ok));
+        }
+        world.assert_clean();
+    });
+}
+
+#[tokio::test]
+async fn calls_are_checked_limited_cancelled_and_timed_out() {
+    let mut world = World::new(1, &CallsConfig { max_calls_per_client: 1, ..CallsConfig::default() });
+    let provider = world.provider(0, "a", Procedure::default());
+    let (client, refusals) = permit("call = ['a']");
+    let caller = world.nodes[0].calls.unary_caller(peer(7), client, 100);
+    let start = |name, ms| caller.call(name, Headers::default(), b"", Duration::from_millis(ms));
+    assert!(matches!(start("b", 0).await.refusal, Some(Refusal::Denied(_))));
+    assert_eq!(*refusals.0.lock(), ["call b: line 3 does not allow it"]);
+    let open = start("a", 0);
+    let call = world.next(provider).await.request().call;
+    assert_eq!(start("a", 0).await.refusal, Some(Refusal::Limit { limit: Limit::CallsPerClient, allowed: 1 }));
+    drop(open);
+    assert_eq!(world.next(provider).await.frame(), CallFrame::Cancel { call });
+    assert_eq!(soon("the deadline", start("a", 50)).await.status, Status::TimedOut);
+    world.assert_clean();
+}

@@ -1,0 +1,6 @@
+//! Discovery, on one node and between nodes.
+
+mod access;
+mod alone;
+mod overlay;
+mod search;

@@ -1,0 +1,11 @@
+//! The encodings: golden layouts, round trips and malformed input.
+
+mod call;
+mod control;
+mod entries;
+mod headers;
+mod live;
+mod mesh;
+mod pack;
+mod peer;
+mod runs;

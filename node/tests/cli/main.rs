@@ -1,0 +1,9 @@
+//! The command line, as people and scripts use it.
+
+mod calls;
+mod command_line;
+mod daily;
+mod endings;
+mod operating;
+mod reference;
+mod words;

@@ -1,0 +1,29 @@
+//! Real nodes in processes of their own, used through the SDK and the command line.
+
+mod access;
+mod attention;
+mod bad_input;
+mod calls_across;
+mod calls_failures;
+mod calls_hostile;
+mod calls_streams;
+mod health;
+mod live;
+mod many_clients;
+mod mesh_failures;
+mod mesh_hostile;
+mod mesh_messages;
+mod mesh_realms;
+mod mesh_services;
+mod messages;
+mod moving_on;
+mod other_languages;
+mod pressure;
+mod queue_groups;
+mod replicas;
+mod search;
+mod silent_clients;
+mod streams;
+mod supervisor;
+mod top;
+mod traces;

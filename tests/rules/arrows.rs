@@ -1,0 +1,209 @@
+//! The dependency arrows of `docs/architecture.md`, asserted from the manifests.
+//!
+//! Imports go down only: a crate uses the layers below its own, never a
+//! neighbour on the same layer. Some outside
+//! crates have one home, so that their types cannot leak through the house.
+//!
+//! Normal and build dependencies count. Development dependencies are exempt: a
+//! test may look at anything.
+
+use cargo_metadata::{DependencyKind, MetadataCommand};
+
+/// The crates of each layer, from the lowest.
+const LAYERS: &[&[&str]] = &[
+    &["sinew-topic", "sinew-wire"],
+    &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
+    &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store"],
+    &["sinew-pubsub", "sinew-services", "sinew-client"],
+    &["sinew-replica"],
+    &["sinew-peers"],
+    &["sinew-protocols"],
+    &["sinew-node"],
+    &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],
+    &["sinew-system-tests"],
+];
+
+/// Crates of lower layers that only a node needs, and that would make the SDK heavy.
+const NOT_IN_THE_SDK: &[&str] = &["sinew-overlay", "sinew-observe", "sinew-membership", "sinew-live"];
+
+/// Outside crates that only the named workspace crates may use.
+const HOMES: &[(&str, &[&str])] = &[
+    ("quinn", &["sinew-link"]),
+    ("quinn-proto", &["sinew-link"]),
+    ("rustls", &["sinew-link"]),
+    ("tokio-rustls", &["sinew-link"]),
+    ("rcgen", &["sinew-link"]),
+    ("libp2p-identity", &["sinew-link", "sinew-overlay"]),
+    ("libp2p", &["sinew-overlay"]),
+    ("libp2p-stream", &["sinew-overlay"]),
+    ("foca", &["sinew-membership"]),
+    ("bincode", &["sinew-wire"]),
+    ("prometheus-client", &["sinew-observe"]),
+    ("axum", &["sinew-observe", "sinew-protocols"]),
+    ("raft", &["sinew-replica"]),
+    ("clap", &["sinew"]),
+    ("anyhow", &["sinew"]),
+];
+
+/// Nobody builds on these: they may use any outside crate, as a test may.
+const UNSHIPPED: &[&str] = &["sinew-examples", "sinew-tests", "sinew-system-tests", "sinew-benches"];
+
+/// Crates without a runtime, sockets or a source of randomness.
+const PURE: &[&str] = &[
+    "sinew-topic",
+    "sinew-wire",
+    "sinew-core",
+    "sinew-membership",
+    "sinew-live",
+    "sinew-access",
+    "sinew-search",
+    "sinew-stream",
+    "sinew-nats",
+    "sinew-mqtt",
+];
+
+/// What a pure crate must not use. A name ending in `*` stands for all that
+/// begin like it.
+const IMPURE: &[&str] = &[
+    "tokio*",
+    "async-*",
+    "futures*",
+    "mio",
+    "polling",
+    "socket2",
+    "quinn*",
+    "rustls*",
+    "libp2p*",
+    "hyper*",
+    "axum*",
+    "rand",
+    "getrandom",
+    "fastrand",
+    "rustix",
+    "libc",
+    "nix",
+];
+
+/// A crate and the crates it depends on.
+struct Crate {
+    name: String,
+    uses: Vec<String>,
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => name == pattern,
+    }
+}
+
+fn layer(name: &str) -> Option<usize> {
+    LAYERS.iter().position(|crates| crates.contains(&name)).map(|index| index + 1)
+}
+
+/// Says what is wrong with the arrow from the crate `name`, on layer `own`, to the crate `used`, if anything.
+fn broken_arrow(name: &str, own: usize, used: &str) -> Option<String> {
+    if let Some(other) = layer(used).filter(|other| *other >= own) {
+        return Some(format!("{name} (layer {own}) must not use {used} (layer {other}): imports go down only"));
+    }
+    if name == "sinew-client" && NOT_IN_THE_SDK.contains(&used) {
+        return Some(format!("{name} must not use {used}, which is for nodes only"));
+    }
+    if PURE.contains(&name) && IMPURE.iter().any(|pattern| matches(pattern, used)) {
+        return Some(format!("{name} is pure and must not use {used}"));
+    }
+    let (_, homes) = HOMES.iter().find(|(outside, _)| *outside == used)?;
+    (!homes.contains(&name) && !UNSHIPPED.contains(&name))
+        .then(|| format!("{name} must not use {used}: its home is {}", homes.join(", ")))
+}
+
+/// Everything wrong with these crates, one line each.
+fn broken_arrows(crates: &[Crate]) -> Vec<String> {
+    let mut wrong = Vec::new();
+    for package in crates {
+        let Some(own) = layer(&package.name) else {
+            wrong.push(format!(
+                "{} has no layer: give it one in LAYERS of tests/rules/arrows.rs and in docs/architecture.md",
+                package.name
+            ));
+            continue;
+        };
+        wrong.extend(package.uses.iter().filter_map(|used| broken_arrow(&package.name, own, used)));
+    }
+    wrong
+}
+
+/// The workspace as its manifests say. Without dependencies, so that nothing
+/// is resolved, downloaded or built.
+fn workspace() -> Vec<Crate> {
+    let metadata = MetadataCommand::new()
+        .manifest_path(concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml"))
+        .no_deps()
+        .other_options(["--offline".to_owned()])
+        .exec()
+        .expect("cargo metadata reads the workspace");
+    metadata
+        .packages
+        .into_iter()
+        .map(|package| Crate {
+            name: package.name.to_string(),
+            uses: package
+                .dependencies
+                .into_iter()
+                .filter(|dependency| dependency.kind != DependencyKind::Development)
+                .map(|dependency| dependency.name)
+                .collect(),
+        })
+        .collect()
+}
+
+#[test]
+fn arrows_point_down() {
+    let wrong = broken_arrows(&workspace());
+    assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
+}
+
+#[test]
+fn every_listed_crate_exists() {
+    let crates = workspace();
+    let empty: Vec<_> =
+        LAYERS.concat().into_iter().filter(|name| crates.iter().all(|package| package.name != *name)).collect();
+    assert!(empty.is_empty(), "names in LAYERS without a crate: {empty:?}");
+}
+
+#[test]
+fn wrong_arrows_are_named() {
+    let refused = |name: &str, used: &str| {
+        let package = Crate { name: name.to_owned(), uses: vec![used.to_owned()] };
+        !broken_arrows(&[package]).is_empty()
+    };
+    for (name, used) in [
+        ("sinew-topic", "sinew-core"),
+        ("sinew-topic", "sinew-wire"),
+        ("sinew-wire", "tokio"),
+        ("sinew-core", "tokio-util"),
+        ("sinew-core", "rand"),
+        ("sinew-observe", "sinew-pubsub"),
+        ("sinew-pubsub", "sinew-peers"),
+        ("sinew-client", "sinew-pubsub"),
+        ("sinew-client", "sinew-observe"),
+        ("sinew-client", "sinew-node"),
+        ("sinew-node", "sinew"),
+        ("sinew-peers", "quinn"),
+        ("sinew-pubsub", "prometheus-client"),
+        ("sinew-stranger", "serde"),
+    ] {
+        assert!(refused(name, used), "{name} -> {used} passed");
+    }
+    for (name, used) in [
+        ("sinew-core", "sinew-topic"),
+        ("sinew-peers", "sinew-pubsub"),
+        ("sinew-client", "sinew-link"),
+        ("sinew-link", "quinn"),
+        ("sinew-observe", "axum"),
+        ("sinew", "sinew-node"),
+        ("sinew-tests", "quinn"),
+    ] {
+        assert!(!refused(name, used), "{name} -> {used} was refused");
+    }
+}

@@ -1,0 +1,5 @@
+//! The rules of the repository: layers, imports and documentation.
+
+mod arrows;
+mod circles;
+mod docs;

@@ -1,0 +1,11 @@
+//! Meshes on failing networks and in containers. These tests need root, and run one at a time.
+
+mod access;
+mod compose;
+mod driver;
+mod full_disk;
+mod mesh_nat;
+mod mesh_partition;
+mod network;
+mod slow_link;
+mod sums;
