@@ -111,6 +111,14 @@ def test_without_an_mqtt_listener_sdk_values_persist_only_on_request(nodes, reta
     assert retained(node, scheme="http") == expected
 
 
+def test_an_sdk_value_is_persistent_by_default(nodes, retained):
+    node = nodes.node(listen=["http"])
+    node.sinew("pub", "v.a", "1", "--retain")
+    node.stop()
+    node.start()
+    assert retained(node, scheme="http") == {"v/a": "1"}
+
+
 def test_a_file_of_format_1_is_read_and_a_damaged_one_stops_the_start(nodes, mqtt):
     node = nodes.node()
     node.stop()

@@ -91,7 +91,7 @@ declare! {
         /// join` has stored in the data directory. A node with an invite listens on all interfaces by default.
         join_file: Option<PathBuf> = None, PATH;
         /// Save and replicate the retained values of SDK clients. A node with an MQTT listener always does so.
-        persist_retained: bool = false, SWITCH;
+        persist_retained: bool = true, SWITCH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
