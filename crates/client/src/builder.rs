@@ -124,7 +124,8 @@ impl Builder {
         self
     }
 
-    /// The time allowed for each server: dialling, authentication and the node's welcome. Default 5 s.
+    /// The time allowed for each server: dialling, authentication and the node's welcome. A far server that has
+    /// answered the dial gets at least six round trips. Default 5 s.
     pub const fn connect_timeout(mut self, limit: Duration) -> Self {
         self.config.connect_timeout = limit;
         self

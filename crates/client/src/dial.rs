@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler};
 use sinew_link::{Address, Dialer, LinkError, LinkReader, LinkWriter};
 use sinew_wire::{Control, Frame, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Refusal, Welcome, encode_control};
+use tokio::time::timeout;
 
 use crate::access::TrustedRealm;
 use crate::error::messages::ConnectError;
@@ -33,15 +34,19 @@ pub(crate) struct Established {
     pub(crate) round_trip: Duration,
 }
 
-/// Dials a server and exchanges the greeting, within the connect timeout.
+/// Dials a server and exchanges the greeting, within the connect timeout or six round trips.
 pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result<Established, ConnectError> {
-    let timed_out = |_| ConnectError::Timeout { server: server.clone(), limit: connector.limit };
-    tokio::time::timeout(connector.limit, greet(connector, server.clone())).await.map_err(timed_out)?
+    let (begun, timed_out) = (Instant::now(), |limit| ConnectError::Timeout { server: server.clone(), limit });
+    let link =
+        timeout(connector.limit, connector.dialer.dial(server)).await.map_err(|_| timed_out(connector.limit))??;
+    let greeting = Greeting::new(link, connector.limit);
+    let limit = greeting.timeout();
+    let greeted = timeout(limit.saturating_sub(begun.elapsed()), greet(connector, server.clone(), greeting)).await;
+    greeted.map_err(|_| timed_out(limit))?
 }
 
-async fn greet(connector: &Connector, server: Address) -> Result<Established, ConnectError> {
-    let Connector { dialer, hello, trusted, limit } = connector;
-    let mut greeting = Greeting::new(dialer.dial(&server).await?, *limit);
+async fn greet(connector: &Connector, server: Address, mut greeting: Greeting) -> Result<Established, ConnectError> {
+    let Connector { hello, trusted, .. } = connector;
     let started = Instant::now();
     let mut answer = exchange(&mut greeting, &server, &Control::Hello(hello.clone())).await?;
     let round_trip = started.elapsed();

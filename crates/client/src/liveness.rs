@@ -29,20 +29,13 @@ pub(crate) struct WriteActivity {
     unanswered: Notify,
 }
 
-/// Counts that change with each sign of life of a peer.
-type Counters = (u64, u64, u64);
-
-fn counters(signs: &Signs) -> Counters {
-    (signs.bytes(), signs.received().unwrap_or(0), signs.made_room())
-}
-
 /// Runs in the writer, and checks that the node responds after each write.
 pub(crate) struct ResponseTimer {
     signs: Signs,
     pub(crate) activity: Arc<WriteActivity>,
     timer: Pin<Box<Sleep>>,
-    /// The counters at the time the timer was started.
-    before: Option<Counters>,
+    /// The total of `signs` at the time the timer was started.
+    before: Option<u64>,
     /// Whether another write happened after the timer was started.
     more: bool,
 }
@@ -63,7 +56,7 @@ impl ResponseTimer {
     }
 
     fn start(&mut self) {
-        self.before = Some(counters(&self.signs));
+        self.before = Some(self.signs.total());
         self.more = false;
         self.timer.as_mut().reset(tokio::time::Instant::now() + CHECK_INTERVAL);
     }
@@ -79,7 +72,7 @@ impl ResponseTimer {
                 && self.timer.as_mut().poll(cx).is_ready()
             {
                 self.before = None;
-                if before == counters(&self.signs) {
+                if before == self.signs.total() {
                     self.activity.unanswered.notify_one();
                 } else if self.more {
                     self.start();
@@ -110,8 +103,8 @@ pub(crate) struct NodeMonitor {
     signs: Signs,
     activity: Arc<WriteActivity>,
     liveness: Liveness,
-    /// The counters at the time of the unanswered probe.
-    asked: Option<Counters>,
+    /// The total of `signs` at the time of the unanswered probe.
+    asked: Option<u64>,
     next_check: Instant,
 }
 
@@ -129,7 +122,7 @@ impl NodeMonitor {
 
     /// Records a probe. `silent` means that a write has already gone unanswered.
     pub(crate) fn ask(&mut self, silent: bool, now: Instant) {
-        self.asked = Some(counters(&self.signs));
+        self.asked = Some(self.signs.total());
         self.liveness.pinged(now);
         self.next_check = now + CHECK_INTERVAL;
         if silent {
@@ -151,6 +144,11 @@ impl NodeMonitor {
         self.liveness.unanswered(now).unwrap_or_default()
     }
 
+    /// The link's round trip.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.signs.round_trip()
+    }
+
     /// Bytes received on the link.
     pub(crate) fn bytes(&self) -> u64 {
         self.signs.bytes()
@@ -166,7 +164,7 @@ impl NodeMonitor {
             () = self.liveness.port_closed() => true,
             () = sleep_until(self.next_check.into()) => false,
         };
-        if counters(&self.signs) != asked {
+        if self.signs.total() != asked {
             self.heard();
             return LivenessEvent::Alive;
         }

@@ -21,7 +21,7 @@ use crate::inbox::Inbox;
 use crate::liveness::{LivenessEvent, NodeMonitor, ResponseTimer, WriteActivity};
 use crate::outgoing::write_loop;
 use crate::received::RunData;
-use crate::standby::{SEARCH_AFTER, Standby, lossless_failover_after};
+use crate::standby::{SEARCH_AFTER, Standby, lossless_failover_after, overdue};
 use crate::state::Shared;
 
 /// The shortest keep-alive interval, so that a node cannot make a client spin.
@@ -255,10 +255,13 @@ impl Session {
     fn silent(&mut self, standby: &mut Option<Standby<'_>>) -> Option<SessionEnd> {
         let now = Instant::now();
         let silence = self.liveness.silence(now);
-        let early = silence >= lossless_failover_after(self.round_trip) && self.shared.block_if_only_streams();
+        let round_trip = self.liveness.round_trip();
+        let overdue = overdue(silence, round_trip);
+        let early =
+            silence >= lossless_failover_after(self.round_trip, round_trip) && self.shared.block_if_only_streams();
         // Block publishing while the node is silent: if the link is dead, new messages would be lost.
-        self.shared.set_blocked(early || silence >= SEARCH_AFTER);
-        let to = standby.as_mut()?.silent(self.node, silence, early, now)?;
+        self.shared.set_blocked(early || overdue >= SEARCH_AFTER);
+        let to = standby.as_mut()?.silent(self.node, overdue, early, now)?;
         Some(SessionEnd::Moved(DisconnectReason::Silent(silence), Box::new(to)))
     }
 

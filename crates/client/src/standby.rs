@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use sinew_wire::round_trip::patience;
 use sinew_wire::{Control, Goodbye, PeerId, Refusal, encode_control};
 
 use crate::dial::{Connector, Established, hang_up, writer_end};
@@ -26,8 +27,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The silence after which a client fails over if it has only stream requests open, which the next link repeats.
 ///
 /// The port probe does not help a busy QUIC client: hosts limit their ICMP replies, and its retransmissions use them up.
-pub(crate) fn lossless_failover_after(round_trip: Duration) -> Duration {
-    (round_trip * 2).clamp(LOSSLESS_FAILOVER_AFTER, SEARCH_AFTER)
+pub(crate) fn lossless_failover_after(hello_took: Duration, round_trip: Duration) -> Duration {
+    (hello_took * 2).clamp(LOSSLESS_FAILOVER_AFTER, SEARCH_AFTER).max(round_trip * 3)
+}
+
+/// The part of a silence that counts towards [`SEARCH_AFTER`] and [`FAILOVER_AFTER`]: a far node gets longer to answer.
+pub(crate) fn overdue(silence: Duration, round_trip: Duration) -> Duration {
+    silence.saturating_sub(patience(FAILOVER_AFTER, round_trip).saturating_sub(FAILOVER_AFTER))
 }
 
 /// Dials a replacement for a silent link. The node may be only stopped or slow, so its link is kept until the

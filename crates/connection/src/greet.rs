@@ -1,7 +1,8 @@
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use sinew_link::{Fill, Link, LinkError, LinkReader, LinkWriter, Transport};
+use sinew_wire::round_trip::{RoundTrip, patience};
 use sinew_wire::{Control, Frame, FrameKind, Goodbye, Hello, MeshControl, PeerId, Refusal, encode_control};
 use tokio::time::timeout;
 
@@ -21,20 +22,35 @@ pub struct Greeting {
     reader: LinkReader,
     writer: LinkWriter,
     timeout: Duration,
+    /// When the frame was sent that the next one answers.
+    sent: Option<Instant>,
+    round_trip: RoundTrip,
 }
 
 impl Greeting {
-    /// `timeout` applies to each step.
+    /// `timeout` applies to each step, and is stretched to the link's round trip.
     pub fn new(link: Link, timeout: Duration) -> Self {
+        let timeout = patience(timeout, link.round_trip());
         let (peer, transport, remote) = (link.peer(), link.transport(), link.remote().to_owned());
         let (reader, writer) = link.split();
-        Self { peer, transport, remote, reader, writer, timeout }
+        Self { peer, transport, remote, reader, writer, timeout, sent: None, round_trip: RoundTrip::default() }
+    }
+
+    /// The timeout of each step.
+    pub const fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// How long the peer took to answer so far.
+    pub const fn round_trip(&self) -> RoundTrip {
+        self.round_trip
     }
 
     /// Sends the frame that `encode` appends.
     pub async fn send(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), End> {
         let mut frame = BytesMut::new();
         encode(&mut frame);
+        self.sent = Some(Instant::now());
         let sent = timeout(self.timeout, self.writer.send(&mut vec![frame.freeze()])).await;
         Ok(sent.map_err(|_| End::Silent(self.timeout))??)
     }
@@ -69,7 +85,11 @@ impl Greeting {
 
     /// Reads one frame without a timeout, and keeps the link's own error. `None` if the peer has ended its stream.
     pub async fn read_frame(&mut self) -> Result<Option<Frame<'_>>, LinkError> {
-        if self.reader.fill().await? == Fill::Frames { self.reader.next_frame() } else { Ok(None) }
+        let filled = self.reader.fill().await?;
+        if let Some(sent) = self.sent.take() {
+            self.round_trip.measured(sent.elapsed());
+        }
+        if filled == Fill::Frames { self.reader.next_frame() } else { Ok(None) }
     }
 
     /// Sends a goodbye and closes the link, whether or not the peer reads it in time.

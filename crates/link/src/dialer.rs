@@ -6,8 +6,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quinn::Endpoint;
 use sinew_wire::PeerId;
+use sinew_wire::round_trip::patience;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::tls::Credentials;
 use crate::{Address, DialError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
@@ -139,13 +140,14 @@ impl Dialer {
         let failed = |error| DialError::from_link(address, error, expected);
         let credentials = self.credentials().map_err(failed)?;
         let config = &self.0.config;
-        let dialling = async {
-            let stream =
-                tokio::net::TcpStream::connect(at).await.map_err(|error| DialError::from_io(address, error))?;
-            let established = tcp::connect(stream, &credentials, expected).await.map_err(failed)?;
-            Ok(Link::tls(established, at.to_string(), config))
-        };
-        self.with_timeout(address, dialling).await
+        let (begun, after) = (Instant::now(), config.handshake_timeout);
+        let timed_out = |after| DialError::TimedOut { address: address.clone(), after };
+        let connected = timeout(after, tokio::net::TcpStream::connect(at)).await.map_err(|_| timed_out(after))?;
+        let stream = connected.map_err(|error| DialError::from_io(address, error))?;
+        // Connecting took one round trip.
+        let after = patience(after, begun.elapsed());
+        let established = timeout_at(begun + after, tcp::connect(stream, &credentials, expected)).await;
+        Ok(Link::tls(established.map_err(|_| timed_out(after))?.map_err(failed)?, at.to_string(), config))
     }
 
     #[cfg(unix)]

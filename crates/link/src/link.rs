@@ -1,6 +1,8 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use sinew_wire::PeerId;
+use sinew_wire::round_trip::patience;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::memory::Pipe;
@@ -66,7 +68,7 @@ impl Link {
     ) -> Self {
         let counts = Arc::<Counts>::default();
         let reader = LinkReader::new(reader, Arc::clone(&counts), config);
-        let writer = LinkWriter::new(writer, counts, config);
+        let writer = LinkWriter::new(writer, counts, patience(config.finish_timeout, reader.signs().round_trip()));
         Self { peer, transport, remote, reader, writer }
     }
 
@@ -83,6 +85,11 @@ impl Link {
     /// The peer's location for display: IP address and port, user and process id of a Unix peer, or "this process".
     pub fn remote(&self) -> &str {
         &self.remote
+    }
+
+    /// See [`Signs::round_trip`](crate::Signs::round_trip).
+    pub fn round_trip(&self) -> Duration {
+        self.reader.signs().round_trip()
     }
 
     /// The halves, for one task each. The link is closed when both are dropped.

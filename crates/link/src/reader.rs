@@ -133,7 +133,8 @@ impl LinkReader {
 
     /// Counters that show whether the peer is alive, even when no complete frame arrives.
     pub fn signs(&self) -> Signs {
-        Signs::new(self.stream.quic().cloned(), Arc::clone(&self.counts))
+        let handshake = if let ReadStream::Tls(stream) = &self.stream { stream.round_trip } else { Duration::ZERO };
+        Signs::new(self.stream.quic().cloned(), handshake, Arc::clone(&self.counts))
     }
 
     /// The smoothed round-trip time of a QUIC link. Zero on loopback, where it would measure load rather than distance.

@@ -1,6 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use quinn::Connection;
 
@@ -12,6 +13,8 @@ use crate::{probe, quic, socket};
 #[derive(Clone)]
 pub struct Signs {
     quic: Option<Connection>,
+    /// How long the handshake of a TLS link took.
+    handshake: Duration,
     counts: Arc<Counts>,
 }
 
@@ -33,8 +36,19 @@ impl Counts {
 }
 
 impl Signs {
-    pub(crate) const fn new(quic: Option<Connection>, counts: Arc<Counts>) -> Self {
-        Self { quic, counts }
+    pub(crate) const fn new(quic: Option<Connection>, handshake: Duration, counts: Arc<Counts>) -> Self {
+        Self { quic, handshake, counts }
+    }
+
+    /// The sum of all counters: it changes with each sign of life.
+    pub fn total(&self) -> u64 {
+        self.bytes() + self.received().unwrap_or(0) + self.made_room()
+    }
+
+    /// The round trip: over QUIC the current one, including queues on the path, and over TLS that of the handshake.
+    /// Zero on this host, where it would measure load rather than distance, and for other transports.
+    pub fn round_trip(&self) -> Duration {
+        self.quic.as_ref().map_or(self.handshake, quic::rtt)
     }
 
     /// Bytes read so far, including those of an incomplete frame.

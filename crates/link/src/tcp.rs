@@ -3,7 +3,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
@@ -30,7 +30,11 @@ type Shared = Arc<Mutex<TlsStream<TcpStream>>>;
 
 /// Reads and writes share the TLS state, so they share its lock, which is never held across a wait.
 #[derive(Debug)]
-pub(crate) struct TlsReader(Shared);
+pub(crate) struct TlsReader {
+    stream: Shared,
+    /// Either side of a handshake waits for one round trip. Zero on loopback.
+    pub(crate) round_trip: Duration,
+}
 
 #[derive(Debug)]
 pub(crate) struct TlsWriter(Shared);
@@ -48,14 +52,16 @@ pub(crate) async fn connect(
     let name = ServerName::try_from(SERVER_NAME).expect("the constant is a name");
     let connecting =
         TlsConnector::from(Arc::new(config)).connect_with(name, stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
-    established(connecting.await.map_err(handshake_error)?.into())
+    let begun = Instant::now();
+    established(connecting.await.map_err(handshake_error)?.into(), begun)
 }
 
 pub(crate) async fn accept(stream: TcpStream, config: &Arc<rustls::ServerConfig>) -> Result<Established, LinkError> {
     set_options(&stream)?;
     let accepting =
         TlsAcceptor::from(Arc::clone(config)).accept_with(stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
-    established(accepting.await.map_err(handshake_error)?.into())
+    let begun = Instant::now();
+    established(accepting.await.map_err(handshake_error)?.into(), begun)
 }
 
 fn handshake_error(error: io::Error) -> LinkError {
@@ -65,20 +71,22 @@ fn handshake_error(error: io::Error) -> LinkError {
     }
 }
 
-fn established(stream: TlsStream<TcpStream>) -> Result<Established, LinkError> {
+fn established(stream: TlsStream<TcpStream>, begun: Instant) -> Result<Established, LinkError> {
     let tls = stream.get_ref().1;
     if tls.alpn_protocol() != Some(crate::tls::ALPN) {
         return Err(LinkError::Handshake("the peer does not speak sinew/1".to_owned()));
     }
     let peer = peer_of_chain(tls.peer_certificates())?;
+    let is_local = stream.get_ref().0.peer_addr().is_ok_and(crate::socket::is_local);
+    let round_trip = if is_local { Duration::ZERO } else { begun.elapsed() };
     let shared = Arc::new(Mutex::new(stream));
-    Ok((peer, TlsReader(Arc::clone(&shared)), TlsWriter(shared)))
+    Ok((peer, TlsReader { stream: Arc::clone(&shared), round_trip }, TlsWriter(shared)))
 }
 
 impl TlsReader {
     /// Reads one or more TLS records. Returns 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
-        poll_read(&self.0, cx, room)
+        poll_read(&self.stream, cx, room)
     }
 }
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::timeout;
 
+use crate::LinkError;
 use crate::over::OverWriter;
 use crate::quic::QuicWriter;
 use crate::signs::Counts;
 use crate::tcp::TlsWriter;
 #[cfg(unix)]
 use crate::unix::UnixWriter;
-use crate::{LinkConfig, LinkError};
 
 /// Adjacent chunks below this size are merged, because the copy costs less than a transport's overhead per chunk.
 /// (quinn walks through all unacknowledged chunks for every packet.)
@@ -43,8 +43,8 @@ pub(crate) enum WriteStream {
 }
 
 impl LinkWriter {
-    pub(crate) fn new(stream: WriteStream, counts: Arc<Counts>, config: &LinkConfig) -> Self {
-        Self { stream, finish_timeout: config.finish_timeout, counts, poisoned: false }
+    pub(crate) fn new(stream: WriteStream, counts: Arc<Counts>, finish_timeout: Duration) -> Self {
+        Self { stream, finish_timeout, counts, poisoned: false }
     }
 
     /// Writes all chunks in their order, and leaves the vector empty, with its capacity.
@@ -81,7 +81,7 @@ impl LinkWriter {
     ///
     /// # Errors
     ///
-    /// [`LinkError::FinishTimeout`] if [`LinkConfig::finish_timeout`] passes after the last write.
+    /// [`LinkError::FinishTimeout`] if [`finish_timeout`](crate::LinkConfig::finish_timeout) passes after the last write.
     /// [`LinkError::Poisoned`] after an incomplete send, in which case the link is aborted. Dropping the future has the
     /// same effect as dropping the writer.
     pub async fn finish(mut self, mut last: Vec<Bytes>) -> Result<(), LinkError> {

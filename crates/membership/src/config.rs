@@ -8,6 +8,8 @@ use sinew_wire::PeerId;
 
 /// Limits and timing. With the defaults, all nodes learn of a crash within about 6 s, and a pause of 2 s is tolerated.
 ///
+/// The timeouts are those for near members. None is shorter than six round trips to the member that it waits for.
+///
 /// All nodes of a realm must use the same timing. Each field's comment ends with its default.
 #[derive(Debug, Clone)]
 pub struct MembershipConfig {
@@ -39,7 +41,7 @@ pub struct MembershipConfig {
     pub probe_period: Duration,
     /// Timeout of a direct probe, after which other members probe indirectly: 200 ms.
     pub probe_rtt: Duration,
-    /// How long a suspected member has to refute the suspicion: 4 s.
+    /// How long a suspected member may be silent without refuting the suspicion: 4 s.
     pub suspicion: Duration,
     /// Interval of the anti-entropy comparison: 1 s.
     pub anti_entropy: Duration,

@@ -2,6 +2,9 @@
 //!
 //! foca trusts every update that it receives. So each [`Packet`] is first stripped of updates about nodes whose signed
 //! record is unknown.
+//!
+//! foca has one set of timeouts for all members. Here they are the shortest: the timers of a probe and of a suspicion
+//! are stretched to the round trip of the member, and a suspicion lasts until the member has been silent for that long.
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU8, NonZeroUsize};
@@ -10,11 +13,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chacha20::ChaCha8Rng;
 use foca::{
-    Config, Foca, Header, Member, Message, NoCustomBroadcast, Notification, PeriodicParams, Runtime, State, Timer,
+    Config, Foca, Header, Member, Message, NoCustomBroadcast, Notification, PeriodicParams, ProbeNumber, Runtime,
+    State, Timer,
 };
 use sinew_wire::PeerId;
+use sinew_wire::round_trip::patience;
 
 use crate::MembershipConfig;
+use crate::contacts::{Contacts, Probe};
 use crate::packet::{Packet, PacketCodec, SwimId};
 
 /// Largest packet of the detector, in bytes. It carries some 170 updates.
@@ -60,6 +66,7 @@ impl Runtime<SwimId> for Effects {
 
 #[derive(Debug)]
 struct PendingTimer {
+    set_at: Instant,
     deferred: bool,
     timer: Timer<SwimId>,
 }
@@ -74,6 +81,9 @@ pub(crate) struct Detector {
     effects: Effects,
     /// Members that failed this node's own probes and have not refuted the suspicion yet.
     own_suspects: Vec<SwimId>,
+    contacts: Contacts,
+    /// The latest probe.
+    probe: Option<Probe>,
     stall: Duration,
     errors: u64,
     stalls: u64,
@@ -105,6 +115,8 @@ impl Detector {
             number: 0,
             effects: Effects::default(),
             own_suspects: Vec::new(),
+            contacts: Contacts::default(),
+            probe: None,
             stall: config.probe_rtt,
             errors: 0,
             stalls: 0,
@@ -160,6 +172,46 @@ impl Detector {
         self.resume_probing(now);
     }
 
+    /// Notes what a validated header says about its sender.
+    pub(crate) fn header(&mut self, header: &Header<SwimId>, now: Instant) {
+        let from = header.src.peer;
+        match header.message {
+            // It takes this node for failed, so perhaps nothing that we send reaches it.
+            Message::Announce => return,
+            Message::Ack(number) => {
+                self.contacts.answered(from, number, now);
+                self.end_probe(from, number, now);
+            }
+            Message::ForwardedAck { origin, probe_number } => self.end_probe(origin.peer, probe_number, now),
+            _ => {}
+        }
+        self.heard(from, now);
+    }
+
+    /// Records a sign of life of a member.
+    pub(crate) fn heard(&mut self, peer: PeerId, at: Instant) {
+        self.contacts.heard(peer, at);
+    }
+
+    /// `timeout`, stretched to the round trip of a member.
+    pub(crate) fn patience(&self, timeout: Duration, peer: &PeerId) -> Duration {
+        patience(timeout, self.contacts.round_trip(peer))
+    }
+
+    /// Takes back the extra time of a probe that was answered, so that the probes of other members need not wait.
+    fn end_probe(&mut self, peer: PeerId, number: ProbeNumber, now: Instant) {
+        let Some(probe) = self.probe.take_if(|probe| (probe.peer, probe.number) == (peer, number)) else { return };
+        for ((at, number), due) in std::mem::take(&mut self.timers) {
+            let shortest = match due.timer {
+                Timer::SendIndirectProbe { .. } => Some(self.config.probe_rtt),
+                Timer::ProbeRandomMember(_) => Some(self.config.probe_period),
+                _ => None,
+            };
+            let at = shortest.map_or(at, |after| at.min(now.max(probe.sent + after)));
+            self.timers.insert((at, number), due);
+        }
+    }
+
     /// Changes this node's identity.
     pub(crate) fn rename(&mut self, id: SwimId, now: Instant) {
         let done = self.foca.change_identity(id, &mut self.effects);
@@ -176,6 +228,7 @@ impl Detector {
 
     /// Forgets a member that is down.
     pub(crate) fn forget(&mut self, id: SwimId, now: Instant) {
+        self.contacts.forget(&id.peer);
         let done = self.foca.handle_timer(Timer::RemoveDown(id), &mut self.effects);
         self.collect_timers(done, now);
     }
@@ -187,8 +240,49 @@ impl Detector {
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.postpone_after_stall(now);
         while let Some(due) = self.timers.first_entry().filter(|due| due.key().0 <= now) {
-            let done = self.foca.handle_timer(due.remove().timer, &mut self.effects);
+            let ((_, number), due) = due.remove_entry();
+            if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &due.timer {
+                // foca would tell a member that it is down even if it has refuted the suspicion.
+                let suspect = Member::new(*member_id, *incarnation, State::Suspect);
+                if !self.foca.iter_members().any(|member| *member == suspect) {
+                    continue;
+                }
+                let verdict_at = self.verdict_at(&member_id.peer, due.set_at);
+                if verdict_at > now {
+                    self.timers.insert((verdict_at, number), PendingTimer { deferred: false, ..due });
+                    continue;
+                }
+            }
+            let sent = self.effects.sends.len();
+            let starts_probe = matches!(due.timer, Timer::ProbeRandomMember(_));
+            let done = self.foca.handle_timer(due.timer, &mut self.effects);
+            if starts_probe {
+                self.note_probe(sent, now);
+            }
             self.collect_timers(done, now);
+        }
+    }
+
+    /// When a suspected member has failed, unless it is heard again.
+    fn verdict_at(&self, peer: &PeerId, suspected: Instant) -> Instant {
+        let silent_since = self.contacts.last_heard(peer).map_or(suspected, |heard| heard.max(suspected));
+        silent_since + self.patience(self.config.suspect_to_down_after, peer)
+    }
+
+    /// Finds the ping among the packets after the first `sent`, and stretches the timers that foca has set for it.
+    fn note_probe(&mut self, sent: usize, now: Instant) {
+        let ping = self.effects.sends.iter().skip(sent).find_map(|(to, packet)| {
+            let Message::Ping(number) = Packet::read(packet).ok()?.header.message else { return None };
+            Some(Probe { peer: to.peer, number, sent: now })
+        });
+        let Some(probe) = ping else { return };
+        self.probe = ping;
+        self.contacts.probed(probe);
+        let period = self.patience(self.config.probe_period, &probe.peer);
+        for (timer, after) in &mut self.effects.timers {
+            if matches!(timer, Timer::SendIndirectProbe { .. } | Timer::ProbeRandomMember(_)) {
+                *after = after.mul_f64(period.div_duration_f64(self.config.probe_period));
+            }
         }
     }
 
@@ -212,12 +306,16 @@ impl Detector {
         self.errors += u64::from(done.is_err());
         for (timer, after) in self.effects.timers.drain(..) {
             self.number += 1;
-            if let Timer::ChangeSuspectToDown { member_id, .. } = &timer
-                && !self.own_suspects.contains(member_id)
-            {
-                self.own_suspects.push(*member_id);
+            if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
+                if !self.own_suspects.contains(member_id) {
+                    self.own_suspects.push(*member_id);
+                }
+                // Each failed probe repeats the suspicion.
+                if self.timers.values().any(|pending| pending.timer == timer) {
+                    continue;
+                }
             }
-            self.timers.insert((now + after, self.number), PendingTimer { deferred: false, timer });
+            self.timers.insert((now + after, self.number), PendingTimer { set_at: now, deferred: false, timer });
         }
     }
 

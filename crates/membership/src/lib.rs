@@ -21,6 +21,7 @@
 #![warn(missing_docs)]
 
 mod config;
+mod contacts;
 mod counters;
 mod detector;
 mod error;

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_connection::{ChannelReceiver, ChannelSender};
 use sinew_wire::PeerId;
+use sinew_wire::round_trip::patience;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 
@@ -20,7 +21,8 @@ const WRITE_BYTES: usize = 256 << 10;
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// Ordered, reliable messages of 1 byte to 32 MiB. It closes when `tx` is dropped, or the peer is silent for 3 s.
+/// Ordered, reliable messages of 1 byte to 32 MiB. It closes when `tx` is dropped, or the peer is silent for 3 s
+/// and six round trips.
 #[derive(Debug)]
 pub struct Channel {
     /// The other node.
@@ -97,7 +99,7 @@ async fn read(mut receiver: ChannelReceiver, incoming: mpsc::Sender<Bytes>) {
     let signs = receiver.signs();
     loop {
         let before = signs.bytes();
-        match timeout(SILENCE, receiver.recv(MAX_MESSAGE)).await {
+        match timeout(patience(SILENCE, signs.round_trip()), receiver.recv(MAX_MESSAGE)).await {
             Ok(Ok(message)) if message.is_empty() => {}
             // The owner may have dropped `rx` and only send.
             Ok(Ok(message)) => drop(incoming.send(message).await),

@@ -47,6 +47,7 @@ mod procedure;
 pub mod publish;
 mod refusal;
 pub mod retained;
+pub mod round_trip;
 mod service;
 pub mod stream;
 mod trace;

@@ -55,6 +55,7 @@ impl Membership {
         if packet.third().is_some_and(|third| !self.is_held(&third)) {
             return Ok(());
         }
+        self.detector.header(&packet.header, now);
         let came = packet.updates.len();
         let unknown = self.filter(&mut packet, me, may_renew);
         if packet.updates.len() == came {

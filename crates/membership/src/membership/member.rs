@@ -32,6 +32,8 @@ pub struct Member {
     pub(super) pull: Pull,
     /// Consecutive failed pulls.
     pub(super) pull_failures: u32,
+    /// Pulls that timed out since the replica was last complete.
+    pub(super) late_pulls: u32,
     pub(super) doubt: Doubt,
 }
 
@@ -79,6 +81,7 @@ impl Member {
             replica: Replica::default(),
             pull: Pull::Idle,
             pull_failures: 0,
+            late_pulls: 0,
             doubt: Doubt::None,
         }
     }

@@ -18,7 +18,7 @@ mod tick;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chacha20::ChaCha8Rng;
@@ -122,9 +122,23 @@ impl Membership {
     /// Reports that the overlay has connected to a node of the realm. Call it for each new connection.
     pub fn introduce(&mut self, peer: PeerId, now: Instant) {
         if !self.own.left {
+            self.heard(peer, now);
             self.join(peer, now);
             self.finish(now);
         }
+    }
+
+    /// Reports that any data of a member arrived at `at`. A member is not declared failed while its data arrives: on a
+    /// slow link, its answers to probes wait behind that data.
+    pub fn heard(&mut self, peer: PeerId, at: Instant) {
+        if self.table.get(&peer).is_some() {
+            self.detector.heard(peer, at);
+        }
+    }
+
+    /// How long the response to an [`Output::Request`] is still awaited.
+    pub fn time_left(&self, request: u64, now: Instant) -> Duration {
+        self.requests.get(&request).map_or(Duration::ZERO, |ask| ask.deadline.saturating_duration_since(now))
     }
 
     /// Updates this node's addresses. Omits those beyond [`crate::MAX_ADDRESSES`] or longer than
@@ -192,6 +206,7 @@ impl Membership {
         if let Ok(bytes) = outcome {
             self.counters.requests_in += 1;
             self.counters.request_bytes_in += bytes.len() as u64;
+            self.heard(from, now);
         }
         let outcome = self.on_response(from, request, outcome, now);
         self.finish(now);
@@ -249,8 +264,8 @@ impl Membership {
         self.table.get(peer)
     }
 
-    /// Members that missed a probe. They are declared down unless they refute the suspicion within
-    /// [`MembershipConfig::suspicion`].
+    /// Members that missed a probe. They are declared down unless they refute the suspicion before they have been
+    /// silent for [`MembershipConfig::suspicion`].
     pub fn suspects(&self) -> impl Iterator<Item = PeerId> {
         self.detector.suspects()
     }

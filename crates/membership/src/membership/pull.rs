@@ -104,6 +104,9 @@ impl Membership {
             Ok(more) => {
                 let Some(member) = self.table.get_up(&id.peer) else { return Ok(()) };
                 member.pull_failures = 0;
+                if !more {
+                    member.late_pulls = 0;
+                }
                 if more && member.pull == Pull::Idle {
                     member.pull = Pull::Queued;
                     self.pulls.push_back(id.peer);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_wire::PeerId;
@@ -29,11 +29,20 @@ impl Membership {
         let body: Bytes = wire::encode(request).into();
         self.next_request += 1;
         let id = self.next_request;
-        self.requests.insert(id, PendingRequest { to, purpose, deadline: now + self.config.request_timeout });
+        let deadline = now + self.timeout(&to, &purpose);
+        self.requests.insert(id, PendingRequest { to, purpose, deadline });
         self.counters.requests_out += 1;
         self.counters.request_bytes_out += body.len() as u64;
         self.outputs.push_back(Output::Request { id, to, body });
         Some(id)
+    }
+
+    /// A full page takes many seconds on a slow link, so a pull gets more time after each one that ran out of it.
+    fn timeout(&self, to: &PeerId, purpose: &Purpose) -> Duration {
+        const MAX_FACTOR: u32 = 6;
+        let pulled = self.table.get(to).filter(|_| matches!(purpose, Purpose::Pull { .. }));
+        let factor = pulled.map_or(1, |member| member.late_pulls.saturating_mul(2).saturating_add(1).min(MAX_FACTOR));
+        self.detector.patience(self.config.request_timeout.saturating_mul(factor), to)
     }
 
     pub(super) fn is_asking(&self, to: PeerId, wanted: impl Fn(&Purpose) -> bool) -> bool {
@@ -194,7 +203,12 @@ impl Membership {
         self.counters.requests_failed += 1;
         match ask.purpose {
             Purpose::Compare { .. } => self.join_failed(ask.to, now),
-            Purpose::Pull { id, .. } => self.pull_failed(id, now),
+            Purpose::Pull { id, .. } => {
+                if let Some(member) = self.table.get_up(&id.peer).filter(|_| ask.deadline <= now) {
+                    member.late_pulls = member.late_pulls.saturating_add(1);
+                }
+                self.pull_failed(id, now);
+            }
             Purpose::Doubt(id) => self.on_doubt_checked(id, false, now),
             Purpose::Records { .. } | Purpose::Confirm => {}
         }

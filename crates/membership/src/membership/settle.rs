@@ -19,7 +19,9 @@ impl Membership {
             self.event(Event::Settled { token, nodes, missing });
             return;
         }
-        self.settles.push(Settle { token, version, deadline: now + self.config.settle_timeout });
+        let timeout = self.config.settle_timeout;
+        let longest = self.table.iter_up().map(|member| self.detector.patience(timeout, &member.record.peer())).max();
+        self.settles.push(Settle { token, version, deadline: now + longest.unwrap_or(timeout) });
         if self.own.is_dirty() {
             self.flush(now);
         }

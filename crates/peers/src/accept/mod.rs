@@ -118,7 +118,8 @@ async fn greet(
     let deadline = tokio::time::Instant::now() + limit;
     let link = timeout_at(deadline, incoming.establish()).await.map_err(timed_out).ok()?.map_err(failed).ok()?;
     let mut greeting = Box::new(Greeting::new(link, limit));
-    let hello = timeout_at(deadline, greeting.read_hello()).await;
+    // A far peer gets more time.
+    let hello = timeout_at(deadline + (greeting.timeout() - limit), greeting.read_hello()).await;
     let end = match hello.unwrap_or(Err(End::Silent(limit))) {
         Ok(hello) => return Some((greeting, hello, permit)),
         Err(end) => end,

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use sinew_core::Unanswered;
+use sinew_wire::round_trip::patience;
 
 /// How often a client is checked while a write or a ping may be unanswered.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -43,6 +44,8 @@ pub(crate) struct ClientKind {
     pub(crate) in_group: bool,
     /// It is on this host, so a closed port is certain. A NAT may report an open port as closed.
     pub(crate) local: bool,
+    /// A far client gets longer to answer.
+    pub(crate) round_trip: Duration,
 }
 
 /// The result of a check.
@@ -100,7 +103,7 @@ impl ClientLiveness {
             return Some(Verdict::Dead(silence));
         }
         if let Some(waited) = self.ping.look(now) {
-            return self.wait(waited, closed);
+            return self.wait(waited, closed, kind.round_trip);
         }
         let unanswered = match self.wrote_at {
             Some(since) => now.saturating_duration_since(since),
@@ -131,11 +134,12 @@ impl ClientLiveness {
         std::mem::take(&mut self.silent).then_some(Verdict::Back)
     }
 
-    fn wait(&mut self, waited: Duration, closed: bool) -> Option<Verdict> {
-        if waited >= DEAD_AFTER || (closed && waited >= SILENT_AFTER) {
+    fn wait(&mut self, waited: Duration, closed: bool, round_trip: Duration) -> Option<Verdict> {
+        let is_silent = waited >= patience(SILENT_AFTER, round_trip);
+        if waited >= patience(DEAD_AFTER, round_trip) || (closed && is_silent) {
             return Some(Verdict::Dead(waited));
         }
-        (waited >= SILENT_AFTER && !std::mem::replace(&mut self.silent, true)).then_some(Verdict::Silent)
+        (is_silent && !std::mem::replace(&mut self.silent, true)).then_some(Verdict::Silent)
     }
 }
 
@@ -166,7 +170,7 @@ mod tests {
         move |now| if now == ms { seen } else { QUIET }
     }
 
-    const TLS: ClientKind = ClientKind { is_quic: false, in_group: false, local: false };
+    const TLS: ClientKind = ClientKind { is_quic: false, in_group: false, local: false, round_trip: Duration::ZERO };
     const QUIC: ClientKind = ClientKind { is_quic: true, ..TLS };
     const MEMBERS: [ClientKind; 2] = [ClientKind { in_group: true, ..QUIC }, ClientKind { in_group: true, ..TLS }];
 
@@ -201,6 +205,15 @@ mod tests {
                 assert!(verdicts.iter().all(|(_, verdict)| *verdict == Verdict::Ping), "{kind:?}: {verdicts:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_far_client_has_six_round_trips_to_answer() {
+        let far = ClientKind { round_trip: Duration::from_secs(3), ..QUIC };
+        let dead = Verdict::Dead(Duration::from_secs(18));
+        assert_eq!(run(far, 30_000, at(1_000, WROTE)), [(1_200, Verdict::Ping), (19_200, dead)]);
+        let far = ClientKind { round_trip: Duration::from_millis(600), ..QUIC };
+        assert_eq!(run(far, 5_000, at(1_000, WROTE)), [(1_200, Verdict::Ping), (4_800, Verdict::Silent)]);
     }
 
     #[test]

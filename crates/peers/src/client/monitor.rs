@@ -276,6 +276,7 @@ impl Monitored {
             is_quic: known.received.is_some(),
             in_group: self.in_group.load(Relaxed),
             local: closed && self.signs.is_local(),
+            round_trip: if known.liveness.is_pinged() { self.signs.round_trip() } else { Duration::ZERO },
         };
         match known.liveness.check(Seen { heard, wrote, closed }, kind, now) {
             None => {}

@@ -3,8 +3,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use sinew_connection::{CallQueue, Liveness, Wrote};
-use sinew_link::LinkReader;
+use sinew_link::{LinkReader, Signs};
 use sinew_wire::Refusal;
+use sinew_wire::round_trip::patience;
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
@@ -23,6 +24,10 @@ pub(crate) struct ProviderCheck {
     calls: Arc<CallQueue>,
     ticks: Interval,
     liveness: Liveness,
+    /// `None` until the client serves a procedure.
+    signs: Option<Signs>,
+    /// The total of `signs` at the last check that waited for an answer.
+    last_signs: u64,
     /// A probe found the port closed.
     closed: bool,
     /// When the unanswered ping was sent.
@@ -81,12 +86,24 @@ impl ProviderCheck {
     pub(crate) fn new(trigger: Arc<Trigger>, calls: Arc<CallQueue>, limit: Duration) -> Self {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { trigger, calls, ticks, liveness: Liveness::default(), closed: false, pinged: None, ticked: false, limit }
+        Self {
+            trigger,
+            calls,
+            ticks,
+            liveness: Liveness::default(),
+            signs: None,
+            last_signs: 0,
+            closed: false,
+            pinged: None,
+            ticked: false,
+            limit,
+        }
     }
 
     /// Call this when the client has just announced a procedure.
     pub(crate) fn serves(&mut self, reader: &LinkReader) {
         self.begin();
+        self.signs = Some(reader.signs());
         self.liveness.enable_probe(reader, Some(&self.calls));
     }
 
@@ -128,6 +145,9 @@ impl ProviderCheck {
             self.liveness.reset();
             return Verdict::Fine;
         }
+        let (signs, round_trip) =
+            self.signs.as_ref().map(|signs| (signs.total(), signs.round_trip())).unwrap_or_default();
+        let has_stirred = std::mem::replace(&mut self.last_signs, signs) != signs;
         if self.pinged.is_none() {
             self.pinged = Some(now);
             self.liveness.reset();
@@ -135,10 +155,16 @@ impl ProviderCheck {
             self.liveness.set_probing(true);
             return Verdict::Ping;
         }
+        if has_stirred && !closed {
+            // On a slow link the ping or its answer waits behind a large frame.
+            self.liveness.reset();
+            self.liveness.pinged(now);
+            self.liveness.set_probing(true);
+        }
         let waited = self.liveness.unanswered(now).unwrap_or_default();
         if closed {
             Verdict::Dead(silence)
-        } else if waited >= self.limit.saturating_sub(QUIET) {
+        } else if waited >= patience(self.limit.saturating_sub(QUIET), round_trip) {
             Verdict::Silent(Refusal::Idle(silence.as_millis() as u64))
         } else {
             Verdict::Fine

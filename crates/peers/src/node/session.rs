@@ -14,6 +14,7 @@ use sinew_link::Signs;
 use sinew_pubsub::Inbound;
 use sinew_services::calls::CallEndpoint;
 use sinew_wire::forward::ForwardHeader;
+use sinew_wire::round_trip::{RoundTrip, patience};
 use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, MeshControl, Refusal};
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -129,6 +130,7 @@ async fn serve(
     features: Features,
     close: &Close,
 ) -> End {
+    let round_trip = greeting.round_trip();
     let ((reader, writer), now) = (greeting.finish(), Instant::now());
     let outgoing = member.remote.link_up(position.received, position.window, features);
     let calls = CallQueue::new(context.config.call_queue);
@@ -142,7 +144,8 @@ async fn serve(
         liveness: Liveness::default(),
         heard: now,
         signs: reader.signs(),
-        last_signs: (0, None, 0),
+        last_signs: 0,
+        round_trip,
         ping: None,
         pings: 0,
         forwarded: member.remote.stats().forwarded,
@@ -188,8 +191,10 @@ struct Session<'a> {
     /// When the last frame arrived.
     heard: Instant,
     signs: Signs,
-    /// The counters of `signs` at the last check.
-    last_signs: (u64, Option<u64>, u64),
+    /// The total of `signs` at the last check.
+    last_signs: u64,
+    /// Measured by the greeting and by pings. Unlike the transport's, it includes the way beyond a relay.
+    round_trip: RoundTrip,
     /// When the last ping was sent. `None` once its pong has arrived.
     ping: Option<Instant>,
     pings: u64,
@@ -297,10 +302,13 @@ impl Session<'_> {
             (config.keep_alive, config.keep_alive)
         };
         // A QUIC acknowledgement or part of a frame also shows that the peer runs.
-        let signs = (self.signs.bytes(), self.signs.received(), self.signs.made_room());
+        let signs = self.signs.total();
         if std::mem::replace(&mut self.last_signs, signs) != signs {
             self.liveness.reset();
+            self.member.activity.heard(now);
         }
+        let ping_timeout =
+            patience(ping_timeout, self.signs.round_trip().max(self.round_trip.get().unwrap_or_default()));
         self.liveness.set_probing(has_calls && silence >= ping_after);
         match self.liveness.unanswered(now) {
             Some(waited) if waited >= ping_timeout => return Err(End::Silent(silence)),
@@ -346,7 +354,9 @@ impl Handler for Session<'_> {
                 Control::Ping { nonce } => self.outgoing.control(&Control::Pong { nonce }),
                 Control::Pong { nonce } => {
                     if let Some(sent) = self.ping.take_if(|_| nonce == self.pings) {
-                        self.member.activity.measured(now.saturating_duration_since(sent));
+                        let took = now.saturating_duration_since(sent);
+                        self.round_trip.measured(took);
+                        self.member.activity.measured(took);
                     }
                 }
                 Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),

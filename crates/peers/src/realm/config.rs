@@ -10,6 +10,8 @@ use crate::pool::PoolConfig;
 pub(crate) const LEAVE_TIME: Duration = Duration::from_millis(200);
 
 /// Limits and timeouts of the mesh. The defaults suit up to several hundred nodes.
+///
+/// A greeting and a ping get at least six round trips, whatever their timeouts are.
 #[derive(Debug, Clone)]
 pub struct MeshConfig {
     /// The realm's name, sent in every hello and record.

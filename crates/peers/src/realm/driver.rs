@@ -286,7 +286,7 @@ impl Driver {
                     }
                 }
                 Output::Request { id, to, body } => {
-                    let timeout = self.context.config.membership.request_timeout;
+                    let timeout = self.membership.time_left(id, Instant::now());
                     let asking = self.context.overlay.request(to, Purpose::Membership, body, timeout);
                     // Bounded: the membership limits its open requests.
                     self.requests.spawn(async move { (to, id, asking.await) });
@@ -421,6 +421,9 @@ impl Driver {
             self.context.membership.store(Arc::new(counters));
             let suspects: HashSet<PeerId> = self.membership.suspects().collect();
             for member in self.context.members.list() {
+                if let Some(at) = member.activity.take_heard() {
+                    self.membership.heard(member.peer, at);
+                }
                 let suspect = suspects.contains(&member.peer);
                 if suspect && !member.suspect.swap(suspect, Ordering::Relaxed) {
                     self.context.overlay.doubt(member.peer);

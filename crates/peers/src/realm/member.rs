@@ -61,11 +61,13 @@ pub(crate) struct Activity {
     last: AtomicU64,
     /// Microseconds; 0 before the first measurement.
     rtt: AtomicU64,
+    /// The latest sign of life on the link that the membership has not been told of.
+    heard: Mutex<Option<Instant>>,
 }
 
 impl Activity {
     fn new(start: Instant) -> Self {
-        Self { start, last: AtomicU64::new(0), rtt: AtomicU64::new(0) }
+        Self { start, last: AtomicU64::new(0), rtt: AtomicU64::new(0), heard: Mutex::default() }
     }
 
     /// Records traffic. Keep-alives don't count.
@@ -76,6 +78,14 @@ impl Activity {
 
     pub(crate) fn last(&self) -> Instant {
         self.start + Duration::from_millis(self.last.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn heard(&self, now: Instant) {
+        *self.heard.lock() = Some(now);
+    }
+
+    pub(crate) fn take_heard(&self) -> Option<Instant> {
+        self.heard.lock().take()
     }
 
     pub(crate) fn measured(&self, rtt: Duration) {

@@ -1,0 +1,70 @@
+//! How far away each member is, and when it last gave a sign of life.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use foca::ProbeNumber;
+use sinew_wire::PeerId;
+use sinew_wire::round_trip::RoundTrip;
+
+/// Unanswered probes that are remembered. The answer of a far member arrives after later probes have begun.
+const MAX_PROBES: usize = 32;
+
+/// One probe of one member.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Probe {
+    pub(crate) peer: PeerId,
+    pub(crate) number: ProbeNumber,
+    pub(crate) sent: Instant,
+}
+
+#[derive(Debug, Default)]
+struct Contact {
+    round_trip: RoundTrip,
+    heard: Option<Instant>,
+}
+
+/// Has at most one entry for each member of the table.
+#[derive(Debug, Default)]
+pub(crate) struct Contacts {
+    members: BTreeMap<PeerId, Contact>,
+    probes: VecDeque<Probe>,
+    /// Over the answers of all members. If this node is the far one, it also holds for those that were never probed.
+    any: RoundTrip,
+}
+
+impl Contacts {
+    pub(crate) fn probed(&mut self, probe: Probe) {
+        if self.probes.len() == MAX_PROBES {
+            self.probes.pop_front();
+        }
+        self.probes.push_back(probe);
+    }
+
+    /// Measures the round trip, however late the answer is.
+    pub(crate) fn answered(&mut self, peer: PeerId, number: ProbeNumber, now: Instant) {
+        let found = self.probes.iter().rposition(|probe| (probe.peer, probe.number) == (peer, number));
+        let Some(probe) = found.and_then(|at| self.probes.remove(at)) else { return };
+        let took = now.saturating_duration_since(probe.sent);
+        self.members.entry(peer).or_default().round_trip.measured(took);
+        self.any.measured(took);
+    }
+
+    pub(crate) fn heard(&mut self, peer: PeerId, at: Instant) {
+        let contact = self.members.entry(peer).or_default();
+        contact.heard = contact.heard.max(Some(at));
+    }
+
+    pub(crate) fn last_heard(&self, peer: &PeerId) -> Option<Instant> {
+        self.members.get(peer)?.heard
+    }
+
+    pub(crate) fn round_trip(&self, peer: &PeerId) -> Duration {
+        let measured = self.members.get(peer).and_then(|contact| contact.round_trip.get());
+        measured.or_else(|| self.any.get()).unwrap_or_default()
+    }
+
+    pub(crate) fn forget(&mut self, peer: &PeerId) {
+        self.members.remove(peer);
+    }
+}
