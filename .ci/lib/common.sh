@@ -7,7 +7,7 @@ trap 'rm -rf "$scratch"' EXIT
 
 export CARGO_TARGET_DIR=${SINEW_CI_TARGET:-${HOME:-/root}/.cache/sinew-ci/target}
 export CARGO_INCREMENTAL=0 CARGO_TERM_COLOR=never GIT_TERMINAL_PROMPT=0
-# Panics show their location without debug information, and sixty test binaries link faster.
+# Panics show their location without debug information, and the test programs link faster.
 export CARGO_PROFILE_DEV_DEBUG=false
 # CI checks that a release installs and works, not how fast it is, so it is built without optimisation.
 export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
@@ -58,6 +58,11 @@ need_dockerd() {
   # shellcheck disable=SC2064 # expand the process id now
   trap "kill $! 2>/dev/null && wait $! 2>/dev/null || true" EXIT
   wait_for 30 docker info >/dev/null 2>&1 || fail "$(tail -n 40 "$scratch/docker.log")"
+}
+
+# need_commit COMMIT
+need_commit() {
+  git -C "$repository" cat-file -e "$1^{commit}" || fail "this clone lacks the commit $1; run: git fetch --unshallow"
 }
 
 # copy_work_tree DIR: copies the repository's files, with uncommitted changes.

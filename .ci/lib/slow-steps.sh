@@ -1,0 +1,59 @@
+# shellcheck shell=bash disable=SC2154 # `mode` is set by .ci/run
+# Decides which slow steps of .ci/run are due. When one passes, a hash of the files that it covers is kept in the build
+# directory. The step is due unless that hash is there and still matches. So no branch, file time or clone's path matters.
+
+# The slow steps, and the files whose faults only they would find. Paths are git pathspecs.
+declare -A covers=(
+  ['system tests']='tests/system tests/harness Dockerfile docker-compose.yml crates/link/src crates/connection/src
+    crates/overlay/src crates/membership/src crates/peers/src crates/client/src crates/store/src crates/replica/src'
+  ['dashboard in a browser']='tests/browser examples/wall crates/observe crates/live/src crates/node/src/live
+    crates/node/src/snapshots.rs'
+  ['alerts fire and clear']='docs/operating/prometheus crates/observe/src crates/node/src/metrics.rs crates/node/src/health'
+  ['soak']='benches/soak benches/soak.rs benches/suite crates/pubsub/src crates/services/src crates/peers/src'
+  ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/link/src/memory.rs'
+  ['instructions of the hot paths']='benches/instructions benches/hot-paths crates/topic/src crates/wire/src crates/core/src
+    crates/pubsub/src'
+  ['fuzz targets']="fuzz $(sed -n 's#.*path = "\.\./\(crates/[a-z]*\)".*#\1#p' fuzz/Cargo.toml)"
+  ['access under faults']='.ci/access benches/suite crates/access/src crates/peers/src/access crates/node/src/access
+    node/src/operator'
+  ['install: packages']='.ci/install packaging docs/operating/systemd'
+  ['install: crates and git']='.ci/from-source *Cargo.toml README.md LICENSE-*'
+)
+covered_by_all='.ci/run .ci/lib Cargo.toml Cargo.lock'
+passes=$CARGO_TARGET_DIR/passed
+
+# hash_of PATHSPECS: of the compiler's version and of the names and contents of these files, uncommitted ones too. Fails
+# if a pathspec matches nothing, so that a renamed file cannot drop out unnoticed.
+hash_of() {
+  local paths
+  read -r -d '' -a paths <<<"$1" || true
+  git ls-files -z --cached --others --exclude-standard --error-unmatch -- "${paths[@]}" >"$scratch/covered" &&
+    { rustc --version && LC_ALL=C sort -zu "$scratch/covered" | xargs -0 sha256sum; } | sha256sum
+}
+
+# Taken before the first step, so that a file that is edited during the run does not count as checked.
+declare -A hashes
+for name in "${!covers[@]}"; do
+  hashes[$name]=$(hash_of "${covers[$name]} $covered_by_all") || hashes[$name]=''
+done
+
+is_due() {
+  [ "$mode" = all ] || [ -z "${hashes[$1]:-}" ] || [ "$(cat "$passes/$1" 2>/dev/null)" != "${hashes[$1]}" ]
+}
+
+forget_pass() {
+  rm -f "$passes/$1"
+}
+
+record_pass() {
+  [ -n "${hashes[$1]:-}" ] || return 0
+  mkdir -p "$passes"
+  echo "${hashes[$1]}" >"$passes/$1"
+}
+
+list_slow_steps() {
+  local name
+  for name in "${!covers[@]}"; do
+    if is_due "$name"; then echo "due        $name"; else echo "unchanged  $name"; fi
+  done | sort
+}
