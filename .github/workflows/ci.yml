@@ -1,0 +1,39 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 3 * * 1"
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  checks:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container:
+      image: rust:1-bookworm
+      # The slow steps make network namespaces and start a Docker daemon, whose files cannot be on the container's overlay.
+      options: --privileged --init --volume /tmp
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the compatibility checks build earlier releases
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/sinew-ci
+            /usr/local/cargo/bin/cargo-deny
+            /usr/local/cargo/bin/cargo-fuzz
+            /usr/local/cargo/bin/cargo-semver-checks
+          key: ci-${{ github.sha }}
+          restore-keys: ci-
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash .ci/run ${{ github.event_name == 'schedule' && '--all' || '' }}
