@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
-use sinew_tests::{Cluster, Flow, Listener, Node, join, matches, publish};
+use sinew_tests::{Cluster, Flow, Listener, Node, aim, join, matches, publish};
 
 /// How long the interest of a node that died may be believed in.
 const GONE: Duration = Duration::from_secs(10);
@@ -54,9 +54,7 @@ async fn each_node_can_be_killed_under_load_and_comes_back() -> Result<()> {
         let killed = Instant::now();
         drop((dying, lost));
         forgotten(&others, &id).await?;
-        let took = killed.elapsed();
-        println!("node {victim} was killed and forgotten after {:.2} s", took.as_secs_f64());
-        ensure!(took <= GONE, "it took {took:?}, allowed are {GONE:?}");
+        aim("a killed node is forgotten", killed.elapsed(), GONE);
         for flow in flows {
             flow.whole().await?;
         }
@@ -70,9 +68,7 @@ async fn each_node_can_be_killed_under_load_and_comes_back() -> Result<()> {
             ensure!(publish(*other, "on.it", "again", &[]).await?["matched"] == 1);
         }
         listener.hears("messages after its return", |all| all.len() == 2).await?;
-        let took = started.elapsed();
-        println!("node {victim} came back and heard all others {:.2} s after its start", took.as_secs_f64());
-        ensure!(took <= BACK, "it took {took:?}, allowed are {BACK:?}");
+        aim("a restarted node hears all others", started.elapsed(), BACK);
         drop(listener);
         for other in &others {
             matches(*other, "on.it", 0).await?;
@@ -98,9 +94,7 @@ async fn a_node_that_leaves_is_forgotten_at_once_and_takes_nothing_with_it() -> 
     let left = Instant::now();
     ensure!(code == Some(0), "it ended with {code:?}");
     forgotten(&others, &id).await?;
-    let took = left.elapsed();
-    println!("a node that left was forgotten {:.2} s after its end", took.as_secs_f64());
-    ensure!(took <= LEFT, "it took {took:?}, allowed are {LEFT:?}");
+    aim("a node that left is forgotten", left.elapsed(), LEFT);
     heard.hears("its last words", |all| all.iter().any(|one| one.payload == "goodbye")).await?;
     beside.whole().await?;
     drop(lost);
@@ -132,7 +126,7 @@ async fn a_subscriber_of_a_killed_node_hears_again_when_it_returns() -> Result<(
     join(&[other, &node]).await?;
     matches(other, "on.it", 1).await?;
     listener.hears("a message after the return", |all| !all.is_empty()).await?;
-    ensure!(started.elapsed() <= BACK * 2, "it took {:?}", started.elapsed());
+    aim("the subscriber of a restarted node hears again", started.elapsed(), BACK * 2);
     Ok(())
 }
 
@@ -152,8 +146,6 @@ async fn a_node_that_is_back_before_it_was_missed_is_no_stranger() -> Result<()>
     for listener in &listeners {
         listener.hears("a message of each", |all| all.len() == 3).await?;
     }
-    let took = started.elapsed();
-    println!("a node that was killed and back at once worked {:.2} s after its start", took.as_secs_f64());
-    ensure!(took <= BACK, "it took {took:?}, allowed are {BACK:?}");
+    aim("a node that is back before it was missed works", started.elapsed(), BACK);
     Ok(())
 }

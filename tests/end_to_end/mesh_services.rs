@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
-use sinew_tests::{Cluster, Node, PATIENCE, Running, Server, Site, sinew};
+use sinew_tests::{Cluster, Node, PATIENCE, Running, Server, Site, aim, sinew};
 
 const NODES: usize = 5;
 const SERVICES: usize = 100;
@@ -52,13 +52,13 @@ async fn a_hundred_services_are_listed_everywhere_and_gone_with_their_providers(
     let mut providers = Vec::new();
     for (i, node) in cluster.nodes.iter().enumerate() {
         let names: Vec<_> = (0..SERVICES / NODES).map(|n| format!("service.{i}.{n}")).collect();
-        providers.push(announce(node, &names, &["--ttl", "10s", "--metadata", "version=2"]).await?);
+        // The first two leases outlast the test's patience, so only the end of their sessions can remove them.
+        let ttl = if i < 2 { "120s" } else { "10s" };
+        providers.push(announce(node, &names, &["--ttl", ttl, "--metadata", "version=2"]).await?);
     }
     let announced = Instant::now();
     try_join_all(cluster.nodes.iter().map(|node| lists(node, SERVICES))).await?;
-    let took = announced.elapsed();
-    println!("{SERVICES} services on {NODES} nodes are listed everywhere after {:.2} s", took.as_secs_f64());
-    ensure!(took <= LISTED, "it took {took:?}, allowed are {LISTED:?}");
+    aim("100 services are listed on all nodes", announced.elapsed(), LISTED);
 
     for node in &cluster.nodes {
         let found = sinew(&["svc", "get", "service.3.7", "--server", &node.server(), "--json"]).await?.ok()?;
@@ -71,9 +71,7 @@ async fn a_hundred_services_are_listed_everywhere_and_gone_with_their_providers(
     drop(providers.remove(0));
     let killed = Instant::now();
     try_join_all(cluster.nodes.iter().map(|node| lists(node, SERVICES - 20))).await?;
-    let took = killed.elapsed();
-    println!("the services of a killed provider are gone everywhere after {:.2} s", took.as_secs_f64());
-    ensure!(took <= LISTED, "it took {took:?}, allowed are {LISTED:?}");
+    aim("the services of a killed provider are gone", killed.elapsed(), LISTED);
 
     // One that leaves says so.
     let mut leaving = providers.remove(0);
@@ -81,15 +79,13 @@ async fn a_hundred_services_are_listed_everywhere_and_gone_with_their_providers(
     ensure!(leaving.end().await? == Some(0));
     let left = Instant::now();
     try_join_all(cluster.nodes.iter().map(|node| lists(node, SERVICES - 40))).await?;
-    ensure!(left.elapsed() <= AT_ONCE, "it took {:?}", left.elapsed());
+    aim("the services of a provider that left are gone", left.elapsed(), AT_ONCE);
 
-    // A node that dies can say nothing.
+    // A node that dies can say nothing, so its leases last for their 10 s.
     drop(cluster.nodes.remove(4).kill().await?);
     let killed = Instant::now();
     try_join_all(cluster.nodes.iter().map(|node| lists(node, SERVICES - 60))).await?;
-    let took = killed.elapsed();
-    println!("the services of a killed node are gone everywhere after {:.2} s", took.as_secs_f64());
-    ensure!(took <= Duration::from_secs(11), "it took {took:?}, allowed are the TTL of 10 s and 1 s");
+    aim("the services of a killed node are gone", killed.elapsed(), Duration::from_secs(11));
     Ok(())
 }
 

@@ -4,6 +4,7 @@
 //! Everything here is the real thing: the `sinew` binary beside the tests, its own process, real sockets. Nodes take
 //! ports or addresses that nobody else has and a data directory of their own, so that tests run side by side.
 
+mod aim;
 mod cluster;
 mod load;
 mod node;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 
+pub use aim::aim;
 pub use cluster::{Cluster, Peer, Site, join, read_peers};
 pub use load::{Flow, Heard, Listener, Report, Server, chatter, matches, matches_everywhere, publish};
 pub use node::{COLLECTOR_KEY, Launch, Node, fetch, fetch_with};

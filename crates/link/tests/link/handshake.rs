@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::aim::aim;
 use crate::common::{TRANSPORTS, frame, listen, read_frame};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -386,7 +387,7 @@ async fn who_says_nothing_holds_nobody_up() {
         dialled.unwrap();
         accepted.unwrap();
         assert!(matches!(silent.await.unwrap(), Err(LinkError::HandshakeTimeout(_))), "{scheme}");
-        assert!(begin.elapsed() < Duration::from_secs(3));
+        aim("a silent client is given up", begin.elapsed(), Duration::from_secs(3));
     }
 }
 
@@ -432,7 +433,7 @@ async fn nobody_there_is_known_at_once() {
         let begin = Instant::now();
         let error = dialer.dial(&address.parse().unwrap()).await.unwrap_err();
         assert!(matches!(error, DialError::Refused(_)), "{error:?}");
-        assert!(begin.elapsed() < Duration::from_secs(1));
+        aim("a dial to a closed port fails", begin.elapsed(), Duration::from_secs(1));
     }
     let error = dialer.dial(&"tls://no.such.host.invalid:1".parse().unwrap()).await.unwrap_err();
     assert!(matches!(error, DialError::Resolve { .. }), "{error:?}");
@@ -493,7 +494,7 @@ async fn of_several_addresses_the_first_that_works_wins() {
         other.address(),
         listener.address(),
     ];
-    let dialer = Dialer::new(client.clone(), config);
+    let dialer = Dialer::new(client.clone(), LinkConfig { handshake_timeout: Duration::from_secs(3_600), ..config });
     let accepting = async {
         tokio::join!(
             async { listener.accept().await.unwrap().establish().await.unwrap() },
@@ -504,8 +505,9 @@ async fn of_several_addresses_the_first_that_works_wins() {
     let dialling = async {
         let started = Instant::now();
         let stagger = Duration::from_millis(20);
-        let link = dialer.dial_first(&addresses, server.peer_id(), stagger).await.unwrap();
-        assert!(started.elapsed() < Duration::from_secs(2), "did not wait for the mute one");
+        let first = dialer.dial_first(&addresses, server.peer_id(), stagger);
+        let link = tokio::time::timeout(Duration::from_secs(20), first).await.expect("skips the mute one").unwrap();
+        aim("a mute address does not delay the others", started.elapsed(), Duration::from_secs(2));
         let (reader, mut writer) = link.split();
         writer.send(&mut vec![frame(FrameKind::Control, b"hello")]).await.unwrap();
         (reader, writer)

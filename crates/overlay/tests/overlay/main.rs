@@ -1,5 +1,8 @@
 //! Overlays that talk to each other on loopback.
 
+#[path = "../../../../tests/harness/aim.rs"]
+#[expect(unreachable_pub, reason = "it is public in the harness")]
+mod aim;
 mod bootstrap;
 mod common;
 mod dht;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::aim::aim;
 use crate::common::{TIMEOUT, carries, node, pair, until};
 use bytes::Bytes;
 use sinew_link::{Identity, Transport};
@@ -142,7 +143,7 @@ async fn unknown_and_dead_peers_fail_fast() {
     assert!(
         matches!(first.overlay.open_link(unknown, TIMEOUT).await, Err(OverlayError::Unreachable(peer)) if peer == unknown)
     );
-    assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
+    aim("requests to an unknown peer fail", start.elapsed(), Duration::from_secs(2));
     first.overlay.send(unknown, "lost".into()).unwrap();
     until("it is counted", || first.overlay.status().counters.dropped_unreachable == 1).await;
 

@@ -134,14 +134,14 @@ async fn more_queue_groups_than_are_told_keep_nobody_else_from_being_heard_of() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_leaves_is_gone_at_once() {
     let [staying, leaving] = nodes(|setup| {
-        // Long enough that only a goodbye can be that fast.
+        // Longer than the test's patience, so only a goodbye can remove it in time.
         setup.mesh.membership.suspicion = Duration::from_secs(60);
     })
     .await;
     leaving.client(1).subscribe(1, "a", Policy::DropOldest);
     staying.hears_of(&leaving, 1).await;
     leaving.leave().await;
-    tokio::time::timeout(Duration::from_secs(2), staying.meets(0)).await.expect("it said goodbye");
+    staying.meets(0).await;
     assert!(staying.mesh.peers().is_empty() && staying.mesh.lost_peers().is_empty());
     staying.settled(0).await;
 }

@@ -113,12 +113,12 @@ async fn what_is_no_service_is_refused_at_once_and_limits_are_named() {
 #[tokio::test]
 async fn a_lease_is_renewed_at_a_third_of_its_time() {
     let mut node = Node::on_unix().await;
-    let (_client, mut peer, announcement, lease) = announced(&mut node, 1_500).await;
+    let (_client, mut peer, announcement, lease) = announced(&mut node, 4_500).await;
     for _ in 0..2 {
         let begun = Instant::now();
         assert_eq!(peer.next_control().await, Control::Renew { lease });
-        assert!(begun.elapsed() < Duration::from_millis(1_500), "{:?}", begun.elapsed());
-        peer.send(Control::Announced { lease, ttl_ms: 1_500 }).await;
+        assert!(begun.elapsed() < Duration::from_millis(4_500), "{:?}", begun.elapsed());
+        peer.send(Control::Announced { lease, ttl_ms: 4_500 }).await;
     }
     // A node that does not answer is asked again.
     assert_eq!(peer.next_control().await, Control::Renew { lease });
