@@ -1,7 +1,7 @@
 //! The file of saved contexts. `docs/contexts.md` describes its format.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{DirBuilder, File};
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use anyhow::{Context, anyhow, ensure};
 use rustix::fs::{FlockOperation, flock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sinew_store::atomic_file;
 
 use crate::cli::Token;
 use crate::exit::{Code, failure};
@@ -85,16 +86,7 @@ impl Contexts {
     fn write(&self, path: &Path) -> anyhow::Result<()> {
         let text = toml::to_string(self)?;
         ensure!(text.len() <= MAX_BYTES, "the file would be larger than {MAX_BYTES} bytes");
-        let temporary = path.with_extension("tmp");
-        if let Err(error) = fs::remove_file(&temporary)
-            && error.kind() != ErrorKind::NotFound
-        {
-            return Err(error.into());
-        }
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        Ok(fs::rename(temporary, path)?)
+        Ok(atomic_file::replace(path, |file| file.write_all(text.as_bytes()))?)
     }
 
     pub(crate) fn get(&self, name: &str) -> anyhow::Result<&SavedContext> {

@@ -9,11 +9,13 @@
 //! - [`Pacer`] *thins* messages: for each key, it passes at most one message per [`Interval`].
 //! - [`Budget`] bounds the memory of all queues together.
 //! - [`Unanswered`] measures how long a ping has gone unanswered.
+//! - [`backoff`] is the delay before a retry.
 //! - [`session`] is the interface to the codecs of other protocols.
 
 #![warn(missing_docs)]
 
 mod advice;
+mod backoff;
 mod batch;
 mod budget;
 mod index;
@@ -28,6 +30,7 @@ pub mod session;
 mod window;
 
 pub use advice::Advice;
+pub use backoff::backoff;
 pub use batch::Batch;
 pub use budget::{Budget, Reservation};
 pub use interval::{Interval, InvalidInterval};

@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use sinew_link::{Identity, IdentityError};
+use sinew_store::atomic_file;
 use tracing::{info, warn};
 
-use crate::{ADMIN_TOKEN_NAME, Config, Secret, atomic_file};
+use crate::{ADMIN_TOKEN_NAME, Config, Secret};
 
 /// A running node locks this file in its data directory.
 const LOCK_NAME: &str = "lock";

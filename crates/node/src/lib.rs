@@ -32,7 +32,6 @@
 #[doc(hidden)]
 pub mod access;
 mod advertise;
-mod atomic_file;
 mod cgroup;
 mod component_config;
 mod components;

@@ -57,8 +57,7 @@ impl Backoff {
 
 /// The delay after `times` failures: exponential from `first` up to `max`, then randomly reduced by up to a quarter.
 pub(crate) fn jittered(first: Duration, times: u32, max: Duration) -> Duration {
-    let doubled = first.saturating_mul(1 << times.saturating_sub(1).min(16)).min(max);
-    doubled.mul_f64(rand::rng().random_range(0.75..=1.0))
+    sinew_core::backoff(first, times, max).mul_f64(rand::rng().random_range(0.75..=1.0))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use sinew_store::atomic_file;
 
 use crate::channel::json;
 use crate::network::{LogId, Peer};
@@ -27,12 +28,8 @@ pub(crate) fn load(data_dir: &Path, realm: &str) -> Vec<(Peer, LogId)> {
 }
 
 pub(crate) fn save(data_dir: &Path, realm: String, replicas: Vec<(Peer, LogId)>) -> io::Result<()> {
-    let temporary = data_dir.join(NAME).with_extension("tmp");
-    let mut file = fs::File::create(&temporary)?;
-    file.write_all(&json(&Seen { version: VERSION, realm, replicas }))?;
-    file.sync_all()?;
-    fs::rename(temporary, data_dir.join(NAME))?;
-    fs::File::open(data_dir)?.sync_all()
+    let text = json(&Seen { version: VERSION, realm, replicas });
+    atomic_file::replace(&data_dir.join(NAME), |file| file.write_all(&text))
 }
 
 #[cfg(test)]

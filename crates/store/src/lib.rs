@@ -9,6 +9,7 @@
 
 #![warn(missing_docs)]
 
+pub mod atomic_file;
 mod backup;
 mod compact;
 mod directory;

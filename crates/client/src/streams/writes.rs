@@ -38,7 +38,7 @@ pub(super) const NOT_CONNECTED: &str = "the client is not connected";
 
 /// The pause before a request is sent again.
 pub(super) fn backoff(failures: u32) -> Duration {
-    Duration::from_millis(5 << failures.min(4))
+    sinew_core::backoff(Duration::from_millis(5), failures.saturating_add(1), Duration::from_millis(80))
 }
 
 #[derive(Debug)]

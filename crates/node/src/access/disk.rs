@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::atomic_file;
+use sinew_store::atomic_file;
 
 pub(super) const LIST: &str = "access.toml";
 pub(super) const SIGNATURE: &str = "access.sig";

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::{fs, io};
 
 use sinew_access::{JoinFile, Realm};
+use sinew_store::atomic_file::staged;
 
 use super::disk::{self, HISTORY, LIST, SIGNATURE, STATE, at, if_found, invalid};
-use crate::atomic_file::staged;
 use crate::config::joined::JOIN_NAME;
 use crate::data_dir::{StorageError, claim, make_private};
 

@@ -7,11 +7,11 @@ use std::{fs, io};
 use parking_lot::Mutex;
 use sinew_access::{Access, Head, JoinFile, MAX_CARRIED, Realm, SignedList};
 use sinew_peers::{AccessStore, KnownNode, StoredAccess};
+use sinew_store::atomic_file::staged;
 
 use super::disk::{self, LIST, SIGNATURE, STATE, at, invalid};
 use super::{history, membership, state_file};
 use crate::Settings;
-use crate::atomic_file::staged;
 use crate::config::joined::JOIN_NAME;
 
 /// Without a data directory it stores nothing.

@@ -7,8 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use sinew_pubsub::PubSub;
-
-use crate::atomic_file;
+use sinew_store::atomic_file;
 
 pub(super) const NAME: &str = "retained";
 const MAGIC: &[u8] = b"SINEWRET";
@@ -42,7 +41,6 @@ impl RetainedFile {
         }
         let chunks = self.pubsub.retained_snapshot().into_chunks();
         let written = atomic_file::replace(&self.path, |file| write(file, chunks))?;
-        atomic_file::sync_parent(&self.path)?;
         self.saved = changes;
         Ok(written)
     }

@@ -34,10 +34,10 @@ impl<K: Hash + Eq + Clone> Backoff<K> {
     /// Records a failure. The delay doubles up to the maximum. Jitter shortens it by up to half, so that peers that
     /// failed together are not dialled together.
     pub(super) fn failed(&mut self, key: &K, now: Instant) -> Instant {
-        let times = self.failed.peek(key).map_or(0, |failed| failed.times);
-        let full = self.min.saturating_mul(1_u32.checked_shl(times).unwrap_or(u32::MAX)).min(self.max);
+        let times = self.failed.peek(key).map_or(0, |failed| failed.times).saturating_add(1);
+        let full = sinew_core::backoff(self.min, times, self.max);
         let until = now + full.mul_f64(self.jitter.random_range(0.5..=1.0));
-        self.failed.put(key.clone(), Failed { times: times.saturating_add(1).min(31), until });
+        self.failed.put(key.clone(), Failed { times, until });
         until
     }
 
