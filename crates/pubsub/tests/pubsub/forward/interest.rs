@@ -6,7 +6,8 @@ use proptest::prelude::*;
 use sinew_pubsub::PubSubConfig;
 use sinew_wire::Policy;
 
-use super::{pattern, rt, support};
+use super::{pattern, rt};
+use crate::support;
 
 const TOPICS: [&str; 4] = ["a", "a.b", "b", "b.c"];
 
