@@ -66,7 +66,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state");
         replace(&path, |file| file.write_all(b"old")).unwrap();
-        replace(&path, |file| file.write_all(b"half").and(Err::<(), _>(ErrorKind::StorageFull.into()))).unwrap_err();
+        replace(&path, |file| file.write_all(b"half").and_then(|()| Err::<(), _>(ErrorKind::StorageFull.into())))
+            .unwrap_err();
         assert_eq!(fs::read(&path).unwrap(), b"old");
         assert!(!staged(&path).exists());
     }
