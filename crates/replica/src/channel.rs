@@ -74,7 +74,7 @@ impl Channel {
 }
 
 pub(crate) fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("the crate's types have no maps and no fallible fields")
+    serde_json::to_vec(value).expect("the crate's types have only numbers as keys, and no fallible fields")
 }
 
 async fn write(mut sender: ChannelSender, mut outgoing: mpsc::Receiver<Bytes>) {

@@ -13,6 +13,10 @@ fn replicas_behind(status: &Status) -> u64 {
     status.replicas.iter().filter(|replica| !replica.up || replica.behind > CAUGHT_UP).count() as u64
 }
 
+fn replicas_differing(status: &Status) -> u64 {
+    status.replicas.iter().filter(|replica| replica.differs).count() as u64
+}
+
 const fn is_writable(status: &Status) -> bool {
     status.leader.is_some() && status.may_fail.is_some()
 }
@@ -53,6 +57,7 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("leading", view.leading.into()),
             ("writable", is_writable(&status).into()),
             ("may_fail", status.may_fail.unwrap_or(0).into()),
+            ("differing", replicas_differing(&status)),
             ("applied", status.applied),
             ("bytes", status.bytes),
             ("free_bytes", free_bytes(&log, &status)),
@@ -70,6 +75,7 @@ pub(crate) fn health_fact(shared: &Shared, status: &Status) -> serde_json::Value
         "problem": status.problem,
         "may_fail": status.may_fail,
         "replicas_behind": replicas_behind(status),
+        "replicas_differing": replicas_differing(status),
         "free_bytes": free_bytes(shared, status),
     })
 }

@@ -288,15 +288,18 @@ impl Shared {
                 "the replica on {name} is stopped: {cause}. The leader will repair it; if there is none, run `sinew store recover`"
             )),
             Phase::Stopped(cause) => Some(format!("the replica on {name} is stopped: {cause}")),
-            _ => {
-                let own = self.log_id()?.log;
-                let (peer, other) = self.other_replicas().into_iter().find(|(peer, id)| peer.up && id.log != own)?;
-                Some(format!(
-                    "the realm has two logs: {own:016x} on {name} and {:016x} on {}; stop the nodes of one and move their `store` directories away",
-                    other.log, peer.name
-                ))
-            }
+            Phase::Running(_) => self.second_log().or_else(|| self.overview.lock().isolation()),
+            _ => self.second_log(),
         }
+    }
+
+    fn second_log(&self) -> Option<String> {
+        let own = self.log_id()?.log;
+        let (peer, other) = self.other_replicas().into_iter().find(|(peer, id)| peer.up && id.log != own)?;
+        Some(format!(
+            "the realm has two logs: {own:016x} on {} and {:016x} on {}; stop the nodes of one and move their `store` directories away",
+            self.config.name, other.log, peer.name
+        ))
     }
 
     pub(crate) fn status(&self) -> Option<Status> {

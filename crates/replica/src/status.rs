@@ -63,6 +63,8 @@ pub struct ReplicaStatus {
     pub free_bytes: u64,
     /// Whether its disk has only the reserve left.
     pub full: bool,
+    /// Whether it has applied other batches than the replica that answers. It then does not count as up.
+    pub differs: bool,
 }
 
 /// What a forced recovery keeps and loses.

@@ -8,7 +8,10 @@ use crate::directory::{Directory, Handle, failed, log_name};
 use crate::disk::FileSystem;
 use crate::error::{Result, StoreError};
 use crate::record::Scan;
+use crate::recovery::{check_end, open};
 use crate::state::State;
+use crate::store::Store;
+use crate::synced::Synced;
 use crate::vote::{self, Condition, Vote};
 use crate::writer::Write;
 
@@ -16,7 +19,7 @@ use crate::writer::Write;
 const ATTEMPTS: usize = 5;
 
 /// What a backup holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
     /// The last batch.
     pub last: u64,
@@ -24,9 +27,12 @@ pub struct Backup {
     pub bytes: u64,
     /// The files that are hard links, and so share their disk blocks with the original.
     pub linked: usize,
+    /// What is wrong with the original, and so with the backup. Its intact parts can still be restored.
+    pub damage: Vec<String>,
 }
 
-/// Copies the log in `from` to the new directory `to`, with all that was synced before the call.
+/// Copies the log in `from` to the new directory `to`, with all that was synced before the call, and checks every
+/// checksum of the copy. Like a node, it keeps all log files open.
 pub fn backup(from: &Path, to: &Path) -> Result<Backup> {
     let name = to.display().to_string();
     if to.exists() {
@@ -48,7 +54,7 @@ pub fn backup(from: &Path, to: &Path) -> Result<Backup> {
 
 fn attempt(from: &Path, to: &Path) -> Result<Backup> {
     let [source, target] = [from, to].map(|path| Directory::new(Arc::new(FileSystem(path.to_owned())), 0));
-    let (vote, state) = (Vote::read(&source)?, State::read(&source)?);
+    let (vote, state, synced) = (Vote::read(&source)?, State::read(&source)?, Synced::read(&source)?);
     let (mut linked, mut to_copy) = (0, Vec::new());
     for first in source.log_files()? {
         let name = log_name(first);
@@ -62,14 +68,31 @@ fn attempt(from: &Path, to: &Path) -> Result<Backup> {
     if let Some(active) = to_copy.pop() {
         copy_active(&active, &target)?;
     }
-    to_copy.iter().try_for_each(|file| target.replace(&file.name, &file.read_all()?))?;
+    to_copy.into_iter().try_for_each(|file| target.replace(&file.name, &file.read_all()?))?;
     state.write(&target, "")?;
     target.replace(vote::NAME, &Vote { condition: Condition::Backup, ..vote }.file())?;
-    let mut writer = crate::recovery::open(&target)?.writer;
+    let mut writer = open(&target)?.writer;
+    synced.map_or(Ok(()), |synced| check_end(&writer.store, &writer.file, writer.last(), synced.end))?;
     writer.write(&Write::default())?;
     writer.file.handle.truncate(writer.end)?;
-    Vote { condition: Condition::Backup, replica: 0, voted_for: writer.last, ..vote }.write(&target)?;
-    Ok(Backup { last: writer.last, bytes: writer.store.bytes(), linked })
+    Vote { condition: Condition::Backup, replica: 0, voted_for: writer.last(), ..vote }.write(&target)?;
+    let mut damage = verify(&writer.store)?;
+    if vote.condition == Condition::Damaged {
+        damage.push("the replica had stopped because of damage".to_owned());
+    }
+    Ok(Backup { last: writer.last(), bytes: writer.store.bytes(), linked, damage })
+}
+
+/// The damage in the sealed files. Opening the log has checked the others.
+fn verify(store: &Store) -> Result<Vec<String>> {
+    let mut damage = Vec::new();
+    for segment in store.sealed_through(u64::MAX) {
+        match segment.verify() {
+            Err(found @ StoreError::Damaged(..)) => damage.push(found.to_string()),
+            result => result?,
+        }
+    }
+    Ok(damage)
 }
 
 fn copy_active(file: &Handle, target: &Directory) -> Result<()> {

@@ -1,6 +1,7 @@
 //! File access with errors that name the file.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +11,9 @@ use crate::error::{Result, StoreError};
 
 /// The suffix of a file that is still being written. Recovery removes such files.
 pub(crate) const TEMPORARY: &str = ".tmp";
+
+const FILE_BYTES: RangeInclusive<u64> = 1 << 20..=64 << 20;
+const FILES_PER_DISK: u64 = 32;
 
 const BALLAST: &str = "ballast";
 const BALLAST_BYTES: u64 = 8 << 20;
@@ -28,7 +32,13 @@ pub struct Directory {
 impl Directory {
     /// `salt` should be random. It seeds the checksums of new files, so that a payload cannot imitate a record.
     pub fn new(disk: Arc<dyn Disk>, salt: u32) -> Self {
-        Self { disk, salt, file_bytes: 64 << 20 }
+        Self { disk, salt, file_bytes: *FILE_BYTES.end() }
+    }
+
+    /// Makes the files smaller on a small disk. Space is freed file by file, so a disk must hold many of them.
+    #[must_use]
+    pub fn sized_for(self, space: Space) -> Self {
+        Self { file_bytes: (space.total / FILES_PER_DISK).clamp(*FILE_BYTES.start(), *FILE_BYTES.end()), ..self }
     }
 
     /// The capacity of its file system.

@@ -50,9 +50,7 @@ pub fn fuzz_files(input: &[u8]) -> Result<()> {
     let changed = bytes.iter_mut().skip(u16::from_le_bytes([*low, *high]).into()).zip(noise).take(4);
     changed.for_each(|(byte, noise)| *byte ^= noise);
     file.write(0, &bytes)?;
-    // A change that spans the last batch and its mark looks like a torn write.
-    let certain = if noise.len() > 1 { 1..=7 } else { 1..=8 };
-    let batches: Vec<_> = certain.map(|index| batch(index, 1, 20)).collect();
+    let batches: Vec<_> = (1..=8).map(|index| batch(index, 1, 20)).collect();
     if let Some(Opened { store, vote, state, .. }) = if_intact(open(&directory))? {
         assert_eq!((vote, &state.data[..]), (VOTE, &b"four"[..]));
         for batch in &batches {

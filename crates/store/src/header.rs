@@ -9,7 +9,7 @@ use crate::error::{Result, StoreError};
 pub(crate) const LEN: usize = 36;
 const SALT_AT: usize = 28;
 const MAJOR: u16 = 1;
-const MINOR: u16 = 0;
+const MINOR: u16 = 1;
 /// A realm has one log. The field leaves room for more.
 const LOG_NUMBER: u32 = 0;
 

@@ -14,6 +14,7 @@ use crate::header::{self, Magic};
 use crate::record::Record;
 use crate::segment::{Builder, Segment};
 use crate::state::State;
+use crate::synced::{self, End};
 use crate::vote::{self, Vote};
 
 const STAGED: &str = ".new";
@@ -101,6 +102,8 @@ impl Import {
         active.flush()?;
         state.write(&directory, STAGED)?;
         directory.replace(&format!("{}{STAGED}", vote::NAME), &vote.file())?;
+        let end = End { index: next - 1 + tail.len() as u64, term: 0 };
+        directory.replace(&format!("{}{STAGED}", synced::NAME), &synced::encode(&vote, end))?;
         let firsts: Vec<u64> = files.into_keys().chain([next]).collect();
         directory.replace(PLAN, &header::encode_file(MAGIC, state.label, &firsts, &[]))?;
         finish(&directory)

@@ -27,6 +27,7 @@ mod salvage;
 mod segment;
 mod state;
 mod store;
+mod synced;
 #[cfg(test)]
 mod tests;
 mod vote;
@@ -43,7 +44,7 @@ pub use fuzz::fuzz_files;
 pub use header::Label;
 pub use import::Import;
 #[cfg(any(test, feature = "simulation"))]
-pub use memory::MemoryDisk;
+pub use memory::{Damage, MemoryDisk};
 pub use record::{Extent, Kind, Record};
 pub use recovery::{Opened, inspect, open};
 pub use salvage::{Salvage, salvage};

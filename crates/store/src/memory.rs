@@ -11,6 +11,19 @@ use crate::disk::{Disk, DiskFile};
 /// The unit in which a write is torn. Far below a real sector, so that small records tear too.
 const SECTOR: usize = 48;
 
+/// What can happen to a file while its replica is down. Offsets are taken modulo the file's size.
+#[derive(Debug, Clone)]
+pub enum Damage {
+    /// It ends at this offset.
+    Truncated(u64),
+    /// It has zeros from this offset on.
+    Zeroed(u64),
+    /// It is gone.
+    Deleted,
+    /// It has these contents, such as those of an older copy.
+    Replaced(Vec<u8>),
+}
+
 /// A simulated directory.
 #[derive(Debug, Default)]
 pub struct MemoryDisk {
@@ -85,6 +98,29 @@ impl MemoryDisk {
             }
             contents.dirty.clear();
         }
+    }
+
+    /// The contents of all files, by name.
+    pub fn copy(&self) -> BTreeMap<String, Vec<u8>> {
+        let names = self.names.lock();
+        names.visible.iter().map(|(name, file)| (name.clone(), file.contents.lock().cached.clone())).collect()
+    }
+
+    /// Durably damages a file.
+    pub fn damage(&self, name: &str, damage: Damage) -> io::Result<()> {
+        let mut bytes = self.copy().remove(name).unwrap_or_default();
+        let position = |offset: u64, bytes: &[u8]| (offset % bytes.len().max(1) as u64) as usize;
+        match damage {
+            Damage::Truncated(offset) => bytes.truncate(position(offset, &bytes)),
+            Damage::Zeroed(offset) => {
+                let start = position(offset, &bytes);
+                bytes[start..].fill(0);
+            }
+            Damage::Deleted => return self.remove(name).and_then(|()| self.sync()),
+            Damage::Replaced(contents) => bytes = contents,
+        }
+        let file = self.open(name, true)?;
+        file.write(0, &bytes).and_then(|()| file.sync()).and_then(|()| self.sync())
     }
 
     /// Flips a bit of the byte at `offset`, modulo the file's size.

@@ -1,15 +1,17 @@
 //! Opens a log after a clean stop, a crash or a power cut.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use crate::directory::{Directory, log_name, missing};
-use crate::error::{Result, if_intact};
+use crate::error::{Result, StoreError, if_intact};
 use crate::record::Kind;
 use crate::segment::{LogFile, Segment, Slot};
 use crate::state::{self, State};
 use crate::store::{Files, Store};
+use crate::synced::{self, End, Synced};
 use crate::vote::{Condition, Vote};
 use crate::window::Window;
 use crate::writer::Writer;
@@ -51,12 +53,22 @@ pub fn inspect(directory: &Directory) -> Result<Option<Vote>> {
 /// Opens the log. It reads the active file, and only the header and trailer of each sealed file.
 pub fn open(directory: &Directory) -> Result<Opened> {
     import::finish(directory)?;
-    let vote = Vote::read(directory)?;
+    let mut vote = Vote::read(directory)?;
+    let synced = Synced::read(directory)?.filter(|_| vote.condition != Condition::Backup);
+    if let Some(synced) = synced {
+        if synced.replica != vote.replica {
+            let problem = format!("it belongs to another replica than the file {}; one is an older copy", synced::NAME);
+            return Err(StoreError::Damaged(vote::NAME.to_owned(), problem));
+        }
+        // Repairs a vote that was set back.
+        (vote.term, vote.voted_for) = (vote.term, vote.voted_for).max(synced.vote);
+    }
     // After a crash, the vote that was just read may be in the page cache only.
     vote.write(directory)?;
     let state = State::read_and_repair(directory)?;
     let (sealed, file) = open_files(directory, &state)?;
-    let (slots, end, committed) = recover_active(&file)?;
+    let mut window = Window::new(&file)?;
+    let Active { slots, unconfirmed, committed } = read_active(&file, &mut window)?;
     let last = file.first - 1 + slots.len() as u64;
     let committed = sealed.iter().map(|segment| segment.trailer.committed).fold(committed.max(state.index), u64::max);
     let store = Arc::new(Store {
@@ -66,9 +78,38 @@ pub fn open(directory: &Directory) -> Result<Opened> {
         indexes: Mutex::default(),
         state_index: Mutex::new(state.index),
     });
-    let writer = Writer { store: Arc::clone(&store), vote, file, end, last, buffer: Vec::new() };
+    // Before the end is cut off, so that a salvage still finds it.
+    synced.map_or(Ok(()), |synced| check_end(&store, &file, last, synced.end))?;
+    let end = unconfirmed.end;
+    // A failed fsync marks the pages as clean. Another fsync alone would skip them, so they are written again.
+    file.handle.write(unconfirmed.start, &window.checked(unconfirmed.start, end)?)?;
+    file.handle.truncate(end)?;
+    file.handle.sync()?;
+    let last = End { index: last, term: term_at(&store, last)?.unwrap_or(0) };
+    let synced = synced::reset(directory, &vote, last)?;
+    let writer = Writer { store: Arc::clone(&store), vote, file, end, last, synced, buffer: Vec::new() };
     writer.preallocate();
-    Ok(Opened { store, writer, vote, state, committed: committed.min(last) })
+    Ok(Opened { store, writer, vote, state, committed: committed.min(last.index) })
+}
+
+/// Fails unless the log, which ends with batch `last` in `active`, has the batch that was once `synced`.
+pub(crate) fn check_end(store: &Store, active: &LogFile, last: u64, synced: End) -> Result<()> {
+    let End { index, term } = synced;
+    if last < index {
+        Err(active.handle.damaged(format!("the log ends at batch {last}, but it was synced up to batch {index}")))
+    } else if term != 0 && term_at(store, index)?.is_some_and(|stored| stored != term) {
+        Err(active.handle.damaged(format!("batch {index} is not the one that was synced; a file is an older copy")))
+    } else {
+        Ok(())
+    }
+}
+
+/// The term of a batch that the state does not include yet.
+fn term_at(store: &Store, index: u64) -> Result<Option<u64>> {
+    if index <= store.state_index() {
+        return Ok(None);
+    }
+    Ok(store.batches(index..=index, 0)?.first().map(|record| record.term))
 }
 
 fn open_files(directory: &Directory, state: &State) -> Result<(Vec<Arc<Segment>>, LogFile)> {
@@ -94,9 +135,16 @@ fn open_files(directory: &Directory, state: &State) -> Result<(Vec<Arc<Segment>>
     Ok((sealed, LogFile::open(directory, state.label, next)?))
 }
 
-/// Cuts off a torn write. Returns the file's index, the end of its records and the committed index.
-fn recover_active(file: &LogFile) -> Result<(Vec<Slot>, u64, u64)> {
-    let (mut window, mut slots) = (Window::new(file)?, Vec::new());
+/// The valid records of the active file. Anything after them is a torn write.
+struct Active {
+    slots: Vec<Slot>,
+    /// The last records, which no later one confirms as synced.
+    unconfirmed: Range<u64>,
+    committed: u64,
+}
+
+fn read_active(file: &LogFile, window: &mut Window<'_>) -> Result<Active> {
+    let mut slots = Vec::new();
     let (mut end, mut synced, mut committed) = (header::LEN as u64, 0, 0);
     while let Some(found) = window.record(end)? {
         if found.record.kind != Kind::Mark {
@@ -108,10 +156,5 @@ fn recover_active(file: &LogFile) -> Result<(Vec<Slot>, u64, u64)> {
     if window.is_damaged_at(end)? || in_order < slots.len() {
         return Err(file.damaged_batch(file.first + in_order as u64));
     }
-    // A failed fsync marks the pages as clean. Another fsync alone would skip them, so they are written again.
-    let synced = synced.clamp(header::LEN as u64, end);
-    file.handle.write(synced, &window.checked(synced, end)?)?;
-    file.handle.truncate(end)?;
-    file.handle.sync()?;
-    Ok((slots, end, committed))
+    Ok(Active { slots, unconfirmed: synced.clamp(header::LEN as u64, end)..end, committed })
 }

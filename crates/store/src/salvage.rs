@@ -9,6 +9,7 @@ use crate::import::Import;
 use crate::record::{self, Record, Scan};
 use crate::segment::{LogFile, Segment};
 use crate::state::State;
+use crate::synced::Synced;
 use crate::vote::{Condition, Vote};
 
 /// What a salvage keeps and loses.
@@ -59,7 +60,8 @@ pub fn salvage(directory: &Directory, vote: Option<Vote>) -> Result<Salvage> {
     }
     let written = firsts.last().map_or(Ok(0), |first| last_written(directory, label, *first))?;
     let backup = if_intact(Vote::read(directory))?.filter(|own| own.condition == Condition::Backup && own.replica == 0);
-    let written = written.max(backup.map_or(0, |backup| backup.voted_for));
+    let synced = Synced::read(directory)?.map_or(0, |synced| synced.end.index);
+    let written = written.max(synced).max(backup.map_or(0, |backup| backup.voted_for));
     lost.extend((next <= written).then_some(next..=written));
     if let Some(vote) = vote {
         import.commit_with(vote, &tail)?;

@@ -23,19 +23,25 @@ pub struct State {
 
 impl State {
     pub(crate) fn read(directory: &Directory) -> Result<Self> {
-        if_intact(Self::read_copy(directory, NAMES[0]))?.map_or_else(|| Self::read_copy(directory, NAMES[1]), Ok)
+        Self::read_newest(directory).map(|(state, _)| state)
     }
 
     /// Reads the state, and replaces a copy that is damaged or out of date.
     pub(crate) fn read_and_repair(directory: &Directory) -> Result<Self> {
-        let [first, second] = NAMES.map(|name| Self::read_copy(directory, name));
-        let (state, stale) = match if_intact(first)? {
-            Some(state) if second.as_ref().is_ok_and(|second| *second == state) => return Ok(state),
-            Some(state) => (state, NAMES[1]),
-            None => (second?, NAMES[0]),
-        };
-        directory.replace(stale, &state.file())?;
+        let (state, stale) = Self::read_newest(directory)?;
+        stale.map_or(Ok(()), |name| directory.replace(name, &state.file()))?;
         Ok(state)
+    }
+
+    /// The newest intact copy, and the name of the other one if it differs.
+    fn read_newest(directory: &Directory) -> Result<(Self, Option<&'static str>)> {
+        let [first, second] = NAMES.map(|name| Self::read_copy(directory, name));
+        Ok(match (if_intact(first)?, second) {
+            (Some(first), Ok(second)) if first == second => (first, None),
+            (Some(first), Ok(second)) if first.index < second.index => (second, Some(NAMES[0])),
+            (Some(first), _) => (first, Some(NAMES[1])),
+            (None, second) => (second?, Some(NAMES[0])),
+        })
     }
 
     fn read_copy(directory: &Directory, name: &str) -> Result<Self> {

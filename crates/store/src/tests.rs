@@ -1,3 +1,4 @@
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::backup::backup;
@@ -8,7 +9,7 @@ use crate::error::{Result, StoreError};
 use crate::fuzz::{VOTE, batch, fuzz_files, sample};
 use crate::header;
 use crate::import::Import;
-use crate::memory::MemoryDisk;
+use crate::memory::{Damage, MemoryDisk};
 use crate::record::{Extent, Record, data_offset};
 use crate::recovery::{Opened, open};
 use crate::salvage::salvage;
@@ -124,7 +125,7 @@ fn a_copy_is_atomic_and_reuses_committed_files() {
 
 #[test]
 fn a_flipped_bit_anywhere_is_repaired_or_reported() {
-    for (file, bytes) in [300, 300, 300, 270, 60, 60, 90].into_iter().enumerate() {
+    for (file, bytes) in [300, 300, 300, 270, 60, 60, 80, 90].into_iter().enumerate() {
         for [low, high] in (0..bytes).map(u16::to_le_bytes) {
             fuzz_files(&[file as u8, low, high, 1 << (low % 8)]).unwrap();
             fuzz_files(&[file as u8, low, high, 1, 2, 3, 4]).unwrap();
@@ -161,6 +162,69 @@ fn a_salvage_names_the_lost_batches() {
     assert!(open(&directory).is_err());
     assert_eq!(salvage(&directory, Some(VOTE)).unwrap().last, 6);
     assert_eq!(open(&directory).unwrap().writer.last(), 6);
+}
+
+/// The batches that a salvage reports as lost, if the log does not open.
+fn lost_at_start(directory: &Directory) -> Option<Vec<RangeInclusive<u64>>> {
+    matches!(open(directory), Err(StoreError::Damaged(..))).then(|| salvage(directory, None).unwrap().lost)
+}
+
+#[test]
+fn a_lost_end_is_damage_also_after_a_kill() {
+    let lose = |damage: Damage| {
+        let (disk, directory, mut opened) = in_memory(20);
+        let start = opened.writer.end;
+        opened.writer.write(&append(&[batch(9, 1, 20)])).unwrap();
+        let damage = match damage {
+            Damage::Truncated(offset) => Damage::Truncated(start + offset),
+            Damage::Zeroed(offset) => Damage::Zeroed(start + offset),
+            other => other,
+        };
+        disk.damage(&log_name(7), damage).unwrap();
+        lost_at_start(&directory)
+    };
+    for offset in 0..data_offset(20) as u64 + 20 {
+        assert_eq!(lose(Damage::Truncated(offset)), Some(vec![9..=9]));
+        assert_eq!(lose(Damage::Zeroed(offset)), Some(vec![9..=9]));
+    }
+    assert_eq!(lose(Damage::Deleted), Some(vec![7..=9]));
+}
+
+#[test]
+fn an_older_copy_of_any_file_is_repaired_or_reported() {
+    for name in in_memory(20).0.copy().keys() {
+        let (disk, directory, mut opened) = in_memory(20);
+        let old = disk.copy().remove(name).unwrap();
+        opened.writer.write(&Write { vote: Some((2, 9)), ..append(&[batch(8, 2, 20)]) }).unwrap();
+        opened.store.write_state(6, "six".into()).unwrap();
+        disk.damage(name, Damage::Replaced(old)).unwrap();
+        // These two disagree about batch 8, and either could be the older one.
+        if *name == log_name(7) || name == "synced" {
+            assert!(open(&directory).unwrap_err().to_string().contains("batch 8 is not the one that was synced"));
+            continue;
+        }
+        let Opened { store, vote, state, .. } = open(&directory).unwrap();
+        assert_eq!((vote.term, vote.voted_for, state.index, stored(&store, 8).term), (2, 9, 6, 2), "{name}");
+    }
+}
+
+#[test]
+fn a_backup_reports_the_damage_of_its_original() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let source = Directory::new(Arc::new(FileSystem(from.path().into())), 5);
+    sample(&source, 500).unwrap();
+    assert_eq!(backup(from.path(), &to.path().join("intact")).unwrap().damage, [""; 0]);
+    source.open(&log_name(3)).unwrap().write(200, b"rot").unwrap();
+    let damage = backup(from.path(), &to.path().join("rotten")).unwrap().damage;
+    assert_eq!(damage, ["0000000000000003.log is damaged: checksum mismatch at batch 3"]);
+    source.open(&log_name(7)).unwrap().truncate(700).unwrap();
+    assert!(backup(from.path(), &to.path().join("short")).unwrap_err().to_string().contains("synced up to batch 8"));
+}
+
+#[test]
+fn a_small_disk_gets_small_files() {
+    let mebibytes = |total: u64| in_memory(1).1.sized_for(Space { free: 0, total: total << 20 }).file_bytes >> 20;
+    assert_eq!([16, 128, 2_048, 1 << 20].map(mebibytes), [1, 4, 64, 64]);
 }
 
 #[test]

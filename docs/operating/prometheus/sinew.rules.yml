@@ -314,6 +314,14 @@ groups:
           summary: "{{ $labels.instance }}: {{ $value }} replicas are down or behind"
           runbook: docs/operating/runbooks/store.md
 
+      - alert: SinewReplicasDiffer
+        expr: sinew_store_now{count="differing"} > 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value }} replicas have another history, so acknowledged writes are missing on one side"
+          runbook: docs/operating/runbooks/store.md
+
       # A replica takes no messages below 1 GiB.
       - alert: SinewStoreDiskLow
         expr: |

@@ -424,6 +424,7 @@ tests:
       - { series: 'sinew_store_now{job="sinew", instance="a", count="free_bytes"}', values: '1610612736+0x60' }
       - { series: 'sinew_store_now{job="sinew", instance="b", count="free_bytes"}', values: '9000000000+0x60' }
       - { series: 'sinew_store_now{job="sinew", instance="c", count="free_bytes"}', values: '0+0x60' }
+      - { series: 'sinew_store_now{job="sinew", instance="b", count="differing"}', values: '0+0x4 1+0x60' }
       - { series: 'sinew_replicas_behind{job="sinew", instance="a"}', values: '0+0x4 2+0x60' }
       - { series: 'sinew_replicas_behind{job="sinew", instance="b"}', values: '0+0x60' }
       - { series: 'sinew_not_stored_total{job="sinew", instance="a", reason="no_leader"}', values: '0+0x4 0+3x60' }
@@ -445,6 +446,13 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: 2 replicas are down or behind"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewReplicasDiffer
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: sinew, instance: b, count: differing }
+            exp_annotations:
+              summary: "b: 1 replicas have another history, so acknowledged writes are missing on one side"
               runbook: docs/operating/runbooks/store.md
       - alertname: SinewStoreDiskLow
         eval_time: 3m

@@ -69,6 +69,7 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
 
 fn cells(replica: &ReplicaStatus) -> [String; 6] {
     let state = match (replica.up, replica.full) {
+        _ if replica.differs => "differs",
         (false, _) if replica.role == "joining" => "-",
         (false, _) => "down",
         (true, true) => "full",
@@ -97,9 +98,13 @@ fn backup(dir: &Path, host: &HostFlags, common: &Common, output: Output) -> Resu
     } else if to.exists() {
         return Err(usage(format_args!("{} already holds a backup or a replica; use a new directory", dir.display())));
     }
+    crate::runtime::raise_file_limit();
     let backup = sinew_store::backup(&from, &to)
         .with_context(|| format!("cannot back up {} to {}", from.display(), dir.display()))?;
-    let result = json!({ "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked });
+    let result = json!({
+        "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked,
+        "damage": backup.damage,
+    });
     let size = human::bytes(backup.bytes as f64);
     output.result(
         &result,
@@ -108,7 +113,14 @@ fn backup(dir: &Path, host: &HostFlags, common: &Common, output: Output) -> Resu
     if backup.linked > 0 {
         output.say("the backup shares files with the replica through hard links; copy it to another disk");
     }
-    Ok(Code::Ok)
+    if backup.damage.is_empty() {
+        return Ok(Code::Ok);
+    }
+    backup.damage.iter().for_each(|damage| output.error(damage));
+    output.error(
+        "the backup has this damage too, and would lose messages; keep the older ones, and back up another replica",
+    );
+    Ok(Code::Failure)
 }
 
 async fn recover(force: bool, common: &Common, output: Output) -> Result<Code> {

@@ -10,6 +10,8 @@ pub(super) enum Bug {
     DamagedReplicaKeepsId,
     CommitIndexNotStored,
     ReadWithoutLeader,
+    #[cfg(test)]
+    LostTailTakenForTornWrite,
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The contents of the state file, and the replay of the log on top of it.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -24,12 +25,16 @@ pub(crate) struct Summary {
     pub(crate) time: u64,
     /// The first index and the number of each recent term. Never empty.
     pub(super) terms: Vec<(u64, u64)>,
+    /// For each of those terms, the time of its second batch; the first has none. It tells two leaders apart that had
+    /// the same term, because a replica has forgotten its vote. State files of format 1.0 lack it.
+    #[serde(default)]
+    pub(super) stamps: BTreeMap<u64, u64>,
     pub(crate) members: Members,
 }
 
 impl Summary {
     pub(super) fn new(members: Members) -> Self {
-        Self { index: 0, time: 0, terms: vec![(0, 0)], members }
+        Self { index: 0, time: 0, terms: vec![(0, 0)], stamps: BTreeMap::new(), members }
     }
 
     /// Also returns the application's snapshot, which a new log does not have.
@@ -56,6 +61,8 @@ impl Summary {
     pub(super) fn apply(&mut self, record: &Record) -> Result<()> {
         if self.term_at(record.index) != Some(record.term) {
             self.terms.push((record.index, record.term));
+        } else if self.terms.last() == Some(&(record.index - 1, record.term)) {
+            self.stamps.insert(record.term, record.time);
         }
         if record.kind == Kind::Members {
             self.members = Members::decode(&record.data)?;
@@ -67,6 +74,7 @@ impl Summary {
     /// Forgets old terms. Only a state file may do so, because followers copy up to its index.
     fn trim_terms(&mut self) {
         self.terms.drain(..self.terms.len().saturating_sub(KEPT_TERMS));
+        self.stamps = self.stamps.split_off(&self.terms[0].1);
     }
 
     pub(super) fn replay(

@@ -12,8 +12,9 @@ use sinew_wire::PeerId;
 
 use super::checkpoint::{READ_BYTES, Summary};
 use super::files::Loaded;
+use super::history::Excerpt;
 use super::members::{MAX_REPLICAS, Members};
-use super::message::{Envelope, Report};
+use super::message::{Envelope, FORMAT, Report, WITH_HISTORY};
 use super::reads::Reads;
 use super::tail::Tail;
 use super::writes::Writes;
@@ -90,6 +91,9 @@ pub(super) struct Contact {
     pub(super) at: u64,
     pub(super) report: Report,
     pub(super) behind: u64,
+    format: u8,
+    /// The first batch at which its history is known to differ. This replica then ignores its Raft messages.
+    differs_from: Option<u64>,
 }
 
 /// The moment at which a new leader had applied everything from earlier terms.
@@ -203,13 +207,19 @@ impl Core {
         self.members().node_of(id).or_else(|| self.contacts.get(&id).map(|contact| contact.node))
     }
 
-    /// The last report of a replica that is up, with its clock advanced to now.
+    /// The nodes of the running replicas whose history differs from this one's, each with the first such batch.
+    pub(super) fn differences(&self) -> impl Iterator<Item = (PeerId, u64)> {
+        let recent = self.contacts.values().filter(|contact| self.now - contact.at < SILENCE_MS);
+        recent.filter_map(|contact| Some((contact.node, contact.differs_from?)))
+    }
+
+    /// The last report of a replica that is up and has the same history, with its clock advanced to now.
     pub(super) fn report_of(&self, id: u64) -> Option<Report> {
         if id == self.id() {
             return Some(self.report);
         }
-        let Contact { at, report, .. } =
-            *self.contacts.get(&id).filter(|contact| self.now - contact.at < SILENCE_MS)?;
+        let counts = |contact: &&Contact| self.now - contact.at < SILENCE_MS && contact.differs_from.is_none();
+        let Contact { at, report, .. } = *self.contacts.get(&id).filter(counts)?;
         Some(Report { clock: report.clock.saturating_add(self.now - at), ..report })
     }
 
@@ -306,20 +316,37 @@ impl Core {
     }
 
     pub(super) fn send(&mut self, to: u64, message: Option<Message>) {
-        let envelope = Envelope { from: self.id(), to, report: self.report, message };
+        let reader = self.contacts.get(&to).filter(|contact| contact.format >= WITH_HISTORY);
+        let history = reader.map(|contact| Excerpt::of(self.applied(), contact.report.applied));
+        let envelope = Envelope { format: FORMAT, from: self.id(), to, report: self.report, history, message };
         self.output.messages.extend(self.node_of(to).map(|node| (node, envelope)));
     }
 
     /// `node` is the authenticated sender.
     pub(crate) fn receive(&mut self, node: PeerId, envelope: Envelope) -> std::result::Result<(), Stop> {
-        let Envelope { from, to, report, message } = envelope;
+        let Envelope { format, from, to, report, history, message } = envelope;
         let is_genuine = self.node_of(from).map_or(self.contacts.len() < 4 * MAX_REPLICAS, |known| known == node);
         if to != self.id() || from == raft::INVALID_ID || !is_genuine {
             return Ok(());
         }
         let behind = self.applied().index.saturating_sub(report.applied);
-        self.contacts.insert(from, Contact { node, at: self.now, report, behind });
-        let Some(message) = message.filter(|message| self.accepts(message)) else { return Ok(()) };
+        let known = self.contacts.get(&from).and_then(|contact| contact.differs_from);
+        let differs_from = known.or_else(|| history.as_ref()?.first_difference(self.applied()));
+        self.contacts.insert(from, Contact { node, at: self.now, report, behind, format, differs_from });
+        if format >= WITH_HISTORY && history.is_none() {
+            // The sender has not heard from this replica yet. After this answer it sends its history.
+            self.send(from, None);
+            return Ok(());
+        }
+        let Some(message) = message.filter(|message| differs_from.is_none() && self.accepts(message)) else {
+            return Ok(());
+        };
+        let is_compared = history.is_none_or(|history| history.through >= self.applied().index);
+        self.step(node, message, is_compared)
+    }
+
+    /// `is_compared` says that the sender has compared all batches that are applied here, if its release does that.
+    fn step(&mut self, node: PeerId, message: Message, is_compared: bool) -> std::result::Result<(), Stop> {
         let log = &self.node.raft.raft_log;
         if message.msg_type == MessageType::MsgHeartbeat && message.commit > log.last_index() {
             // The leader sends only a commit index that this replica has acknowledged. So the replica has lost batches.
@@ -331,7 +358,8 @@ impl Core {
             && message.index > log.committed
             && !log.match_term(message.index, message.log_term)
         {
-            return Err(Stop::Behind { source: node, index: message.index });
+            // A copy would overwrite a different history without a trace.
+            return if is_compared { Err(Stop::Behind { source: node, index: message.index }) } else { Ok(()) };
         }
         let _from_a_removed_replica = self.node.step(message);
         Ok(())

@@ -4,8 +4,12 @@ use bytes::{Buf, BufMut, Bytes};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use sinew_store::{Kind, Record};
 
+use super::history::Excerpt;
+
 /// The newest format of messages and log entries that this release knows.
-const FORMAT: u8 = 1;
+pub(super) const FORMAT: u8 = 2;
+/// The first format whose messages can carry an [`Excerpt`].
+pub(super) const WITH_HISTORY: u8 = 2;
 
 /// A message's kind on the wire is its position here, counted from 1.
 const KINDS: [MessageType; 11] = [
@@ -36,9 +40,13 @@ pub(crate) struct Report {
 /// A report and, optionally, a Raft message.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Envelope {
+    /// The newest format that the sender knows.
+    pub(super) format: u8,
     pub(super) from: u64,
     pub(crate) to: u64,
     pub(super) report: Report,
+    /// Sent only to a replica that is known to read it.
+    pub(super) history: Option<Excerpt>,
     pub(super) message: Option<Message>,
 }
 
@@ -49,14 +57,16 @@ impl Envelope {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let Self { from, to, report, message } = self;
+        let Self { format, from, to, report, history, message } = self;
         let entries = message.iter().flat_map(|message| message.entries.iter());
-        let mut out = Vec::with_capacity(128 + entries.map(|entry| 40 + entry.data.len()).sum::<usize>());
+        let mut out = Vec::with_capacity(256 + entries.map(|entry| 40 + entry.data.len()).sum::<usize>());
         let kind = message.as_ref().and_then(|message| KINDS.iter().position(|kind| *kind == message.msg_type));
         let rejects = message.as_ref().is_some_and(|message| message.reject);
-        let flags = u8::from(report.full) | (u8::from(report.draining) << 1) | (u8::from(rejects) << 2);
-        out.put_slice(&[FORMAT, kind.map_or(0, |position| position as u8 + 1), flags]);
+        let flags = [report.full, report.draining, rejects, history.is_some()];
+        let flags = flags.into_iter().zip(0..).map(|(flag, bit)| u8::from(flag) << bit).sum();
+        out.put_slice(&[*format, kind.map_or(0, |position| position as u8 + 1), flags]);
         put_numbers(&[*from, *to, report.clock, report.applied, report.free_bytes], &mut out);
+        history.iter().for_each(|history| history.encode(&mut out));
         if let Some(Message { term, log_term, index, commit, commit_term, reject_hint, context, entries, .. }) = message
         {
             put_numbers(&[*term, *log_term, *index, *commit, *commit_term, *reject_hint], &mut out);
@@ -67,18 +77,20 @@ impl Envelope {
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
-        let [_format, kind, flags] = *bytes.first_chunk()?;
+        let [format, kind, flags] = *bytes.first_chunk()?;
         bytes.advance(3);
         let [from, to, clock, applied, free_bytes] = take_numbers(&mut bytes)?;
         let report = Report { clock, applied, free_bytes, full: flags & 1 != 0, draining: flags & 2 != 0 };
-        let Some(position) = kind.checked_sub(1) else { return Some(Self { from, to, report, message: None }) };
+        let history = if flags & 8 == 0 { None } else { Some(Excerpt::decode(&mut bytes)?) };
+        let envelope = Self { format, from, to, report, history, message: None };
+        let Some(position) = kind.checked_sub(1) else { return Some(envelope) };
         let msg_type = *KINDS.get(usize::from(position))?;
         let mut message = Message { msg_type, from, to, reject: flags & 4 != 0, ..Message::default() };
         [message.term, message.log_term, message.index] = take_numbers(&mut bytes)?;
         [message.commit, message.commit_term, message.reject_hint] = take_numbers(&mut bytes)?;
         message.context = take_bytes(&mut bytes)?;
         message.entries = decode_records(bytes)?.into_iter().map(to_entry).collect();
-        is_well_formed(&message).then_some(Self { from, to, report, message: Some(message) })
+        is_well_formed(&message).then_some(Self { message: Some(message), ..envelope })
     }
 }
 
@@ -163,7 +175,7 @@ mod tests {
         [message.term, message.log_term, message.index, message.commit] = [6, 5, 8, 7];
         message.entries.push(to_entry(record));
         let report = Report { clock: 3, applied: 4, free_bytes: 5, full: true, draining: false };
-        Envelope { from: 1, to: 2, report, message: Some(message) }
+        Envelope { format: 1, from: 1, to: 2, report, history: None, message: Some(message) }
     }
 
     #[test]
@@ -173,6 +185,15 @@ mod tests {
         let expected = [&[1, 1, 1][..], &header, &[0; 4], &entry, b"\x01\0\0\0\0\x02\0\0\0hi"].concat();
         assert_eq!(append().encode(), expected);
         assert_eq!(Envelope::decode(expected.into()), Some(append()));
+    }
+
+    #[test]
+    fn a_report_with_a_history_has_the_documented_layout() {
+        let [header, terms] = [&[1, 2, 3, 4, 5, 9][..], &[7, 6, 12]]
+            .map(|numbers| numbers.iter().copied().flat_map(u64::to_le_bytes).collect::<Vec<_>>());
+        let bytes = Bytes::from([&[2, 0, 9][..], &header, &[1], &terms].concat());
+        let envelope = Envelope::decode(bytes.clone()).unwrap();
+        assert_eq!((envelope.history.as_ref().map(|history| history.through), envelope.encode()), (Some(9), bytes));
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod bugs;
 pub(crate) mod checkpoint;
 pub(crate) mod core;
 pub(crate) mod files;
+mod history;
 pub(crate) mod leader;
 pub(crate) mod members;
 pub(crate) mod message;

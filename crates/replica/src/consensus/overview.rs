@@ -18,6 +18,11 @@ pub(crate) struct Overview {
     disks_full: bool,
     term: u64,
     leader: Option<PeerId>,
+    /// See [`Core::differences`].
+    pub(crate) differences: Vec<(PeerId, u64)>,
+    /// Whether this replica has what its leader has, in the place of any earlier replica of its node, or has no room
+    /// for more. `None` without a leader.
+    pub(crate) is_current: Option<bool>,
     /// By replica id. Their texts are filled in on demand.
     replicas: Vec<(u64, ReplicaStatus)>,
 }
@@ -32,11 +37,21 @@ impl Overview {
             let (report, up) = (last_report(id), core.report_of(id).is_some());
             let contact = core.contacts.get(&id).filter(|_| up);
             let behind = contact.map_or_else(|| applied.saturating_sub(report.applied), |contact| contact.behind);
-            ReplicaStatus { up, behind, free_bytes: report.free_bytes, full: report.full, ..ReplicaStatus::default() }
+            let differs = core.differences().any(|(node, _)| members.node_of(id) == Some(node));
+            let (free_bytes, full) = (report.free_bytes, report.full);
+            ReplicaStatus { up, behind, free_bytes, full, differs, ..ReplicaStatus::default() }
         };
         // A node that is still copying files needs the batches after them.
         let applied_on = |node| members.newest_on(node).map_or(0, |id| last_report(id).applied);
+        let is_current = |leader| {
+            let own_node = members.node_of(core.id());
+            let mut on_own_node = members.replicas.iter().filter(|replica| Some(replica.node) == own_node);
+            let has_its_place = own_node.is_some() && on_own_node.all(|replica| replica.id == core.id());
+            core.report.full || (has_its_place && applied_on(leader) <= applied + CAUGHT_UP)
+        };
         Self {
+            differences: core.differences().collect(),
+            is_current: core.leader().map(is_current),
             members: members.clone(),
             applied,
             last: applied + core.unapplied(),
@@ -67,6 +82,22 @@ impl Overview {
 
     fn name(&self, node: PeerId) -> String {
         self.members.placement(node).map_or_else(|| node.short(), |placement| placement.name.clone())
+    }
+
+    /// Names the replicas whose history differs from this one's.
+    pub(crate) fn difference(&self) -> Option<String> {
+        let first = self.differences.iter().map(|(_, first)| first).min()?;
+        let names: Vec<_> = self.differences.iter().map(|(node, _)| self.name(*node)).collect();
+        Some(format!(
+            "the log on {} differs from this one from batch {first} on, so acknowledged writes are missing on one side: a replica's \
+             files were set back. Save what you need from the side without a leader, then move its `store` directory away",
+            names.join(", ")
+        ))
+    }
+
+    /// [`Overview::difference`], if this replica is on the side that cannot go on.
+    pub(crate) fn isolation(&self) -> Option<String> {
+        self.difference().filter(|_| self.leader.is_none() && self.spare_voters.is_none())
     }
 
     fn replica_status(&self, node: PeerId) -> ReplicaStatus {
@@ -107,7 +138,7 @@ impl Overview {
             applied: self.applied,
             wanted: self.members.wanted,
             may_fail: self.spare_voters.map(|spare| spare as u8),
-            problem: problem.map(str::to_owned),
+            problem: self.difference().or_else(|| problem.map(str::to_owned)),
             replicas,
             ..Status::default()
         }

@@ -12,7 +12,7 @@ use sinew_observe::wall_clock_ms;
 use sinew_store::{Kind, Write};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::links::Links;
 use crate::consensus::checkpoint::READ_BYTES;
@@ -144,13 +144,24 @@ impl Task {
             self.check_space();
             self.seal_by_age();
             self.first_complete = self.running.store.first_complete();
-            *self.shared.overview.lock() = Overview::of(&self.core);
+            self.refresh_overview();
         }
         if self.ticks.is_multiple_of(CLOSE_UNUSED_TICKS) {
             self.links.close_unused();
         }
         self.ticks += 1;
         self.core.tick(self.first_complete);
+    }
+
+    fn refresh_overview(&self) {
+        let overview = Overview::of(&self.core);
+        let mut current = self.shared.overview.lock();
+        if current.differences.is_empty()
+            && let Some(cause) = overview.difference()
+        {
+            error!(%cause, "the replicas have different histories");
+        }
+        *current = overview;
     }
 
     fn check_space(&mut self) {
@@ -239,7 +250,7 @@ impl Task {
             voters,
         };
         if members_changed || view != self.view {
-            *self.shared.overview.lock() = Overview::of(core);
+            self.refresh_overview();
         }
         if let Some(leader) = view.leader.filter(|_| view.term > self.last_term_with_leader) {
             self.last_term_with_leader = view.term;

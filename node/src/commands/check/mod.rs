@@ -121,7 +121,7 @@ fn ready(status: u16, readiness: &Value) -> Finding {
 
 /// The state of the log; `None` for a node without a replica.
 fn store(fact: &Value) -> Option<Finding> {
-    if !fact["writable"].as_bool()? {
+    if !fact["writable"].as_bool()? || fact["replicas_differing"].as_u64() > Some(0) {
         let problem = fact["problem"].as_str().unwrap_or("the log has no leader");
         return Some(Finding::new("store", State::Critical, format!("{problem}: see `sinew store`")));
     }
@@ -233,6 +233,7 @@ mod tests {
         assert_eq!(state(json!({ "writable": true, "replicas_behind": 0 })), Some(State::Ok));
         assert_eq!(state(json!({ "writable": true, "replicas_behind": 1 })), Some(State::Warning));
         assert_eq!(state(json!({ "writable": false, "replicas_behind": 2 })), Some(State::Critical));
+        assert_eq!(state(json!({ "writable": true, "replicas_differing": 1 })), Some(State::Critical));
     }
 
     #[test]

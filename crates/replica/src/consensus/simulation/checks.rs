@@ -35,6 +35,8 @@ pub(super) struct Checks {
     /// The last vote that each replica has sent.
     votes: BTreeMap<u64, (u64, u64)>,
     pub(super) totals: Totals,
+    /// A replica has forgotten its promises unnoticed, so Raft guarantees nothing.
+    pub(super) suspended: bool,
 }
 
 impl Checks {
@@ -51,6 +53,9 @@ impl Checks {
     }
 
     pub(super) fn on_start(&self, Loaded { vote, applied, tail, .. }: &Loaded, keys: Keys) {
+        if self.suspended {
+            return;
+        }
         let Vote { replica, term, voted_for, .. } = *vote;
         let remembered = self.votes.get(&replica).is_none_or(|sent| *sent == (term, voted_for) || sent.0 < term);
         assert!(remembered, "a replica has forgotten its vote");
@@ -67,7 +72,7 @@ impl Checks {
     }
 
     pub(super) fn on_send(&mut self, run: u64, envelope: &Envelope) {
-        let Some(message) = &envelope.message else { return };
+        let Some(message) = envelope.message.as_ref().filter(|_| !self.suspended) else { return };
         if matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             assert_eq!(*self.leaders.entry(message.term).or_insert(run), run, "a term has two leaders");
         } else if message.msg_type == MessageType::MsgRequestVoteResponse && !message.reject {
@@ -76,7 +81,9 @@ impl Checks {
     }
 
     pub(super) fn on_commit(&mut self, record: &Record) {
-        if let Some((known, _)) = self.history.get(record.index as usize - 1) {
+        if self.suspended {
+            return;
+        } else if let Some((known, _)) = self.history.get(record.index as usize - 1) {
             return assert_eq!(record, known, "two different batches are committed at one index");
         }
         assert!(record.time == 0 || record.time >= self.time, "log time went back");
@@ -98,7 +105,7 @@ impl Checks {
 
     /// What a leader counts as held by a replica is on its disk, unless a later leader has replaced it.
     pub(super) fn check_leader(&self, core: &Core) {
-        for (id, progress) in core.node.raft.prs().iter() {
+        for (id, progress) in core.node.raft.prs().iter().filter(|_| !self.suspended) {
             let synced = self.synced[id];
             assert!(synced.term > core.term() || synced.last >= progress.matched, "a leader counts an unsynced batch");
         }

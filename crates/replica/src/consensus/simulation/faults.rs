@@ -1,7 +1,6 @@
 //! One run: form a group, disturb it under load, heal it, and compare the replicas.
 
 use rand::RngExt;
-use sinew_store::Disk;
 
 use super::checks::Totals;
 use super::node::{Node, number_of};
@@ -38,17 +37,20 @@ pub(super) fn run(mut world: World) -> Totals {
 /// Kills the leader and a follower of five replicas under load. Returns the milliseconds until a new leader commits.
 pub(super) fn failover_ms(mut world: World) -> u64 {
     world.form_group(5);
-    let leader = |world: &World| world.nodes.iter().position(|node| node.core().is_some_and(|core| core.is_leading()));
-    let (victim, killed_at) = (leader(&world).expect("the group has a leader"), world.now);
+    let (victim, killed_at) = (world.leader().expect("the group has a leader"), world.now);
     for number in [victim, (victim + world.random.random_range(1..5)) % 5] {
         world.nodes[number].process = None;
     }
-    while leader(&world).is_none() && world.step(killed_at + 10_000) {}
+    while world.leader().is_none() && world.step(killed_at + 10_000) {}
     world.now - killed_at
 }
 
 impl World {
-    fn form_group(&mut self, size: usize) {
+    pub(super) fn leader(&self) -> Option<usize> {
+        self.nodes.iter().position(|node| node.core().is_some_and(|core| core.is_leading()))
+    }
+
+    pub(super) fn form_group(&mut self, size: usize) {
         let placements: Vec<_> = self.nodes[..size].iter().map(Node::placement).collect();
         self.converge();
         self.edit(0, |members| members.placements = placements);
@@ -78,7 +80,7 @@ impl World {
         panic!("the replicas do not converge: {:?}", states.collect::<Vec<_>>());
     }
 
-    fn round(&mut self, with_faults: bool) {
+    pub(super) fn round(&mut self, with_faults: bool) {
         for number in 0..NODES {
             if self.nodes[number].core().is_some_and(|core| core.is_leading()) {
                 self.invite(number);
@@ -175,9 +177,10 @@ impl World {
             12..14 => self.nodes[number].full_until = until,
             14..17 => self.nodes[number].draining_until = until,
             17..22 => self.nodes[number].disk.fail_sync_after(Some(self.random.random_range(0..20))),
-            22..26 if !resizes => self.damage(number),
             26..36 => self.move_replica(number, resizes),
             36..38 => (0..NODES).for_each(|number| self.stand_for_election(number)),
+            38..58 if !resizes => self.nodes[number].old_files = self.nodes[number].disk.copy(),
+            58..70 if !resizes => self.damage(number),
             _ => {}
         }
     }
@@ -205,27 +208,5 @@ impl World {
                 }
             });
         }
-    }
-
-    /// Corrupts or wipes a disk, once the previous victim has been replaced.
-    fn damage(&mut self, number: usize) {
-        let is_member = |id: &u64| self.checks.members.node_of(*id).is_some();
-        let is_quiet = self.nodes.iter().all(|node| node.vacant || node.process.is_some());
-        let victim = self.nodes[number].core().map(|core| core.id()).filter(is_member);
-        if victim.is_none() || !is_quiet || self.damaged.iter().any(is_member) {
-            return;
-        }
-        self.damaged = victim;
-        self.checks.count("damage");
-        self.crash(number);
-        let disk = &self.nodes[number].disk;
-        disk.fail_sync_after(None);
-        let names = disk.list().unwrap();
-        let logs: Vec<_> = names.iter().filter(|name| name.ends_with(".log")).collect();
-        match logs.get(self.random.random_range(0..=logs.len())) {
-            Some(name) => disk.flip_bit(name, self.random.random_range(0..36)).unwrap(),
-            None => names.iter().for_each(|name| disk.remove(name).unwrap()),
-        }
-        disk.sync().unwrap();
     }
 }

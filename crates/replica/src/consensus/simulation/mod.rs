@@ -3,6 +3,7 @@
 //! `SINEW_SEEDS=0..20000` selects other seeds than the default ones.
 
 mod checks;
+mod damage;
 mod faults;
 mod node;
 mod world;
@@ -38,8 +39,9 @@ fn no_fault_loses_or_changes_a_committed_batch() {
     println!("{totals:?}");
     assert!(failures.is_empty(), "{failures:#?}");
     if seeds().count() >= 100 {
-        for name in ["batches", "catch-ups", "changes", "crashes", "damage", "fetches", "leaders", "reads", "rewrites"]
-        {
+        let events = ["batches", "catch-ups", "changes", "crashes", "fetches", "leaders", "reads", "rewrites"];
+        let damage = ["deletions", "flips", "older copies", "truncations", "wipes", "zeroed ends"];
+        for name in events.into_iter().chain(damage) {
             assert!(totals.contains_key(name), "no seed had {name}");
         }
     }
@@ -50,6 +52,13 @@ fn three_of_five_replicas_elect_a_leader_within_one_and_a_half_seconds() {
     for seed in 0..1_000 {
         let millis = faults::failover_ms(World::new(seed));
         assert!(millis <= 1_500, "seed {seed}: the election took {millis} ms");
+    }
+}
+
+#[test]
+fn replicas_whose_histories_differ_say_so_when_they_meet() {
+    for seed in seeds() {
+        assert!(catch_unwind(|| damage::split_history(World::new(seed))).is_ok(), "seed {seed}");
     }
 }
 
@@ -69,6 +78,7 @@ fn every_planted_bug_is_found() {
         Bug::DamagedReplicaKeepsId,
         Bug::CommitIndexNotStored,
         Bug::ReadWithoutLeader,
+        Bug::LostTailTakenForTornWrite,
     ] {
         PLANTED.set(Some(bug));
         let found = (0..300).find_map(|seed| Some((seed, simulate(seed).err()?)));

@@ -1,5 +1,6 @@
 //! A simulated node: its disk, its process and a small state machine.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -85,6 +86,8 @@ pub(super) struct Node {
     pub(super) peer: PeerId,
     pub(super) disk: Arc<MemoryDisk>,
     pub(super) directory: Directory,
+    /// An earlier copy of its files.
+    pub(super) old_files: BTreeMap<String, Vec<u8>>,
     pub(super) keys: Mutex<Keys>,
     pub(super) process: Option<Process>,
     /// It has no usable replica, and waits for an invitation.
@@ -104,6 +107,7 @@ impl Node {
             peer: PeerId::from_public_key([number as u8; 32]),
             disk,
             directory,
+            old_files: BTreeMap::new(),
             keys: Mutex::default(),
             process: None,
             vacant: true,

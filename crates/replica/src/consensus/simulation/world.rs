@@ -6,10 +6,11 @@ use std::ops::RangeInclusive;
 use raft::eraftpb::MessageType;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use sinew_store::{Kind, Label, Vote};
+use sinew_store::{Disk, Kind, Label, Vote};
 
 use super::checks::Checks;
 use super::node::{Node, Process, number_of};
+use crate::consensus::bugs::Bug;
 use crate::consensus::checkpoint::for_each_record;
 use crate::consensus::core::{Core, Limits, Stop, TICK_MS};
 use crate::consensus::files;
@@ -132,6 +133,9 @@ impl World {
 
     fn start(&mut self, number: usize) {
         let node = &mut self.nodes[number];
+        if Bug::LostTailTakenForTornWrite.is_planted() {
+            let _absent = node.disk.remove("synced");
+        }
         let vote = sinew_store::inspect(&node.directory);
         node.vacant = matches!(vote, Ok(None));
         let Ok(Some(vote)) = vote else {
@@ -149,6 +153,7 @@ impl World {
             }
             Err(_) => return self.restart(number, 1..=50),
         };
+        self.damaged.take_if(|damaged| *damaged == vote.replica);
         // A batch can be committed, and recorded as such, before any replica has applied it.
         let replayed = |record| {
             self.checks.on_commit(&record);
@@ -216,6 +221,10 @@ impl World {
         (process.core.report.full, process.core.report.draining) = (now < node.full_until, now < node.draining_until);
         let result = input(process);
         let (output, core, run) = (process.core.output().unwrap(), &process.core, process.run);
+        assert!(
+            self.checks.suspended || core.differences().next().is_none(),
+            "two replicas report different histories"
+        );
         if core.is_leader() {
             self.checks.check_leader(core);
             if self.elected.insert((run, core.term())) {
@@ -231,7 +240,7 @@ impl World {
             self.checks.on_commit(record);
             Batch::of(record).iter().for_each(|batch| node.keys.apply(batch).unwrap());
         }
-        if let Some(ticket) = output.readable {
+        if let Some(ticket) = output.readable.filter(|_| !self.checks.suspended) {
             assert!(core.applied().index >= process.reads[ticket as usize - 1], "a read misses a committed batch");
             self.checks.count("reads");
         }
