@@ -81,12 +81,18 @@ fn files(data_dir: &Path) -> PathBuf {
     data_dir.join("store/0")
 }
 
-/// Flips a bit of a stored payload.
-fn corrupt(launch: &Launch, payload: &str) -> Result<()> {
+/// The first log file, its contents, and the position of a payload in it.
+fn find_payload(launch: &Launch, payload: &str) -> Result<(PathBuf, Vec<u8>, usize)> {
     let path = files(launch.data.path()).join("0000000000000001.log");
-    let mut bytes = fs::read(&path)?;
+    let bytes = fs::read(&path)?;
     let position =
         bytes.windows(payload.len()).position(|window| window == payload.as_bytes()).context("not stored")?;
+    Ok((path, bytes, position))
+}
+
+/// Flips a bit of a stored payload.
+fn corrupt(launch: &Launch, payload: &str) -> Result<()> {
+    let (path, mut bytes, position) = find_payload(launch, payload)?;
     bytes[position] ^= 1;
     Ok(fs::write(path, bytes)?)
 }
@@ -112,6 +118,95 @@ async fn the_log_survives_a_killed_leader_a_drain_and_a_damaged_disk() -> Result
     roles(&repaired, THREE).await?;
     ensure!(repaired.metric(r#"sinew_store_total{count="failures"}"#).await? >= 1.0);
     holds(&repaired, &["first-order", "second", "third"]).await
+}
+
+/// Leaves `orders` with "early" on three replicas, and "acknowledged" on the first two only. All are down. The second
+/// one's files from before that message are in `old`.
+async fn two_have_more(old: &Path) -> Result<[Launch; 3]> {
+    let mut nodes = Cluster::joined(3, &[]).await?.nodes;
+    create(&nodes[0], 3).await?;
+    roles(&nodes[0], THREE).await?;
+    publish(&nodes[0], "early").await?;
+    holds(&nodes[2], &["early"]).await?;
+    let absent = nodes.remove(2).leave().await?.1;
+    let second = nodes.remove(1).leave().await?.1;
+    copy_files(&files(second.data.path()), old)?;
+    let second = second.start().await?;
+    publish(&nodes[0], "acknowledged").await?;
+    holds(&nodes[0], &["early", "acknowledged"]).await?;
+    let second = second.kill().await?;
+    Ok([nodes.remove(0).leave().await?.1, second, absent])
+}
+
+fn copy_files(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for file in fs::read_dir(from)? {
+        let file = file?;
+        fs::copy(file.path(), to.join(file.file_name()))?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_replica_that_has_lost_its_last_batch_waits_for_one_that_has_it() -> Result<()> {
+    let [keeper, damaged, absent] = two_have_more(tempfile::tempdir()?.path()).await?;
+    let (path, bytes, position) = find_payload(&damaged, "acknowledged")?;
+    fs::write(path, &bytes[..position])?;
+    let (damaged, absent) = (damaged.start().await?, absent.start().await?);
+    status_when(&damaged, |status| status["problem"].to_string().contains("but it was synced up to")).await?;
+    let keeper = keeper.start().await?;
+    roles(&keeper, THREE).await?;
+    publish(&absent, "last").await?;
+    for node in [&keeper, &damaged, &absent] {
+        holds(node, &["early", "acknowledged", "last"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_directory_that_was_set_back_is_reported_and_the_lost_message_can_be_read() -> Result<()> {
+    let old = tempfile::tempdir()?;
+    let [keeper, set_back, absent] = two_have_more(old.path()).await?;
+    fs::remove_dir_all(files(set_back.data.path()))?;
+    copy_files(old.path(), &files(set_back.data.path()))?;
+    let (set_back, absent) = (set_back.start().await?, absent.start().await?);
+    publish(&absent, "other").await?;
+    let keeper = keeper.start().await?;
+    for node in [&keeper, &set_back, &absent] {
+        status_when(node, |status| status["problem"].to_string().contains("differs from this one")).await?;
+        fails(node, "store", "acknowledged writes are missing").await?;
+    }
+    holds(&keeper, &["early", "acknowledged"]).await?;
+    fs::rename(files(keeper.data_dir()), keeper.data_dir().join("other-history"))?;
+    roles(&absent, THREE).await?;
+    ok(&absent, "store").await?;
+    holds(&keeper, &["early", "other"]).await
+}
+
+#[tokio::test]
+async fn no_log_is_created_while_a_bootstrap_node_is_silent() -> Result<()> {
+    let unused = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let silent = format!("/ip4/127.0.0.1/tcp/{}", unused.local_addr()?.port());
+    let nodes = Cluster::joined(2, &["--bootstrap", &silent]).await?.nodes;
+    fails(&nodes[1], "kv put locks/x bob --if-revision 0", &format!("no answer from {silent}")).await?;
+    ok(&nodes[1], "stream create orders --without all").await.map(drop)
+}
+
+#[tokio::test]
+async fn a_worker_keeps_its_job_through_a_drain() -> Result<()> {
+    let mut nodes = Cluster::joined(2, &[]).await?.nodes;
+    let (replica, draining) = (nodes.remove(0), nodes.remove(0));
+    create(&replica, 1).await?;
+    publish(&draining, "job").await?;
+    let client = sinew_client::connect(format!("{},{}", draining.url("unix"), replica.url("quic"))).await?;
+    let consumer = client.stream("orders").consumer("once").max_deliveries(1);
+    let mut worker = consumer.ack_wait(Duration::from_secs(600)).messages().await?;
+    let job = soon("the job", worker.next()).await?.context("the worker has ended")?;
+    draining.leave().await?;
+    soon("the acknowledgement", job.ack().into_future()).await??;
+    let consumer = &ok(&replica, "stream info orders").await?[0]["consumers"][0];
+    ensure!(consumer["dead"] == 0 && consumer["pending"] == 0, "{consumer}");
+    Ok(())
 }
 
 #[tokio::test]
@@ -245,16 +340,22 @@ async fn an_inspected_backup_does_not_replace_the_live_log() -> Result<()> {
     holds(&live, &["newer"]).await
 }
 
+/// `tests/store-format-1.1` has the files of a lone replica after `kill -9`. It is never regenerated.
+#[tokio::test]
+async fn files_of_format_1_1_are_read() -> Result<()> {
+    let (launch, sample) = (Launch::new(ALONE)?, concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-format-1.1"));
+    copy_files(sample.as_ref(), &files(launch.data.path()))?;
+    let node = launch.start().await?;
+    // The files are of a node with another identity.
+    ensure!(ok(&node, "store recover --force").await?[0]["lost"] == Value::Array(Vec::new()));
+    holds(&node, &["first", "second"]).await
+}
+
 /// `tests/store-format-1` is never regenerated: see `docs/store-format.md`.
 #[tokio::test]
 async fn files_of_format_1_are_read() -> Result<()> {
     let launch = Launch::new(ALONE)?;
-    let target = files(launch.data.path());
-    fs::create_dir_all(&target)?;
-    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-format-1"))? {
-        let file = file?;
-        fs::copy(file.path(), target.join(file.file_name()))?;
-    }
+    copy_files(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-format-1").as_ref(), &files(launch.data.path()))?;
     let node = launch.start().await?;
     ensure!(ok(&node, "store recover --force").await?[0]["lost"] == Value::Array(Vec::new()));
     holds(&node, &["compacted", "sealed", "active"]).await

@@ -7,6 +7,7 @@ use std::time::Duration;
 use sinew_connection::Channel;
 use sinew_core::Budget;
 use sinew_observe::{Health, Readings};
+use sinew_overlay::BootstrapStatus;
 use sinew_peers::NodeInfo;
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::{Settle, Streams};
@@ -58,6 +59,14 @@ fn peer(node: PeerId, name: Option<String>, up: bool) -> Peer {
     Peer { node, name: name.unwrap_or_else(|| node.short()), up }
 }
 
+/// A node is often listed for both QUIC and TCP, and one answer is enough.
+fn silent_addresses(bootstrap: &[BootstrapStatus]) -> Vec<String> {
+    let place = |entry: &BootstrapStatus| entry.address.replace("/udp/", "/tcp/").replace("/quic-v1", "");
+    let answered: Vec<_> =
+        bootstrap.iter().filter(|entry| entry.peer.is_some() || entry.ourselves).map(place).collect();
+    bootstrap.iter().filter(|entry| !answered.contains(&place(entry))).map(|entry| entry.address.clone()).collect()
+}
+
 impl Settle for Others {
     fn settle(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async { _ = self.mesh.settle(Duration::from_secs(1)).await })
@@ -86,6 +95,10 @@ impl Network for Others {
 
     fn set_tag(&self, tag: Option<String>) {
         self.mesh.set_tag(NAME, tag);
+    }
+
+    fn silent_bootstrap(&self) -> Vec<String> {
+        silent_addresses(&self.overlay.status().bootstrap)
     }
 
     fn is_joining(&self) -> bool {

@@ -118,6 +118,11 @@ impl Log {
         let _timed_out = timeout(limit, self.view().wait_for(|view| !view.leading || view.voters == 1)).await.is_err();
     }
 
+    /// Whether [`Log::hand_over`] was called.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.shared.draining.load(Ordering::Relaxed)
+    }
+
     /// Stops the replica, and waits until its files are closed. Cancel safe.
     pub async fn stop(&self) {
         self.shared.stop.cancel();

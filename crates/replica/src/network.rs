@@ -21,6 +21,8 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn set_tag(&self, tag: Option<String>);
     /// Whether this node is configured to join other nodes, and has found none yet.
     fn is_joining(&self) -> bool;
+    /// The bootstrap addresses at which no node answers.
+    fn silent_bootstrap(&self) -> Vec<String>;
 }
 
 /// Another node.

@@ -104,13 +104,13 @@ spec:
       volumes:
         - name: join
           secret: { secretName: sinew-join, defaultMode: 0440 }
-  # The identity: a node that comes back is the node it was.
+  # The identity, so that a node that comes back is the node it was, and all streams. 1 GiB of it stays free.
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: { storage: 100Mi }
+          requests: { storage: 10Gi }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -14,15 +14,22 @@ use crate::network::{Peer, is_named};
 use crate::shared::{Command, Shared};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a bootstrap node may take to answer. Less than the clients' default timeout, so that they get the reason.
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn ensure(shared: &Shared, without: &[String]) -> Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
+    let begun = Instant::now();
     while !shared.has_replica() && !shared.other_replicas().iter().any(|(peer, _)| peer.up) {
         let is_joining = shared.is_joining() && without.is_empty();
-        if Instant::now() > deadline {
+        // After losing its disk, this node knows no other sign of the nodes that had replicas.
+        let network = shared.network.as_ref().filter(|_| without.is_empty());
+        let silent = network.map(|network| network.silent_bootstrap()).unwrap_or_default();
+        if !is_joining && !silent.is_empty() && begun.elapsed() > BOOTSTRAP_WAIT {
+            return Err(no_answer(&silent, "all"));
+        } else if begun.elapsed() > TIMEOUT {
             let alone = format!("{}; if they have none, pass `--without all` to `sinew stream create`", not_joined());
             return Err(if is_joining { LogError::Refused(alone) } else { LogError::no_leader() });
-        } else if !is_joining && attempt(shared, without).await? {
+        } else if !is_joining && silent.is_empty() && attempt(shared, without).await? {
             break;
         }
         sleep(Duration::from_millis(rand::random_range(20..300))).await;
@@ -63,12 +70,12 @@ async fn ask_members(shared: &Shared, without: &[String]) -> Result<Vec<(Peer, I
             None => silent.push(peer.name),
         }
     }
-    if silent.is_empty() {
-        return Ok(answers);
-    }
-    Err(LogError::Refused(format!(
-        "no answer from {}, which may already hold the realm's streams; if not, pass `--without {}` to `sinew stream create`",
-        silent.join(", "),
-        silent.join(" --without ")
-    )))
+    if silent.is_empty() { Ok(answers) } else { Err(no_answer(&silent, &silent.join(" --without "))) }
+}
+
+fn no_answer(silent: &[String], without: &str) -> LogError {
+    LogError::Refused(format!(
+        "no answer from {}, which may already hold the realm's streams; if not, pass `--without {without}` to `sinew stream create`",
+        silent.join(", ")
+    ))
 }

@@ -7,4 +7,5 @@ pub(crate) mod create;
 pub(crate) mod locate;
 pub(crate) mod operator;
 mod place;
+mod readiness;
 pub(crate) mod supervisor;

@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, info, warn};
 
 use super::calls::{Call, call};
+use super::readiness::{CatchUp, Progress};
 use super::{copy, locate, place};
 use crate::consensus::core::Stop;
 use crate::consensus::files;
@@ -52,6 +53,9 @@ pub(crate) struct Supervisor {
     health: Health,
     /// The health check. It is registered when this node first gets a replica.
     check: Option<Check>,
+    catch_up: CatchUp,
+    /// When the replica last started or was catching up. Its wait for a leader counts from here.
+    busy_at: Instant,
     path: PathBuf,
     directory: Directory,
     run: Option<Run>,
@@ -65,7 +69,14 @@ impl Supervisor {
             shared.local.lock().phase = Phase::Starting;
         }
         let directory = Directory::new(Arc::new(FileSystem(path.clone())), rand::random());
-        Self { shared, application, health, check: None, path, directory, run: None, retry_at: Instant::now() }
+        let directory = match shared.config.data_dir.clone().map(|data_dir| FileSystem(data_dir).space()) {
+            Some(Ok(space)) => directory.sized_for(space),
+            _ => directory,
+        };
+        let catch_up = CatchUp { pending: shared.has_replica() && !shared.other_replicas().is_empty() };
+        // A check fails until its first report.
+        let (check, now) = (catch_up.pending.then(|| health.check("store", Scope::Ready)), Instant::now());
+        Self { shared, application, health, check, catch_up, busy_at: now, path, directory, run: None, retry_at: now }
     }
 
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
@@ -163,6 +174,7 @@ impl Supervisor {
         let (shared, stop) = (Arc::clone(&self.shared), CancellationToken::new());
         let placing = AbortOnDropHandle::new(tokio::spawn(place::run(Arc::clone(&shared))));
         let task = tokio::spawn(crate::run::run(shared, Arc::clone(&self.application), opened, stop.clone()));
+        self.busy_at = Instant::now();
         self.run = Some(Run { task, stop, _placing: placing });
         Ok(())
     }
@@ -308,12 +320,25 @@ impl Supervisor {
         self.application.restore(None).map_err(LogError::Refused)
     }
 
+    fn progress(&mut self) -> Progress {
+        let is_current = self.shared.overview.lock().is_current;
+        match (self.shared.phase(), is_current) {
+            (Phase::Absent, _) | (Phase::Running(_), Some(true)) => Progress::Done,
+            (Phase::Running(_), None) => Progress::Leaderless(self.busy_at.elapsed()),
+            _ => {
+                self.busy_at = Instant::now();
+                Progress::Behind
+            }
+        }
+    }
+
     /// A missing majority does not fail the check: the node still serves topics and calls, and must stay reachable.
     fn report_health(&mut self) {
         let status = self.shared.status();
         if status.is_some() || self.check.is_some() {
+            let progress = self.progress();
             let check = self.check.get_or_insert_with(|| self.health.check("store", Scope::Ready));
-            check.report(self.shared.fault().map_or(Ok(()), Err));
+            check.report(self.shared.fault().map_or_else(|| self.catch_up.check(progress), Err));
             self.health.state_fact("store", status.map(|status| metrics::health_fact(&self.shared, &status)));
         }
     }

@@ -290,6 +290,10 @@ impl Task {
         self.answered.close();
         // The queued pages hold read slots.
         while self.answered.try_recv().is_ok() {}
+        // A drain is not the workers' failure. They keep their messages, and acknowledge them after reconnecting.
+        if !closed && self.context.local.log.is_draining() {
+            self.workers.clear();
+        }
         let workers = std::mem::take(&mut self.workers).into_iter();
         let items = workers.map(|(worker, consumer)| self.release(worker, consumer, !closed));
         let items: Vec<_> = items.chain((closed && self.has_written).then_some(Item::Closed(self.client))).collect();

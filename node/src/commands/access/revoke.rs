@@ -32,13 +32,16 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
 
     let pending = PendingInvite::new(None, InviteScope::Nodes, Some(ONE_DAY))?;
     edit.list = pending.add_to(&edit.list)?;
+    operator.output.say_always(
+        "if `sinew store` lists this node, it keeps a copy of all streams, and its replica counts as down until you run: \
+         sinew store replace OLD NEW",
+    );
     operator.confirm(&mut edit, &format!("Revoke node {target} and all invites for nodes permanently?")).await?;
     let outcome = operator.commit(edit).await?;
     if before.entries().any(|(_, entry)| matches!(entry, Entry::Invite(_, _, InviteScope::Nodes, None))) {
         operator.output.say_always("the join file admits no more nodes; write a new one: sinew invite --dir DIR");
     }
     operator.output.hint("remove the node's address from the realm's key file, or new clients will still dial it");
-    operator.output.hint("if the node held a replica of the store: sinew store replace OLD NEW");
     let invite =
         pending.finish(operator.file.key.realm(), operator.session.signed(), operator.file.nodes.clone())?.reveal();
     let text =

@@ -1,5 +1,7 @@
 //! `sinew stream`: creates, changes, shows and removes streams.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use serde_json::{Value, json};
 use sinew_client::Client;
@@ -65,6 +67,12 @@ async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSett
     let (topics, names) = (config.topics.join(" "), nodes.join(", "));
     let words = format!("{}: stores {topics} on {names}; keeps {}", config.name, retention(config));
     output.result(&merged(config_json(config), json!({ "nodes": nodes })), words)?;
+    if let Some(keep) = settings.keep.and_then(|keep| keep.0).filter(|keep| may_mean_months(*keep)) {
+        output.say(format_args!(
+            "{0}m counts minutes; to keep messages for months, write --keep {0}months",
+            keep.as_secs() / 60
+        ));
+    }
     if nodes.len() < wanted.into() {
         output.say(format_args!(
             "only {} of {wanted} replicas so far: more are added as nodes join; see `sinew store`",
@@ -72,6 +80,11 @@ async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSett
         ));
     }
     Ok(())
+}
+
+/// `3m` is three minutes, and `3M` three months.
+const fn may_mean_months(keep: Duration) -> bool {
+    keep.as_millis().is_multiple_of(60_000) && matches!(keep.as_secs() / 60, 1..=24)
 }
 
 fn with_settings(mut config: StreamConfig, settings: &StreamSettings) -> StreamConfig {
