@@ -1,6 +1,7 @@
 //! The mesh that the sums are taken of: who publishes, who subscribes, and what happens to them.
 
 mod acked;
+mod conditions;
 mod publisher;
 mod subscriber;
 
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use acked::Acked;
 use anyhow::{Context, Result, bail, ensure};
+pub(crate) use conditions::Condition;
 use publisher::Source;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -40,6 +42,8 @@ pub(crate) enum Fault {
     Burst,
     /// A node is killed and started again.
     KilledNode,
+    /// The network is like this for a while, and the sums are taken before it recovers.
+    Network(Condition),
 }
 
 impl Fault {
@@ -52,6 +56,10 @@ impl Fault {
             Self::Partition,
             Self::Burst,
             Self::KilledNode,
+            Self::Network(Condition::SLOW),
+            Self::Network(Condition::FAR),
+            Self::Network(Condition::LOSSY),
+            Self::Network(Condition::OnlyIpv6),
         ]
     }
 }
@@ -85,7 +93,7 @@ impl Mesh {
         let mut network = Network::new()?;
         let sites = network.hosts(nodes)?;
         let mut seats = Vec::new();
-        let launches = sites.iter().map(|site| site.launch(&sites, &[])).collect::<Result<Vec<_>>>()?;
+        let launches = sites.iter().map(|site| launch(&network, site, &sites)).collect::<Result<Vec<_>>>()?;
         for node in futures::future::try_join_all(launches.into_iter().map(Launch::start)).await? {
             seats.push(Seat { node: Some(node), subscribers: Vec::new() });
         }
@@ -179,8 +187,35 @@ impl Mesh {
                 tokio::time::sleep(pause.min(Duration::from_secs(1))).await;
                 self.kill(at).await?;
             }
+            Fault::Network(condition) => {
+                self.impose(condition, at, chance)?;
+                tokio::time::sleep(pause).await;
+                self.sums_hold().await?;
+                condition.end(&self.network, &self.sites, at)?;
+            }
         }
         self.join().await
+    }
+
+    /// The network is like this from now on, at the node `at` if the condition is about one host.
+    pub(crate) fn impose(&self, condition: Condition, at: usize, chance: &mut StdRng) -> Result<()> {
+        condition.begin(&self.network, &self.sites, at, chance)
+    }
+
+    /// Publishes for a while, and `burst` messages at once at each node. Subscribers with room must miss none.
+    pub(crate) async fn all_arrives(&mut self, lasting: Duration, burst: u64) -> Result<()> {
+        let missed = |mesh: &Self| -> Vec<u64> {
+            mesh.seats.iter().filter_map(|seat| Some(seat.subscribers.first()?.tally().missed)).collect()
+        };
+        let (before, acknowledged) = (missed(self), self.acked.delivered());
+        for source in &self.sources {
+            source.burst(burst).await?;
+        }
+        tokio::time::sleep(lasting).await;
+        self.sums_hold().await?;
+        ensure!(missed(self) == before, "the subscribers had missed {before:?}, and now {:?}", missed(self));
+        ensure!(self.acked.delivered() > acknowledged, "nothing was acknowledged");
+        Ok(())
     }
 
     fn any_subscriber(&self, chance: &mut StdRng) -> Result<u32> {
@@ -313,6 +348,15 @@ impl Mesh {
         }
         Ok(())
     }
+}
+
+/// A node with both address families.
+fn launch(network: &Network, site: &Site, seeds: &[Site]) -> Result<Launch> {
+    let ip = network.add_ipv6(site)?;
+    let (quic, tcp) = (format!("/ip6/{ip}/udp/4500/quic-v1"), format!("/ip6/{ip}/tcp/4500"));
+    let mut launch = site.launch(seeds, &["--mesh", &quic, "--mesh", &tcp])?;
+    launch.listen.extend([format!("quic://[{ip}]:4400"), format!("tls://[{ip}]:4400")]);
+    Ok(launch)
 }
 
 /// Stops a process for a while.

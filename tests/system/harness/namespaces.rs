@@ -4,13 +4,19 @@
 //! meet. Everything is named after the process of the test; the next one removes what a killed one left behind.
 
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use sinew_tests::{Place, Site};
+use tun_tap::{Iface, Mode};
+
+use crate::Line;
 
 /// What every namespace of a test begins with.
 const PREFIX: &str = "sinew-";
@@ -67,11 +73,13 @@ impl Network {
             &namespace,
             "table inet sinew {
                 set deaf { type ipv4_addr; }
+                set deaf6 { type ipv6_addr; }
                 chain loss { }
                 chain input {
                     type filter hook input priority 0;
                     iif lo accept
                     ip saddr @deaf drop
+                    ip6 saddr @deaf6 drop
                     jump loss
                 }
             }",
@@ -132,8 +140,47 @@ impl Network {
         Ok(sites)
     }
 
+    /// Gives a host on the switch an IPv6 address as well.
+    pub fn add_ipv6(&self, host: &Site) -> Result<Ipv6Addr> {
+        let address = ipv6_of(host);
+        ip(&["-n", name_of(host)?, "address", "add", &format!("{address}/64"), "dev", "eth0", "nodad"])?;
+        Ok(address)
+    }
+
+    /// From now on this line is between a host and the switch. `seed` decides which packets are lost.
+    pub fn put_behind(&self, host: &Site, line: Line, seed: u64) -> Result<()> {
+        let (switch, [port, bridge, near, far]) = (self.switch(), devices_of(host));
+        let namespace = std::fs::File::open(format!("/run/netns/{switch}"))?;
+        // A device belongs to the namespace of the thread that makes it.
+        let make = || -> Result<_> {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+            let tap = |name| Iface::without_packet_info(name, Mode::Tap).map(Arc::new);
+            Ok((tap(&near)?, tap(&far)?))
+        };
+        let (one, other) = std::thread::scope(|scope| scope.spawn(make).join()).ok().context("no panic")??;
+        line.carry(Arc::clone(&one), Arc::clone(&other), seed);
+        line.carry(other, one, !seed);
+        ip(&["-n", &switch, "link", "add", &bridge, "up", "type", "bridge"])?;
+        ip(&["-n", &switch, "link", "set", &far, "master", "switch", "up"])?;
+        ip(&["-n", &switch, "link", "set", &near, "master", &bridge, "up"])?;
+        ip(&["-n", &switch, "link", "set", &port, "master", &bridge])
+    }
+
+    /// The host is on the switch again. What is on its line is lost.
+    pub fn remove_line(&self, host: &Site) -> Result<()> {
+        let (switch, [port, of_line @ ..]) = (self.switch(), devices_of(host));
+        of_line.iter().try_for_each(|device| ip(&["-n", &switch, "link", "delete", device]))?;
+        ip(&["-n", &switch, "link", "set", &port, "master", "switch"])
+    }
+
     /// From now on nothing that `from` sends reaches `to`.
     pub fn cut(&self, from: &Site, to: &Site) -> Result<()> {
+        nft(name_of(to)?, &format!("add element inet sinew deaf6 {{ {} }}", ipv6_of(from)))?;
+        self.cut_ipv4(from, to)
+    }
+
+    /// From now on `from` reaches `to` only over IPv6.
+    pub fn cut_ipv4(&self, from: &Site, to: &Site) -> Result<()> {
         nft(name_of(to)?, &format!("add element inet sinew deaf {{ {} }}", from.address))
     }
 
@@ -148,7 +195,7 @@ impl Network {
 
     /// Everybody hears everybody again.
     pub fn heal(&self, hosts: &[Site]) -> Result<()> {
-        hosts.iter().try_for_each(|host| nft(name_of(host)?, "flush set inet sinew deaf"))
+        hosts.iter().try_for_each(|host| nft(name_of(host)?, "flush set inet sinew deaf; flush set inet sinew deaf6"))
     }
 
     /// From now on so many per cent of the packets that reach these hosts are lost.
@@ -193,6 +240,10 @@ impl Network {
         packets.map_or(Ok(0), |packets| Ok(packets.parse()?))
     }
 
+    fn switch(&self) -> String {
+        format!("{}-switch", self.name)
+    }
+
     fn number(&mut self) -> Result<u8> {
         ensure!(self.hosts < 250, "too many hosts for one network");
         self.hosts += 1;
@@ -209,7 +260,7 @@ impl Network {
 
     /// Connects a namespace to the switch. Returns its address there.
     fn plug(&self, namespace: &str, number: u8) -> Result<Ipv4Addr> {
-        let (switch, port) = (format!("{}-switch", self.name), format!("port{number}"));
+        let (switch, port) = (self.switch(), format!("port{number}"));
         ip(&["-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", namespace])?;
         ip(&["-n", &switch, "link", "set", &port, "master", "switch", "up"])?;
         let [a, b, c] = PUBLIC;
@@ -240,6 +291,16 @@ fn remove_leftovers() -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// In a range that counts as public, like [`PUBLIC`].
+fn ipv6_of(host: &Site) -> Ipv6Addr {
+    Ipv6Addr::new(0x2a11, 9, 0, 0, 0, 0, 0, host.address.octets()[3].into())
+}
+
+/// A host's port on the switch, and the bridge and the two ends of its line.
+fn devices_of(host: &Site) -> [String; 4] {
+    ["port", "line", "near", "far"].map(|kind| format!("{kind}{}", host.address.octets()[3]))
 }
 
 fn name_of(site: &Site) -> Result<&str> {
