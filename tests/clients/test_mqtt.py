@@ -1,7 +1,9 @@
 """Messages between paho-mqtt and mosquitto's clients, on a mesh of three nodes."""
 
+import contextlib
 import json
 import shutil
+import socket
 import subprocess
 import types
 
@@ -63,10 +65,88 @@ def test_every_delivers_the_first_and_the_newest_message(mesh, mqtt, name):
 
 def test_refusals_keep_the_connection(mesh, mqtt, name):
     client = mqtt(mesh[0])
-    assert [client.subscribe(filter) for filter in ("$SYS/#", "$mqtt/#", "$every/often/a")] == [1, 0x87, 0x8F]
+    assert [client.subscribe(filter) for filter in ("$SYS/brokers/#", "$mqtt/#", "$every/often/a")] == [1, 0x87, 0x8F]
     assert [client.publish(topic) for topic in ("$mqtt/claim", "$retained/store", "a/" * 40, "a\nb")] == [0x87, 0x87, 0x90, 0x90]
     assert client.publish(name, UserProperty=("long", "x" * 40_000)) == 0x97
     assert client.publish(name) == 0
+
+
+def test_topics_with_a_dollar_cross_nodes_and_match_no_leading_wildcard(nodes, mqtt):
+    first, second = nodes.mesh(2)
+    topics = ["$aws/things/x/shadow/update", "$SYS/broker/connection/edge/state"]
+    publisher, named, wide = mqtt(first), mqtt(second), mqtt(second)
+    assert publisher.publish("$aws/kept", "1", retain=True) == 0
+    for filter in "$aws/#", "$SYS/broker/connection/#":
+        named.subscribe(filter)
+    assert named.next().topic == "$aws/kept"
+    for filter in "#", "+/things/#":
+        wide.subscribe(filter)
+    second.settle()
+    assert [publisher.publish(topic) for topic in (*topics, "$SYS/broker/uptime", "plain")] == [0, 0, 0x87, 0]
+    assert [named.next().topic for _ in topics] == topics
+    assert wide.next().topic == "plain"
+
+
+def test_sys_has_the_statistics_at_once_and_then_repeatedly(nodes, mqtt):
+    node = nodes.node()
+    health_check = ["mosquitto_sub", "-h", "127.0.0.1", "-p", str(node.port("mqtt")), "-t", "$SYS/#", "-C", "1", "-v"]
+    assert subprocess.run(health_check, capture_output=True, timeout=PATIENCE).stdout.startswith(b"$SYS/broker/version sinew")
+    client = mqtt(node)
+    client.subscribe("$SYS/broker/uptime")
+    first, second = client.next(), client.next()
+    assert (first.retain, second.retain) == (True, False)
+    assert int(first.payload.removesuffix(b" seconds")) < int(second.payload.removesuffix(b" seconds"))
+
+
+def test_mqtt_3_1_is_accepted(mesh, mqtt, name):
+    def run(program, *arguments):
+        command = [program, "-h", "127.0.0.1", "-p", str(mesh[0].port("mqtt")), "-V", "mqttv31", "-q", "2", "-t", name, *arguments]
+        return subprocess.run(command, capture_output=True, timeout=PATIENCE, check=True).stdout
+
+    run("mosquitto_pub", "-r", "-m", "old")
+    assert run("mosquitto_sub", "-C", "1") == b"old\n"
+
+
+def test_a_client_can_subscribe_to_thousands_of_topics(nodes, mqtt):
+    client = mqtt(nodes.node(), V3)
+    client.paho.subscribe([(f"sensor/{number}/state", 0) for number in range(13_000)])
+    assert [code.value for code in client.answer()[1]] == [0] * 13_000
+    client.publish("sensor/12999/state", "on")
+    assert client.payloads(1) == ["on"]
+
+
+def test_refusals_that_mqtt_3_cannot_explain_are_logged(nodes, mqtt):
+    node = nodes.node("--set", "limits.max_subscriptions_per_client=1")
+    client = mqtt(node, V3, "hall")
+    assert [client.subscribe(filter) for filter in "ab"] == [1, 0x80]
+    client.publish("$mqtt/claim")
+    for words in ("subscription refused", "max_subscriptions_per_client", "hall"), ("message refused", "$mqtt.claim", "hall"):
+        wait_until(lambda: any(all(word in line for word in words) for line in node.log.read_text().splitlines()), f"{words} is logged")
+
+
+def test_slow_clients_get_more_time_while_they_are_few(nodes):
+    node = nodes.node("--set", "limits.handshake_timeout=2s", "--set", "limits.max_pending_handshakes=4")
+    # One address has 32 places for slow clients.
+    sockets = [socket.create_connection(("127.0.0.1", node.port("mqtt")), PATIENCE) for _ in range(40)]
+    wait_until(lambda: node.metric('sinew_limit_refused_total{limit="handshake_timeout"}') == 8, "the surplus is closed")
+    accepted = 0
+    for number, slow in enumerate(sockets):
+        with slow, contextlib.suppress(ConnectionError):
+            slow.sendall(b"\x10\x0e\0\x04MQTT\x04\x02\0\0\0\x02%02d" % number)
+            accepted += slow.recv(4) == b"\x20\x02\0\0"
+    assert accepted == 32
+
+
+def test_an_offline_session_stores_a_thousand_large_messages(nodes, mqtt):
+    node = nodes.node()
+    client, publisher = mqtt(node, V3, "away", clean=False), mqtt(node)
+    client.subscribe("t")
+    client.disconnect()
+    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == 1, "the session is offline")
+    payloads = [f"{number:10000}" for number in range(1_000)]
+    for payload in payloads:
+        publisher.publish("t", payload)
+    assert mqtt(node, V3, "away", clean=False).payloads(1_000) == payloads
 
 
 def test_suback_reasons_can_be_turned_off(nodes, mqtt):

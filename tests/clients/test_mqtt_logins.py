@@ -47,11 +47,25 @@ def test_permissions_cover_messages_filters_wills_and_retained_values(node, mqtt
     other, client = mqtt(node, login=admin), mqtt(node, version, login=login)
     for topic in name, f"{name}/secret":
         other.publish(topic, "hidden", retain=True)
-    assert [client.subscribe(filter) for filter in ("#", "$share/g/#", "$every/1s/#", f"{name}/#")] == [suback] * 3 + [1]
+    assert [client.subscribe(filter) for filter in ("other/#", "$share/g/#", "$every/1s/other", f"{name}/secret", f"{name}/#")] == [suback] * 4 + [1]
     assert client.publish(f"{name}/foreign", "refused") == puback
     client.publish(f"{name}/own", "allowed")
     assert client.payloads(1) == ["allowed"]
     assert mqtt(node, version, login=login, will={"topic": f"{name}/foreign"}).reason == NOT_AUTHORIZED
+
+
+@pytest.mark.parametrize("version", [V3, V5])
+def test_a_filter_wider_than_the_permissions_gets_the_allowed_topics(node, mqtt, admin, name, version):
+    login = user(node, name, "--subscribe", f"{name}.>", "--deny", f"subscribe={name}.secret")
+    other, client = mqtt(node, login=admin), mqtt(node, version, login=login, will={"topic": "$SYS/broker/connection/edge/state"})
+    topics = [f"other/{name}", name, f"{name}/secret", f"{name}/open"]
+    for topic in topics:
+        other.publish(topic, "retained", retain=True)
+    assert [client.subscribe(filter) for filter in ("$SYS/#", "#")] == [1, 1]
+    for topic in topics:
+        other.publish(topic, "live")
+    received = [client.next() for _ in range(2)]
+    assert [(message.topic, message.payload) for message in received] == [(f"{name}/open", b"retained"), (f"{name}/open", b"live")]
 
 
 def test_a_client_identifier_belongs_to_its_login(node, mqtt, admin, name):

@@ -124,6 +124,60 @@ async def test_a_queue_group_shares_a_burst_with_a_member_that_has_other_subscri
     assert min(member.pending_msgs for member in members) >= 40
 
 
+async def test_a_queue_group_uses_its_workers_on_all_nodes(mesh, connect, name):
+    clients = [await connect(node) for node in mesh]
+    workers = [await client.subscribe(name, "workers") for client in clients]
+    for node, client in zip(mesh, clients):
+        await settle(node, client)
+    for _ in range(300):
+        await clients[0].publish(name)
+        await flush(clients[0])
+    await eventually(lambda: sum(worker.pending_msgs for worker in workers) == 300, "all jobs have arrived")
+    assert min(worker.pending_msgs for worker in workers) >= 90
+
+
+@pytest.mark.parametrize("flushes", [False, True])
+async def test_other_nodes_know_a_subscription_after_a_request_or_a_flush(mesh, connect, name, flushes):
+    async def update(request):
+        await service.publish(request.data.decode(), b"update")
+
+    client, service = await connect(mesh[0]), await connect(mesh[1])
+    await service.subscribe(name, cb=update)
+    await settle(mesh[1], service)
+    for number in range(20):
+        updates = await client.subscribe(f"{name}.{number}")
+        if flushes:
+            await flush(client)
+            await service.publish(updates.subject, b"update")
+        else:
+            await client.publish(name, updates.subject.encode())
+        assert (await updates.next_msg(PATIENCE)).data == b"update"
+
+
+async def test_unusual_subjects_and_an_own_reply_to_header_cross_nodes(mesh, connect, name):
+    publisher, subscriber = await connect(mesh[0]), await connect(mesh[1])
+    subjects = [f"{name}.cre*", f"{name}.a->b", f"${name}.a"]
+    plain, dollar = [await subscriber.subscribe(pattern) for pattern in (f"{name}.*", f"${name}.a")]
+    await settle(mesh[1], subscriber)
+    for subject, subscription in zip(subjects, (plain, plain, dollar)):
+        await publisher.publish(subject, headers={"reply-to": "bob@example.com"})
+        message = await subscription.next_msg(PATIENCE)
+        assert (message.subject, message.reply, message.headers) == (subject, "", {"reply-to": "bob@example.com"})
+
+
+async def test_one_websocket_frame_can_hold_a_whole_reconnect_buffer(mesh, connect, name):
+    subscriber, publisher = await connect(mesh[0]), await connect(mesh[0].url("http").replace("http", "ws"))
+    subscription = await subscriber.subscribe(name)
+    await flush(subscriber)
+    await publisher._transport._ws.send_bytes(b"PUB %s 10000\r\n%s\r\n" % (name.encode(), bytes(10_000)) * 800)
+    assert {message.data for message in await received(subscription, 800)} == {bytes(10_000)}
+
+
+def test_a_node_without_logins_sends_a_nonce(mesh):
+    with socket.create_connection(("127.0.0.1", mesh[0].port("nats")), PATIENCE) as connection:
+        assert json.loads(connection.makefile().readline().removeprefix("INFO "))["nonce"]
+
+
 async def test_a_reply_on_an_ordinary_subject_reaches_its_subscribers_on_all_nodes(mesh, connect, name):
     clients = [await connect(node) for node in mesh]
     await clients[1].subscribe(name, cb=upper)
@@ -159,6 +213,7 @@ async def test_a_stalled_subscriber_stays_connected_and_learns_what_it_missed(no
         missed += int(((await subscription.next_msg(PATIENCE)).headers or {}).get("Sinew-Missed", 0))
         count += 1
     assert count + missed == 3_000 and 0 < missed == node.metric("sinew_dropped_total")
+    await eventually(lambda: "messages for a client were dropped" in node.log.read_text(), "the loss is logged")
 
 
 async def test_limits_are_reported_in_words_that_the_client_knows(nodes, connect):
@@ -192,6 +247,10 @@ async def test_varz_and_connz_count_messages_and_keep_the_totals_of_closed_conne
     assert list(map(counts, page("/connz")["connections"])) == [[0, 2, size + 3, 0, 0], [1, 0, 0, 1, size]]
     [second] = page("/connz?offset=1&limit=1")["connections"]
     assert (second["name"], second["cid"]) == ("subscriber", subscriber.client_id)
+    [row] = page(f"/connz?cid={subscriber.client_id}&subs=true")["connections"]
+    assert row["subscriptions_list"] == ["a"]
+    assert [row["name"] for row in page("/connz?sort=subs")["connections"]] == ["subscriber", "publisher"]
+    assert page("/healthz") == page("/healthz?js-enabled-only=true") == {"status": "ok"}
     await publisher.close()
     await eventually(lambda: page("/varz")["connections"] == 1, "the publisher is gone")
     assert counts(page("/varz")) == [1, 2, size + 3, 1, size]

@@ -52,6 +52,7 @@ pub struct MqttCodec {
     subscriptions: Subscriptions,
     max_packet: usize,
     is_resumed: bool,
+    is_3_1: bool,
     session_expiry: Duration,
     will: Option<Box<Will>>,
     /// The sequence number of the published will, until its result arrives.
@@ -77,6 +78,7 @@ impl MqttCodec {
             subscriptions: Subscriptions::new(config.suback_reasons),
             max_packet: payload.saturating_add(headers + PACKET_OVERHEAD).min(write::MAX_VARINT),
             is_resumed: false,
+            is_3_1: false,
             session_expiry: Duration::ZERO,
             will: None,
             will_seq: None,
@@ -99,7 +101,9 @@ impl MqttCodec {
         output: &mut BytesMut,
         now: Instant,
     ) {
-        let is_present = std::mem::replace(&mut self.is_resumed, true);
+        // In MQTT 3.1 the flag is a reserved byte.
+        let is_present = std::mem::replace(&mut self.is_resumed, true) && !connect.is_3_1;
+        self.is_3_1 = connect.is_3_1;
         let properties = self.connack_properties(&connect, client_id);
         write::packet(packet::CONNACK, connect.version, [&[is_present.into(), 0], &properties, &[]], output);
         self.inbound.reset(connect.version);
@@ -184,7 +188,11 @@ impl MqttCodec {
         now: Instant,
     ) -> Result<Option<usize>, Violation> {
         let (version, mut used, mut budget) = (self.version(), 0, FILTERS_PER_READ);
-        while let Some(packet) = Packet::split(&input[used..], self.max_packet)? {
+        while let Some(mut packet) = Packet::split(&input[used..], self.max_packet)? {
+            if self.is_3_1 {
+                // MQTT 3.1 sets the flag on any packet that it repeats.
+                packet.first &= !packet::DUP;
+            }
             match packet.first {
                 packet::PUBLISH..packet::PUBACK => self.inbound.publish(packet, session, out, now)?,
                 kind @ (packet::PUBACK | packet::PUBREC | packet::PUBCOMP) => {
@@ -233,12 +241,15 @@ impl MqttCodec {
 
     fn write_messages(&mut self, run: &Messages<'_>, session: &mut impl Session, out: &mut BytesMut, now: Instant) {
         let version = self.version();
-        let Some(matched) = self.subscriptions.matched(run.subscriptions) else {
-            return session.decline(run.count);
-        };
         if self.name != run.topic {
             run.topic.clone_into(&mut self.name);
             names::to_mqtt(run.topic, &mut self.topic);
+        }
+        let Some(matched) = self.subscriptions.matched(run.subscriptions, self.topic.starts_with('$')) else {
+            return session.decline(run.count);
+        };
+        if matched.is_hidden {
+            return run.confirm.into_iter().for_each(|token| session.confirm(token));
         }
         // Level acked corresponds to QoS 1, and level fire to QoS 0.
         let level = if run.confirm.is_some() { Qos::One } else { Qos::Zero };

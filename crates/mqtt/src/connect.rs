@@ -51,6 +51,7 @@ pub struct Connect {
     pub session_expiry: Duration,
     pub(crate) keep_alive: Duration,
     pub(crate) is_bridge: bool,
+    pub(crate) is_3_1: bool,
     pub(crate) receive_maximum: usize,
     pub(crate) max_packet: usize,
     pub(crate) max_aliases: usize,
@@ -82,9 +83,10 @@ impl Connect {
         let (name, level) = (body.text()?, body.u8()?);
         let version = if level == 5 { Version::V5 } else { Version::V3 };
         let connect = match name {
-            "MQTT" if level == 5 || level & !BRIDGE == 4 => Self::parse(body, version, level & BRIDGE != 0),
+            "MQTT" if level == 5 || level & !BRIDGE == 4 => Self::parse(body, version, level),
+            "MQIsdp" if level & !BRIDGE == 3 => Self::parse(body, version, level),
             "MQTT" | "MQIsdp" => {
-                Err(Violation::new(Reason::UnsupportedProtocolVersion, "the client must use MQTT 3.1.1 or 5"))
+                Err(Violation::new(Reason::UnsupportedProtocolVersion, "the client must use MQTT 3.1, 3.1.1 or 5"))
             }
             _ => return Err(Violation::protocol("the protocol name is not MQTT")),
         };
@@ -93,7 +95,7 @@ impl Connect {
             .inspect_err(|error| write_refusal(version, error.reason, &[], output))
     }
 
-    fn parse(mut body: Reader<'_>, version: Version, is_bridge: bool) -> Result<Self, Violation> {
+    fn parse(mut body: Reader<'_>, version: Version, level: u8) -> Result<Self, Violation> {
         let (flags, keep_alive) = (body.u8()?, body.u16()?);
         let has = |flag| flags & flag != 0;
         if has(RESERVED) || (has(WILL_QOS | WILL_RETAIN) && !has(WILL)) {
@@ -114,7 +116,8 @@ impl Connect {
             user: has(USER).then(|| body.text()).transpose()?.map(str::to_owned),
             password: has(PASSWORD).then(|| body.binary()).transpose()?.map(<[u8]>::to_vec),
             version,
-            is_bridge,
+            is_bridge: level & BRIDGE != 0,
+            is_3_1: level & !BRIDGE == 3,
             clean_start: has(CLEAN_START),
             keep_alive: Duration::from_secs(keep_alive.into()),
             session_expiry: Duration::from_secs(number(properties::SESSION_EXPIRY, expiry).into()),
@@ -186,7 +189,9 @@ impl Will {
         let properties = Properties::read(body, version, properties::OF_WILL)?;
         let (topic, payload) = (body.text()?, body.binary()?.to_vec());
         if !names::is_topic(topic) {
-            return Err(Violation::new(Reason::TopicNameInvalid, "the will topic is empty or has a wildcard"));
+            // MQTT 3.1.1 has no code for this, and closes without a CONNACK.
+            let reason = if version == Version::V5 { Reason::TopicNameInvalid } else { Reason::ProtocolError };
+            return Err(Violation::new(reason, "the will topic is empty or has a wildcard"));
         }
         let (mut name, mut envelope) = (String::new(), Envelope::default());
         names::to_sinew(topic, &mut name);

@@ -72,6 +72,9 @@ impl Inbound {
     ) -> Result<(), Violation> {
         let Packet { first, mut body, .. } = packet;
         let (qos, topic) = (read::qos(first >> 1)?, body.binary()?);
+        if qos == Qos::Zero && first & packet::DUP != 0 {
+            return Err(Violation::malformed("a PUBLISH of QoS 0 has the DUP flag"));
+        }
         let id = if qos == Qos::Zero { 0 } else { body.packet_id()? };
         let properties = Properties::read(&mut body, self.version, properties::OF_PUBLISH)?;
         match properties.number(properties::TOPIC_ALIAS) {

@@ -1,4 +1,4 @@
-//! The server side of MQTT 3.1.1 and 5, without I/O.
+//! The server side of MQTT 3.1, 3.1.1 and 5, without I/O.
 //!
 //! A connection begins with [`Connect::read`]. Once the node has checked the login, [`MqttCodec::accept`] translates
 //! between packets and the client's [`Session`](sinew_core::session::Session). The codec holds the MQTT session state,

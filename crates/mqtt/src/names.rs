@@ -1,15 +1,26 @@
 //! Maps MQTT topics and filters to Sinew names, and back.
 //!
 //! A level becomes a token. A level cannot contain `/`, so that is the escape character in tokens: `/` alone is an
-//! empty level, `//` is a dot, and `/` with two hex digits is one byte of white space, `*` or `>`.
+//! empty level, `//` is a dot, and `/` with two hex digits is one byte of white space, `*` or `>`. A leading `$`
+//! is escaped too, unless Sinew gives the name a meaning: the others are reserved.
 
 use std::fmt::Write;
 use std::time::Duration;
 
 use sinew_core::Interval;
+use sinew_core::session::is_system_token;
 use sinew_wire::Refusal;
 
 use crate::packet::write::is_disallowed;
+
+/// A leading `$` in a Sinew name.
+pub const DOLLAR: &str = "/24";
+
+/// The Sinew name of `$SYS/`, where a broker publishes its statistics.
+pub const STATISTICS: &str = "/24SYS.";
+
+/// Bridges publish their state here. Clients may publish nothing else under `$SYS`.
+const BRIDGE_STATE: &str = "$SYS/broker/connection/";
 
 /// Replaces the contents of `name` with the Sinew name of an MQTT topic.
 ///
@@ -22,6 +33,15 @@ pub fn to_sinew(topic: &str, name: &mut String) {
         name.push('.');
     }
     name.pop();
+    if !topic.starts_with("$SYS/") || topic.starts_with(BRIDGE_STATE) {
+        escape_dollar(name);
+    }
+}
+
+fn escape_dollar(name: &mut String) {
+    if name.starts_with('$') && !name.split('.').next().is_some_and(is_system_token) {
+        name.replace_range(..1, DOLLAR);
+    }
 }
 
 fn push_token(level: &str, name: &mut String) {
@@ -50,6 +70,8 @@ fn needs_escape(character: char) -> bool {
 pub fn to_mqtt(name: &str, topic: &mut String) -> bool {
     topic.clear();
     let mut is_exact = true;
+    let unescaped = name.strip_prefix(DOLLAR).map(|rest| format!("${rest}"));
+    let name = unescaped.as_deref().filter(|name| !name.split('.').next().is_some_and(is_system_token)).unwrap_or(name);
     for token in name.split('.') {
         is_exact &= token == "/" || push_level(token, topic);
         topic.push('/');
@@ -151,6 +173,7 @@ impl<'a> Filter<'a> {
             filter.pattern.push('.');
         }
         filter.pattern.pop();
+        escape_dollar(&mut filter.pattern);
         Ok(filter)
     }
 
@@ -159,9 +182,9 @@ impl<'a> Filter<'a> {
         self.pattern.strip_suffix(".>")
     }
 
-    /// Whether it asks for the statistics that other brokers publish under `$SYS`.
+    /// Whether it asks for the statistics under `$SYS`.
     pub(crate) fn is_statistics(&self) -> bool {
-        self.pattern.split('.').next() == Some("$SYS")
+        self.pattern.starts_with(STATISTICS)
     }
 }
 

@@ -29,6 +29,8 @@ struct Options {
     qos: Qos,
     flags: u8,
     id: Option<u32>,
+    /// The filter starts with a wildcard, so it matches no topic that starts with `$`.
+    is_wide: bool,
 }
 
 impl Options {
@@ -43,6 +45,8 @@ pub(crate) struct Matched {
     pub(crate) qos: Qos,
     pub(crate) retain_as_published: bool,
     pub(crate) ids: Vec<u32>,
+    /// Only the Sinew patterns match, and none of the filters.
+    pub(crate) is_hidden: bool,
 }
 
 /// Each filter has an even subscription number. A filter such as `a/#` needs a [second pattern](Filter::parent) to
@@ -106,13 +110,13 @@ impl Subscriptions {
                 return Ok(());
             }
             *budget -= 1;
-            let (filter, flags) = (body.text()?, body.u8()?);
+            let (filter, flags) = (read_filter(&mut body)?, body.u8()?);
             check_options(filter, flags, version)?;
             // A filter that is repeated within one packet gets the retained values only once. Otherwise a packet full
             // of `#` filters could make the node queue every retained value 250,000 times.
             let is_repeated = self.numbers.get(filter).is_some_and(|&number| number > before_packet);
             let once = if is_repeated { NO_RETAINED } else { 0 };
-            let options = Options { qos: read::qos(flags)?, flags: flags | implied | once, id };
+            let options = Options { qos: read::qos(flags)?, flags: flags | implied | once, id, is_wide: false };
             codes.push(match self.add(filter, options, session, now) {
                 Ok(()) => options.qos as u8,
                 Err(_) if version == Version::V3 || !self.gives_reasons => Reason::UnspecifiedError as u8,
@@ -138,7 +142,7 @@ impl Subscriptions {
             return Err(Refusal::InvalidName(format!("a topic filter is longer than {MAX_FILTER} bytes")));
         }
         let filter = Filter::parse(text)?;
-        if filter.is_statistics() {
+        if filter.is_statistics() && !session.may_subscribe(&filter.pattern) {
             // Monitoring tools subscribe to `$SYS/#` unasked, and some disconnect if that fails.
             return Ok(());
         }
@@ -164,7 +168,7 @@ impl Subscriptions {
                 return Err(full);
             }
         }
-        self.options.insert(number, options);
+        self.options.insert(number, Options { is_wide: filter.pattern.starts_with(['*', '>']), ..options });
         // The replaced subscription ends last, so that no message falls between the two.
         if let Some(replaced) = self.numbers.insert(text.into(), number) {
             end(replaced, session, now);
@@ -190,7 +194,7 @@ impl Subscriptions {
         Properties::read(&mut body, version, &[])?;
         let mut codes = Vec::new();
         while codes.is_empty() || !body.is_empty() {
-            let ended = self.numbers.remove(body.text()?);
+            let ended = self.numbers.remove(read_filter(&mut body)?);
             if let Some(number) = ended {
                 end(number, session, now);
                 self.options.remove(&number);
@@ -204,17 +208,18 @@ impl Subscriptions {
 
     /// Whether this is the main subscription of a current filter.
     pub(crate) fn is_filter(&self, number: u32) -> bool {
-        self.numbers.values().any(|&current| current == number)
+        self.options.contains_key(&number) && !self.replaced.contains(&number)
     }
 
     /// Returns `None` if all these subscriptions have ended.
-    pub(crate) fn matched(&mut self, numbers: &[u32]) -> Option<&Matched> {
+    pub(crate) fn matched(&mut self, numbers: &[u32], starts_with_dollar: bool) -> Option<&Matched> {
         let mut all = numbers.iter().filter_map(|number| self.options.get(&(number & !1))).peekable();
         all.peek()?;
         let matched = &mut self.matched;
-        (matched.qos, matched.retain_as_published) = (Qos::Zero, false);
+        (matched.qos, matched.retain_as_published, matched.is_hidden) = (Qos::Zero, false, true);
         matched.ids.clear();
-        for options in all {
+        for options in all.filter(|options| !(starts_with_dollar && options.is_wide)) {
+            matched.is_hidden = false;
             matched.qos = matched.qos.max(options.qos);
             matched.retain_as_published |= options.has(RETAIN_AS_PUBLISHED);
             matched.ids.extend(options.id);
@@ -226,6 +231,10 @@ impl Subscriptions {
 fn end(number: u32, session: &mut impl Session, now: Instant) {
     session.unsubscribe(number, now);
     session.unsubscribe(number + 1, now);
+}
+
+fn read_filter<'a>(body: &mut Reader<'a>) -> Result<&'a str, Violation> {
+    Some(body.text()?).filter(|text| !text.is_empty()).ok_or_else(|| Violation::malformed("a topic filter is empty"))
 }
 
 fn check_options(filter: &str, flags: u8, version: Version) -> Result<(), Violation> {

@@ -11,14 +11,16 @@ use crate::error::{Violation, refuse_publish, write_error, write_goodbye};
 use crate::handshake::{Connect, Info, Options};
 use crate::headers;
 use crate::parse::{self, Body, Operation, PublishLine};
+use crate::subjects;
 use crate::subscriptions::Subscriptions;
 use crate::traffic::TrafficMeter;
 
 /// A client gets a `PING` after this long without input. Clients send their own only every two minutes.
 const PING_AFTER: Duration = Duration::from_secs(30);
 
-/// Pings that a client may leave unanswered.
-const MAX_PINGS: u32 = 2;
+/// Pings that a client may leave unanswered. It is closed after six minutes, as on nats-server: a worker with one
+/// thread answers nothing while it computes.
+const MAX_PINGS: u32 = 11;
 
 /// How long to wait after the first `PONG` before sending an updated `INFO`. nats.py needs that `PONG` in a WebSocket
 /// frame of its own.
@@ -97,10 +99,14 @@ impl NatsCodec {
             if publish.total > self.info.max_payload {
                 return Err(Violation::LargePayload(self.info.max_payload));
             }
+            // As on nats-server, only a pedantic client may not publish on a wildcard.
+            let topic = subjects::to_sinew(publish.subject, self.options.pedantic);
+            let reply = publish.reply.map(|reply| subjects::to_sinew(reply, false));
+            let named = PublishLine { subject: &topic, reply: reply.as_deref(), ..publish };
             // A busy publisher often repeats its line, and comparing it is cheaper than parsing it.
             while let Some(after) = input.strip_prefix(line) {
                 let Some(body) = publish.body(after)? else { return Ok(input) };
-                self.publish(&publish, &body, session, output, now);
+                self.publish(&named, &body, session, output, now);
                 input = body.rest;
             }
         }

@@ -4,15 +4,15 @@ use bytes::BytesMut;
 use sinew_wire::Headers;
 use sinew_wire::entry::Entry;
 
-use crate::headers;
+use crate::headers::{self, HeaderSupport};
+use crate::subjects;
 
 /// Where messages go.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) subject: &'a str,
     pub(crate) sid: &'a [u8],
-    /// Whether the client can read `HMSG`.
-    pub(crate) headers: bool,
+    pub(crate) headers: HeaderSupport,
 }
 
 /// Holds the buffers that are reused between messages.
@@ -44,8 +44,13 @@ impl Encoder {
             } else {
                 let headers = Headers::decode(headers).unwrap_or_default();
                 let reply = headers::encode(headers, std::mem::take(&mut missed), &mut self.block);
-                let block: &[u8] = if to.headers { &self.block } else { &[] };
-                write_line(to, reply, block.len(), payload.len(), output);
+                match to.headers {
+                    HeaderSupport::None => self.block.clear(),
+                    HeaderSupport::Ascii => headers::make_ascii(&mut self.block),
+                    HeaderSupport::Utf8 => {}
+                }
+                let block = &self.block;
+                write_line(to, reply.map(subjects::to_nats).as_deref(), block.len(), payload.len(), output);
                 output.extend_from_slice(block);
                 bytes += block.len();
             }

@@ -7,6 +7,7 @@ use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Violation;
+use crate::headers::HeaderSupport;
 use crate::parse::{self, Operation};
 
 /// The server version that clients see. They need strict semver with the major version 2.
@@ -96,6 +97,7 @@ pub struct Connect {
     headers: Option<bool>,
     no_responders: Option<bool>,
     protocol: Option<u8>,
+    lang: Option<String>,
     /// The name that the client gives itself.
     pub name: Option<String>,
     /// The user of a login with a password.
@@ -116,7 +118,7 @@ pub(crate) struct Options {
     pub(crate) verbose: bool,
     pub(crate) pedantic: bool,
     pub(crate) echo: bool,
-    pub(crate) headers: bool,
+    pub(crate) headers: HeaderSupport,
     /// The client accepts further `INFO` lines.
     pub(crate) updates: bool,
 }
@@ -133,7 +135,7 @@ impl Connect {
 
     pub(crate) fn parse(json: &[u8]) -> Result<Self, Violation> {
         let connect: Self = serde_json::from_slice(json).map_err(|_| Violation::UnknownOperation)?;
-        if connect.wants_no_responders() && !connect.options().headers {
+        if connect.wants_no_responders() && connect.options().headers == HeaderSupport::None {
             return Err(Violation::NoRespondersWithoutHeaders);
         }
         Ok(connect)
@@ -149,7 +151,11 @@ impl Connect {
             verbose: self.verbose != Some(false),
             pedantic: self.pedantic != Some(false),
             echo: self.echo != Some(false),
-            headers: self.headers == Some(true),
+            headers: match (self.headers, self.lang.as_deref()) {
+                (Some(true), Some("java")) => HeaderSupport::Ascii,
+                (Some(true), _) => HeaderSupport::Utf8,
+                _ => HeaderSupport::None,
+            },
             updates: self.protocol >= Some(1),
         }
     }

@@ -18,6 +18,18 @@ pub const SUBJECT: &str = "Nats-Subject";
 
 const VERSION: &[u8] = b"NATS/1.0";
 
+/// Stands for an application's own header `reply-to`, which the node would take for the reply subject.
+const OWN_REPLY_TO: &str = ":reply-to";
+
+/// The headers that a client can read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HeaderSupport {
+    None,
+    /// Any other byte ends the reader thread of nats.java, so it is percent-encoded.
+    Ascii,
+    Utf8,
+}
+
 /// Appends the headers of an `HPUB` in Sinew's encoding. The error is for the client.
 pub(crate) fn decode(block: &[u8], out: &mut BytesMut) -> Result<(), String> {
     let block = block.strip_prefix(VERSION).ok_or("the headers do not start with NATS/1.0")?;
@@ -29,7 +41,7 @@ pub(crate) fn decode(block: &[u8], out: &mut BytesMut) -> Result<(), String> {
     for line in lines.filter(|line| !line.is_empty()) {
         let colon = memchr::memchr(b':', line).ok_or("a header line has no colon")?;
         let key = std::str::from_utf8(line[..colon].trim_ascii()).map_err(|_| "a header key is not UTF-8")?;
-        add(key, line[colon + 1..].trim_ascii())?;
+        add(if key == REPLY_TO { OWN_REPLY_TO } else { key }, line[colon + 1..].trim_ascii())?;
     }
     Ok(())
 }
@@ -52,6 +64,7 @@ pub(crate) fn encode<'a>(headers: Headers<'a>, missed: u64, block: &mut BytesMut
                 continue;
             }
         }
+        let key = if key == OWN_REPLY_TO { REPLY_TO } else { key };
         if let Some(text) = header_text(key, value) {
             [key, ": ", &text, "\r\n"].iter().for_each(|part| block.extend_from_slice(part.as_bytes()));
         }
@@ -65,6 +78,19 @@ pub(crate) fn encode<'a>(headers: Headers<'a>, missed: u64, block: &mut BytesMut
         block.extend_from_slice(b"\r\n");
     }
     reply
+}
+
+/// Percent-encodes the bytes of a block that are not ASCII.
+pub(crate) fn make_ascii(block: &mut BytesMut) {
+    if block.is_ascii() {
+        return;
+    }
+    for byte in block.split() {
+        match byte.is_ascii() {
+            true => block.extend_from_slice(&[byte]),
+            false => write!(block, "%{byte:02X}").expect("the buffer grows"),
+        }
+    }
 }
 
 /// A header's value for a protocol of text lines, such as NATS or HTTP. Returns `None` for a header that is left out.

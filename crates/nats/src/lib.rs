@@ -13,6 +13,7 @@ mod fuzzing;
 mod handshake;
 mod headers;
 mod parse;
+mod subjects;
 mod subscriptions;
 #[cfg(test)]
 mod tests;

@@ -36,7 +36,7 @@ pub(crate) struct PublishLine<'a> {
     pub(crate) subject: &'a [u8],
     pub(crate) reply: Option<&'a [u8]>,
     /// At most `total`.
-    headers: usize,
+    pub(crate) headers: usize,
     pub(crate) total: usize,
 }
 

@@ -12,7 +12,9 @@ use sinew_wire::entry::Entries;
 
 use crate::encode::{Encoder, Target};
 use crate::error::{refuse_subscription, write_error};
+use crate::headers::HeaderSupport;
 use crate::parse::SubscribeLine;
+use crate::subjects;
 use crate::traffic::TrafficMeter;
 
 #[derive(Debug, Default)]
@@ -58,6 +60,7 @@ impl Subscriptions {
         };
         let number = self.unused_number();
         let started = split_interval(subject).and_then(|(every, pattern)| {
+            let pattern = &subjects::escape(pattern, true);
             session.subscribe(Subscribe { number, pattern, group, no_local, every, last: false }, now)
         });
         if let Err(refusal) = started {
@@ -126,7 +129,7 @@ impl Subscriptions {
     pub(crate) fn write(
         &mut self,
         messages: &Messages<'_>,
-        headers: bool,
+        headers: HeaderSupport,
         meter: &TrafficMeter,
         session: &mut impl Session,
         output: &mut BytesMut,
@@ -136,7 +139,8 @@ impl Subscriptions {
         let Some((number, subscription)) = found else { return session.decline(messages.count) };
         let wanted = subscription.max.saturating_sub(subscription.sent).min(messages.count as u64) as usize;
         let entries = Entries::new(messages.entries).map(|(_, entry)| entry).take(wanted);
-        let to = Target { subject: messages.topic, sid: &subscription.sid, headers };
+        let subject = subjects::to_nats(messages.topic);
+        let to = Target { subject: &subject, sid: &subscription.sid, headers };
         let bytes = self.encoder.write(to, entries, std::mem::take(&mut subscription.missed), output);
         meter.outbound.count(wanted, bytes);
         subscription.sent += wanted as u64;

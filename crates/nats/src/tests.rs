@@ -56,6 +56,29 @@ fn a_mail_header_is_no_reply_subject() {
 }
 
 #[test]
+fn an_own_reply_to_header_stays_a_header() {
+    for reply in ["", "r "] {
+        let rest = format!("{reply}27 27\r\nNATS/1.0\r\nreply-to: a@b\r\n\r\n\r\n");
+        assert_eq!(answer(&format!("SUB a 7\r\nHPUB a {rest}")), format!("HMSG a 7 {rest}"));
+    }
+}
+
+#[test]
+fn a_java_client_gets_only_ascii_headers() {
+    let input = "CONNECT {\"verbose\":false,\"headers\":true,\"lang\":\"java\"}\r\nSUB a 1\r\nHPUB a 19 19\r\nNATS/1.0\r\nK: ü\r\n\r\n\r\n";
+    assert_eq!(answer(input), "HMSG a 1 23 23\r\nNATS/1.0\r\nK: %C3%BC\r\n\r\n\r\n");
+}
+
+#[test]
+fn subjects_that_are_no_sinew_names_arrive_unchanged() {
+    for subject in ["user.cre*", "route.a->b", "**.>>", "$app.a", "files/2a/3e", "~a~"] {
+        let input = format!("SUB {subject} 1\r\nPUB other 0\r\n\r\nPUB {subject} {subject} 0\r\n\r\n");
+        assert_eq!(answer(&input), format!("MSG {subject} 1 {subject} 0\r\n\r\n"));
+    }
+    assert_eq!(answer("SUB a.* 1\r\nSUB a.b 2\r\nPUB a.* 0\r\n\r\n"), "MSG a.* 1 0\r\n\r\n");
+}
+
+#[test]
 fn queued_messages_survive_unsub_and_precede_the_pong() {
     let input = "SUB a 1\r\nPUB a 1\r\nx\r\nUNSUB 1\r\nPUB a 1\r\ny\r\nSUB b 1\r\nPUB b 0\r\n\r\nPING\r\n";
     assert_eq!(answer(input), "MSG a 1 1\r\nx\r\nMSG b 1 0\r\n\r\nPONG\r\n");
@@ -89,7 +112,7 @@ fn errors_have_the_texts_that_clients_expect() {
         (&"a".repeat(4_098), "maximum control line exceeded'"),
         ("CONNECT {\"no_responders\":true}\r\n", "no responders requires headers support'"),
         ("SUB a. 1\r\n", "Invalid Subject'"),
-        ("SUB a* q 1\r\n", "Permissions Violation for Subscription to \"a*\" using queue \"q\": "),
+        ("SUB a\u{a0} q 1\r\n", "Permissions Violation for Subscription to \"a\u{a0}\" using queue \"q\": "),
         ("SUB $every.0.5s.a 1\r\n", "Permissions Violation for Subscription to \"$every.0.5s.a\": "),
         ("SUB $every.soon.a 1\r\n", "Permissions Violation for Subscription to \"$every.soon.a\": "),
         ("HPUB a 1 1\r\nx\r\n", "Permissions Violation for Publish to \"a\": "),
@@ -100,12 +123,13 @@ fn errors_have_the_texts_that_clients_expect() {
 }
 
 #[test]
-fn a_silent_client_gets_two_pings_before_it_is_stale() {
+fn a_silent_client_is_pinged_and_stale_after_six_minutes() {
     let now = start();
     let mut client = connected(now);
     let mut at = |seconds| tick(&mut client, now + Duration::from_secs(seconds));
     assert_eq!([at(29).0, at(30).0, at(60).0], ["", "PING\r\n", "PING\r\n"]);
-    assert_eq!(at(90), ("-ERR 'Stale Connection'\r\n".to_owned(), Err(Refusal::Idle(90_000))));
+    assert!((3..12).all(|ping| at(ping * 30) == ("PING\r\n".to_owned(), Ok(()))));
+    assert_eq!(at(360), ("-ERR 'Stale Connection'\r\n".to_owned(), Err(Refusal::Idle(360_000))));
 }
 
 #[test]

@@ -56,6 +56,7 @@ pub(crate) fn pubsub(config: &Settings) -> PubSubConfig {
         dedup_window: limits.dedup_window,
         block_timeout: limits.block_timeout,
         max_open_acks: limits.max_open_acks,
+        prefer_local_members: config.prefer_local_members,
     }
 }
 

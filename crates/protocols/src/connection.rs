@@ -10,7 +10,9 @@ use bytes::{BufMut, BytesMut};
 use sinew_connection::CLOSE_TIMEOUT;
 use sinew_observe::Metrics;
 use sinew_peers::Queued;
+use sinew_wire::Refusal;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tracing::{debug, info};
 
 /// Bytes per read. It starts small, because most clients send little, and grows while reads fill it.
 const MIN_READ: usize = 1 << 10;
@@ -67,6 +69,15 @@ impl Connection {
     /// From here on `max_clients` bounds the connection.
     pub(crate) fn end_handshake(&mut self) {
         self.pending = None;
+    }
+
+    /// Logs why a client did not get in. A client that speaks the protocol wrongly may not show the reason itself.
+    pub(crate) fn log_refused(&self, protocol: &str, reason: &Refusal) {
+        let remote = self.remote.address;
+        match reason {
+            Refusal::Protocol(_) | Refusal::Limit { .. } => info!(protocol, %remote, %reason, "refused"),
+            _ => debug!(protocol, %remote, %reason, "refused"),
+        }
     }
 
     /// Appends to `input`. The end of the stream is an error.

@@ -1,15 +1,24 @@
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Instant;
+
 use sinew_observe::{Counter, Metrics};
-use sinew_peers::{Gateway, GatewayConfig};
+use sinew_peers::{Gateway, GatewayConfig, HandshakeLimiter};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::{Limit, Refusal};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Sessions that may ask the mesh to settle at once, so that a wave of reconnects does not flood it.
 const MAX_SETTLES: usize = 32;
+
+/// A slow client gets this many handshake timeouts: a device on a mobile network can need many seconds.
+const SLOW_TIMEOUTS: u32 = 10;
 
 /// What the listeners and sessions of a node share.
 #[derive(Debug)]
@@ -22,6 +31,10 @@ pub(crate) struct Context {
     pub(crate) metrics: Metrics,
     pub(crate) refused_messages: Counter,
     pub(crate) settles: Semaphore,
+    /// The connections that are past their first handshake timeout. It has a quarter of a listener's places, so that
+    /// idle sockets leave the rest to others.
+    slow: Arc<HandshakeLimiter>,
+    pub(crate) started: Instant,
     /// A drain waits for these tasks.
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the drain starts.
@@ -42,6 +55,8 @@ impl Context {
             refused_messages: Counter::default(),
             metrics: gateway.metrics().clone(),
             settles: Semaphore::new(MAX_SETTLES),
+            slow: HandshakeLimiter::new(gateway.config().max_pending_handshakes / 4),
+            started: Instant::now(),
             tasks: gateway.tasks(),
             draining: gateway.draining(),
             abort: gateway.abort(),
@@ -55,11 +70,23 @@ impl Context {
     }
 
     /// Runs a step of a handshake, until the handshake timeout or a drain.
-    pub(crate) async fn handshake_step<T>(&self, step: impl Future<Output = T>) -> Result<T, Refusal> {
+    pub(crate) async fn handshake_step<T>(
+        &self,
+        from: SocketAddr,
+        step: impl Future<Output = T>,
+    ) -> Result<T, Refusal> {
         let limit = self.limits.handshake_timeout;
-        match self.draining.run_until_cancelled(tokio::time::timeout(limit, step)).await {
+        let mut step = pin!(step);
+        let in_time = async {
+            if let Ok(value) = timeout(limit, &mut step).await {
+                return Ok(value);
+            }
+            let _place = self.slow.enqueue(Some(from.ip())).ok_or(limit)?;
+            timeout(limit * (SLOW_TIMEOUTS - 1), step).await.map_err(|_| limit * SLOW_TIMEOUTS)
+        };
+        match self.draining.run_until_cancelled(in_time).await {
             Some(Ok(value)) => Ok(value),
-            Some(Err(_)) => Err(self.over_limit(Limit::HandshakeTime, limit.as_millis() as usize)),
+            Some(Err(waited)) => Err(self.over_limit(Limit::HandshakeTime, waited.as_millis() as usize)),
             None => Err(Refusal::Draining),
         }
     }

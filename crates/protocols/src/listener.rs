@@ -104,7 +104,7 @@ impl Accepted {
         let Some(tls) = self.tls else { return Some((Box::new(self.stream), self.pending)) };
         let remote = self.remote.address;
         // Boxed, so that an idle session does not keep the memory of its handshake.
-        match Box::pin(context.handshake_step(tls.server.accept(self.stream))).await {
+        match Box::pin(context.handshake_step(remote, tls.server.accept(self.stream))).await {
             Ok(Ok(stream)) => return Some((Box::new(stream), self.pending)),
             Ok(Err(error)) => info!(%remote, %error, "TLS handshake failed"),
             Err(reason) => debug!(%remote, %reason, "TLS handshake failed"),

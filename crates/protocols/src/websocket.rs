@@ -1,85 +1,225 @@
 //! A WebSocket as a byte stream. Frame boundaries mean nothing to NATS and MQTT.
+//!
+//! The library's socket collects each frame in memory, and nats.go sends up to 8 MiB in one. So only the frame headers
+//! come from the library, and payloads are passed on as they arrive.
 
-use std::io;
-use std::pin::Pin;
+use std::io::{self, Cursor};
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::extract::ws::{CloseFrame, Message, WebSocket, close_code};
-use bytes::Bytes;
-use futures::{SinkExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use bytes::{Buf, BufMut, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 /// Proxies close connections that are silent for a minute.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The largest frame that is written. The library keeps a buffer of that size for as long as the connection lasts.
+/// The largest frame that is written.
 const MAX_FRAME: usize = 64 << 10;
 
+/// The largest payload of a ping, a pong or a close frame.
+const MAX_CONTROL: u64 = 125;
+
+/// Bytes per read between two frames, and the largest output buffer that an idle connection keeps.
+const BUFFER: usize = 4 << 10;
+
 #[derive(Debug)]
-pub(crate) struct WebSocketStream {
-    socket: WebSocket,
-    /// The rest of the last message.
-    unread: Bytes,
+pub(crate) struct WebSocketStream<S> {
+    stream: S,
+    /// Read, and not yet handled.
+    input: BytesMut,
+    /// Frames that the stream has not taken yet.
+    output: BytesMut,
+    /// The unread bytes of the current data frame, and the mask of the next four.
+    unread: u64,
+    mask: [u8; 4],
     /// MQTT forbids text frames.
     allows_text: bool,
     pings: Interval,
-    closing: bool,
+    has_sent_close: bool,
+    has_read_close: bool,
 }
 
-impl WebSocketStream {
-    pub(crate) fn new(socket: WebSocket, allows_text: bool) -> Self {
+impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketStream<S> {
+    pub(crate) fn new(stream: S, allows_text: bool) -> Self {
         let mut pings = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { socket, unread: Bytes::new(), allows_text, pings, closing: false }
+        let (input, output, unread, mask, has_sent_close, has_read_close) = Default::default();
+        Self { stream, input, output, unread, mask, allows_text, pings, has_sent_close, has_read_close }
     }
 
-    fn poll_send(&mut self, cx: &mut Context<'_>, message: impl FnOnce() -> Message) -> Poll<io::Result<()>> {
-        ready!(self.socket.poll_ready_unpin(cx)).map_err(io::Error::other)?;
-        Poll::Ready(self.socket.start_send_unpin(message()).map_err(io::Error::other))
+    fn queue(&mut self, opcode: OpCode, payload: &[u8]) -> io::Result<()> {
+        let header = FrameHeader { opcode, ..FrameHeader::default() };
+        header.format(payload.len() as u64, &mut (&mut self.output).writer()).map_err(io::Error::other)?;
+        self.output.extend_from_slice(payload);
+        Ok(())
     }
-}
 
-impl AsyncRead for WebSocketStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        while self.pings.poll_tick(cx).is_ready() {
-            // A connection that is too busy for a ping needs none, and the read below reports a broken one.
-            let _ = self.poll_send(cx, || Message::Ping(Bytes::new()));
-            let _ = self.socket.poll_flush_unpin(cx);
+    /// Sends a ping or a pong, unless the client is far behind with reading.
+    fn signal(&mut self, control: Control, payload: &[u8], cx: &mut Context<'_>) -> io::Result<()> {
+        if !self.has_sent_close && self.output.len() < 2 * MAX_FRAME {
+            self.queue(OpCode::Control(control), payload)?;
+            // The next read reports a broken connection, and the next write sends what is left.
+            let _ = Pin::new(self).poll_flush(cx);
         }
-        while self.unread.is_empty() {
-            self.unread = match ready!(self.socket.poll_next_unpin(cx)).transpose().map_err(io::Error::other)? {
-                Some(Message::Binary(bytes)) => bytes,
-                Some(Message::Text(text)) if self.allows_text => text.into(),
-                Some(Message::Text(_)) => return Poll::Ready(Err(io::Error::other("MQTT needs binary frames"))),
-                // The library answers these during the next read.
-                Some(Message::Ping(_) | Message::Pong(_) | Message::Close(_)) => continue,
-                None => return Poll::Ready(Ok(())),
-            };
+        Ok(())
+    }
+
+    fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.output))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.output.advance(written),
+            }
         }
-        let len = self.unread.len().min(buffer.remaining());
-        buffer.put_slice(&self.unread.split_to(len));
+        Poll::Ready(Ok(()))
+    }
+
+    /// Handles a control frame or the header of a data frame. Returns `false` if `input` holds neither.
+    fn next_frame(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        let mut cursor = Cursor::new(&self.input);
+        let Some((header, len)) = FrameHeader::parse(&mut cursor).map_err(io::Error::other)? else { return Ok(false) };
+        let start = cursor.position() as usize;
+        let mask = header.mask.filter(|_| !(header.rsv1 || header.rsv2 || header.rsv3));
+        self.mask = mask.ok_or_else(|| io::Error::other("a WebSocket frame has no mask, or uses an extension"))?;
+        match header.opcode {
+            OpCode::Data(Data::Text) if !self.allows_text => return Err(io::Error::other("MQTT needs binary frames")),
+            OpCode::Data(_) => {
+                self.input.advance(start);
+                self.unread = len;
+            }
+            OpCode::Control(_) if len > MAX_CONTROL || !header.is_final => {
+                return Err(io::Error::other("a WebSocket control frame is too long"));
+            }
+            OpCode::Control(_) if self.input.len() < start + len as usize => return Ok(false),
+            OpCode::Control(control) => {
+                let mut payload = self.input.split_to(start + len as usize).split_off(start);
+                unmask(&mut payload, &mut self.mask);
+                self.has_read_close = control == Control::Close;
+                if control == Control::Ping {
+                    self.signal(Control::Pong, &payload, cx)?;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn poll_payload(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let (start, most) = (buffer.filled().len(), self.unread.min(buffer.remaining() as u64) as usize);
+        if self.input.is_empty() {
+            let mut part = ReadBuf::new(buffer.initialize_unfilled_to(most));
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut part))?;
+            let read = part.filled().len();
+            buffer.advance(read);
+        } else {
+            let len = most.min(self.input.len());
+            buffer.put_slice(&self.input[..len]);
+            self.input.advance(len);
+        }
+        let payload = &mut buffer.filled_mut()[start..];
+        unmask(payload, &mut self.mask);
+        self.unread -= payload.len() as u64;
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for WebSocketStream {
+/// Leaves `mask` ready for the bytes that follow.
+fn unmask(bytes: &mut [u8], mask: &mut [u8; 4]) {
+    let (words, rest) = bytes.as_chunks_mut::<4>();
+    for word in words {
+        *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(*mask)).to_ne_bytes();
+    }
+    rest.iter_mut().zip(*mask).for_each(|(byte, mask)| *byte ^= mask);
+    mask.rotate_left(rest.len());
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocketStream<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        while this.pings.poll_tick(cx).is_ready() {
+            this.signal(Control::Ping, &[], cx)?;
+        }
+        while this.unread == 0 {
+            if this.has_read_close {
+                return Poll::Ready(Ok(()));
+            }
+            if !this.next_frame(cx)? {
+                this.input.reserve(BUFFER);
+                if ready!(pin!(this.stream.read_buf(&mut this.input)).poll(cx))? == 0 {
+                    return Poll::Ready(Ok(()));
+                }
+            }
+        }
+        this.poll_payload(cx, buffer)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for WebSocketStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.poll_output(cx))?;
         let frame = &bytes[..bytes.len().min(MAX_FRAME)];
-        self.poll_send(cx, || Message::Binary(Bytes::copy_from_slice(frame))).map_ok(|()| frame.len())
+        Poll::Ready(self.queue(OpCode::Data(Data::Binary), frame).map(|()| frame.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.socket.poll_flush_unpin(cx).map_err(io::Error::other)
+        ready!(self.poll_output(cx))?;
+        if self.output.try_reclaim(BUFFER + 1) {
+            self.output = BytesMut::new();
+        }
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.closing {
-            let frame = CloseFrame { code: close_code::NORMAL, reason: "".into() };
-            ready!(self.poll_send(cx, || Message::Close(Some(frame))))?;
-            self.closing = true;
+        if !std::mem::replace(&mut self.has_sent_close, true) {
+            self.queue(OpCode::Control(Control::Close), &u16::from(CloseCode::Normal).to_be_bytes())?;
         }
         self.poll_flush(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt, duplex};
+
+    use super::*;
+
+    fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
+        let masked = payload.iter().zip([1, 2, 3, 4].iter().cycle()).map(|(byte, mask)| byte ^ mask);
+        [first, 0x80 | payload.len() as u8, 1, 2, 3, 4].into_iter().chain(masked).collect()
+    }
+
+    /// What the node reads if `input` arrives in pieces, and what it answers.
+    async fn exchange(input: &[u8], piece: usize) -> (io::Result<Vec<u8>>, Vec<u8>) {
+        let (client, server) = duplex(piece);
+        let ((mut answers, mut requests), mut answered) = (tokio::io::split(client), Vec::new());
+        let serve = async move {
+            let (mut socket, mut read) = (WebSocketStream::new(server, false), Vec::new());
+            socket.read_to_end(&mut read).await?;
+            socket.shutdown().await.map(|()| read)
+        };
+        let (read, ..) = tokio::join!(serve, requests.write_all(input), answers.read_to_end(&mut answered));
+        (read, answered)
+    }
+
+    #[tokio::test]
+    async fn payloads_form_one_stream_however_the_frames_are_split() {
+        let frames = [(0x02, "seven b"), (0x89, "hi"), (0x00, ""), (0x80, "ytes and more"), (0x88, "")];
+        let input = frames.map(|(first, payload)| frame(first, payload.as_bytes())).concat();
+        for piece in 1..=input.len() {
+            let (read, answered) = exchange(&input, piece).await;
+            assert_eq!(read.expect("the frames are valid"), b"seven bytes and more");
+            assert_eq!(answered, b"\x8a\x02hi\x88\x02\x03\xe8");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_invalid_frame_ends_the_connection() {
+        let long_ping = b"\x89\xfe\x01\0\0\0\0\0".to_vec();
+        for input in [b"\x82\x01a".to_vec(), frame(0x81, b"text"), frame(0xc2, b"a"), frame(0x83, b""), long_ping] {
+            assert!(exchange(&input, 64).await.0.is_err(), "{input:02x?}");
+        }
     }
 }

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use sinew_access::Permit;
+use sinew_access::{Permit, Verb};
 use sinew_connection::Outgoing;
 use sinew_core::Batch;
+use sinew_topic::{Pattern, covers, overlaps};
 use sinew_wire::Features;
 
 use crate::confirm::{Ack, PendingAck, PendingAcks, Reply, Wants};
@@ -27,6 +28,8 @@ pub struct ClientState {
     pending_acks: Mutex<PendingAcks>,
     /// The client is not responding.
     pub(crate) silent: AtomicBool,
+    /// See [`crate::SessionQueue::filter_wide_patterns`].
+    pub(crate) filters_wide_patterns: AtomicBool,
 }
 
 impl ClientState {
@@ -43,6 +46,7 @@ impl ClientState {
             outgoing: Arc::default(),
             pending_acks: Mutex::new(PendingAcks::after(0)),
             silent: AtomicBool::new(false),
+            filters_wide_patterns: AtomicBool::new(false),
         })
     }
 
@@ -64,6 +68,16 @@ impl ClientState {
     pub(crate) fn token_for(&self, slice: &Slice, now: Instant) -> Option<u64> {
         let ack = slice.run().ack.as_ref().filter(|ack| ack.wants == Wants::Confirmed)?;
         Some(self.expect_ack(ack, slice.messages() as u64, now))
+    }
+
+    /// Whether the client may subscribe to a pattern although it may receive only some of its topics.
+    pub fn may_filter(&self, pattern: &Pattern) -> bool {
+        if !self.filters_wide_patterns.load(Ordering::Relaxed) || self.permit.is_unrestricted() {
+            return false;
+        }
+        let permissions = self.permit.permissions();
+        let allowed = || permissions.allowed(Verb::Subscribe).map(|(_, allowed)| allowed);
+        allowed().any(|allowed| overlaps(allowed, pattern)) && !allowed().any(|allowed| covers(allowed, pattern))
     }
 
     pub(crate) fn is_silent(&self) -> bool {

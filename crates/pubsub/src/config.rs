@@ -34,6 +34,8 @@ pub struct PubSubConfig {
     pub block_timeout: Duration,
     /// Runs per publisher that may be waiting for their result.
     pub max_open_acks: usize,
+    /// Whether the members of a queue group on other nodes get only what the local ones have no room for.
+    pub prefer_local_members: bool,
 }
 
 impl Default for PubSubConfig {
@@ -42,7 +44,7 @@ impl Default for PubSubConfig {
         Self {
             shards: cores,
             workers: cores,
-            max_subscriptions: 100_000,
+            max_subscriptions: 1_000_000,
             max_queue_messages: 65_536,
             max_queue_bytes: 4 << 20,
             max_window: 8 << 20,
@@ -53,6 +55,7 @@ impl Default for PubSubConfig {
             dedup_window: Duration::from_secs(120),
             block_timeout: Duration::from_secs(5),
             max_open_acks: 8_192,
+            prefer_local_members: false,
         }
     }
 }

@@ -18,6 +18,9 @@ use crate::subscription::Subscription;
 /// Stops a share from circling between nodes that have outdated knowledge of each other's members.
 const MAX_HOPS: u8 = 16;
 
+/// A node loses its turns while this many bytes are on their way to it: its link is slow, or it is failing.
+const BACKED_UP: u64 = 1 << 20;
+
 /// The members of one queue group that match a topic, all over the realm. Each message goes to one of them.
 #[derive(Debug)]
 pub(crate) struct Group {
@@ -26,7 +29,9 @@ pub(crate) struct Group {
     pub(crate) members: Vec<Arc<Subscription>>,
     /// Other nodes with members.
     pub(crate) remotes: Vec<GroupNode>,
-    /// Rotates the start of the search, so that members with equal load take turns.
+    /// The responsive members on other nodes that take turns with the local ones.
+    remote_turns: usize,
+    /// Counts the shares, so that members take turns.
     turn: AtomicUsize,
 }
 
@@ -38,13 +43,13 @@ pub(crate) struct GroupNode {
     pub(crate) at: usize,
     /// This group as the only recipient.
     pub(crate) to: Arc<Recipients>,
-    /// Whether any of its members is responsive.
-    pub(crate) is_responsive: bool,
+    /// How many of its members are responsive.
+    pub(crate) responsive: usize,
 }
 
 impl GroupNode {
     fn load(&self) -> u64 {
-        if self.is_responsive { self.remote.load.get() } else { Load::SILENT }
+        if self.responsive > 0 { self.remote.load.get() } else { Load::SILENT }
     }
 
     /// Queues as much of a share as fits, and returns the rest.
@@ -114,14 +119,16 @@ impl GroupMember<'_> {
 }
 
 impl Group {
-    pub(crate) const fn new(name: Arc<str>, members: Vec<Arc<Subscription>>, remotes: Vec<GroupNode>) -> Self {
-        Self { name, members, remotes, turn: AtomicUsize::new(0) }
+    pub(crate) fn new(name: Arc<str>, members: Vec<Arc<Subscription>>, remotes: Vec<GroupNode>) -> Self {
+        let stays_local = members.first().is_some_and(|member| member.shared.config.prefer_local_members);
+        let remote_turns = if stays_local { 0 } else { remotes.iter().map(|remote| remote.responsive).sum() };
+        Self { name, members, remotes, remote_turns, turn: AtomicUsize::new(0) }
     }
 
-    /// Clients without credit mostly have equal loads. If every new route began with the same member, that member
-    /// would get all messages whose topic is used only once.
+    /// Nodes take turns, and so do clients without credit, whose loads are mostly equal. If every new route began with
+    /// the same member, that member would get all messages whose topic is used only once.
     pub(crate) fn with_first_turn(self, route: impl Hash) -> Self {
-        if self.members.iter().filter(|member| member.client.queue.is_some()).count() > 1 {
+        if self.members.iter().filter(|member| member.client.queue.is_some()).count() > 1 || self.remote_turns > 0 {
             self.set_turn(BuildHasherDefault::<DefaultHasher>::default().hash_one(route) as u32 as usize);
         }
         self
@@ -131,8 +138,8 @@ impl Group {
         self.turn.store(turn, Ordering::Relaxed);
     }
 
-    /// Chooses a member, in this order of preference: the least loaded local member with room, the least loaded node
-    /// with room, a full local member, a full node. Silent members come last.
+    /// Chooses a member, in this order of preference: the node whose turn it is, the least loaded local member with
+    /// room, the least loaded node with room, a full local member, a full node. Silent members come last.
     pub(crate) fn choose(&self, share: &Slice) -> Option<GroupMember<'_>> {
         self.choose_except(share, &[])
     }
@@ -143,7 +150,16 @@ impl Group {
             true => one.load().max(Load::FULL),
             false => one.load(),
         };
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let mut turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        if self.spreads(share) {
+            let here = self.members.iter().filter(|member| member.load() < Load::SILENT).count();
+            let (round, place) = (turn / (here + self.remote_turns), turn % (here + self.remote_turns));
+            match place.checked_sub(here).and_then(|place| self.node_at(place)).map(GroupMember::Remote) {
+                Some(node) if load(node) < BACKED_UP => return Some(node),
+                Some(_) => turn = round,
+                None => turn = round * here + place,
+            }
+        }
         let local = least_loaded(&self.members, turn, |member| load(GroupMember::Local(member)));
         if let Some((member, load)) = local
             && (load < Load::FULL || self.remotes.is_empty())
@@ -159,6 +175,20 @@ impl Group {
             (_, Some((remote, _))) => Some(GroupMember::Remote(remote)),
             (local, None) => local.map(|(member, _)| GroupMember::Local(member)),
         }
+    }
+
+    /// Whether other nodes take turns for this share. Only the publisher's node spreads it.
+    const fn spreads(&self, share: &Slice) -> bool {
+        self.remote_turns > 0 && !share.is_foreign()
+    }
+
+    /// The node of the responsive member with this index among those on other nodes.
+    fn node_at(&self, place: usize) -> Option<&GroupNode> {
+        let mut passed = 0;
+        self.remotes.iter().find(|node| {
+            passed += node.responsive;
+            place < passed
+        })
     }
 
     /// A full node passes a share on only once, or shares would circle in an overloaded group. A node without members
@@ -190,7 +220,7 @@ impl Group {
     /// Notifies `waiter` as soon as any member has room for the share.
     pub(crate) fn await_room(&self, share: &Slice, waiter: &Arc<Notify>) {
         self.members.iter().for_each(|member| member.await_room(share, waiter));
-        for remote in self.remotes.iter().filter(|remote| remote.is_responsive) {
+        for remote in self.remotes.iter().filter(|remote| remote.responsive > 0) {
             remote.remote.await_room(&remote.item(share.clone()), waiter);
         }
     }
@@ -203,7 +233,7 @@ impl Group {
     /// Whether any member is responsive.
     pub(crate) fn is_responsive(&self) -> bool {
         self.members.iter().any(|member| member.load() < Load::SILENT)
-            || self.remotes.iter().any(|remote| remote.is_responsive)
+            || self.remotes.iter().any(|remote| remote.responsive > 0)
     }
 
     /// Cuts a slice into shares. They are small enough that every member gets part of a large run, and large enough
@@ -211,6 +241,7 @@ impl Group {
     pub(crate) fn shares(&self, slice: Slice) -> impl Iterator<Item = Slice> {
         // A share for another node is a frame of its own, so it is larger.
         let (takers, most) = if self.members.is_empty() { (self.remotes.len(), 256) } else { (self.members.len(), 64) };
+        let takers = if self.spreads(&slice) { self.members.len() + self.remote_turns } else { takers };
         let share = slice.messages().div_ceil(takers.max(1)).clamp(1, most);
         let mut rest = Some(slice);
         std::iter::from_fn(move || match &mut rest {

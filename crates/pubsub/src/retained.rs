@@ -133,6 +133,11 @@ impl Retained {
 
     /// The values that a pattern matches, oldest first, without the expired ones.
     pub(crate) fn matching(&self, pattern: &Pattern, now: Instant) -> Vec<Slice> {
+        // Some applications subscribe to each of many thousand topics.
+        if let Ok(topic) = Topic::parse(pattern.as_str()) {
+            let value = self.values.peek(&topic).filter(|value| !value.slice.is_expired(now));
+            return value.map(|value| value.slice.clone()).into_iter().collect();
+        }
         self.values
             .iter()
             .rev()

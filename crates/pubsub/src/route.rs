@@ -264,11 +264,11 @@ fn add_remotes(matched: Vec<Interested>, by_group: &mut ByGroup) -> Vec<RouteNod
             let latest = known.len().saturating_sub(1);
             let before = (latest..known.len()).chain(0..latest).find(|index| known[*index].at == at);
             match before {
-                Some(index) => known[index].is_responsive |= *members > 0,
+                Some(index) => known[index].responsive += *members as usize,
                 None => {
                     let listeners = vec![Listener { pattern: pattern.clone(), group: Some(Arc::clone(name)) }];
                     let to = Arc::new(Recipients { groups, waits: true, listeners, ..remote.no_recipients() });
-                    known.push(GroupNode { remote: Arc::clone(&remote), at, to, is_responsive: *members > 0 });
+                    known.push(GroupNode { remote: Arc::clone(&remote), at, to, responsive: *members as usize });
                 }
             }
         }

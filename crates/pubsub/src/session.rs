@@ -87,6 +87,11 @@ impl SessionQueue {
         self.queue.block_reported(on);
     }
 
+    /// From now on a pattern that is wider than the client's permissions is accepted, and gets the allowed topics.
+    pub fn filter_wide_patterns(&self) {
+        self.client.filters_wide_patterns.store(true, Ordering::Relaxed);
+    }
+
     /// Whether no message or answer is queued.
     pub fn is_empty(&self) -> bool {
         self.lagging().queued == 0 && self.queue.answers() == 0

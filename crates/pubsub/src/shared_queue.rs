@@ -45,6 +45,8 @@ struct State {
     backlog: Backlog,
     blocks_reported: bool,
     allowed: LastVerdict,
+    /// When the reader last took messages.
+    last_taken: Option<Instant>,
 }
 
 impl SharedQueue {
@@ -58,6 +60,7 @@ impl SharedQueue {
             backlog: Backlog::default(),
             blocks_reported: false,
             allowed: LastVerdict::default(),
+            last_taken: None,
         };
         Self {
             key,
@@ -170,6 +173,7 @@ impl SharedQueue {
         let item = self.next(&mut state, max, permit, now);
         state.backlog.scheduled = item.is_some();
         if state.queue.messages() < queued {
+            state.last_taken = Some(now);
             self.after_pop(state);
         }
         item
@@ -236,6 +240,10 @@ impl SharedQueue {
     pub(crate) fn answers(&self) -> usize {
         let results = self.results.lock().len();
         results + self.state.lock().barriers.len()
+    }
+
+    pub(crate) fn last_taken(&self) -> Option<Instant> {
+        self.state.lock().last_taken
     }
 
     pub(crate) fn lagging(&self) -> Lagging {

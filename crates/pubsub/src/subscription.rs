@@ -51,7 +51,7 @@ pub struct Subscription {
     pub(crate) spec: SubscriptionSpec,
     /// The delivery worker that serves it. `None` for policy `block`, where the publisher's task queues the messages.
     pub(crate) worker: Option<u32>,
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) client: Arc<ClientState>,
     /// The client's shared queue, if it has one. The subscription's own queue then stays empty.
     feed: Option<(Arc<SharedQueue>, Arc<Feed>)>,

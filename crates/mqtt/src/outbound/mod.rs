@@ -128,11 +128,14 @@ impl Outbound {
 
     fn store(&mut self, message: &Message<'_>, confirm: Option<u64>, session: &mut impl Session) {
         // Offline sessions leave half of the queue memory to the connected clients.
-        let is_kept = message.qos != Qos::Zero && self.budget.free() > self.budget.limit() / 2;
+        let spare = self.budget.free().saturating_sub(self.budget.limit() / 2);
+        let is_kept = message.qos != Qos::Zero && spare > 0;
+        // A backlog stops growing when it is as large as what is left, so that one session cannot take it all.
+        let max_bytes = self.limits.bytes.min(spare.max(self.backlog_bytes));
         let Some(copy) = is_kept.then(|| Stored::new(message, &self.budget)).flatten() else {
             return self.drop_one(confirm, session);
         };
-        while (self.backlog.len() >= self.limits.messages || self.backlog_bytes + copy.bytes() > self.limits.bytes)
+        while (self.backlog.len() >= self.limits.messages || self.backlog_bytes + copy.bytes() > max_bytes)
             && let Some((_, confirm)) = self.pop_backlog()
         {
             self.drop_one(confirm, session);

@@ -8,7 +8,7 @@ pub(crate) mod write;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Version {
-    /// MQTT 3.1.1.
+    /// MQTT 3.1.1, or 3.1, which has the same packets.
     V3,
     /// MQTT 5.
     V5,

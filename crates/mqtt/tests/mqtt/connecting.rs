@@ -12,8 +12,9 @@ use crate::support::{Server, connect_v3, connect_v5, packet};
 
 #[test]
 fn an_invalid_connect_gets_the_code_of_its_version() {
-    let cases: [(&str, Vec<u8>, &[u8]); 9] = [
-        ("MQTT 3.1", packet(0x10, b"\0\x06MQIsdp\x03\x02\0\0\0\x01c"), b"\x20\x02\0\x01"),
+    let cases: [(&str, Vec<u8>, &[u8]); 10] = [
+        ("an unknown level", packet(0x10, b"\0\x06MQIsdp\x02\x02\0\0\0\x01c"), b"\x20\x02\0\x01"),
+        ("empty will topic", packet(0x10, b"\0\x04MQTT\x04\x06\0\0\0\0\0\0\0\0"), b""),
         ("persistent without an id", packet(0x10, b"\0\x04MQTT\x04\0\0\0\0\0"), b"\x20\x02\0\x02"),
         ("reserved flag", packet(0x10, b"\0\x04MQTT\x04\x03\0\0\0\0"), b""),
         ("will of QoS 3", packet(0x10, b"\0\x04MQTT\x04\x1e\0\0\0\0\0\x01w\0\0"), b""),
@@ -37,6 +38,9 @@ fn a_violation_ends_with_a_disconnect_that_names_it() {
         (packet(0x30, b"\0\x01\xff\0"), 0x81),
         (packet(0x82, b"\0\x01\0"), 0x81),
         (packet(0x32, b"\0\x01a\0\0\0"), 0x82),
+        (packet(0x38, b"\0\x01a\0"), 0x81),
+        (packet(0x82, b"\0\x01\0\0\0\0"), 0x81),
+        (packet(0xa2, b"\0\x01\0\0\0"), 0x81),
         (connect_v5(b""), 0x82),
         (packet(0x30, b"\0\x01#\0"), 0x90),
         (packet(0x30, b"\0\x01a\x03\x23\0\0"), 0x94),
@@ -47,6 +51,16 @@ fn a_violation_ends_with_a_disconnect_that_names_it() {
         assert!(server.read(&input).is_err());
         assert_eq!((server.output[0], server.output[2]), (0xe0, code), "{input:02x?}");
     }
+}
+
+#[test]
+fn mqtt_3_1_may_repeat_a_subscribe_and_gets_no_session_flag() {
+    let connect = packet(0x10, b"\0\x06MQIsdp\x03\0\0\0\0\x01c");
+    let mut server = Server::connected(&connect);
+    assert_eq!(server.send(0x8a, b"\0\x01\0\x01a\x01"), b"\x90\x03\0\x01\x01");
+    server.codec.go_offline();
+    server.resume(&connect);
+    assert_eq!(server.take(), b"\x20\x02\0\0");
 }
 
 #[test]

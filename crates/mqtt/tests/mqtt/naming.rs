@@ -42,7 +42,7 @@ fn matches_in_mqtt(filter: &str, topic: &str) -> bool {
 
 proptest! {
     #[test]
-    fn every_topic_comes_back_unchanged(topic in "[a20/. *>%ü\u{a0}\u{2003}]{1,16}") {
+    fn every_topic_comes_back_unchanged(topic in "[a204$/. *>%ü\u{a0}\u{2003}]{1,16}") {
         let name = to_sinew(&topic);
         prop_assert_eq!(validate_topic(&name), Ok(()));
         prop_assert_eq!(to_mqtt(&name), (topic, true));

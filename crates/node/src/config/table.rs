@@ -24,7 +24,7 @@ use sinew_wire::{MAX_HEADERS, MAX_PAYLOAD};
 use super::declare::declare;
 use super::kinds::{self, LogFormat, UseRelays};
 use super::{ADMIN_PORT, Secret};
-use crate::memory::scaled;
+use crate::memory::{scaled, scarce};
 
 const MIB: u64 = 1 << 20;
 const HOUR: Duration = secs(3_600);
@@ -92,6 +92,9 @@ declare! {
         join_file: Option<PathBuf> = None, PATH;
         /// Save and replicate the retained values of SDK clients. A node with an MQTT listener always does so.
         persist_retained: bool = true, SWITCH;
+        /// Give the messages of a queue group to its members on the publisher's node for as long as they have room.
+        /// Otherwise the members on all nodes take turns.
+        prefer_local_members as "mesh.prefer_local_members": bool = false, SWITCH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
@@ -115,8 +118,8 @@ declare! {
         http_origins as "http.origins": Vec<String> = Vec::new(), ORIGINS;
         /// Messages of QoS 1 and 2 that an MQTT session stores while its client is offline. The oldest are dropped.
         mqtt_offline_messages as "mqtt.offline_messages": usize = 1_000, COUNT in 1..=MAX_TABLE;
-        /// Bytes of the messages that one offline MQTT session stores.
-        mqtt_offline_bytes as "mqtt.offline_bytes": u64 = MIB, SIZE;
+        /// Bytes of the messages that one offline MQTT session stores. `limits.queue_memory` bounds them too.
+        mqtt_offline_bytes as "mqtt.offline_bytes": u64 = 1_024 * MIB, SIZE;
         /// Tell MQTT 5 clients why a subscription is refused. Otherwise the code is always 0x80, as in MQTT 3.1.1.
         mqtt_suback_reasons as "mqtt.suback_reasons": bool = true, SWITCH;
     }
@@ -211,21 +214,22 @@ declare! {
     }
 
     /// Resource limits. An error caused by a limit names it. With less than 1 GiB of memory, the defaults of
-    /// `queue_memory`, `retained_bytes` and `call_cache` are scaled down.
+    /// `queue_memory`, `retained_bytes`, `call_cache` and the numbers of subscriptions are scaled down.
     limits: pub struct Limits {
         /// Connected clients.
         max_clients: usize = 10_000, COUNT in 1..;
         /// Subscriptions per client.
-        max_subscriptions_per_client: usize = 1_000, COUNT in 1..;
+        max_subscriptions_per_client: usize = if scarce().is_some() { 50_000 } else { 100_000 }, COUNT in 1..;
         /// Subscriptions on the node.
-        max_subscriptions: usize = 100_000, COUNT in 1..;
+        max_subscriptions: usize = if scarce().is_some() { 100_000 } else { 1_000_000 }, COUNT in 1..;
         /// Payload bytes per message.
         max_message_bytes: u64 = MAX_PAYLOAD as u64, WIRE_SIZE in 1..=MAX_PAYLOAD as u64;
         /// Header bytes per message.
         max_header_bytes: u64 = MAX_HEADERS as u64, WIRE_SIZE in 1..=MAX_HEADERS as u64;
         /// Concurrent handshakes.
         max_pending_handshakes: usize = 256, COUNT in 1..=MAX_LINKS;
-        /// Time to finish a handshake, including the hello.
+        /// Time to finish a handshake, including the hello. NATS, MQTT and HTTP clients get ten times as long while few
+        /// others are slow.
         handshake_timeout: Duration = secs(3), TIME in TIMEOUTS;
         /// A link that has received nothing for this long is closed.
         idle_timeout: Duration = secs(60), TIME in TIMEOUTS;

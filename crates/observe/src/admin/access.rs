@@ -16,10 +16,10 @@ use subtle::ConstantTimeEq;
 use super::error::error;
 
 /// The health endpoints.
-pub(crate) const HEALTH: [&str; 2] = ["/livez", "/readyz"];
+pub(crate) const HEALTH: [&str; 3] = ["/livez", "/readyz", "/healthz"];
 
 /// Paths that need no token, for orchestrators, load balancers and metrics collectors.
-const OPEN: [&str; 3] = [HEALTH[0], HEALTH[1], "/metrics"];
+const OPEN: [&str; 4] = [HEALTH[0], HEALTH[1], HEALTH[2], "/metrics"];
 
 /// This path stops the node, so even local requests need the token if there is one.
 const DRAIN: &str = "/api/v1/drain";

@@ -38,10 +38,11 @@ use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
 
 /// The built-in paths, listed in the 404 response.
-const PATHS: [&str; 14] = [
+const PATHS: [&str; 15] = [
     "/",
     "/livez",
     "/readyz",
+    "/healthz",
     "/metrics",
     "/api/v1/node",
     "/api/v1/peers",
@@ -175,6 +176,7 @@ fn routes(sources: Arc<Sources>) -> Router {
     router
         .route("/livez", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Live) }))
         .route("/readyz", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Ready) }))
+        .route("/healthz", get(nats_health))
         .route("/metrics", get(metrics))
         .route("/api/v1/node", view(&sources.views.node))
         .route("/api/v1/peers", view(&sources.views.peers))
@@ -195,6 +197,17 @@ impl Sources {
         let report = self.health.report(scope);
         let status = if report.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         (status, Json(report)).into_response()
+    }
+}
+
+/// The health check of nats-server. Its Helm chart marks the liveness probe with a parameter.
+async fn nats_health(State(sources): State<Arc<Sources>>, RawQuery(query): RawQuery) -> Response {
+    let is_liveness = query.is_some_and(|query| query.split('&').any(|pair| pair == "js-enabled-only=true"));
+    match sources.health.report(if is_liveness { Scope::Live } else { Scope::Ready }).ok {
+        true => Json(serde_json::json!({ "status": "ok" })).into_response(),
+        false => {
+            (StatusCode::SERVICE_UNAVAILABLE, Json(serde_json::json!({ "status": "unavailable" }))).into_response()
+        }
     }
 }
 

@@ -52,7 +52,7 @@ impl GatewayConfig {
             realm: "default".to_owned(),
             access: AccessControl::unrestricted(),
             max_clients: 10_000,
-            max_subscriptions_per_client: 1_000,
+            max_subscriptions_per_client: 100_000,
             message: EntryLimits::default(),
             max_pending_handshakes: 256,
             handshake_timeout: Duration::from_secs(3),

@@ -13,11 +13,11 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{FromRequestParts, Request, WebSocketUpgrade};
+use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -25,6 +25,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use percent_encoding::percent_decode_str;
 use socket2::{SockRef, TcpKeepalive};
 use tracing::{debug, info};
+use tungstenite::handshake::derive_accept_key;
 
 use self::client::HttpClient;
 use self::error::HttpError;
@@ -37,11 +38,6 @@ use crate::websocket::WebSocketStream;
 
 /// The most bytes of a request's line and headers, and of a response that waits to be written.
 const MAX_BUFFER: usize = 64 << 10;
-
-/// What a WebSocket message may hold beyond one payload. Clients put several operations into one message.
-const WEBSOCKET_MARGIN: usize = 128 << 10;
-
-const WEBSOCKET_READ_BUFFER: usize = 4 << 10;
 
 const USAGE: &str = "use POST /pub/TOPIC, GET /sub/PATTERN, POST /req/NAME or GET /last/TOPIC";
 
@@ -64,7 +60,7 @@ impl HttpServer {
         // A subscriber sends nothing, so only TCP can find out that its host is gone.
         let probes = TcpKeepalive::new().with_time(context.limits.idle_timeout);
         let _optional = SockRef::from(&accepted.stream).set_tcp_keepalive(&probes);
-        let Ok(Ok(1)) = context.handshake_step(accepted.stream.peek(&mut [0])).await else { return };
+        let Ok(Ok(1)) = context.handshake_step(remote.address, accepted.stream.peek(&mut [0])).await else { return };
         let Some((stream, pending)) = accepted.into_stream(context).await else { return };
         let client = Arc::new(HttpClient::new(Arc::clone(context), remote, pending));
         if let Some(Err(error)) = context.abort.run_until_cancelled(self.serve_requests(stream, client)).await {
@@ -119,7 +115,7 @@ impl HttpServer {
 
     async fn route(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
         if request.headers().get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket")) {
-            return self.upgrade(client, request).await;
+            return self.upgrade(client, request);
         }
         if request.method() == Method::OPTIONS {
             return Ok(StatusCode::NO_CONTENT.into_response());
@@ -142,23 +138,30 @@ impl HttpServer {
     }
 
     /// MQTT clients name their subprotocol, and NATS clients name none. The path does not matter.
-    async fn upgrade(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
-        let (mut head, _) = request.into_parts();
-        let largest = self.context.limits.message.payload + WEBSOCKET_MARGIN;
-        let upgrade = WebSocketUpgrade::from_request_parts(&mut head, &())
-            .await
-            .map_err(|error| HttpError(error.status(), error.body_text()))?
-            .protocols(["mqtt", "mqttv3.1"])
-            .read_buffer_size(WEBSOCKET_READ_BUFFER)
-            .write_buffer_size(0)
-            .max_frame_size(largest)
-            .max_message_size(largest);
+    fn upgrade(self: Arc<Self>, client: &HttpClient, mut request: Request) -> Result<Response, HttpError> {
+        let headers = request.headers();
+        let is_valid = request.method() == Method::GET
+            && headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
+        let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_valid);
+        let key = key.ok_or_else(|| HttpError::bad_request("a WebSocket needs GET, version 13 and a key"))?;
+        let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|list| list.to_str().ok());
+        let offered: Vec<_> = offered.flat_map(|list| list.split(',')).map(str::trim).collect();
+        let mqtt = ["mqtt", "mqttv3.1"].into_iter().find(|name| offered.contains(name));
+        let response = (
+            StatusCode::SWITCHING_PROTOCOLS,
+            [(header::CONNECTION, "upgrade"), (header::UPGRADE, "websocket")],
+            [(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes()))],
+            mqtt.map(|name| [(header::SEC_WEBSOCKET_PROTOCOL, name)]),
+            (),
+        );
+        let protocol = if mqtt.is_some() { Protocol::Mqtt } else { Protocol::Nats };
         let (remote, pending) = (Remote { websocket: true, ..client.remote }, client.pending.lock().take());
-        Ok(upgrade.on_upgrade(move |socket| async move {
-            let protocol = if socket.protocol().is_some() { Protocol::Mqtt } else { Protocol::Nats };
-            let stream = Box::new(WebSocketStream::new(socket, protocol == Protocol::Nats));
+        let upgrade = hyper::upgrade::on(&mut request);
+        tokio::spawn(upgrade.map_ok(move |socket| {
+            let stream = Box::new(WebSocketStream::new(TokioIo::new(socket), protocol == Protocol::Nats));
             (self.upgraded)(protocol, Connection::new(stream, remote, pending, self.context.metrics.clone()));
-        }))
+        }));
+        Ok(response.into_response())
     }
 }
 

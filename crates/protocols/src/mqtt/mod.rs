@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use bytes::Buf;
 use sinew_connection::End;
 use sinew_core::session::Codec;
+use sinew_mqtt::names::DOLLAR;
 use sinew_mqtt::{Connect, MqttCodec, MqttConfig};
 use sinew_observe::{Counter, Readings};
 use sinew_wire::Refusal;
-use tracing::debug;
 
 use self::claims::Claims;
 use self::client::Client;
@@ -82,7 +82,7 @@ impl MqttServer {
         let (mut client, mut hold) = match Box::pin(self.connect(&mut connection)).await {
             Ok(connected) => connected,
             Err(reason) => {
-                debug!(protocol = "mqtt", remote = %connection.remote.address, %reason, "refused");
+                connection.log_refused("mqtt", &reason);
                 return Box::pin(connection.close()).await;
             }
         };
@@ -104,7 +104,8 @@ impl MqttServer {
 
     /// Handles the CONNECT. Writes a CONNACK to the connection's output, even if the login fails.
     async fn connect(&self, connection: &mut Connection) -> Result<(Box<Client>, Hold), Refusal> {
-        let connect = self.context.handshake_step(read_connect(connection)).await.unwrap_or_else(Err);
+        let from = connection.remote.address;
+        let connect = self.context.handshake_step(from, read_connect(connection)).await.unwrap_or_else(Err);
         let connect = connect.inspect_err(|_| _ = self.context.metrics.handshakes_failed.inc())?;
         let id = match connect.client_id.as_str() {
             "" => format!("auto-{:032x}", rand::random::<u128>()),
@@ -129,6 +130,7 @@ impl MqttServer {
             None => Box::new(Client { session, codec: MqttCodec::new(&connect, &self.config, now) }),
         };
         client.session.queue().block_reported(true);
+        client.session.queue().filter_wide_patterns();
         client.session.settles = true;
         client.session.will_topic = connect.will.as_ref().map(|will| will.name.as_str().into());
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);
@@ -138,9 +140,14 @@ impl MqttServer {
 
     async fn log_in(&self, hello: Hello, connect: &Connect) -> Result<ClientSession, Refusal> {
         let mut session = ClientSession::open(&self.context, hello).await?;
-        // A will on a reserved topic does not fail the login, because mosquitto bridges set one under `$SYS` by
-        // default. Such a will is never published.
-        match connect.will.as_ref().map(|will| session.may_publish(&will.name)) {
+        // A will on a topic with `$` does not fail the login, because mosquitto bridges set one under `$SYS` by default.
+        // It is published only if the client may publish there.
+        match connect
+            .will
+            .as_ref()
+            .filter(|will| !will.name.starts_with(DOLLAR))
+            .map(|will| session.may_publish(&will.name))
+        {
             Some(Err(reason @ (Refusal::InvalidName(_) | Refusal::Denied(_)))) => {
                 session.ended(&End::Refused(reason.clone()));
                 Err(reason)

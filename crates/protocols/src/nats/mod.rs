@@ -12,7 +12,6 @@ use sinew_nats::{Connect, Info, NatsCodec, write_goodbye};
 use sinew_observe::Route;
 use sinew_wire::Refusal;
 use tokio::io::AsyncWriteExt;
-use tracing::debug;
 
 use self::monitor::{Monitor, Monitored};
 use crate::address::ListenAddress;
@@ -51,7 +50,7 @@ impl NatsServer {
         let mut line = BytesMut::new();
         info.write(&mut line);
         // If the write fails, so does the next read.
-        let _ = self.context.handshake_step(accepted.stream.write_all(&line)).await;
+        let _ = self.context.handshake_step(accepted.remote.address, accepted.stream.write_all(&line)).await;
         drop(line);
         if let Some(connection) = accepted.into_connection(&self.context).await {
             self.serve(connection, info).await;
@@ -73,7 +72,8 @@ impl NatsServer {
             server_id: limits.node.to_string(),
             server_name: self.node_name.clone(),
             auth_required: has_logins,
-            nonce: if has_logins { format!("{:032x}", rand::random::<u128>()) } else { String::new() },
+            // Also without logins: nats.go with an nkey refuses a server that sends none.
+            nonce: format!("{:032x}", rand::random::<u128>()),
             connect_urls: usable_by(remote, &self.urls.watch().borrow()),
             ..Info::new(number, remote.local, remote.address.ip(), limits.message.payload)
         }
@@ -88,14 +88,15 @@ impl NatsServer {
                 session.ended(&if matches!(end, End::Eof) { End::Goodbye(Refusal::Closed) } else { end });
                 Box::pin(session.finish()).await;
             }
-            Err(reason) => debug!(protocol = "nats", remote = %connection.remote.address, %reason, "refused"),
+            Err(reason) => connection.log_refused("nats", &reason),
         }
         Box::pin(connection.close()).await;
     }
 
     /// After a failure, the connection's output holds the error for the client.
     async fn log_in(&self, connection: &mut Connection, info: &Info) -> Result<Box<ClientSession>, Refusal> {
-        let connect = self.context.handshake_step(read_connect(connection)).await.unwrap_or_else(|reason| {
+        let from = connection.remote.address;
+        let connect = self.context.handshake_step(from, read_connect(connection)).await.unwrap_or_else(|reason| {
             if info.auth_required {
                 write_goodbye(&reason, &mut connection.output);
             }
@@ -108,6 +109,7 @@ impl NatsServer {
         let opened = ClientSession::open(&self.context, hello).await;
         let mut session = opened.inspect_err(|reason| write_goodbye(reason, &mut connection.output))?;
         session.requests().report_no_responders = no_responders;
+        session.settles = true;
         Ok(Box::new(session))
     }
 
@@ -115,9 +117,10 @@ impl NatsServer {
         let (cid, address) = (info.client_id, connection.remote.address);
         let own_urls = usable_by(&connection.remote, &self.urls.own);
         let (mut codec, mut urls) = (NatsCodec::new(info, own_urls, Instant::now()), self.urls.watch());
-        let _registration = session
-            .number()
-            .map(|number| self.monitor.register(number, Monitored { cid, address, meter: codec.meter() }));
+        let _registration = session.number().map(|number| {
+            self.monitor
+                .register(number, Monitored { cid, address, meter: codec.meter(), patterns: session.patterns() })
+        });
         loop {
             codec.set_connect_urls(usable_by(&connection.remote, &urls.borrow_and_update()));
             tokio::select! {

@@ -1,5 +1,6 @@
 //! `/varz` and `/connz` on the admin server: the NATS clients of this node, with the field names of nats-server.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use sinew_nats::{Traffic, TrafficMeter, VERSION};
 use sinew_observe::{Query, Route, RouteError};
 
 use crate::context::Context;
+use crate::session::Patterns;
 
 /// The connections in one response, unless the request has a `limit`.
 const PAGE: usize = 1_024;
@@ -39,6 +41,7 @@ pub(super) struct Monitored {
     pub(super) cid: u64,
     pub(super) address: SocketAddr,
     pub(super) meter: Arc<TrafficMeter>,
+    pub(super) patterns: Patterns,
 }
 
 /// Lists a connection until it is dropped.
@@ -55,6 +58,10 @@ struct Row {
     port: u16,
     name: String,
     subscriptions: usize,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subscriptions_list: Vec<String>,
+    #[serde(skip)]
+    patterns: Patterns,
     #[serde(flatten)]
     traffic: Traffic,
 }
@@ -102,15 +109,25 @@ impl Monitor {
     }
 
     fn connz(&self, query: &Query) -> Result<Value, RouteError> {
-        query.allow_only(&["offset", "limit"])?;
+        query.allow_only(&["offset", "limit", "cid", "subs", "sort", "state", "auth"])?;
         let (offset, limit) = (number(query, "offset", 0)?, number(query, "limit", PAGE)?);
-        let rows = self.rows();
-        let page: Vec<_> = rows.iter().skip(offset).take(limit).collect();
+        if query.get("state").is_some_and(|state| state != "open") {
+            return Err(RouteError::BadRequest("parameter state: only open connections are listed".to_owned()));
+        }
+        let (mut rows, cid) = (self.rows(), number(query, "cid", 0)? as u64);
+        rows.retain(|row| cid == 0 || row.cid == cid);
+        let key = sort_key(&query.get("sort").unwrap_or_default())?;
+        rows.sort_by_key(|row| Reverse(key(row)));
+        let total = rows.len();
+        let mut page: Vec<_> = rows.into_iter().skip(offset).take(limit).collect();
+        if matches!(query.get("subs").as_deref(), Some("1" | "true" | "detail")) {
+            page.iter_mut().for_each(|row| row.subscriptions_list = row.patterns.list());
+        }
         Ok(json!({
             "server_id": self.context.limits.node.to_string(),
             "now": timestamp(SystemTime::now()),
             "num_connections": page.len(),
-            "total": rows.len(),
+            "total": total,
             "offset": offset,
             "limit": limit,
             "connections": page,
@@ -122,9 +139,18 @@ impl Monitor {
         // Copied, so that clients can connect while their subscriptions are counted.
         let open = self.state.lock().open.clone();
         let rows = self.context.gateway.clients().into_iter().filter_map(|client| {
-            let Monitored { cid, address, meter } = open.get(&client.session)?;
+            let Monitored { cid, address, meter, patterns } = open.get(&client.session)?;
             let (name, subscriptions) = (client.name, client.subscriptions);
-            Some(Row { cid: *cid, ip: address.ip(), port: address.port(), name, subscriptions, traffic: meter.read() })
+            Some(Row {
+                cid: *cid,
+                ip: address.ip(),
+                port: address.port(),
+                name,
+                subscriptions,
+                subscriptions_list: Vec::new(),
+                patterns: patterns.clone(),
+                traffic: meter.read(),
+            })
         });
         rows.collect()
     }
@@ -137,6 +163,22 @@ impl Drop for Registration<'_> {
             state.closed = state.closed + connection.meter.read();
         }
     }
+}
+
+/// Rows with a larger key come first.
+fn sort_key(sort: &str) -> Result<fn(&Row) -> u64, RouteError> {
+    Ok(match sort {
+        "" | "cid" | "start" => |row| u64::MAX - row.cid,
+        "subs" => |row| row.subscriptions as u64,
+        "msgs_to" => |row| row.traffic.out_msgs,
+        "msgs_from" => |row| row.traffic.in_msgs,
+        "bytes_to" => |row| row.traffic.out_bytes,
+        "bytes_from" => |row| row.traffic.in_bytes,
+        _ => {
+            let known = "cid, start, subs, msgs_to, msgs_from, bytes_to or bytes_from";
+            return Err(RouteError::BadRequest(format!("parameter sort={sort}: write {known}")));
+        }
+    })
 }
 
 fn number(query: &Query, name: &str, default: usize) -> Result<usize, RouteError> {

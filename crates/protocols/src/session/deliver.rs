@@ -8,10 +8,11 @@ use sinew_connection::sleep_until;
 use sinew_core::Batch;
 use sinew_core::session::{Codec, Item, Messages, Session};
 use sinew_pubsub::{Queued, Slice};
-use sinew_wire::Refusal;
+use sinew_wire::{Refusal, RefusedRun};
 
 use super::ClientSession;
 use super::copies::Copies;
+use super::warnings::Loss;
 
 /// Items are encoded until the output has this size.
 const WRITE_BYTES: usize = 256 << 10;
@@ -43,11 +44,15 @@ impl ClientSession {
                     }
                 }
                 Some(Queued::Gap { subscription, missed }) => {
+                    self.warn_once(Loss::Delivery, None, "it reads too slowly, they expired, or a node was cut off");
                     codec.write(Item::Gap { subscription, missed }, self, output, now);
                 }
                 Some(Queued::Barrier(token)) => codec.write(Item::Barrier(token), self, output, now),
                 Some(Queued::Published(result)) => {
                     self.runs.reported();
+                    if result.refusal == Some(RefusedRun::QueueMemory) {
+                        self.warn_once(Loss::Accepted, None, "the node's queues are at limits.queue_memory");
+                    }
                     codec.write(Item::Published(&result), self, output, now);
                 }
                 None => {

@@ -9,8 +9,11 @@ mod requests;
 mod resume;
 mod runs;
 mod settle;
+mod statistics;
 mod subscriptions;
+mod warnings;
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,7 +27,6 @@ use sinew_pubsub::{Origin, Queued, SessionQueue, Submission};
 use sinew_wire::entry::Entry;
 use sinew_wire::{Limit, Refusal};
 use tokio::sync::Notify;
-use tracing::warn;
 
 use self::copies::Copies;
 use self::login::access_refused;
@@ -33,7 +35,9 @@ use self::presence::Presence;
 use self::requests::Requests;
 pub(crate) use self::requests::{NO_RESPONDERS, find_header};
 use self::runs::Runs;
+pub(crate) use self::subscriptions::Patterns;
 use self::subscriptions::Subscriptions;
+use self::warnings::{Loss, Warnings};
 use crate::context::Context;
 
 /// The limits of one client's queue, as on nats-server. Beyond them the oldest messages are dropped and reported.
@@ -56,9 +60,9 @@ pub(crate) struct ClientSession {
     declined: usize,
     unblocked: Arc<Notify>,
     phase: Phase,
-    /// Whether the session has logged a refused publish. Later ones are only counted.
-    warned: bool,
-    /// Whether the client's publishes are held until the other nodes know its earlier subscriptions.
+    warnings: Warnings,
+    statistics_due: Option<Instant>,
+    /// Whether the client's publishes and barriers are held until the other nodes know its earlier subscriptions.
     pub(crate) settles: bool,
     /// The topic of an MQTT client's will.
     pub(crate) will_topic: Option<Box<str>>,
@@ -78,6 +82,7 @@ impl ClientSession {
     /// Logs a client in. Fails with `Denied` if the login is refused, with `Limit` at `max_clients`, and with
     /// `Draining` or `Unavailable` if the client should try another node.
     pub(crate) async fn open(context: &Arc<Context>, hello: Hello) -> Result<Self, Refusal> {
+        let warnings = Warnings::new(&hello.name);
         let entry = hello.log_in(&context.gateway).await?;
         let queue = Arc::new(context.pubsub.session_queue(entry.permit().clone(), QUEUE_LIMITS));
         let origin = Arc::new(Origin { peer: entry.peer(), instance: entry.instance() });
@@ -94,7 +99,8 @@ impl ClientSession {
             copies: None,
             declined: 0,
             phase: Phase::Serving,
-            warned: false,
+            warnings,
+            statistics_due: None,
             settles: false,
             will_topic: None,
             presence: Presence::new(entry),
@@ -112,6 +118,10 @@ impl ClientSession {
 
     pub(crate) fn queue(&self) -> &SessionQueue {
         &self.queue
+    }
+
+    pub(crate) fn patterns(&self) -> Patterns {
+        self.subscriptions.patterns()
     }
 
     pub(crate) const fn requests(&mut self) -> &mut Requests {
@@ -195,7 +205,10 @@ impl ClientSession {
     /// When to call [`ClientSession::advance`].
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let leaving = if let Phase::LeavingAt(at) = self.phase { Some(at) } else { None };
-        [self.runs.publisher.deadline(), self.runs.pace.paused_until, leaving].into_iter().flatten().min()
+        [self.runs.publisher.deadline(), self.runs.pace.paused_until, leaving, self.statistics_due]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Applies the timeouts that are due.
@@ -203,6 +216,7 @@ impl ClientSession {
         if self.runs.publisher.deadline().is_some_and(|at| at <= now) {
             self.runs.publisher.advance(now);
         }
+        self.send_statistics(now);
         self.runs.pace.paused_until.take_if(|until| *until <= now);
         if matches!(self.phase, Phase::LeavingAt(at) if at <= now) {
             self.phase = Phase::Flushing;
@@ -261,15 +275,16 @@ impl ClientSession {
         abort.run_until_cancelled(self.runs.publisher.drain()).await;
     }
 
-    /// Counts a refused publish, and logs the first one caused by an invalid name or a limit. NATS and MQTT 3.1.1
-    /// cannot always report a refusal to the client.
+    fn warn_once(&mut self, loss: Loss, topic: Option<&str>, reason: impl Display) {
+        self.warnings.log(self.number(), loss, topic, reason);
+    }
+
+    /// Counts a refused publish, and logs the first. The access list logs its own denials, and NATS clients ask for
+    /// JetStream by a request on a reserved subject.
     #[cold]
     fn note_refused(&mut self, message: &Publish<'_>, reason: &Refusal) {
-        if matches!(reason, Refusal::InvalidName(_) | Refusal::Limit { .. })
-            && !std::mem::replace(&mut self.warned, true)
-        {
-            let topic = String::from_utf8_lossy(message.topic);
-            warn!(session = self.number(), ?topic, %reason, "message refused; further ones are only counted");
+        if !matches!((reason, message.reply), (Refusal::Denied(_), _) | (Refusal::Reserved, Some(_))) {
+            self.warn_once(Loss::Publish, Some(&String::from_utf8_lossy(message.topic)), reason);
         }
         self.context.refused_messages.inc();
     }
@@ -288,15 +303,29 @@ impl Session for ClientSession {
 
     fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal> {
         self.runs.flush_before(|| subscribe.pattern.parse().ok(), now);
-        self.runs.settling.subscribed = self.settles.then_some(now);
+        // Replies find an inbox by its address, so a request need not wait.
+        if self.settles && !sinew_topic::is_inbox(subscribe.pattern) {
+            self.runs.settling.subscribed = Some(now);
+        }
         // While flushing, report success without subscribing: the client would not repeat a refused subscription on its
         // next node.
-        if self.phase == Phase::Flushing { Ok(()) } else { self.subscriptions.start(subscribe, &self.queue, now) }
+        if self.phase == Phase::Flushing {
+            return Ok(());
+        }
+        let started = self.subscriptions.start(subscribe, &self.queue, now);
+        match &started {
+            Ok(()) => self.start_statistics(subscribe.pattern, subscribe.last, now),
+            Err(Refusal::Denied(_)) => {}
+            Err(reason) => self.warn_once(Loss::Subscription, Some(subscribe.pattern), reason),
+        }
+        started
     }
 
     fn may_subscribe(&self, pattern: &str) -> bool {
         let permissions = self.presence.admission.permit().permissions();
-        pattern.parse().is_ok_and(|pattern| permissions.check_subscription(&pattern, false).allowed)
+        pattern.parse().is_ok_and(|pattern| {
+            permissions.check_subscription(&pattern, false).allowed || self.queue.client().may_filter(&pattern)
+        })
     }
 
     fn unsubscribe(&mut self, number: u32, now: Instant) {
@@ -305,8 +334,7 @@ impl Session for ClientSession {
     }
 
     fn barrier(&mut self, token: u64, now: Instant) {
-        self.runs.flush_all(now);
-        self.runs.publisher.barrier(token);
+        self.runs.barrier(token, now);
     }
 
     fn confirm(&mut self, token: u64) {

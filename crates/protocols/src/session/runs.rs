@@ -11,7 +11,7 @@ use sinew_wire::entry::{Entry, Summary};
 use sinew_wire::{Limit, MAX_RUN_BYTES, Refusal};
 
 use super::pace::Pace;
-use super::settle::Settling;
+use super::settle::{Held, Settling};
 use crate::context::Context;
 
 /// The deadline of a delivery report. It is longer than a full queue can block the publisher.
@@ -134,7 +134,9 @@ impl Runs {
         let wants = report.then_some(Wants::Queued);
         let mut submission = Submission { run, wants, deadline: REPORT_DEADLINE, retain, require_subscribers: false };
         adjust(&mut submission);
-        let Some(submission) = self.settling.hold(submission, &self.context, now) else { return };
+        if self.settling.must_wait(&self.context, now) {
+            return self.settling.hold(Held::Run(submission));
+        }
         self.publisher.submit(submission, now);
         self.pace.published(bytes, now, || self.publisher.fullest_queue(now));
     }
@@ -154,8 +156,22 @@ impl Runs {
         }
     }
 
-    pub(super) fn submit(&mut self, held: Vec<Submission>, now: Instant) {
-        held.into_iter().for_each(|submission| self.publisher.submit(submission, now));
+    pub(super) fn submit(&mut self, held: Vec<Held>, now: Instant) {
+        for one in held {
+            match one {
+                Held::Run(submission) => self.publisher.submit(submission, now),
+                Held::Barrier(token) => self.publisher.barrier(token),
+            }
+        }
+    }
+
+    /// Queues a barrier behind the client's messages, once the mesh knows its subscriptions.
+    pub(super) fn barrier(&mut self, token: u64, now: Instant) {
+        self.flush(now);
+        match self.settling.must_wait(&self.context, now) {
+            true => self.settling.hold(Held::Barrier(token)),
+            false => self.publisher.barrier(token),
+        }
     }
 
     /// Queue memory counts a run's length, not its capacity. So the buffer itself is used only if it is nearly full.
@@ -184,7 +200,8 @@ impl Runs {
     pub(super) fn input_room(&mut self) -> usize {
         let limits = &self.context.limits;
         self.unprocessed = self.unprocessed.saturating_sub(self.publisher.take_processed());
-        let is_blocked = self.unprocessed >= limits.publish_window || self.publisher.backlog() >= MAX_BACKLOG;
+        let is_blocked =
+            self.unprocessed >= limits.publish_window || self.publisher.backlog() + self.settling.held() >= MAX_BACKLOG;
         if is_blocked || self.pace.paused_until.is_some() {
             return 0;
         }

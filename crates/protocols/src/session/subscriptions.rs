@@ -17,6 +17,19 @@ use crate::context::Context;
 /// By number. The listing of clients reads it from another task.
 type Active = Arc<Mutex<HashMap<u32, Arc<Subscription>>>>;
 
+/// Reads the patterns of a session from another task.
+#[derive(Debug, Clone)]
+pub(crate) struct Patterns(Active);
+
+impl Patterns {
+    /// In alphabetical order.
+    pub(crate) fn list(&self) -> Vec<String> {
+        let mut all: Vec<_> = self.0.lock().values().map(|subscription| subscription.pattern().to_string()).collect();
+        all.sort_unstable();
+        all
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Subscriptions {
     context: Arc<Context>,
@@ -58,6 +71,10 @@ impl Subscriptions {
         self.end(number);
         self.active.lock().insert(number, subscription);
         Ok(())
+    }
+
+    pub(super) fn patterns(&self) -> Patterns {
+        Patterns(Arc::clone(&self.active))
     }
 
     pub(super) fn pattern(&self, number: u32) -> Option<Pattern> {

@@ -14,6 +14,8 @@ use crate::subscription::spec::{Kind, SubscriptionSpec};
 pub(crate) fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(), Denied> {
     let permit = &client.permit;
     match spec.kind(client.queue.is_some()) {
+        // A member of a queue group could not pass on the topics that it may not receive.
+        Kind::Topics if spec.group.is_none() && client.may_filter(&spec.pattern) => Ok(()),
         Kind::Topics => permit.check_subscription(&spec.pattern, spec.group.is_some()),
         Kind::Inbox(_) => Ok(()),
         Kind::Demand(_) if permit.may(Verb::Subscribe, spec.pattern.as_str()) => Ok(()),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sinew_observe::DropReason;
+use sinew_pubsub::{ForwardConfig, PubSubConfig};
 use sinew_wire::Control;
 
 use super::{report, results, wide_open};
@@ -126,8 +127,27 @@ async fn an_id_counts_once_in_the_realm_however_it_comes() {
 }
 
 #[tokio::test]
-async fn a_group_takes_local_members_first_and_spans_the_realm() {
-    let mut mesh = Mesh::new(3);
+async fn the_members_of_a_group_take_turns_wherever_they_are() {
+    for (runs, messages) in [(60, 1), (1, 60), (12, 5)] {
+        let mut mesh = Mesh::new(3);
+        let members = [0, 0, 1, 2, 2, 2].map(|node| mesh.nodes[node].service.client(10));
+        for member in &members {
+            member.subscribe_with(1, "jobs", |spec| spec.group = Some("workers".into()));
+        }
+        mesh.join();
+        let mut publisher = mesh.nodes[0].service.client(1);
+        (0..runs).for_each(|_| _ = publisher.publish("jobs", &vec!["job"; messages]));
+        mesh.settle();
+        let jobs = members.each_ref().map(|member| member.payloads(1).len());
+        assert_eq!([jobs[0] + jobs[1], jobs[2], jobs[3] + jobs[4] + jobs[5]], [20, 10, 30], "{runs} runs");
+        assert!(jobs.iter().all(|jobs| (8..=12).contains(jobs)), "{runs} runs: {jobs:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_group_can_take_local_members_first_and_still_spans_the_realm() {
+    let config = PubSubConfig { prefer_local_members: true, ..PubSubConfig::default() };
+    let mut mesh = Mesh::with(3, &config, &ForwardConfig::default(), 256 << 20);
     let group = |spec: &mut sinew_pubsub::SubscriptionSpec| spec.group = Some("workers".into());
     let mut publisher = mesh.nodes[0].service.client(1);
     let local = mesh.nodes[0].service.client(2);
