@@ -304,7 +304,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_task_that_does_not_yield_shows_as_a_wait_and_as_busy() {
         let meter = UsageMeter::start(Allowance { processors: 0.5, memory: Some(7) });
-        while !tokio::spawn(hog(meter.clone())).await.expect("it ends") {}
+        // A worker publishes its busy time only when it next rests.
+        while !tokio::spawn(hog(meter.clone())).await.expect("it ends") || meter.now().busy_permille == Some(0) {}
         let usage = meter.now();
         assert!(usage.busy_permille > Some(0) && usage.cpu_millis > Some(0), "{usage:?}");
         assert_eq!((usage.cpu_limit_millis, usage.memory_limit), (Some(500), Some(7)));

@@ -88,13 +88,19 @@ struct State {
     filter: (u64, bool),
     /// Set when it is suspended.
     absence: Option<Box<Suspension>>,
+    /// Shared with its predecessors, if the client has resumed with it.
+    newest: Option<Newest>,
 }
+
+/// The last subscription with which a client has resumed. A slow publisher may still count a message for one whose
+/// direct successor is gone already.
+type Newest = Arc<Mutex<Weak<Subscription>>>;
 
 #[derive(Debug, Default)]
 struct Suspension {
     counts: MissedCounters,
-    /// The subscription with which the client has resumed.
-    successor: Weak<Subscription>,
+    /// Set once the client has resumed.
+    successor: Option<Newest>,
 }
 
 impl Subscription {

@@ -151,13 +151,16 @@ impl Subscription {
 
     /// Hands over to the subscription with which the client has resumed at `position`.
     pub(crate) fn resume_as(&self, successor: &Arc<Self>, position: u64) {
+        let newest = self.state.lock().newest.take().unwrap_or_default();
+        *newest.lock() = Arc::downgrade(successor);
+        successor.state.lock().newest = Some(Arc::clone(&newest));
         let mut state = self.state.lock();
         // These messages were sent but did not arrive.
         let lost = state.position.saturating_sub(position);
         self.shared.metrics.dropped(DropReason::SubscriberGone).inc_by(lost);
         state.missed.add(lost);
         if let Some(absence) = &mut state.absence {
-            absence.successor = Arc::downgrade(successor);
+            absence.successor = Some(newest);
         }
         self.report_to_successor(state);
     }
@@ -172,7 +175,7 @@ impl Subscription {
     pub(super) fn report_to_successor(&self, mut state: MutexGuard<'_, State>) {
         let State { absence, missed, .. } = &mut *state;
         let Some(absence) = absence else { return };
-        let Some(successor) = absence.successor.upgrade() else { return };
+        let Some(successor) = absence.successor.as_ref().and_then(|newest| newest.lock().upgrade()) else { return };
         let passed = absence.counts.take();
         let missed = missed.take_unreported() + passed;
         drop(state);

@@ -49,6 +49,7 @@ impl Subscription {
             position,
             filter: (0, true),
             absence: None,
+            newest: None,
         };
         let feed = client.queue.clone().map(|queue| {
             let is_checked = spec.kind(true) == Kind::Topics;
