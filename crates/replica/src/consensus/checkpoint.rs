@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sinew_store::{Extent, Kind, Record, State, Store};
 
+use super::fields::{put_bytes, take_bytes};
 use super::members::Members;
-use super::message::{put_bytes, take_bytes};
 use crate::channel::json;
 use crate::error::{LogError, Result};
 use crate::machine::{Application, Batch, Machine, extent};

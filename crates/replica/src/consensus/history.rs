@@ -9,7 +9,7 @@
 use bytes::{Buf, BufMut};
 
 use super::checkpoint::Summary;
-use super::message::{put_numbers, take_numbers};
+use super::fields::{put_numbers, take_numbers};
 
 /// The most terms in an excerpt. Replicas that differ stop working together, so the difference stays among the last.
 const TERMS: usize = 4;

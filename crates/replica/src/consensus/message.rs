@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use sinew_store::{Kind, Record};
 
+use super::fields::{put_bytes, put_numbers, take_bytes, take_numbers};
 use super::history::Excerpt;
 
 /// The newest format of messages and log entries that this release knows.
@@ -145,24 +146,6 @@ pub(super) fn to_record(entry: &Entry) -> Record {
     let kind = if entry.entry_type == EntryType::EntryNormal { Kind::Data } else { Kind::Members };
     let time = entry.context.first_chunk().copied().map_or(0, u64::from_le_bytes);
     Record { kind, index: entry.index, term: entry.term, time, base: 0, data: entry.data.clone() }
-}
-
-pub(super) fn put_numbers(numbers: &[u64], out: &mut Vec<u8>) {
-    numbers.iter().for_each(|number| out.put_u64_le(*number));
-}
-
-pub(super) fn take_numbers<const N: usize>(bytes: &mut impl Buf) -> Option<[u64; N]> {
-    (bytes.remaining() >= N * 8).then(|| std::array::from_fn(|_| bytes.get_u64_le()))
-}
-
-pub(super) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    out.put_u32_le(bytes.len() as u32);
-    out.put_slice(bytes);
-}
-
-pub(super) fn take_bytes(bytes: &mut Bytes) -> Option<Bytes> {
-    let len = bytes.try_get_u32_le().ok()? as usize;
-    (len <= bytes.len()).then(|| bytes.split_to(len))
 }
 
 #[cfg(test)]

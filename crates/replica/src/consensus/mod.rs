@@ -6,6 +6,7 @@
 mod bugs;
 pub(crate) mod checkpoint;
 pub(crate) mod core;
+mod fields;
 pub(crate) mod files;
 mod history;
 pub(crate) mod leader;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::message::{put_numbers, take_numbers};
+use super::fields::{put_numbers, take_numbers};
 
 /// Raft drops a request silently, for example during an election.
 const RETRY_MS: u64 = 200;

@@ -10,9 +10,9 @@ use sinew_wire::PeerId;
 use crate::channel::Channel;
 use crate::consensus::checkpoint::Checkpoint;
 use crate::consensus::core::Core;
+use crate::consensus::fields::{put_numbers, take_numbers};
 use crate::consensus::files;
 use crate::consensus::members::Placement;
-use crate::consensus::message::{put_numbers, take_numbers};
 use crate::error::LogError;
 use crate::machine::{Application, Batch, Location, Machine};
 
