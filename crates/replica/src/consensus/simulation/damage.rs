@@ -82,7 +82,8 @@ pub(super) fn split_history(mut world: World) {
     (0..NODES).for_each(|number| world.kill(number));
     world.set_back(forgetful, old_files);
     world.checks.suspended = true;
-    [forgetful, absent].into_iter().for_each(|number| world.schedule(0..=50, number, Event::Start));
+    // After the last heartbeat has passed, which would show the replica what it has forgotten.
+    [forgetful, absent].into_iter().for_each(|number| world.schedule(10..=50, number, Event::Start));
     let goal = goal - 6 + world.random.random_range(0..60);
     world.run_until("other batches", |world| applied(world, absent) >= goal);
 
