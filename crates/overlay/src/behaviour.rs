@@ -59,6 +59,10 @@ const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// Maximum number of observed addresses that AutoNAT tests.
 const CANDIDATES: usize = 256;
 
+/// AutoNAT tests for each address. A test sends up to 100 KB and must end within 10 s, which it never does on a slow
+/// or far link. The client would repeat it for ever.
+const TESTS_PER_CANDIDATE: usize = 3;
+
 /// The names of our protocols. The realm is part of each.
 #[derive(Debug, Clone)]
 pub(crate) struct ProtocolNames {
@@ -237,11 +241,12 @@ pub(crate) struct CandidateFilter<B> {
     inner: B,
     forwarded: HashSet<Multiaddr>,
     listening: HashSet<Multiaddr>,
+    tests_left: usize,
 }
 
 impl<B> CandidateFilter<B> {
     fn new(inner: B) -> Self {
-        Self { inner, forwarded: HashSet::new(), listening: HashSet::new() }
+        Self { inner, forwarded: HashSet::new(), listening: HashSet::new(), tests_left: 0 }
     }
 }
 
@@ -281,6 +286,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for CandidateFilter<B> {
                         return;
                     }
                     self.forwarded.insert(candidate.addr.clone());
+                    self.tests_left += TESTS_PER_CANDIDATE;
                 }
             }
             FromSwarm::NewListenAddr(new) => {
@@ -303,6 +309,12 @@ impl<B: NetworkBehaviour> NetworkBehaviour for CandidateFilter<B> {
             match self.inner.poll(cx) {
                 Poll::Ready(ToSwarm::ExternalAddrConfirmed(confirmed))
                     if self.listening.contains(&address::split_peer(confirmed.clone()).0) => {}
+                // The client takes a dropped test for one that still runs, and does not start another.
+                Poll::Ready(ToSwarm::NotifyHandler { .. }) if self.tests_left == 0 => {}
+                test @ Poll::Ready(ToSwarm::NotifyHandler { .. }) => {
+                    self.tests_left -= 1;
+                    return test;
+                }
                 other => return other,
             }
         }

@@ -61,7 +61,8 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// Other nodes have 200 ms to answer. The whole search takes at most 5 s, including reconnects. Cancel safe.
+    /// Other nodes have 200 ms to answer, and far ones six round trips. The whole search takes at most 5 s, including
+    /// reconnects. Cancel safe.
     ///
     /// # Errors
     /// [`FindError`]. The question may have up to 512 bytes.

@@ -156,6 +156,7 @@ impl DiscoveryState {
                 Err(error) => return unavailable(&error.to_string()),
             }
         };
+        let stragglers = self.patience(STRAGGLER_TIMEOUT, &nodes);
         let mut asked: FuturesUnordered<_> = nodes.into_iter().map(|node| self.ask(overlay, name, node)).collect();
         let (mut instances, mut answered, mut timed_out, mut failed) = (Vec::new(), false, false, false);
         let mut busy = false;
@@ -173,7 +174,7 @@ impl DiscoveryState {
                 Ok(some) => {
                     answered = true;
                     if instances.is_empty() && !some.is_empty() {
-                        until = until.min(tokio::time::Instant::now() + STRAGGLER_TIMEOUT);
+                        until = until.min(tokio::time::Instant::now() + stragglers);
                     }
                     instances.extend(some);
                 }

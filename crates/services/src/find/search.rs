@@ -24,6 +24,9 @@ use crate::find::state::{DiscoveryState, MAX_SEARCHES};
 /// How long a node may take to answer, unless the client sets a time.
 const DEFAULT_WAIT: Duration = Duration::from_millis(200);
 
+/// A far node gets longer, but the SDK waits only 5 s for the whole search.
+const MAX_DEFAULT_WAIT: Duration = Duration::from_millis(4_500);
+
 /// How long a search waits for other searches before it is refused.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(2);
 
@@ -67,7 +70,11 @@ impl DiscoveryState {
         };
         self.counts.searches.inc();
         let (question, sources) = (Question::new(text), self.sources(searchable));
-        let wait = if wait.is_zero() { DEFAULT_WAIT } else { wait.min(self.config.fetch_timeout) };
+        let wait = if wait.is_zero() {
+            self.patience(DEFAULT_WAIT, &sources.searchable).min(MAX_DEFAULT_WAIT)
+        } else {
+            wait.min(self.config.fetch_timeout)
+        };
         let (ranking, lookup_slots) = (Mutex::new(Ranking::new(&question)), Semaphore::new(CONCURRENT_LOOKUPS));
         let search = RunningSearch { shared: self, permit, ranking, lookup_slots, wait };
         let missing = search.add_all(text, &question, sources).await;

@@ -302,6 +302,13 @@ impl DiscoveryState {
             .collect()
     }
 
+    /// `timeout`, stretched to the round trip of the farthest of these nodes.
+    pub(crate) fn patience(&self, timeout: Duration, nodes: &[PeerId]) -> Duration {
+        let Some(peers) = self.overlay.as_ref().map(Overlay::peers) else { return timeout };
+        let round_trips = peers.iter().filter(|peer| nodes.contains(&peer.peer)).filter_map(|peer| peer.rtt);
+        sinew_wire::round_trip::patience(timeout, round_trips.max().unwrap_or_default())
+    }
+
     /// Whether there is no other node to ask.
     pub(crate) fn is_alone(&self) -> bool {
         let connected = self.overlay.as_ref().is_some_and(|overlay| !overlay.peers().is_empty());
