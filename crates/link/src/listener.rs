@@ -283,27 +283,29 @@ impl Incoming {
 
     /// Runs the handshake, including mutual authentication, within [`LinkConfig::handshake_timeout`].
     ///
-    /// Over QUIC it completes when the dialer has written its first bytes. Dropping the future closes the connection.
+    /// Over QUIC it completes when the dialer has written its first bytes, and a far dialer gets six round trips.
+    /// Dropping the future closes the connection.
     pub async fn establish(self) -> Result<Link, LinkError> {
         let Self { attempt, remote, config, handshake } = self;
-        let establishing = async {
-            Ok(match attempt {
-                Attempt::Quic { incoming, configs } => {
-                    Link::quic(quic::accept(incoming, &configs).await?, remote, &config)
-                }
-                Attempt::Tls { stream, tls } => Link::tls(tcp::accept(stream, &tls).await?, remote, &config),
-                #[cfg(unix)]
-                Attempt::Unix { mut stream, identity } => {
-                    let peer = crate::unix_auth::accept(&mut stream, &identity).await?;
-                    Link::unix(peer, stream, remote, &config)
-                }
-                Attempt::Memory(pipe) => Link::memory(pipe, &config),
-            })
+        let limit = config.handshake_timeout;
+        let timed_out = |_| LinkError::HandshakeTimeout(limit);
+        let link = match attempt {
+            Attempt::Quic { incoming, configs } => {
+                Link::quic(quic::accept(incoming, &configs, limit).await?, remote, &config)
+            }
+            Attempt::Tls { stream, tls } => {
+                Link::tls(timeout(limit, tcp::accept(stream, &tls)).await.map_err(timed_out)??, remote, &config)
+            }
+            #[cfg(unix)]
+            Attempt::Unix { mut stream, identity } => {
+                let peer =
+                    timeout(limit, crate::unix_auth::accept(&mut stream, &identity)).await.map_err(timed_out)??;
+                Link::unix(peer, stream, remote, &config)
+            }
+            Attempt::Memory(pipe) => Link::memory(pipe, &config),
         };
-        let deadline = config.handshake_timeout;
-        let link = timeout(deadline, establishing).await.unwrap_or(Err(LinkError::HandshakeTimeout(deadline)));
         drop(handshake);
-        link
+        Ok(link)
     }
 
     /// Refuses the attempt: with `CONNECTION_REFUSED` over QUIC, otherwise by closing the socket.

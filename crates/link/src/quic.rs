@@ -18,6 +18,7 @@ use quinn::{
 use ring::hmac;
 use rustls::pki_types::CertificateDer;
 use sinew_wire::PeerId;
+use sinew_wire::round_trip::patience;
 use tokio::io::ReadBuf;
 use tokio::time::timeout;
 use tracing::debug;
@@ -277,11 +278,31 @@ pub(crate) async fn connect(
     Ok((peer, reader, QuicWriter { driver, ..writer }))
 }
 
-pub(crate) async fn accept(incoming: quinn::Incoming, configs: &ServerConfigs) -> Result<Established, LinkError> {
+/// Fails after `limit`, stretched to the round trip that the handshake has measured so far.
+pub(crate) async fn accept(
+    incoming: quinn::Incoming,
+    configs: &ServerConfigs,
+    limit: Duration,
+) -> Result<Established, LinkError> {
     let config = if is_local(incoming.remote_address()) { &configs.local } else { &configs.remote };
-    let connection = incoming.accept_with(Arc::clone(config)).map_err(error_of)?.await.map_err(error_of)?;
-    let (send, receive) = connection.accept_bi().await.map_err(error_of)?;
-    established(connection, send, receive, Some(Arc::clone(&configs.windows)))
+    let (begun, connecting) =
+        (tokio::time::Instant::now(), incoming.accept_with(Arc::clone(config)).map_err(error_of)?);
+    // Only to see the round trip. Nothing is read or written before the handshake has ended.
+    let (connection, handshake) =
+        connecting.into_0rtt().map_err(|_| LinkError::Handshake("it has not begun".to_owned()))?;
+    let mut opening = pin!(async {
+        handshake.await;
+        connection.accept_bi().await
+    });
+    let (send, receive) = loop {
+        let limit = patience(limit, rtt(&connection));
+        match tokio::time::timeout_at(begun + limit, &mut opening).await {
+            Ok(opened) => break opened.map_err(error_of)?,
+            Err(_) if patience(limit, rtt(&connection)) > limit => {}
+            Err(_) => return Err(LinkError::HandshakeTimeout(limit)),
+        }
+    };
+    established(connection.clone(), send, receive, Some(Arc::clone(&configs.windows)))
 }
 
 fn established(

@@ -116,7 +116,7 @@ async fn greet(
         return None;
     };
     let deadline = tokio::time::Instant::now() + limit;
-    let link = timeout_at(deadline, incoming.establish()).await.map_err(timed_out).ok()?.map_err(failed).ok()?;
+    let link = incoming.establish().await.map_err(failed).ok()?;
     let mut greeting = Box::new(Greeting::new(link, limit));
     // A far peer gets more time.
     let hello = timeout_at(deadline + (greeting.timeout() - limit), greeting.read_hello()).await;
