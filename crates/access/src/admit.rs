@@ -318,6 +318,12 @@ impl List {
         if let Reason::NotAllowed(_) = decision.reason {
             reasons.extend(permissions.allowed(verb).map(|(line, pattern)| Reason::Allowed(line, pattern).to_string()));
         }
+        if decision.reason == Reason::Inbox {
+            reasons.push(match verb {
+                Verb::Publish => "a retained value needs one".to_owned(),
+                _ => "a queue group needs one, and so does the SDK outside _INBOX.$".to_owned(),
+            });
+        }
         (decision.allowed, reasons.join("; "))
     }
 
@@ -342,7 +348,10 @@ impl List {
 }
 
 fn decide<'a>(permissions: &'a Permissions, verb: Verb, subject: &Pattern) -> Decision<'a> {
+    let is_inbox = sinew_topic::is_inbox(subject.as_str());
     match verb {
+        Verb::Subscribe if is_inbox => permissions.check_inbox(subject),
+        Verb::Publish if is_inbox => permissions.check_reply(verb, subject.as_str()),
         Verb::Subscribe => permissions.check_subscription(subject, false),
         _ => permissions.check(verb, subject.as_str()),
     }

@@ -55,6 +55,8 @@ pub enum Reason<'a> {
     Unrestricted,
     /// This line allows it with this pattern.
     Allowed(usize, &'a Pattern),
+    /// An inbox needs no allow, and no line denies it.
+    Inbox,
     /// This line denies it with this pattern.
     Denied(usize, &'a Pattern),
     /// Neither the client's line, which has this number, nor its role allows it.
@@ -66,7 +68,7 @@ pub enum Reason<'a> {
 impl Reason<'_> {
     /// Whether a closed list refuses the action. Count these refusals while the list is open, too.
     pub fn is_refusal(&self) -> bool {
-        !matches!(self, Self::Unrestricted | Self::Allowed(..))
+        !matches!(self, Self::Unrestricted | Self::Allowed(..) | Self::Inbox)
     }
 }
 
@@ -75,6 +77,7 @@ impl fmt::Display for Reason<'_> {
         match self {
             Self::Unrestricted => f.write_str("no rules apply to this client"),
             Self::Allowed(line, pattern) => write!(f, "line {line} allows {pattern}"),
+            Self::Inbox => f.write_str("an inbox needs no permission"),
             Self::Denied(line, pattern) => write!(f, "line {line} denies {pattern}"),
             Self::NotAllowed(line) => write!(f, "line {line} does not allow it"),
             Self::NotAdmitted(refusal) => refusal.fmt(f),
@@ -102,6 +105,29 @@ impl Permissions {
     pub fn check_subscription(&self, pattern: &Pattern, queue_group: bool) -> Decision<'_> {
         let conflicts = if queue_group { overlaps } else { covers };
         self.decide(Verb::Subscribe, |deny| conflicts(deny, pattern), |allow| covers(allow, pattern))
+    }
+
+    /// Checks sending or receiving one reply. An inbox needs no allow, but a deny applies to it.
+    pub fn check_reply(&self, verb: Verb, name: &str) -> Decision<'_> {
+        self.unless_denied(self.check(verb, name))
+    }
+
+    /// Checks a subscription to an inbox. Each reply must still pass [`check_reply`](Self::check_reply).
+    pub fn check_inbox(&self, pattern: &Pattern) -> Decision<'_> {
+        self.unless_denied(self.check_subscription(pattern, false))
+    }
+
+    fn unless_denied<'a>(&self, decision: Decision<'a>) -> Decision<'a> {
+        match decision.reason {
+            Reason::NotAdmitted(_) if !self.open => decision,
+            Reason::NotAllowed(_) | Reason::NotAdmitted(_) => Decision { allowed: true, reason: Reason::Inbox },
+            _ => decision,
+        }
+    }
+
+    /// Whether the client is held to rules: there is a list, it is closed, and the client is not the node's owner.
+    pub fn is_enforced(&self) -> bool {
+        !self.open && !self.is_unrestricted()
     }
 
     /// Whether each topic delivered to this subscription, live or retained, must be checked with [`may`](Self::may).

@@ -103,6 +103,23 @@ impl Permit {
         self.decide(Verb::Subscribe, pattern.as_str(), |current| current.check_subscription(pattern, queue_group))
     }
 
+    /// Runs [`Permissions::check_reply`], and records a refusal.
+    #[inline]
+    pub fn check_reply(&self, verb: Verb, name: &str) -> Result<(), Denied> {
+        if self.is_unrestricted() { Ok(()) } else { self.decide(verb, name, |current| current.check_reply(verb, name)) }
+    }
+
+    /// Runs [`Permissions::check_inbox`], and records a refusal.
+    pub fn check_inbox(&self, pattern: &Pattern) -> Result<(), Denied> {
+        self.decide(Verb::Subscribe, pattern.as_str(), |current| current.check_inbox(pattern))
+    }
+
+    /// [`Permissions::is_enforced`].
+    #[inline]
+    pub fn is_enforced(&self) -> bool {
+        !self.is_unrestricted() && self.0.permissions.load().is_enforced()
+    }
+
     /// [`Permissions::needs_filter`].
     pub fn needs_filter(&self, pattern: &Pattern) -> bool {
         !self.is_unrestricted() && self.0.permissions.load().needs_filter(pattern)

@@ -8,6 +8,7 @@ use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use sinew_topic::{Pattern, PatternTrie, Topic};
 
+use crate::inbox;
 use crate::node::Remote;
 use crate::persistent::table::{Persistence, Table};
 use crate::reach::NodeInterest;
@@ -106,7 +107,9 @@ impl Shard {
             if subscription.spec.last {
                 let pattern = subscription.pattern();
                 let values = state.persistent.matching(pattern, now).chain(state.retained.matching(pattern, now));
-                subscription.push(values.filter(|value| subscription.may_receive(&value.run().topic)));
+                let is_visible =
+                    |topic: &Topic| subscription.may_receive(topic) && inbox::may_read(subscription, topic, None);
+                subscription.push(values.filter(|value| is_visible(&value.run().topic)));
             }
             patterns.trie.insert(subscription.pattern(), subscription.key);
             patterns.subscriptions.insert(subscription.key, Arc::clone(subscription));
@@ -185,6 +188,7 @@ impl Patterns {
             None => matched.remote.extend(self.interests.get(&key).cloned()),
         });
         matched.unstored = self.stored.as_ref().and_then(|stored| stored.unstored(topic, &matched));
+        inbox::keep_private(topic, &mut matched);
         matched
     }
 }

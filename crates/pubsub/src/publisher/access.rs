@@ -45,13 +45,15 @@ impl Publisher {
         if sinew_topic::is_read_only(name) && !self.is_node_itself {
             return Err(Refusal::Reserved);
         }
-        // Anybody may answer a request, but not use that to store values.
+        // Answering a request needs no allow, but storing a value does.
         if retain || !sinew_topic::is_inbox(name) {
             let generation = client.permit.generation();
             client.permit.check(Verb::Publish, name)?;
             if reply.is_none() {
                 self.allowed.set(topic, generation);
             }
+        } else {
+            client.permit.check_reply(Verb::Publish, name)?;
         }
         Ok(reply)
     }

@@ -17,7 +17,7 @@ pub(crate) fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(),
         // A member of a queue group could not pass on the topics that it may not receive.
         Kind::Topics if spec.group.is_none() && client.may_filter(&spec.pattern) => Ok(()),
         Kind::Topics => permit.check_subscription(&spec.pattern, spec.group.is_some()),
-        Kind::Inbox(_) => Ok(()),
+        Kind::Inbox(_) => permit.check_inbox(&spec.pattern),
         Kind::Demand(_) if permit.may(Verb::Subscribe, spec.pattern.as_str()) => Ok(()),
         Kind::Demand(topic) => permit.check(Verb::Publish, topic),
     }
@@ -40,7 +40,12 @@ impl Subscription {
 
     fn is_allowed(&self, topic: &Topic) -> bool {
         let permit = &self.client.permit;
-        if self.kind() != Kind::Topics || permit.may(Verb::Subscribe, topic.as_str()) {
+        let is_allowed = match self.kind() {
+            Kind::Topics => permit.may(Verb::Subscribe, topic.as_str()),
+            Kind::Inbox(_) => permit.permissions().check_reply(Verb::Subscribe, topic.as_str()).allowed,
+            Kind::Demand(_) => true,
+        };
+        if is_allowed {
             return true;
         }
         // A deny within a wide pattern may hide any number of topics, so only the first is recorded.

@@ -215,6 +215,74 @@ async fn an_inbox_needs_no_permission_and_belongs_to_its_first_login() {
     assert!(try_subscribe(&service, &other, "_INBOX.me.1", |_| {}).is_ok());
 }
 
+/// A login with another key than that of [`Hall`], which may do everything.
+fn other_login() -> Permit {
+    let other = SecretKey::from_seed([9; 32]).public();
+    let text = format!("version = 0\nrealm = \"plant\"\nclients.other = {{ key = \"{other}\", {ALL} }}\n");
+    let access = sign(&text.parse().expect("a list"));
+    Permit::new(access.admit(&Login::Key(other, None), Origin::Encrypted, today()).expect("admitted"), None)
+}
+
+#[tokio::test]
+async fn a_reply_reaches_only_the_login_that_asked() {
+    let service = service();
+    let (asked, asker) = session_as(&service, Permit::new(admit(ALL), None), 100);
+    let (same_login, (overheard, monitor)) = (Hall::new(&service, ALL), session_as(&service, other_login(), 100));
+    let inbox = asker.subscribe(1, "_INBOX.me.*");
+    same_login.client.subscribe(1, ">");
+    monitor.subscribe(1, ">");
+    monitor.subscribe(2, "_INBOX.>");
+    monitor.subscribe_with(3, "_INBOX.me.1", in_group);
+    let mut responder = service.client(2);
+    responder.publish("_INBOX.me.1", &["salary"]);
+    assert_eq!(drain(&asked), ["salary[1]"]);
+    assert_eq!(received(&same_login.client), ["salary"]);
+    service.hub.unsubscribe(&inbox);
+    responder.publish("_INBOX.me.2", &["late"]);
+    responder.publish("news", &["public"]);
+    assert_eq!(drain(&overheard), ["public[1]"]);
+}
+
+#[tokio::test]
+async fn a_reply_does_not_leave_the_node_of_its_inbox() {
+    let mut mesh = Mesh::new(2);
+    let (asked, asker) = session_as(&mesh.nodes[0].service, Permit::new(admit(ALL), None), 100);
+    let (overheard, monitor) = session_as(&mesh.nodes[1].service, other_login(), 100);
+    asker.subscribe(1, "_INBOX.me.*");
+    monitor.subscribe(1, ">");
+    monitor.subscribe(2, "_INBOX.me.*");
+    mesh.join();
+    let mut responder = mesh.nodes[0].service.client(2);
+    responder.publish("_INBOX.me.1", &["salary"]);
+    responder.publish("news", &["public"]);
+    mesh.settle();
+    assert_eq!(drain(&asked), ["salary[1]"]);
+    assert_eq!(drain(&overheard), ["public[1]"]);
+}
+
+#[tokio::test]
+async fn a_deny_applies_to_inboxes_and_the_list_explains_it() {
+    const RULES: &str = r#"call = ["a"], deny = { publish = ["_INBOX.no.>"], subscribe = ["_INBOX.no.>", "*.*.x"] }"#;
+    let service = service();
+    let (queue, mut denied) = session_as(&service, Permit::new(admit(RULES), None), 100);
+    for (name, allowed) in [("_INBOX.no.1", false), ("_INBOX.yes.1", true)] {
+        assert_eq!(denied.publisher.check(&name.parse().expect("a topic")).is_ok(), allowed, "{name}");
+        assert_eq!(try_subscribe(&service, &denied, name, |_| {}).is_ok(), allowed, "{name}");
+        for verb in [Verb::Publish, Verb::Subscribe] {
+            assert_eq!(
+                list(RULES).explain("hall", verb, &name.parse().expect("a pattern")).0,
+                allowed,
+                "{verb} {name}"
+            );
+        }
+    }
+    denied.subscribe(2, "_INBOX.me.*");
+    let mut responder = service.client(2);
+    responder.publish("_INBOX.me.x", &["hidden"]);
+    responder.publish("_INBOX.me.y", &["reply"]);
+    assert_eq!(drain(&queue), ["reply[2]"]);
+}
+
 #[tokio::test]
 async fn a_resumed_inbox_is_released_when_it_ends() {
     let service = service();
