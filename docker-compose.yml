@@ -9,8 +9,8 @@
 # With Grafana (port 3000), Prometheus (9090) and Jaeger (16686): docker compose --profile monitoring up (docs/operating)
 
 x-node: &node
+  # The service `operator` builds it. Several builds of one tag would collide.
   image: ${SINEW_IMAGE:-sinew}
-  build: .
   command:
     - up
     - --set=join_file=/secrets/join

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
+use ::ring::digest::{SHA256, digest};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -27,6 +28,8 @@ pub async fn listen_tcp(host: &str, port: u16, v6_only: bool) -> io::Result<TcpL
 /// The least time between two checks for renewed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+const KEY_TYPES: &str = "the key must be ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
+
 const NEEDS_VERSION_3: &str = "It must have X.509 version 3, which `openssl x509 -req` writes only with -extfile";
 
 /// The server side of TLS 1.2 and 1.3 with an X.509 certificate. It reads its files again when they have changed.
@@ -43,7 +46,8 @@ struct Files {
     certificate: PathBuf,
     key: PathBuf,
     client_ca: Option<PathBuf>,
-    modified: Vec<Option<SystemTime>>,
+    /// The hash of each file at the last check, or `None` if it was unreadable.
+    hashes: Vec<Option<Vec<u8>>>,
     checked: Instant,
 }
 
@@ -54,7 +58,7 @@ impl ServerTls {
     /// A file is unreadable or unusable. The text names it.
     pub fn load(certificate: &Path, key: &Path, client_ca: Option<&Path>) -> io::Result<Self> {
         let (certificate, key, client_ca) = (certificate.to_owned(), key.to_owned(), client_ca.map(Path::to_owned));
-        let mut files = Files { certificate, key, client_ca, modified: Vec::new(), checked: Instant::now() };
+        let mut files = Files { certificate, key, client_ca, hashes: Vec::new(), checked: Instant::now() };
         files.check();
         Ok(Self { config: Arc::new(files.load()?.into()), files: Arc::new(files.into()) })
     }
@@ -84,12 +88,13 @@ impl ServerTls {
 }
 
 impl Files {
-    /// Returns whether a file has changed since the last call.
+    /// Returns whether a file has changed since the last call. Times of modification would miss a copy that keeps
+    /// them, and a file that becomes readable only after it was written.
     fn check(&mut self) -> bool {
         let paths = [&self.certificate, &self.key].into_iter().chain(&self.client_ca);
-        let modified = paths.map(|path| path.metadata().and_then(|file| file.modified()).ok()).collect();
+        let hashes = paths.map(|path| Some(digest(&SHA256, &read(path).ok()?).as_ref().to_vec())).collect();
         self.checked = Instant::now();
-        std::mem::replace(&mut self.modified, modified) != self.modified
+        std::mem::replace(&mut self.hashes, hashes) != self.hashes
     }
 
     fn load(&self) -> io::Result<Arc<ServerConfig>> {
@@ -109,13 +114,18 @@ impl Files {
         let chain = certificates(certificate)?;
         let secret = PrivateKeyDer::from_pem_slice(&read(key)?)
             .map_err(|_| unusable(key, "it holds no unencrypted private key in PEM format"))?;
+        provider.key_provider.load_private_key(secret.clone_key()).map_err(|_| unusable(key, KEY_TYPES))?;
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_client_cert_verifier(verifier).with_single_cert(chain, secret))
             .map_err(|error| match error {
-                rustls::Error::InconsistentKeys(_) => {
-                    unusable(key, format_args!("it is not the key of {}", certificate.display()))
-                }
+                rustls::Error::InconsistentKeys(_) => unusable(
+                    key,
+                    format_args!(
+                        "it is not the key of {}, which must start with the node's own certificate",
+                        certificate.display()
+                    ),
+                ),
                 rustls::Error::InvalidCertificate(_) => {
                     unusable(certificate, format_args!("it is invalid ({error}). {NEEDS_VERSION_3}"))
                 }
@@ -138,4 +148,38 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 fn unusable(path: &Path, why: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("can't use {}: {why}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write_pem(path: &Path, label: &str, der: &[u8]) {
+        let text = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, der);
+        std::fs::write(path, format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n")).unwrap();
+    }
+
+    #[test]
+    fn a_key_of_another_type_is_refused_with_the_types_that_work() {
+        let dir = tempfile::tempdir().unwrap();
+        let (certificate, key) = (dir.path().join("certificate"), dir.path().join("key"));
+        write_pem(&certificate, "CERTIFICATE", &[0x30, 0]);
+        // A private key as in RFC 5915, on the curve P-521.
+        let der = [&[0x30, 80, 2, 1, 1, 4, 66][..], &[1; 66], &[0xa0, 7, 6, 5, 0x2b, 0x81, 4, 0, 0x23]].concat();
+        write_pem(&key, "EC PRIVATE KEY", &der);
+        let error = ServerTls::load(&certificate, &key, None).unwrap_err().to_string();
+        assert_eq!(error, format!("can't use {}: {KEY_TYPES}", key.display()));
+    }
+
+    #[test]
+    fn a_renewal_is_noticed_even_if_the_time_of_modification_stays() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (certificate, key) = (file.path().to_owned(), file.path().to_owned());
+        let mut files = Files { certificate, key, client_ca: None, hashes: Vec::new(), checked: Instant::now() };
+        let modified = file.path().metadata().unwrap().modified().unwrap();
+        assert!(files.check() && !files.check());
+        std::fs::write(file.path(), "renewed").unwrap();
+        file.as_file().set_modified(modified).unwrap();
+        assert!(files.check());
+    }
 }
