@@ -17,7 +17,7 @@ pub(crate) fn node_name(node: &serde_json::Value) -> String {
 
 /// Replaces control characters and overrides of the text direction, because names come from other programs.
 pub(crate) fn clean(text: &str) -> String {
-    text.replace(|c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'), "\u{fffd}")
+    text.replace(crate::escape::is_control, "\u{fffd}")
 }
 
 /// A count or a rate: `0`, `0.5`, `950`, `12.3k`, `4.56M`.

@@ -29,13 +29,12 @@ impl Stdout {
         self.terminal
     }
 
-    /// Adds bytes from another program. On a terminal they are escaped and lose a final newline.
+    /// Adds bytes from another program. On a terminal they are [escaped](escape::message).
     pub(crate) fn put_untrusted(&mut self, bytes: &[u8]) {
         if !self.terminal {
             return self.put(bytes);
         }
-        let escaped = escape::payload(bytes);
-        self.put(escaped.strip_suffix('\n').unwrap_or(&escaped).as_bytes());
+        self.put(escape::message(bytes).as_bytes());
     }
 
     /// Adds bytes as they are.

@@ -52,6 +52,22 @@ pub enum Refusal {
     /// The certificate's invite has expired.
     #[error("the invite was valid until {0}; check the clock, or create a new one: sinew invite")]
     InviteExpired(Timestamp),
+    /// The node has no line, and the invite that it shows to clients has expired.
+    #[error("its invite was valid until {0}; if it joined in time, the operator can keep it: sinew realm confirm")]
+    Unconfirmed(Timestamp),
+}
+
+/// Refusals travel as text, also between releases. These functions are the only ones that read it.
+impl Refusal {
+    /// The cause in the text of a refusal, without the advice that follows it.
+    pub fn cause_in(text: &str) -> &str {
+        text.split_once("; ").map_or(text, |(cause, _)| cause)
+    }
+
+    /// Whether `text` reports [`Refusal::UnknownKey`].
+    pub fn is_unknown_key(text: &str) -> bool {
+        text.contains("the realm does not know this key")
+    }
 }
 
 /// The SDK gives up at `Denied` and retries after `Unavailable`.
@@ -61,5 +77,20 @@ impl From<Refusal> for sinew_wire::Refusal {
             Refusal::Revoked => Self::Denied(refusal.to_string()),
             _ => Self::Unavailable(format!("{}{refusal}", sinew_wire::ACCESS_PREFIX)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_texts_that_other_releases_read_stay_as_they_are() {
+        let sent = sinew_wire::Refusal::from(Refusal::UnknownKey(PeerId::from_public_key([1; 32])));
+        let text = sent.to_string();
+        assert_eq!(Refusal::cause_in(&text), "access: the realm does not know this key");
+        assert!(sent.is_not_admitted() && Refusal::is_unknown_key(&text) && text.contains(" --peer "));
+        assert!(!Refusal::is_unknown_key(&Refusal::WrongLogin.to_string()));
+        assert!(!sinew_wire::Refusal::Unavailable("no store".to_owned()).is_not_admitted());
     }
 }

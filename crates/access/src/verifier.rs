@@ -39,8 +39,8 @@ impl NodeVerifier {
     /// Checks the key that the link has proven. `proof` is the [`LineProof`] of the node's line or, with a
     /// certificate, of its invite's line.
     ///
-    /// An invite counts if it was valid when the list was signed. A node that joined in time gets its own line only
-    /// with the next version of the list, and must not lose its clients meanwhile.
+    /// An expired invite proves nothing: its holder can sign a certificate at any time. A node that joined in time
+    /// needs its own line by then.
     pub fn verify(
         &mut self,
         node: PeerId,
@@ -56,8 +56,10 @@ impl NodeVerifier {
         let result = match (proof.entry(), certificate) {
             (Entry::Node(_, key), _) if *key == node => Ok(()),
             (Entry::Invite(_, key, InviteScope::Nodes, until), Some(certificate)) if *key == certificate.issuer => {
-                let expired = until.filter(|until| *until <= proof.head().note().at);
-                certificate.check(&self.realm, node, expired, proof.head().time(clock))
+                match certificate.check(&self.realm, node, *until, proof.head().time(clock)) {
+                    Err(Refusal::InviteExpired(until)) => Err(Refusal::Unconfirmed(until)),
+                    checked => checked,
+                }
             }
             _ => Err(Refusal::UnknownNode),
         };

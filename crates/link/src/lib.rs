@@ -39,6 +39,7 @@ mod narrow;
 mod over;
 mod probe;
 mod profile;
+mod proxy;
 mod quic;
 #[cfg(unix)]
 mod quic_socket;
@@ -68,6 +69,7 @@ pub use link::Link;
 pub use listener::{Incoming, Listener};
 pub use probe::Probe;
 pub use profile::RealmProfile;
+pub use proxy::{Proxies, read_proxy_header};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;

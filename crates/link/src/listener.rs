@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::memory::Pipe;
+use crate::proxy::{Proxies, read_proxy_header};
 use crate::quic::{ListenError, ServerConfigs};
 use crate::socket::Families;
 use crate::tls::Credentials;
@@ -27,6 +28,7 @@ pub struct Listener {
     config: Arc<LinkConfig>,
     /// One permit per pending handshake.
     handshakes: Arc<Semaphore>,
+    proxies: Proxies,
 }
 
 #[derive(Debug)]
@@ -53,6 +55,8 @@ enum Socket {
 pub struct Incoming {
     attempt: Attempt,
     remote: String,
+    /// The load balancer that has yet to name its client.
+    proxy: Option<SocketAddr>,
     config: Arc<LinkConfig>,
     handshake: OwnedSemaphorePermit,
 }
@@ -125,7 +129,18 @@ impl Listener {
             }
         };
         let handshakes = Arc::new(Semaphore::new(config.max_pending_handshakes.min(Semaphore::MAX_PERMITS)));
-        Ok(Self { socket, address, config: Arc::new(config.clone()), handshakes })
+        Ok(Self { socket, address, config: Arc::new(config.clone()), handshakes, proxies: Proxies::default() })
+    }
+
+    /// Expects a PROXY header on the TCP connections of these load balancers. [`Incoming::spoken`] reads it.
+    #[must_use]
+    pub fn behind(self, proxies: Proxies) -> Self {
+        Self { proxies, ..self }
+    }
+
+    fn proxy_of(&self, attempt: &Attempt) -> Option<SocketAddr> {
+        let (Attempt::Tls { stream, .. }, Address::Tls { port, .. }) = (attempt, &self.address) else { return None };
+        stream.peer_addr().ok().filter(|peer| self.proxies.includes(peer.ip(), *port))
     }
 
     /// The bound address, with the actual port.
@@ -149,7 +164,8 @@ impl Listener {
             };
             let pending = self.config.max_pending_handshakes.saturating_sub(self.handshakes.available_permits());
             if let Some(attempt) = attempt.validated(pending) {
-                return Ok(Incoming { attempt, remote, config: Arc::clone(&self.config), handshake });
+                let proxy = self.proxy_of(&attempt);
+                return Ok(Incoming { attempt, remote, proxy, config: Arc::clone(&self.config), handshake });
             }
         }
     }
@@ -259,26 +275,43 @@ impl Incoming {
         &self.remote
     }
 
-    /// The peer's IP address, or `None` for Unix and in-process peers. Over QUIC it may be spoofed, because addresses
+    /// The peer's IP address, or `None` for Unix and in-process peers and a load balancer. Over QUIC it may be spoofed, because addresses
     /// are validated only under load.
     pub fn ip(&self) -> Option<IpAddr> {
         match &self.attempt {
             Attempt::Quic { incoming, .. } => Some(incoming.remote_address().ip().to_canonical()),
-            Attempt::Tls { stream, .. } => stream.peer_addr().ok().map(|address| address.ip().to_canonical()),
+            Attempt::Tls { stream, .. } if self.proxy.is_none() => {
+                stream.peer_addr().ok().map(|address| address.ip().to_canonical())
+            }
             _ => None,
         }
     }
 
     /// Waits, without a timeout, for the peer's first byte. Call it before giving the peer a handshake slot, so that
-    /// silent peers cannot occupy the slots. Cancel safe.
-    pub async fn spoken(&self) {
-        // The handshake will report any error.
-        let _error = match &self.attempt {
-            Attempt::Tls { stream, .. } => stream.peek(&mut [0]).await.map(drop),
+    /// silent peers cannot occupy the slots. Returns `false` if the peer has left without one, as a health check does.
+    ///
+    /// # Errors
+    /// The peer is a load balancer, and has sent no valid PROXY header.
+    pub async fn spoken(&mut self) -> Result<bool, LinkError> {
+        match &mut self.attempt {
+            Attempt::Tls { stream, .. } => {
+                if let Some(proxy) = self.proxy.take() {
+                    let client = read_proxy_header(stream, proxy).await;
+                    let Some(client) = client.map_err(|error| LinkError::Handshake(error.to_string()))? else {
+                        return Ok(false);
+                    };
+                    self.remote = text_of(client);
+                }
+                Ok(matches!(stream.peek(&mut [0]).await, Ok(1)))
+            }
             #[cfg(unix)]
-            Attempt::Unix { stream, .. } => crate::unix::spoken(stream).await,
-            Attempt::Quic { .. } | Attempt::Memory(_) => Ok(()),
-        };
+            Attempt::Unix { stream, .. } => {
+                // The handshake will report any error.
+                let _error = crate::unix::spoken(stream).await;
+                Ok(true)
+            }
+            Attempt::Quic { .. } | Attempt::Memory(_) => Ok(true),
+        }
     }
 
     /// Runs the handshake, including mutual authentication, within [`LinkConfig::handshake_timeout`].
@@ -286,7 +319,7 @@ impl Incoming {
     /// Over QUIC it completes when the dialer has written its first bytes, and a far dialer gets six round trips.
     /// Dropping the future closes the connection.
     pub async fn establish(self) -> Result<Link, LinkError> {
-        let Self { attempt, remote, config, handshake } = self;
+        let Self { attempt, remote, config, handshake, proxy: _ } = self;
         let limit = config.handshake_timeout;
         let timed_out = |_| LinkError::HandshakeTimeout(limit);
         let link = match attempt {

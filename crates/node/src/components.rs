@@ -72,6 +72,7 @@ impl Components {
         let peer = identity.peer_id();
         let budget = Arc::new(Budget::new(component_config::bytes(config.limits.queue_memory)));
         let listeners = Listener::bind_all(&config.listeners(), identity, &component_config::link(config)).await?;
+        let listeners: Vec<_> = listeners.into_iter().map(|listener| listener.behind(config.proxies())).collect();
         let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
         let protocols = ProtocolListeners::bind(config).await?;
 

@@ -29,7 +29,7 @@ impl ProtocolListeners {
         }
         let mut listeners = Vec::new();
         for address in all {
-            let bound = Listener::bind(address, all, tls.as_ref()).await;
+            let bound = Listener::bind(address, all, tls.as_ref()).await.map(|bound| bound.behind(settings.proxies()));
             listeners.push(bound.map_err(|cause| StartError::Protocol { address: address.clone(), cause })?);
         }
         let advertise =

@@ -94,7 +94,7 @@ impl From<&Refusal> for CloseReason {
             Refusal::Limit { .. } => Self::Limit,
             Refusal::Version { .. } | Refusal::Realm(_) => Self::Mismatch,
             Refusal::Denied(_) | Refusal::Reserved => Self::Denied,
-            Refusal::Unavailable(text) if text.starts_with(sinew_wire::ACCESS_PREFIX) => Self::Denied,
+            Refusal::Unavailable(_) if refusal.is_not_admitted() => Self::Denied,
             Refusal::Draining => Self::Draining,
             Refusal::Closed => Self::Client,
             // Refusing a single request never closes a link, so any other refusal is a protocol violation.

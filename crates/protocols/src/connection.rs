@@ -80,6 +80,13 @@ impl Connection {
         }
     }
 
+    /// Does not count a client that has left without a word, as the health check of a load balancer does.
+    pub(crate) fn count_failed_handshake(&self, reason: &Refusal) {
+        if !matches!(reason, Refusal::Closed) || !self.input.is_empty() {
+            self.metrics.handshakes_failed.inc();
+        }
+    }
+
     /// Appends to `input`. The end of the stream is an error.
     pub(crate) async fn fill(&mut self) -> io::Result<()> {
         poll_fn(|cx| self.poll_fill(usize::MAX, cx)).await

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_link::{ServerTls, listen_tcp};
+use sinew_link::{Proxies, ServerTls, listen_tcp, read_proxy_header};
 use sinew_observe::Beats;
 use sinew_peers::{HandshakeLimiter, Queued};
 use sinew_wire::Limit;
@@ -34,6 +34,7 @@ pub struct Listener {
     address: ListenAddress,
     socket: TcpListener,
     tls: Option<TlsConfig>,
+    proxies: Proxies,
 }
 
 /// A new connection, before any handshake.
@@ -43,6 +44,7 @@ pub(crate) struct Accepted {
     pub(crate) remote: Remote,
     pub(crate) tls: Option<TlsConfig>,
     pending: Queued,
+    is_proxied: bool,
 }
 
 impl Listener {
@@ -51,7 +53,18 @@ impl Listener {
         let tls = address.is_tls().then(|| tls.cloned().ok_or_else(|| io::Error::other("there is no certificate")));
         let shares_port = address.port != 0 && all.iter().any(|other| other.port == address.port && other != address);
         let socket = listen_tcp(&address.host, address.port, shares_port).await?;
-        Ok(Self { address: address.with_port(socket.local_addr()?.port()), socket, tls: tls.transpose()? })
+        Ok(Self {
+            address: address.with_port(socket.local_addr()?.port()),
+            socket,
+            tls: tls.transpose()?,
+            proxies: Proxies::default(),
+        })
+    }
+
+    /// Expects a PROXY header on the connections of these load balancers.
+    #[must_use]
+    pub fn behind(self, proxies: Proxies) -> Self {
+        Self { proxies, ..self }
     }
 
     /// The address, with the real port.
@@ -86,27 +99,54 @@ impl Listener {
         context: &Context,
     ) -> Option<Accepted> {
         let address = SocketAddr::new(from.ip().to_canonical(), from.port());
-        let Some(pending) = limiter.enqueue(Some(address.ip())) else {
+        let is_proxied = self.proxies.includes(address.ip(), self.address.port);
+        // A load balancer speaks for many clients, so it is not held to the share of one address.
+        let Some(pending) = limiter.enqueue((!is_proxied).then_some(address.ip())) else {
             context.metrics.limit_refused(Limit::PendingHandshakes).inc();
             warn!(listener = %self.address, remote = %address, "connection refused: too many have not logged in yet");
             return None;
         };
         stream.set_nodelay(true).ok()?;
         let remote = Remote { address, local: stream.local_addr().ok()?, tls: self.tls.is_some(), websocket: false };
-        Some(Accepted { stream, remote, tls: self.tls.clone(), pending })
+        Some(Accepted { stream, remote, tls: self.tls.clone(), pending, is_proxied })
     }
 }
 
 impl Accepted {
+    /// Replaces a load balancer's address with that of its client. A failure is counted and logged.
+    pub(crate) async fn identified(mut self, context: &Context) -> Option<Self> {
+        if !self.is_proxied {
+            return Some(self);
+        }
+        let remote = self.remote.address;
+        match context.handshake_step(remote, read_proxy_header(&mut self.stream, remote)).await {
+            Ok(Ok(client)) => {
+                self.remote.address = client?;
+                return Some(self);
+            }
+            Ok(Err(error)) => info!(%remote, %error, "handshake failed"),
+            Err(reason) => info!(%remote, %reason, "no PROXY header, which proxy.from demands"),
+        }
+        context.metrics.handshakes_failed.inc();
+        None
+    }
+
     /// Runs the TLS handshake if the listener has TLS. A failure is counted and logged. Also returns the connection's
     /// place among those that have not logged in.
     pub(crate) async fn into_stream(self, context: &Context) -> Option<(Box<dyn ByteStream>, Queued)> {
         let Some(tls) = self.tls else { return Some((Box::new(self.stream), self.pending)) };
         let remote = self.remote.address;
         // Boxed, so that an idle session does not keep the memory of its handshake.
-        match Box::pin(context.handshake_step(remote, tls.server.accept(self.stream))).await {
-            Ok(Ok(stream)) => return Some((Box::new(stream), self.pending)),
-            Ok(Err(error)) => info!(%remote, %error, "TLS handshake failed"),
+        let stream = self.stream;
+        let handshake = async {
+            let has_spoken = matches!(stream.peek(&mut [0]).await, Ok(1));
+            if has_spoken { Some(tls.server.accept(stream).await) } else { None }
+        };
+        match Box::pin(context.handshake_step(remote, handshake)).await {
+            // A health check.
+            Ok(None) => return None,
+            Ok(Some(Ok(stream))) => return Some((Box::new(stream), self.pending)),
+            Ok(Some(Err(error))) => info!(%remote, %error, "TLS handshake failed"),
             Err(reason) => debug!(%remote, %reason, "TLS handshake failed"),
         }
         context.metrics.handshakes_failed.inc();

@@ -76,11 +76,16 @@ impl Server {
     }
 
     fn spawn(&self, protocol: Protocol, accepted: Accepted) {
-        let tasks = &self.context.tasks;
-        match protocol {
-            Protocol::Nats => tasks.spawn(Arc::clone(&self.nats).serve_tcp(accepted)),
-            Protocol::Mqtt => tasks.spawn(Arc::clone(&self.mqtt).serve_tcp(accepted)),
-            Protocol::Http => tasks.spawn(Arc::clone(&self.http).serve(accepted)),
-        };
+        let server = self.clone();
+        // A second task, so that each session has only the size of its own protocol.
+        self.context.tasks.spawn(async move {
+            let Some(accepted) = accepted.identified(&server.context).await else { return };
+            let tasks = &server.context.tasks;
+            match protocol {
+                Protocol::Nats => tasks.spawn(server.nats.serve_tcp(accepted)),
+                Protocol::Mqtt => tasks.spawn(server.mqtt.serve_tcp(accepted)),
+                Protocol::Http => tasks.spawn(server.http.serve(accepted)),
+            };
+        });
     }
 }

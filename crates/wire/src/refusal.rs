@@ -61,9 +61,21 @@ pub enum Refusal {
     Unavailable(#[serde(serialize_with = "short")] String),
 }
 
+impl Refusal {
+    /// Whether the access list does not admit the client at present. A later list may.
+    pub fn is_not_admitted(&self) -> bool {
+        matches!(self, Self::Unavailable(text) if is_from_access_control(text))
+    }
+}
+
+/// A variant of its own would be unknown to older clients, so the start of the text says it.
+fn is_from_access_control(text: &str) -> bool {
+    text.starts_with(crate::ACCESS_PREFIX)
+}
+
 /// A refusal by access control carries its own label.
 fn unavailable_label(text: &str) -> &'static str {
-    if text.starts_with(crate::ACCESS_PREFIX) { "" } else { "not available: " }
+    if is_from_access_control(text) { "" } else { "not available: " }
 }
 
 /// The refusal to send for a frame that cannot be decoded.

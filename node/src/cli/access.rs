@@ -115,6 +115,8 @@ pub(crate) enum RealmCommand {
         #[command(flatten)]
         host: HostFlags,
     },
+    /// Give the nodes that have joined their own lines, so that clients accept them after their invite has expired
+    Confirm,
     /// Take this host's stopped node out of its realm
     Leave(HostFlags),
     /// Stop enforcing the list: refuse only revoked keys, and record what else would be refused

@@ -45,10 +45,10 @@ fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
         (ConnectError::Refused { refusal: Refusal::Realm(_), .. }, _) => {
             Some("add --realm NAME, or --identity with a file from `sinew grant`".to_owned())
         }
-        (_, None) if error.is_denied() && error.to_string().contains("--peer") => {
+        (_, None) if error.is_denied() && sinew_access::Refusal::is_unknown_key(&error.to_string()) => {
             // The node suggests admitting this key, but it exists only for this run.
             let text = error.to_string();
-            let cause = text.split_once("; ").map_or(text.as_str(), |(cause, _)| cause);
+            let cause = sinew_access::Refusal::cause_in(&text);
             return failure(Code::Denied, format!("{cause}; add --identity with a file from `sinew grant`"));
         }
         (ConnectError::Refused { .. }, _) => None,

@@ -16,7 +16,7 @@ use crate::output::Output;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow::Result<Code> {
-    let admin = Admin::find(drain.admin, &common).await?;
+    let admin = Admin::find_named(drain.admin, &common).await?;
     let node = admin::view(&admin, "/api/v1/node", common.timeout()).await?["node"].clone();
     match admin::post(&admin, "/api/v1/drain", common.timeout()).await? {
         (202, _) => {}

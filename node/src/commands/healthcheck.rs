@@ -9,7 +9,7 @@ use crate::output::Output;
 
 pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> anyhow::Result<Code> {
     let asked = async {
-        let admin = Admin::find(flags, &common).await?;
+        let admin = Admin::find_named(flags, &common).await?;
         admin::get(&admin, "/readyz", common.timeout()).await
     };
     let (status, report) = match asked.await {

@@ -49,6 +49,12 @@ impl Target {
         Ok(Self { servers, realm, identity })
     }
 
+    /// Whether there is an identity file with the addresses of nodes.
+    pub(super) fn is_named_by_identity(common: &Common) -> bool {
+        let identity = common.identity.as_deref().and_then(|path| load_identity(path).ok());
+        identity.as_ref().and_then(Identity::profile).is_some_and(|profile| !profile.servers.is_empty())
+    }
+
     /// `name` appears in the node's list of clients.
     pub(super) fn builder(self, common: &Common, name: &str) -> Builder {
         let builder = Client::builder()

@@ -15,7 +15,9 @@ pub(crate) async fn run(topics: Topics, common: Common, output: Output) -> anyho
     let admin = Admin::find(topics.admin, &common).await?;
     let view = admin::view(&admin, "/api/v1/topics", common.timeout()).await?;
     let rows = view.as_array().map(Vec::as_slice).unwrap_or_default();
-    let shown = rows.iter().filter(|row| !topics.unheard || row["matched"].as_u64() == Some(0));
+    // A node also knows topics whose subscribers it has only looked up, as for a request to a service.
+    let is_unheard = |row: &Value| row["matched"].as_u64() == Some(0) && row["published"].as_u64() != Some(0);
+    let shown = rows.iter().filter(|row| !topics.unheard || is_unheard(row));
     let nothing =
         if topics.unheard { "every topic published here has listeners" } else { "nothing was published here" };
     // The extra columns come last and only when they matter, so that scripts find the others in their places.

@@ -274,7 +274,8 @@ fn a_client_refuses_false_nodes_and_replaced_lists() {
         (8, 7, Some(4), 0, false),
         (9, 7, Some(8), 0, false),
         (9, 6, Some(3), 0, false),
-        (9, 7, Some(4), 100, true),
+        (9, 7, Some(4), 99, true),
+        (9, 7, Some(4), 100, false),
     ] {
         let certificate = issuer.map(|issuer| certificate(issuer, "dev-1"));
         assert_eq!(client.verify(key(n), &proof(&node, line), certificate.as_ref(), at(clock)).is_ok(), valid);

@@ -88,10 +88,7 @@ impl ConnectError {
     /// Whether access control refused the client. Only a revocation is also [final](Self::is_final): the operator can
     /// lift any other refusal.
     pub fn is_denied(&self) -> bool {
-        match self.refusal() {
-            Some(Refusal::Unavailable(reason)) => reason.starts_with(sinew_wire::ACCESS_PREFIX),
-            refusal => matches!(refusal, Some(Refusal::Denied(_))),
-        }
+        self.refusal().is_some_and(|refusal| refusal.is_not_admitted() || matches!(refusal, Refusal::Denied(_)))
     }
 
     /// The node's reason, if the error is a refusal.

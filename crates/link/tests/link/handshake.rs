@@ -451,11 +451,11 @@ async fn who_has_said_nothing_is_told_from_who_has() {
             Address::Unix(path) => Box::new(UnixStream::connect(path).await.unwrap()),
             other => panic!("{other}"),
         };
-        let incoming = listener.accept().await.unwrap();
+        let mut incoming = listener.accept().await.unwrap();
         let silent = tokio::time::timeout(Duration::from_millis(50), incoming.spoken()).await;
         assert!(silent.is_err(), "{scheme}");
         peer.write_all(b"?").await.unwrap();
-        incoming.spoken().await;
+        assert!(incoming.spoken().await.unwrap());
     }
 }
 

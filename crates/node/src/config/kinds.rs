@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sinew_link::{Address, AddressError};
+use sinew_link::{Address, AddressError, Proxies};
 use sinew_protocols::{ListenAddress, check_origin_entry};
 
 use self::Parser::{List, Single};
@@ -188,6 +188,21 @@ pub(super) const ORIGINS: Kind<Vec<String>> = Kind {
     check: |list| list.iter().try_for_each(|entry| check_origin_entry(short_address(entry)?)),
     ..MULTIADDRESSES
 };
+
+pub(super) const NETWORKS: Kind<Vec<String>> = Kind {
+    name: "list of IP addresses, networks",
+    check: |list| {
+        list.iter().try_for_each(|entry| short_address(entry).map(drop))?;
+        Proxies::new(list, &[]).map(drop)
+    },
+    ..MULTIADDRESSES
+};
+
+pub(super) const PORTS: Kind<Vec<u16>> = kind("list of ports", List(parse_ports), |ports| json!(ports));
+
+fn parse_ports(texts: &[String]) -> Result<Vec<u16>, String> {
+    split(texts).map(|text| text.parse().map_err(|_| format!("{} is not a port", quoted(text)))).collect()
+}
 
 fn parse_listeners(texts: &[String]) -> Result<Option<Vec<Address>>, String> {
     let is_unknown = |text: &str| matches!(text.parse::<Address>(), Err(AddressError::UnknownScheme(_)));

@@ -1,5 +1,6 @@
 //! The rules for the listeners of NATS, MQTT and HTTP.
 
+use sinew_link::Proxies;
 use sinew_protocols::ListenAddress;
 
 use super::values::split;
@@ -22,7 +23,16 @@ impl Settings {
         self.persist_retained || self.protocol_listeners.iter().any(|address| address.scheme().starts_with("mqtt"))
     }
 
+    /// The load balancers. Validation has checked their addresses.
+    pub(crate) fn proxies(&self) -> Proxies {
+        Proxies::new(&self.proxy_from, &self.proxy_ports).unwrap_or_default()
+    }
+
     pub(super) fn validate_protocols(&self) -> Result<(), Invalid> {
+        if self.proxy_from.is_empty() && !self.proxy_ports.is_empty() {
+            let problem = "it needs the addresses of the load balancers: add --set proxy.from=ADDRESS".to_owned();
+            return Err(Invalid { key: "proxy.ports", problem });
+        }
         let lacks_certificate = self.tls_certificate.is_none() || self.tls_key.is_none();
         if let Some(address) = self.protocol_listeners.iter().find(|address| address.is_tls() && lacks_certificate) {
             let problem = format!("{address} needs a certificate: add --set tls.certificate=FILE --set tls.key=FILE");

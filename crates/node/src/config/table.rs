@@ -110,6 +110,11 @@ declare! {
         /// PEM file with certificate authorities. If set, clients of `nats+tls`, `mqtts` and `https` need a certificate
         /// from one of these authorities.
         tls_client_ca as "tls.client_ca": Option<PathBuf> = None, PATH;
+        /// Addresses and networks of load balancers. Their TCP connections must start with a PROXY header, version 1
+        /// or 2, which names the client. Nobody else may send one.
+        proxy_from as "proxy.from": Vec<String> = Vec::new(), NETWORKS;
+        /// Ports of the listeners that `proxy.from` applies to. If empty, all but that of `http.local_port`.
+        proxy_ports as "proxy.ports": Vec<u16> = Vec::new(), PORTS;
         /// Port of an HTTP listener on 127.0.0.1. This listener is skipped if the port is taken or another HTTP
         /// listener is configured. `sinew up` defaults to 4700, or to `off` if you configure your own `quic`, `tls` or
         /// `unix` listeners.

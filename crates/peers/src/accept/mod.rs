@@ -96,7 +96,7 @@ async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>) {
 
 /// Runs the transport's handshake and reads the hello. On failure it counts the cause and returns `None`.
 async fn greet(
-    incoming: Incoming,
+    mut incoming: Incoming,
     queued: Queued,
     context: &Context,
 ) -> Option<(Box<Greeting>, Hello, HandshakePermit)> {
@@ -109,7 +109,9 @@ async fn greet(
         debug!(%remote, %error, "handshake failed");
     };
     let timed_out = |_| failed(LinkError::HandshakeTimeout(limit));
-    timeout(limit, incoming.spoken()).await.map_err(timed_out).ok()?;
+    if !timeout(limit, incoming.spoken()).await.map_err(timed_out).ok()?.map_err(failed).ok()? {
+        return None;
+    }
     // The dialer has a timeout too. After half of it, a retry is more likely to succeed than this attempt.
     let Ok(permit) = timeout(limit / 2, queued.acquire()).await else {
         refuse_overloaded(incoming, context);

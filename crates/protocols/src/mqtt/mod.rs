@@ -106,7 +106,7 @@ impl MqttServer {
     async fn connect(&self, connection: &mut Connection) -> Result<(Box<Client>, Hold), Refusal> {
         let from = connection.remote.address;
         let connect = self.context.handshake_step(from, read_connect(connection)).await.unwrap_or_else(Err);
-        let connect = connect.inspect_err(|_| _ = self.context.metrics.handshakes_failed.inc())?;
+        let connect = connect.inspect_err(|reason| connection.count_failed_handshake(reason))?;
         let id = match connect.client_id.as_str() {
             "" => format!("auto-{:032x}", rand::random::<u128>()),
             chosen => chosen.to_owned(),

@@ -102,7 +102,7 @@ impl NatsServer {
             }
             Err(reason)
         });
-        let connect = connect.inspect_err(|_| _ = self.context.metrics.handshakes_failed.inc())?;
+        let connect = connect.inspect_err(|reason| connection.count_failed_handshake(reason))?;
         let (name, no_responders) = (connect.name.clone().unwrap_or_default(), connect.wants_no_responders());
         let credentials = credentials(connect, &info.nonce);
         let hello = Hello { protocol: "nats", name, credentials, remote: connection.remote };

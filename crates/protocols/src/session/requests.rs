@@ -74,7 +74,11 @@ impl Requests {
         let is_served = self.context.discovery.is_announced(name);
         let may_call = self.may_call(name);
 
-        let (published, has_subscribers) = if is_served && may_call && !self.permit.may(Verb::Publish, name) {
+        // A request that only a service hears is a call, and must not count as a message that nobody heard.
+        let is_only_a_call = is_served
+            && may_call
+            && (!self.permit.may(Verb::Publish, name) || (!request.options.retain && runs.is_unheard(request.topic)));
+        let (published, has_subscribers) = if is_only_a_call {
             (Ok(self.skip_publish(request, runs, now)), false)
         } else {
             match runs.append(request.topic, request.options, entry, now) {

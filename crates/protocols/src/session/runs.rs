@@ -107,6 +107,11 @@ impl Runs {
         self.open.as_ref().is_some_and(|(topic, _)| self.publisher.has_subscribers(topic))
     }
 
+    /// Whether the client may publish on a topic, but nobody in the realm subscribes to it.
+    pub(super) fn is_unheard(&mut self, name: &[u8]) -> bool {
+        self.allowed_topic(name).is_ok_and(|topic| !self.publisher.has_subscribers(&topic))
+    }
+
     /// Uses up a sequence number without publishing.
     pub(super) fn skip(&mut self, now: Instant) -> u64 {
         self.flush(now);

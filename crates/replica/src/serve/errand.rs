@@ -98,3 +98,8 @@ impl From<LogError> for Rejection {
         }
     }
 }
+
+#[test]
+fn the_text_that_makes_a_node_of_another_release_retry_stays_as_it_is() {
+    assert_eq!(WRONG_NODE, "the leader has changed");
+}

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use serde_json::json;
 use sinew_access::report::DeniedRow;
-use sinew_access::{Client, Credential, Entry, List, Name, Rules, Verb};
+use sinew_access::{Client, Credential, Entry, List, Name, Refusal, Rules, Verb};
 use sinew_client::PeerId;
 
 use crate::commands::table::Listing;
@@ -36,8 +36,7 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
         let client =
             row.name.clone().or_else(|| row.key.map(|key| short(&key.to_string()))).unwrap_or_else(|| "-".to_owned());
         // The suggested lines replace the advice that follows the cause.
-        let cause =
-            row.reason.split_once("; ").filter(|_| !row.enforced).map_or(row.reason.as_str(), |(cause, _)| cause);
+        let cause = if row.enforced { row.reason.as_str() } else { Refusal::cause_in(&row.reason) };
         let reason = format!("{}{}", if row.enforced { "" } else { "(allowed while open) " }, cause);
         let action = format!("{} {}", row.action, row.subject);
         [row.last.to_string(), row.count.to_string(), node.to_string(), client, row.address.clone(), action, reason]

@@ -10,6 +10,7 @@ use sinew_access::{Invite, InviteFile, InviteScope, JoinFile, List, Name, Realm,
 use super::invocation::Invocation;
 use crate::cli::NewInvite;
 use crate::exit::{Code, usage};
+use crate::operator::change::Operator;
 use crate::operator::key_file::hosts_or;
 use crate::operator::{clock, files};
 
@@ -73,6 +74,7 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
         fields["invite"] = json!(invite.reveal());
         let code = outcome.print_with(output, &fields, &invite.reveal());
         output.hint("on the new host: sinew realm join INVITE && sinew up");
+        output.hint("then here, before the invite expires: sinew realm confirm");
         return code;
     };
     let next = if for_clients {
@@ -84,4 +86,9 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
     };
     fields["file"] = json!(path);
     outcome.print_with(output, &fields, &format!("wrote {}; use it like this: {next}", path.display()))
+}
+
+/// `sinew realm confirm`. Every change of the list adds the nodes that have joined, so an empty one is enough.
+pub(super) async fn confirm(mut operator: Operator) -> Result<Code> {
+    operator.commit(operator.edit("confirm the nodes that have joined")?).await?.print(operator.output)
 }

@@ -115,10 +115,13 @@ fn data_dir(host: &HostFlags, command: &str) -> Result<PathBuf> {
 /// Runs `change` on the directory. Root first becomes its owner, so that the node can read the new files.
 fn as_owner<T>(dir: &Path, command: &str, change: impl FnOnce(&Path) -> io::Result<T>) -> Result<T> {
     let user = rustix::process::geteuid();
-    let changed = match dir.metadata() {
+    let found = dir.metadata();
+    // The errors of `change` name the path that it was given, which is then only `.`.
+    let works_inside = user.is_root() && found.as_ref().is_ok_and(|found| found.uid() != user.as_raw());
+    let changed = match found {
         Ok(found) if found.uid() == user.as_raw() => change(dir),
         // The owner may be unable to traverse the parents, as with /var/lib/private.
-        Ok(found) if user.is_root() => std::env::set_current_dir(dir)
+        Ok(found) if works_inside => std::env::set_current_dir(dir)
             .and_then(|()| become_user(found.uid(), found.gid()))
             .and_then(|()| change(Path::new("."))),
         Ok(_) => Err(io::ErrorKind::PermissionDenied.into()),
@@ -130,8 +133,8 @@ fn as_owner<T>(dir: &Path, command: &str, change: impl FnOnce(&Path) -> io::Resu
             Code::Denied,
             format!("the data directory {dir} belongs to another user: sudo sinew realm {command} --data-dir {dir}"),
         )),
-        Err(error) if error.to_string().starts_with(&dir.to_string()) => Err(error.into()),
-        changed => changed.with_context(|| format!("data directory {dir}")),
+        changed if works_inside => changed.with_context(|| format!("data directory {dir}")),
+        changed => Ok(changed?),
     }
 }
 

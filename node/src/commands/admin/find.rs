@@ -7,11 +7,28 @@ use sinew_node::Address;
 use super::{Admin, view};
 use crate::cli::{AdminFlags, Common};
 use crate::commands::connect::connect;
+use crate::commands::target::Target;
 use crate::exit::{Code, failure};
 
 impl Admin {
-    /// Finds the admin server that the flags name. With only `--server`, asks that node for its admin address.
+    /// As [`Admin::find_named`], but an identity file names the node too, as it does for `pub` and `sub`.
     pub(crate) async fn find(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
+        if flags.admin.is_some() || !common.named_servers().is_empty() || !Target::is_named_by_identity(common) {
+            return Self::find_named(flags, common).await;
+        }
+        match Self::ask_node(common).await {
+            Ok(address) => Ok(Self { address, token: flags.admin_token }),
+            // On a node's host, the file may name another node, whose admin server is out of reach.
+            Err(error) => {
+                let local = Self::find_named(flags, common).await?;
+                view(&local, "/api/v1/node", common.timeout()).await.map(|_| local).map_err(|_| error)
+            }
+        }
+    }
+
+    /// Finds the admin server that the flags name, or else this host's. With only `--server`, asks that node for its
+    /// admin address. For commands that are about one node, where any node of an identity file will not do.
+    pub(crate) async fn find_named(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
         let address = match flags.admin {
             Some(address) => address,
             None if common.named_servers().is_empty() => "127.0.0.1:4600".to_owned(),

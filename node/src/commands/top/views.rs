@@ -200,12 +200,19 @@ fn links(names: &Names<'_>, frame: &Frame) -> Table {
 fn topics(frame: &Frame, window: &Window) -> Table {
     let known: BTreeMap<_, _> = frame.topics.iter().map(|topic| (topic.topic.as_str(), topic)).collect();
     let none = Sums::default();
-    let quiet = frame.topics.iter().filter(|topic| !window.by_topic.iter().any(|row| row.key == topic.topic));
-    let quiet = quiet.map(|topic| (topic.topic.as_str(), &none));
+    let mut unheard = BTreeMap::<&str, u64>::new();
+    for on_node in &frame.unheard {
+        let sum = unheard.entry(&on_node.row.topic).or_default();
+        *sum = sum.saturating_add(on_node.row.messages);
+    }
+    let elsewhere = unheard.keys().copied().filter(|name| !known.contains_key(name));
+    let quiet = frame.topics.iter().map(|topic| topic.topic.as_str()).chain(elsewhere);
+    let quiet = quiet.filter(|name| !window.by_topic.iter().any(|row| row.key == *name)).map(|name| (name, &none));
     let rows = window.by_topic.iter().map(|row| (row.key.as_str(), row)).chain(quiet).map(|(name, sums)| {
         let topic = known.get(name);
         let told = |number: Option<u64>| number.map_or_else(unknown, whole);
-        let matched = topic.map(|topic| topic.matched);
+        let in_realm = unheard.get(name).copied();
+        let matched = topic.map(|topic| topic.matched).or(in_realm.map(|_| 0));
         let matched = told(matched).tone(if matched == Some(0) { Tone::Warning } else { Tone::Plain });
         Row {
             cells: vec![
@@ -217,7 +224,7 @@ fn topics(frame: &Frame, window: &Window) -> Table {
                 latency(sums.p99_us.map(u64::from)),
                 matched,
                 told(topic.map(|topic| topic.published)),
-                told(topic.map(|topic| topic.unheard)),
+                told(topic.map(|topic| topic.unheard).max(in_realm)),
             ],
             more: String::new(),
         }
