@@ -6,6 +6,7 @@ mod driver;
 mod full_disk;
 mod mesh_nat;
 mod mesh_partition;
+mod mesh_reach;
 mod network;
 mod slow_link;
 mod sums;

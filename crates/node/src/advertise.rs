@@ -11,7 +11,12 @@ pub(crate) fn addresses(configured: &[Address], listeners: &[Address], overlay: 
         return configured.iter().map(ToString::to_string).collect();
     }
     let interfaces = interfaces(overlay);
-    let mut found: Vec<Address> = listeners.iter().flat_map(|listener| reachable(listener, &interfaces)).collect();
+    let mut found: Vec<Address> = Vec::new();
+    for address in listeners.iter().flat_map(|listener| reachable(listener, &interfaces)) {
+        if !found.contains(&address) {
+            found.push(address);
+        }
+    }
     if found.iter().any(|address| !address.is_loopback()) {
         found.retain(|address| !address.is_loopback());
     }
@@ -73,6 +78,14 @@ mod tests {
         let listeners = ["quic://0.0.0.0:4400", "tls://[::]:4400", "unix:///run/s.sock", "quic://127.0.0.1:4401"];
         let expected = ["quic://10.0.0.5:4400", "tls://10.0.0.5:4400", "tls://[fd00::5]:4400"];
         assert_eq!(told(&[], &listeners), expected);
+    }
+
+    #[test]
+    fn a_listener_for_each_family_advertises_each_address_once() {
+        assert_eq!(
+            told(&[], &["tls://0.0.0.0:4400", "tls://[::]:4400"]),
+            ["tls://10.0.0.5:4400", "tls://[fd00::5]:4400"]
+        );
     }
 
     #[test]

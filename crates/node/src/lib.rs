@@ -51,6 +51,7 @@ mod otlp;
 mod processors;
 mod protocols;
 mod realm;
+mod remembered;
 mod replicated_log;
 mod retained;
 mod snapshots;

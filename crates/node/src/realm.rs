@@ -12,8 +12,10 @@ use sinew_peers::{AccessControl, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
-use sinew_wire::Features;
+use sinew_wire::{Features, PeerId};
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::remembered::Remembered;
 use crate::{MESH_PORT, Settings, advertise, component_config};
 
 /// How often a drain checks for open calls.
@@ -33,6 +35,8 @@ pub(crate) struct Realm {
 pub(crate) struct Others {
     pub(crate) overlay: Overlay,
     pub(crate) mesh: Mesh,
+    /// The task that remembers members in the data directory.
+    remembering: Option<Arc<AbortOnDropHandle<()>>>,
 }
 
 impl Realm {
@@ -55,7 +59,12 @@ impl Realm {
             let (discovery, _changes) = Discovery::start(discovery, peer, None, None, metrics.clone());
             return Ok(Self { calls: call(&discovery), discovery, others: None });
         }
-        let Started { overlay, events, asks } = start_overlay(config, identity, access).await?;
+        let remembered = match &config.data_dir {
+            Some(dir) => Some(Remembered::load(dir, &config.realm).await),
+            None => None,
+        };
+        let members = remembered.as_ref().map(Remembered::members).unwrap_or_default();
+        let Started { overlay, events, asks } = start_overlay(config, identity, access, members).await?;
         let (discovery, changes) =
             Discovery::start(discovery, peer, Some(overlay.clone()), Some(asks), metrics.clone());
         let calls = call(&discovery);
@@ -85,7 +94,9 @@ impl Realm {
             dialer: Dialer::new(identity.clone(), component_config::link(config)),
             metrics: metrics.clone(),
         });
-        Ok(Self { discovery, calls, others: Some(Others { overlay, mesh }) })
+        let remembering =
+            remembered.map(|file| Arc::new(AbortOnDropHandle::new(tokio::spawn(file.follow(mesh.clone())))));
+        Ok(Self { discovery, calls, others: Some(Others { overlay, mesh, remembering }) })
     }
 
     /// Refuses new calls and waits up to `timeout` for open ones to finish.
@@ -101,7 +112,10 @@ impl Realm {
 
     /// Announces the node's departure, flushes the queues to other nodes and closes all links.
     pub(crate) async fn leave(&self, timeout: Duration) {
-        if let Some(Others { overlay, mesh }) = &self.others {
+        if let Some(Others { overlay, mesh, remembering }) = &self.others {
+            if let Some(task) = remembering {
+                task.abort();
+            }
             mesh.drain(timeout).await;
             overlay.clone().shutdown().await;
         }
@@ -113,8 +127,10 @@ async fn start_overlay(
     config: &Settings,
     identity: &Identity,
     access: &AccessControl,
+    remembered: Vec<(PeerId, Vec<String>)>,
 ) -> Result<Started, OverlayError> {
     let mut overlay = component_config::overlay(config);
+    overlay.remembered = remembered;
     overlay.filter = Some(access.peer_filter());
     let usual = (Ipv4Addr::LOCALHOST, MESH_PORT);
     let is_free = || UdpSocket::bind(usual).is_ok() && TcpListener::bind(usual).is_ok();

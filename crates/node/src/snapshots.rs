@@ -94,7 +94,7 @@ fn overlay(others: &Others) -> Value {
 
 fn peers(handles: &Handles) -> Value {
     let Some(others) = &handles.realm.others else { return json!([]) };
-    let blocked = others.mesh.blocked();
+    let blocked = others.mesh.unlinked();
     let row = |peer: PeerInfo| {
         let blocked = blocked.iter().find(|blocked| blocked.peer == peer.info.peer);
         json!({

@@ -7,6 +7,8 @@ use lru::LruCache;
 use rand::RngExt;
 use sinew_wire::PeerId;
 
+use crate::status::Unreached;
+
 /// Maximum number of tracked peers. The oldest failure is forgotten first.
 const PEERS: usize = 4096;
 
@@ -23,8 +25,12 @@ const RECENT: Duration = Duration::from_secs(120);
 /// Maximum delay after that.
 const LONGEST: Duration = Duration::from_secs(15);
 
+/// How long after its latest failure a peer is reported as unreached.
+const REPORTED: Duration = Duration::from_secs(60);
+
 struct Failed {
     since: Instant,
+    last: Instant,
     times: u32,
     until: Instant,
 }
@@ -44,10 +50,18 @@ impl Backoff {
     }
 
     pub(crate) fn failed(&mut self, peer: PeerId, now: Instant) {
-        let failed = self.failed.get_or_insert_mut(peer, || Failed { since: now, times: 0, until: now });
+        let failed = self.failed.get_or_insert_mut(peer, || Failed { since: now, last: now, times: 0, until: now });
+        failed.last = now;
         failed.times = failed.times.saturating_add(1);
         let max = if now.saturating_duration_since(failed.since) < RECENT { LONGEST_IF_RECENT } else { LONGEST };
         failed.until = now + jittered(FIRST, failed.times, max);
+    }
+
+    /// The peers whose latest failure is recent.
+    pub(crate) fn recent(&self, now: Instant) -> impl Iterator<Item = Unreached> {
+        let latest_first =
+            self.failed.iter().take_while(move |(_, failed)| now.saturating_duration_since(failed.last) < REPORTED);
+        latest_first.map(|(peer, failed)| Unreached { peer: *peer, since: failed.since, last: failed.last })
     }
 
     pub(crate) fn succeeded(&mut self, peer: &PeerId) {

@@ -69,8 +69,7 @@ pub(crate) struct ProtocolNames {
     /// The protocol version that identify reports.
     pub(crate) version: String,
     pub(crate) kad: StreamProtocol,
-    pub(crate) message: StreamProtocol,
-    pub(crate) link: StreamProtocol,
+    streams: streams::Names,
     membership: StreamProtocol,
     discovery: StreamProtocol,
 }
@@ -88,8 +87,7 @@ impl ProtocolNames {
         Ok(Self {
             version: format!("/sinew/{realm}/1"),
             kad: name("kad"),
-            message: name("message"),
-            link: name("link"),
+            streams: ["message", "link", "detour", "cloned"].map(name),
             membership: name("membership"),
             discovery: name("discovery"),
         })
@@ -140,7 +138,7 @@ impl Behaviour {
                     .with_cache_size(usize::try_from(config.max_connections).unwrap_or(usize::MAX).clamp(1, 4096)),
             ),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_INTERVAL)),
-            streams: streams::Behaviour::new(names.message.clone(), names.link.clone()),
+            streams: streams::Behaviour::new(names.streams.clone()),
             membership: requests(names, Purpose::Membership, counters),
             discovery: requests(names, Purpose::Discovery, counters),
             kad: kademlia(peer, names, config),
@@ -235,7 +233,7 @@ fn relay_server(peer: PeerId) -> relay::Behaviour {
 
 /// Filters the observed addresses that reach the AutoNAT client.
 ///
-/// The client never forgets a candidate, so it gets at most [`CANDIDATES`], and no loopback addresses. Confirmations of
+/// The client never forgets a candidate, so it gets at most [`CANDIDATES`], and no loopback addresses or detours. Confirmations of
 /// our own listen addresses are dropped, because each would trigger a needless update to all peers.
 pub(crate) struct CandidateFilter<B> {
     inner: B,
@@ -278,7 +276,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for CandidateFilter<B> {
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         match &event {
             FromSwarm::NewExternalAddrCandidate(candidate) => {
-                if address::is_loopback(candidate.addr) {
+                if address::ip(candidate.addr).is_none_or(|ip| ip.is_loopback()) {
                     return;
                 }
                 if !self.forwarded.contains(candidate.addr) {

@@ -19,7 +19,7 @@ pub enum Reserve {
     WhenPrivate,
     /// Always, at up to two relays.
     Always,
-    /// Only at the relays listed in [`OverlayConfig::listen`].
+    /// Only at the relays listed in [`OverlayConfig::listen`]. The node also neither takes nor carries detours.
     Never,
 }
 
@@ -36,6 +36,9 @@ pub struct OverlayConfig {
     /// Multiaddresses of the first nodes to contact. They are dialled in parallel and redialled whenever they are
     /// disconnected. Names (`/dns`, `/dns4`, `/dns6`) are resolved for each dial. `/p2p/ID` is optional.
     pub bootstrap: Vec<String>,
+    /// Members of an earlier run, with their multiaddresses. Each is dialled until it has answered once, for a minute
+    /// and for as long as the node has no peer.
+    pub remembered: Vec<(PeerId, Vec<String>)>,
     /// Look for nodes in the local network with multicast DNS. Default off.
     pub mdns: bool,
     /// Act as a relay for other nodes. This declares the node reachable at [`OverlayConfig::external`], or at its
@@ -69,6 +72,7 @@ impl Default for OverlayConfig {
             realm: "default".into(),
             listen: Vec::new(),
             bootstrap: Vec::new(),
+            remembered: Vec::new(),
             mdns: false,
             relay_server: false,
             reserve: Reserve::default(),

@@ -101,6 +101,7 @@ impl Overlay {
         Status {
             provided: self.shared.provided.lock().due.len(),
             links: self.shared.links.load(Ordering::Relaxed),
+            carried: self.shared.carried.load(Ordering::Relaxed),
             commands_queued: self.commands.max_capacity() - self.commands.capacity(),
             commands_capacity: self.commands.max_capacity(),
             messages_queued_bytes: self.shared.budget.used(),
@@ -223,7 +224,7 @@ impl Overlay {
     }
 
     /// Reports that a connected peer does not answer. It may have restarted or its path may be broken, so the overlay
-    /// dials it again. The new connection replaces the old ones if it reaches a new incarnation.
+    /// probes its connections and dials it again. The new connection replaces those that stay silent.
     pub fn doubt(&self, peer: PeerId) {
         // If the queue is full, pings detect the problem later.
         let _busy = self.commands.try_send(Command::Doubt { peer, gone: false });

@@ -23,6 +23,7 @@ mod behaviour;
 mod book;
 mod codec;
 mod config;
+mod detour;
 mod error;
 mod event;
 mod gate;
@@ -44,7 +45,7 @@ pub use error::{DhtError, OverlayError, RequestError, SendError};
 pub use event::{Ask, Event, Purpose};
 pub use handle::{Overlay, Started};
 pub use shared::Beat;
-pub use status::{BootstrapStatus, Counters, Nat, OverlayPeer, Status};
+pub use status::{BootstrapStatus, Counters, Nat, OverlayPeer, Status, Unreached};
 
 /// Largest message of [`Overlay::send`], in bytes.
 pub const MAX_MESSAGE: usize = 60 << 10;

@@ -53,6 +53,8 @@ pub(crate) struct Shared {
     pub(crate) book: Arc<Mutex<AddressBook>>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) links: Arc<AtomicUsize>,
+    /// Detours that this node carries or is setting up.
+    pub(crate) carried: Arc<AtomicUsize>,
     pub(crate) provided: Mutex<Provided>,
     pub(crate) peers: ArcSwap<Vec<OverlayPeer>>,
     /// Excludes the fields that a handle reads directly.
@@ -68,6 +70,7 @@ impl Shared {
             counters: Arc::default(),
             book: Arc::new(Mutex::new(AddressBook::new())),
             budget: Budget::new(MESSAGE_MEMORY),
+            carried: Arc::default(),
             links: Arc::default(),
             provided: Mutex::default(),
             peers: ArcSwap::default(),

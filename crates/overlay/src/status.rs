@@ -2,6 +2,10 @@ use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
 
+/// What the operator of a refused node has to do.
+pub(crate) const REMEDY: &str = "another running node has the same identity, as happens when a host or a data \
+    directory is copied: stop this node, give it an empty data directory, and join it to the realm again";
+
 /// Whether others can dial this node, as far as it knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Nat {
@@ -42,6 +46,17 @@ pub struct OverlayPeer {
     pub agent: String,
 }
 
+/// A peer to which no path was found, neither a direct one nor one through another node.
+#[derive(Debug, Clone, Copy)]
+pub struct Unreached {
+    /// The peer.
+    pub peer: PeerId,
+    /// When the first attempt failed.
+    pub since: Instant,
+    /// When the latest attempt failed.
+    pub last: Instant,
+}
+
 /// The state of one address of [`OverlayConfig::bootstrap`](crate::OverlayConfig::bootstrap).
 #[derive(Debug, Clone)]
 pub struct BootstrapStatus {
@@ -80,6 +95,12 @@ pub struct Status {
     pub reservations: usize,
     /// Links that run over the overlay now.
     pub links: usize,
+    /// Detours that this node carries for others now.
+    pub carried: usize,
+    /// Peers that were tried in the last minute, in vain.
+    pub unreached: Vec<Unreached>,
+    /// Within the last minute a peer has refused this node, because another running node has its identity.
+    pub cloned: bool,
     /// Commands that wait for the task.
     pub commands_queued: usize,
     /// Capacity of the command queue.
@@ -93,6 +114,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// Explains why peers refuse this node, and what to do. `None` if they don't.
+    pub fn refusal(&self) -> Option<String> {
+        self.cloned.then(|| REMEDY.to_owned())
+    }
+
     /// Explains why this node has no peer despite its bootstrap addresses. `None` if it has a peer, or no bootstrap
     /// address other than its own.
     pub fn alone(&self) -> Option<String> {
@@ -212,6 +238,18 @@ counters! {
     queries_failed,
     /// DHT queries that stopped waiting for silent nodes, because enough others had answered.
     queries_cut,
+    /// Connections that did not answer a probe in time.
+    connections_stalled,
+    /// Connections refused, because another running node has the same identity.
+    refused_clones,
+    /// Detours that this node took to a peer that it could not dial.
+    detours_taken,
+    /// Detours that this node carried for others.
+    detours_carried,
+    /// Bytes carried for others, in both directions.
+    detour_bytes_carried,
+    /// Detours refused, because there were too many or this node takes no part in them.
+    refused_detours,
     /// Holes punched.
     holes_punched,
     /// Holes that could not be punched.

@@ -16,16 +16,17 @@ use parking_lot::Mutex;
 
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::book::AddressBook;
+use crate::detour::DetourTransport;
 use crate::names::DnsTransport;
 use crate::quic_first::QuicFirst;
 use crate::status::AtomicCounters;
 use crate::{OverlayConfig, OverlayError, address};
 
-/// Timeout of a direct connection, including its handshake. It can be short, because failed dials are retried.
+/// Timeout of QUIC's handshake and of TCP's, which take one round trip. It can be short, because failed dials are retried.
 const HANDSHAKE: Duration = Duration::from_secs(4);
 
-/// Timeout of a relayed connection, which needs two handshakes.
-const CONNECT: Duration = Duration::from_secs(10);
+/// Timeout of a whole connection. Over TCP it takes four round trips, and through a relay twice as many.
+const CONNECT: Duration = Duration::from_secs(20);
 
 /// QUIC's idle timeout. The membership detects a killed peer sooner.
 const QUIC_IDLE: Duration = Duration::from_secs(30);
@@ -47,10 +48,11 @@ pub(crate) fn build(
     config: &OverlayConfig,
     book: Arc<Mutex<AddressBook>>,
     counters: &Arc<AtomicCounters>,
+    detours: DetourTransport,
 ) -> Result<Swarm<Behaviour>, OverlayError> {
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
-    let transport = transport(keypair, relay_transport)?;
+    let transport = transport(keypair, relay_transport, detours)?;
     let behaviour = Behaviour::new(keypair, names, config, relay_client, book, counters)?;
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
@@ -62,6 +64,7 @@ pub(crate) fn build(
 fn transport(
     keypair: &Keypair,
     relay: relay::client::Transport,
+    detours: DetourTransport,
 ) -> Result<Boxed<(PeerId, StreamMuxerBox)>, OverlayError> {
     let noise = noise::Config::new(keypair)
         .map_err(|error| OverlayError::Setup { what: "noise", source: io::Error::other(error) })?;
@@ -77,17 +80,18 @@ fn transport(
     settings.max_connection_data = CONNECTION_WINDOW;
     let quic = quic::tokio::Transport::new(settings).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
 
-    let tcp = tcp::tokio::Transport::new(tcp::Config::new().nodelay(true))
+    let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), HANDSHAKE)
         .upgrade(Version::V1Lazy)
         .authenticate(noise.clone())
         .multiplex(muxer.clone())
-        .timeout(HANDSHAKE)
+        .timeout(CONNECT / 2)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
 
     let direct = quic.or_transport(tcp).map(|either, _| either.into_inner());
     let direct = direct.and_then(|(peer, muxer), point| ready(check_peer(peer, point).map(|()| (peer, muxer)))).boxed();
     let direct = DnsTransport::new(QuicFirst::new(direct));
-    let relayed = relay
+    let relayed = detours
+        .or_transport(relay)
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(muxer)

@@ -8,7 +8,7 @@ use sinew_connection::{Channel, Greeting};
 use sinew_link::Dialer;
 use sinew_membership::{Membership, NodeInfo, Record, Refused, Signer};
 use sinew_observe::{Metrics, Pulse, Readings};
-use sinew_overlay::{Event, Overlay};
+use sinew_overlay::{Event, Overlay, Unreached};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::{Discovery, LocalChanges};
@@ -31,6 +31,9 @@ const COMMANDS: usize = 1_024;
 
 /// How often a drain checks whether everything is flushed.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
+
+/// For how long the overlay must have failed to reach a member. By then it has found a detour, or the member is down.
+const NO_PATH: Duration = Duration::from_secs(10);
 
 /// The parts of this node that the mesh needs.
 pub struct MeshParts {
@@ -243,6 +246,21 @@ impl Mesh {
         blocked
     }
 
+    /// The members that are blocked, and those that only others reach, sorted by id. This node may not know the
+    /// subscriptions of the latter, so it can't tell whether there is work for them.
+    pub fn unlinked(&self) -> Vec<Blocked> {
+        let mut all = self.blocked();
+        for Unreached { peer, since, last } in self.context.overlay.status().unreached {
+            let Some(since) = self.context.members.get(&peer).map(|member| member.since.max(since)) else { continue };
+            if last.saturating_duration_since(since) >= NO_PATH {
+                all.push(Blocked { peer, since, reason: "no path to it, directly or through another node".to_owned() });
+            }
+        }
+        all.sort_by_key(|blocked| blocked.peer);
+        all.dedup_by_key(|blocked| blocked.peer);
+        all
+    }
+
     /// How many other nodes are up.
     pub fn peer_count(&self) -> usize {
         self.context.members.len()
@@ -268,6 +286,7 @@ impl Mesh {
                 ("records", status.records as u64),
                 ("relays", status.relays.len() as u64),
                 ("reservations", status.reservations as u64),
+                ("carried", status.carried as u64),
                 ("links", status.links as u64),
             ]
         });

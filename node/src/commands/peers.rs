@@ -37,5 +37,6 @@ fn line(row: &Value) -> [String; 8] {
     let client =
         client.iter().filter_map(Value::as_str).filter(|text| text.contains("://")).collect::<Vec<_>>().join(" ");
     let interest = row["patterns"].as_u64().unwrap_or(0).to_string();
-    [text("node"), text("state"), text("path"), rtt, text("region"), interest, client, node_name(row)]
+    let state = if row["blocked"].is_string() { "no-link".to_owned() } else { text("state") };
+    [text("node"), state, text("path"), rtt, text("region"), interest, client, node_name(row)]
 }

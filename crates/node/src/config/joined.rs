@@ -1,5 +1,6 @@
 //! The settings of a node that has joined a realm with an access list.
 
+use std::net::{Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 
 use sinew_link::Address;
@@ -8,8 +9,6 @@ use super::Settings;
 
 /// The join file's name in the data directory.
 pub(crate) const JOIN_NAME: &str = "join";
-
-const ALL_INTERFACES: &str = "0.0.0.0";
 
 impl Settings {
     /// The join file, if one is configured or the data directory has one.
@@ -23,23 +22,67 @@ impl Settings {
         self.open || self.join_path().is_some()
     }
 
-    /// A node that has joined listens on all interfaces by default.
+    /// A node that has joined listens on all interfaces by default, with IPv4 and IPv6.
     pub(crate) fn with_joined_defaults(&self) -> Self {
+        if self.join_path().is_none() { self.clone() } else { self.on_all_interfaces(has_ipv6()) }
+    }
+
+    fn on_all_interfaces(&self, ipv6: bool) -> Self {
         let mut settings = self.clone();
-        if self.join_path().is_none() {
-            return settings;
-        }
+        let families = &[("ip4", "0.0.0.0"), ("ip6", "::")][..if ipv6 { 2 } else { 1 }];
         if self.listen.is_none() {
-            for address in settings.listen.insert(self.listeners()) {
-                if let Address::Quic { host, .. } | Address::Tls { host, .. } = address {
-                    *host = ALL_INTERFACES.to_owned();
+            let (defaults, listen) = (self.listeners(), settings.listen.insert(Vec::new()));
+            for (_, any) in families {
+                for mut address in defaults.clone() {
+                    if let Address::Quic { host, .. } | Address::Tls { host, .. } = &mut address {
+                        *host = (*any).to_owned();
+                    }
+                    if !listen.contains(&address) {
+                        listen.push(address);
+                    }
                 }
             }
         }
         if self.mesh.listen.is_none() && !settings.listeners().iter().all(Address::is_loopback) {
-            let defaults = self.mesh.listeners().into_iter();
-            settings.mesh.listen = Some(defaults.map(|address| address.replace("127.0.0.1", ALL_INTERFACES)).collect());
+            let of_family = |(family, any): &(&str, &str)| {
+                let host = format!("{family}/{any}");
+                self.mesh.listeners().into_iter().map(move |address| address.replace("ip4/127.0.0.1", &host))
+            };
+            settings.mesh.listen = Some(families.iter().flat_map(of_family).collect());
         }
         settings
+    }
+}
+
+/// Whether the host has IPv6. Where it is only switched off, `[::]` can still be bound, but not `[::1]`.
+fn has_ipv6() -> bool {
+    UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listeners(ipv6: bool) -> Vec<String> {
+        let settings = Settings::default().on_all_interfaces(ipv6);
+        settings.listeners().iter().map(Address::to_string).chain(settings.mesh_listeners()).collect()
+    }
+
+    #[test]
+    fn every_default_listener_has_both_families_if_the_host_has() {
+        let (quic, tls) = ("quic://0.0.0.0:4400", "tls://0.0.0.0:4400");
+        let (udp, tcp) = ("/ip4/0.0.0.0/udp/4500/quic-v1", "/ip4/0.0.0.0/tcp/4500");
+        assert_eq!(listeners(false), [quic, tls, udp, tcp]);
+        let both = [
+            quic,
+            tls,
+            "quic://[::]:4400",
+            "tls://[::]:4400",
+            udp,
+            tcp,
+            "/ip6/::/udp/4500/quic-v1",
+            "/ip6/::/tcp/4500",
+        ];
+        assert_eq!(listeners(true), both);
     }
 }

@@ -179,7 +179,8 @@ declare! {
         /// Act as a relay for nodes that can't be reached directly. Other nodes must be able to dial this one, at its
         /// listeners or at `mesh.external`.
         relay_server: bool = false, SWITCH;
-        /// When this node reserves an address on a relay.
+        /// When this node reserves an address on a relay. With `never` it also takes no detours through other members,
+        /// and carries none.
         use_relays: UseRelays = UseRelays::WhenPrivate, USE_RELAYS;
         /// Additional mesh addresses at which this node is reachable, such as a forwarded port or a public name.
         external: Vec<String> = Vec::new(), MULTIADDRESSES;

@@ -34,6 +34,8 @@ impl PeerCheck {
             Some(why) if !accepted.load(Ordering::Relaxed) => Err(why),
             _ => Ok(()),
         });
+        let asked = overlay.clone();
+        health.probe("identity", Scope::Ready, move || asked.status().refusal().map_or(Ok(()), Err));
         health.state_fact("alone", false);
         Self { overlay, health: health.clone(), isolation: Isolation::default(), had_peers: false, alone }
     }

@@ -6,7 +6,7 @@
 //! | `queues` | no queue stays nearly full |
 //! | `disk` | the data directory is writable |
 //! | `clock` | the wall clock is set and does not jump |
-//! | `alone` | a node with bootstrap addresses has a peer |
+//! | `alone` | a node with bootstrap addresses has a peer, and none refuses it as a clone |
 //! | `links` | links open to the nodes with pending traffic |
 
 mod alone;

@@ -6,28 +6,27 @@ use hashbrown::HashMap;
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::{
-    ConnectionClosed, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, StreamProtocol,
-    THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+    ConnectionClosed, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler,
+    THandlerInEvent, THandlerOutEvent, ToSwarm,
 };
 use libp2p::{Multiaddr, PeerId};
 
 use super::handler::{Handler, OpenStream};
-use super::{Event, Kind, Problem};
+use super::{Event, Kind, Names, Problem};
 
 /// Maximum number of streams being opened per connection.
 const OPENING: usize = 32;
 
 pub(crate) struct Behaviour {
-    message: StreamProtocol,
-    link: StreamProtocol,
+    names: Names,
     events: VecDeque<ToSwarm<Event, OpenStream>>,
     /// Tokens of the streams being opened.
     opening: HashMap<ConnectionId, Vec<u64>>,
 }
 
 impl Behaviour {
-    pub(crate) fn new(message: StreamProtocol, link: StreamProtocol) -> Self {
-        Self { message, link, events: VecDeque::new(), opening: HashMap::new() }
+    pub(crate) fn new(names: Names) -> Self {
+        Self { names, events: VecDeque::new(), opening: HashMap::new() }
     }
 
     /// Opens a stream on an established connection. An event with this token always follows.
@@ -52,7 +51,7 @@ impl Behaviour {
     }
 
     fn handler(&self, peer: PeerId, connection: ConnectionId) -> Handler {
-        Handler::new(peer, connection, [self.message.clone(), self.link.clone()])
+        Handler::new(peer, connection, self.names.clone())
     }
 }
 

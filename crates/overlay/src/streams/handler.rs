@@ -13,10 +13,10 @@ use libp2p::swarm::{
     SubstreamProtocol,
 };
 
-use super::{Event, Kind, Problem};
+use super::{Event, Kind, Names, Problem};
 
 /// Timeout for negotiating a stream's protocol.
-const NEGOTIATION: Duration = Duration::from_secs(5);
+const NEGOTIATION: Duration = Duration::from_secs(10);
 
 /// Maximum inbound streams queued between two polls.
 const WAITING: usize = 64;
@@ -38,7 +38,7 @@ pub(crate) struct Handler {
 }
 
 impl Handler {
-    pub(super) fn new(peer: PeerId, connection: ConnectionId, protocols: [StreamProtocol; 2]) -> Self {
+    pub(super) fn new(peer: PeerId, connection: ConnectionId, protocols: Names) -> Self {
         Self { peer, connection, protocols: Protocols(protocols), wanted: VecDeque::new(), events: VecDeque::new() }
     }
 }
@@ -103,11 +103,11 @@ impl ConnectionHandler for Handler {
 
 /// The protocol names, indexed by [`Kind`]. As an upgrade, it returns the stream unchanged with its kind.
 #[derive(Clone)]
-pub(crate) struct Protocols([StreamProtocol; 2]);
+pub(crate) struct Protocols(Names);
 
 impl UpgradeInfo for Protocols {
     type Info = StreamProtocol;
-    type InfoIter = [StreamProtocol; 2];
+    type InfoIter = Names;
 
     fn protocol_info(&self) -> Self::InfoIter {
         self.0.clone()
@@ -120,6 +120,7 @@ impl InboundUpgrade<Stream> for Protocols {
     type Future = Ready<Result<Self::Output, Infallible>>;
 
     fn upgrade_inbound(self, stream: Stream, protocol: StreamProtocol) -> Self::Future {
-        ready(Ok((stream, if protocol == self.0[Kind::Link as usize] { Kind::Link } else { Kind::Message })))
+        let kind = Kind::ALL.into_iter().find(|kind| self.0[*kind as usize] == protocol);
+        ready(Ok((stream, kind.expect("only these protocols are offered"))))
     }
 }

@@ -1,4 +1,4 @@
-//! Plain streams of two protocols, messages and links, on a connection that the caller chooses.
+//! Plain streams of the protocols in [`Kind`], on a connection that the caller chooses.
 //!
 //! It differs from `libp2p-stream` in three ways. The caller picks the connection, and so can prefer a direct one.
 //! Inbound streams that arrive together are not dropped. Closed connections leave no state behind. It never dials.
@@ -8,7 +8,7 @@ mod handler;
 
 pub(crate) use behaviour::Behaviour;
 use libp2p::PeerId;
-use libp2p::swarm::{ConnectionId, Stream};
+use libp2p::swarm::{ConnectionId, Stream, StreamProtocol};
 
 /// What happened to a stream.
 #[derive(Debug)]
@@ -26,7 +26,17 @@ pub(crate) enum Event {
 pub(crate) enum Kind {
     Message,
     Link,
+    Detour,
+    /// Carries nothing. Opening it tells the peer that another running node has its identity.
+    Cloned,
 }
+
+impl Kind {
+    pub(crate) const ALL: [Self; 4] = [Self::Message, Self::Link, Self::Detour, Self::Cloned];
+}
+
+/// The protocol names, indexed by [`Kind`].
+pub(crate) type Names = [StreamProtocol; Kind::ALL.len()];
 
 /// Why a stream was not opened.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use libp2p::{Multiaddr, PeerId as Libp2pId, autonat, connection_limits, identify
 use sinew_wire::PeerId;
 
 use super::messages::State;
-use super::peer::{Connection, Early, Peer};
+use super::peer::{Connection, Peer, Rival};
 use super::{Task, count};
 use crate::behaviour::BehaviourEvent;
 use crate::book::PER_PEER;
@@ -103,9 +103,8 @@ impl Task {
                 if let Some(peer) = peer_id::from_libp2p(&peer).and_then(|id| self.peers.get_mut(&id)) {
                     peer.rtt = Some(rtt);
                     peer.last_received = now;
-                    if let Some(connection) = peer.connection(connection) {
-                        connection.heard = now;
-                    }
+                    let peer = peer.id;
+                    self.on_answer(peer, connection, now);
                 }
             }
             BehaviourEvent::Streams(event) => self.on_stream(event, now),
@@ -199,7 +198,7 @@ impl Task {
             self.reserved.remove(&libp2p_id);
         }
         if !entry.connections.is_empty() {
-            entry.early.retain(|early| !matches!(early, Early::Stream { connection, .. } if *connection == id));
+            entry.early.retain(|early| early.connection() != id);
             return;
         }
         // A peer whose access list refuses this node closes the connection right after the handshake, before it
@@ -230,10 +229,21 @@ impl Task {
     }
 
     /// Handles a peer's identify message.
-    fn on_identified(&mut self, libp2p_id: Libp2pId, connection: ConnectionId, info: identify::Info, now: Instant) {
+    pub(super) fn on_identified(
+        &mut self,
+        libp2p_id: Libp2pId,
+        connection: ConnectionId,
+        info: identify::Info,
+        now: Instant,
+    ) {
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
         if info.protocol_version != self.names.version {
             return self.on_foreign(peer, &info.protocol_version, now);
+        }
+        if let Some(incarnation) = agent::split(&info.agent_version).1
+            && self.is_rival(peer, connection, incarnation)
+        {
+            return self.hold_rival(peer, connection, Rival { since: now, incarnation, info });
         }
         let number = self.number();
         let Some(entry) = self.peers.get_mut(&peer).filter(|entry| !entry.connections.is_empty()) else { return };
@@ -246,10 +256,11 @@ impl Task {
         let mut routes = entry.listen.clone();
         if let Some(connection) = entry.connection(connection) {
             connection.seen_at = address::ip(&info.observed_addr).filter(|_| !connection.relayed);
-            routes.extend(connection.dialled.then(|| connection.remote.clone()));
+            (connection.admitted, connection.rival) = (true, None);
+            routes.extend((connection.dialled && !connection.is_detour()).then(|| connection.remote.clone()));
         }
         let new = entry.member.is_none();
-        let early = if new { std::mem::take(&mut entry.early) } else { Vec::new() };
+        let early: Vec<_> = entry.early.extract_if(.., |early| early.connection() == connection).collect();
         if new {
             entry.member = Some(number);
             entry.since = now;
@@ -265,9 +276,11 @@ impl Task {
             self.backoff.succeeded(&peer);
             self.bootstrap.member(peer);
             self.event_queue.peer_changed(peer);
-            for early in early {
-                self.on_early(peer, early, now);
-            }
+        }
+        for early in early {
+            self.on_early(peer, early, now);
+        }
+        if new {
             self.now_connected(peer, now);
         }
     }
@@ -336,6 +349,18 @@ impl Task {
         self.dirty = true;
     }
 
+    pub(super) fn circuit_opened(&mut self, ends: [Libp2pId; 2]) {
+        for end in ends {
+            *self.circuits.entry(end).or_default() += 1;
+        }
+    }
+
+    pub(super) fn circuit_closed(&mut self, ends: [Libp2pId; 2]) {
+        for end in ends {
+            count_down(&mut self.circuits, &end);
+        }
+    }
+
     fn on_relay_server(&mut self, event: relay::Event) {
         match event {
             relay::Event::ReservationReqAccepted { src_peer_id, .. } => {
@@ -347,14 +372,10 @@ impl Task {
             // libp2p reports this for every closed connection, even one without the reservation. See `on_closed`.
             relay::Event::ReservationClosed { .. } => {}
             relay::Event::CircuitReqAccepted { src_peer_id, dst_peer_id } => {
-                for end in [src_peer_id, dst_peer_id] {
-                    *self.circuits.entry(end).or_default() += 1;
-                }
+                self.circuit_opened([src_peer_id, dst_peer_id])
             }
             relay::Event::CircuitClosed { src_peer_id, dst_peer_id, .. } => {
-                for end in [src_peer_id, dst_peer_id] {
-                    count_down(&mut self.circuits, &end);
-                }
+                self.circuit_closed([src_peer_id, dst_peer_id])
             }
             _ => {}
         }

@@ -7,6 +7,7 @@ use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId as Libp2pId, connection_limits};
 use sinew_wire::PeerId;
 
+use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Peer};
 use super::{Task, count};
 use crate::backoff::{Backoff, jittered};
@@ -24,6 +25,9 @@ const SILENT: Duration = Duration::from_secs(4);
 
 /// Maximum delay before retrying a better path.
 const MAX_UPGRADE_DELAY: Duration = Duration::from_secs(300);
+
+/// How long after its start a node that has peers still dials remembered members. Its peers may have restarted too.
+const REMEMBERED: Duration = Duration::from_secs(60);
 
 impl Task {
     /// Dials a bootstrap address.
@@ -58,7 +62,7 @@ impl Task {
     }
 
     /// Starts a dial and lets it pass the gate.
-    fn dial(&mut self, options: DialOpts) -> Result<(), DialError> {
+    pub(super) fn dial(&mut self, options: DialOpts) -> Result<(), DialError> {
         self.swarm.behaviour_mut().gate.expect(options.connection_id());
         self.swarm.dial(options)?;
         count!(self, dials);
@@ -81,13 +85,15 @@ impl Task {
         if !entry.connections.is_empty() || entry.dialling {
             return;
         }
+        let libp2p_id = entry.libp2p_id;
+        self.seek_detour(peer, now + DIRECT_FIRST);
         if !self.backoff.may_dial(&peer, now) {
             count!(self, dials_held_back);
             self.give_up(peer);
             return;
         }
         // The addresses come from the address book, identify and the routing table.
-        let options = DialOpts::peer_id(entry.libp2p_id).build();
+        let options = DialOpts::peer_id(libp2p_id).build();
         match self.dial(options) {
             Ok(()) | Err(DialError::DialPeerConditionFalse(_)) => {
                 if let Some(entry) = self.peers.get_mut(&peer) {
@@ -111,6 +117,7 @@ impl Task {
         if let Some(entry) = self.peers.get_mut(&peer) {
             entry.suspected = Some(now);
         }
+        self.probe(peer, now);
         let silent =
             |entry: &&Peer| now.saturating_duration_since(entry.last_received) > if gone { SILENT } else { DOUBTFUL };
         let Some(entry) = self.peers.get(&peer).filter(|entry| !entry.connections.is_empty()).filter(silent) else {
@@ -143,6 +150,16 @@ impl Task {
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
         if libp2p_id != self.libp2p_id && !self.swarm.is_connected(&libp2p_id) && self.backoff.may_dial(&peer, now) {
             let _under_way = self.dial(DialOpts::peer_id(libp2p_id).build());
+        }
+    }
+
+    /// Dials the members of an earlier run that have not answered yet.
+    pub(super) fn dial_remembered(&mut self, now: Instant) {
+        let has_peers = self.peers.values().any(Peer::is_member);
+        let is_over = has_peers && now.saturating_duration_since(self.started) > REMEMBERED;
+        self.config.remembered.retain(|(peer, _)| !is_over && !self.peers.get(peer).is_some_and(Peer::is_member));
+        for libp2p_id in self.config.remembered.iter().map(|(peer, _)| peer_id::to_libp2p(peer)).collect::<Vec<_>>() {
+            self.dial_nearby(libp2p_id, now);
         }
     }
 

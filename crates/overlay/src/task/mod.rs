@@ -4,6 +4,7 @@
 mod bootstrap;
 mod close;
 mod connections;
+mod detours;
 mod dht;
 mod dials;
 mod event_queue;
@@ -12,7 +13,9 @@ mod peer;
 mod queries;
 mod relays;
 mod requests;
+mod rivals;
 mod run;
+mod stalls;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -25,6 +28,7 @@ use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use libp2p::core::transport::ListenerId;
 use libp2p::request_response::OutboundRequestId;
+use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId as Libp2pId, Swarm};
 use sinew_link::{Identity, Link};
 use sinew_wire::PeerId;
@@ -32,6 +36,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use self::bootstrap::Bootstrap;
+use self::detours::Detours;
 use self::event_queue::EventQueue;
 use self::messages::{Inbound, Written};
 use self::peer::Peer;
@@ -39,6 +44,7 @@ use self::queries::Dht;
 use self::relays::Relays;
 use crate::backoff::Backoff;
 use crate::behaviour::{Behaviour, ProtocolNames};
+use crate::detour::DetourTransport;
 use crate::event::Reply;
 use crate::reach::Reachability;
 use crate::shared::{Command, Shared};
@@ -65,6 +71,9 @@ pub(crate) use count;
 enum TaskResult {
     Written(Written),
     Resolved(usize, Result<Vec<Multiaddr>, String>),
+    Detour(detours::Step),
+    /// A refused connection can be closed.
+    Refused(ConnectionId),
     /// A reader ended.
     Read,
 }
@@ -78,7 +87,17 @@ struct SentRequest {
 /// What a stream is opened for.
 enum Opening {
     MessageStream(PeerId),
-    Link(PeerId, oneshot::Sender<Result<Link, OverlayError>>),
+    Link(PeerId, ConnectionId, oneshot::Sender<Result<Link, OverlayError>>),
+    Probe(PeerId, ConnectionId),
+    /// To ask `carrier` for a detour.
+    Detour {
+        carrier: PeerId,
+        to: PeerId,
+    },
+    /// To the destination of a detour that this node carries.
+    Carry(detours::Request),
+    /// To tell a rival why its connection is closed.
+    Refusal(ConnectionId),
 }
 
 pub(crate) struct Task {
@@ -101,6 +120,7 @@ pub(crate) struct Task {
     backoff: Backoff,
     bootstrap: Bootstrap,
     relays: Relays,
+    detours: Detours,
     dht: Dht,
     requests: HashMap<(Purpose, OutboundRequestId), SentRequest>,
     opening: HashMap<u64, Opening>,
@@ -125,10 +145,13 @@ pub(crate) struct Task {
     next_number: u64,
     /// When a suspected peer was last redialled or disconnected.
     doubted: Instant,
+    /// The peer that last refused this node, because another has its identity, and when.
+    refused: Option<(PeerId, Instant)>,
     /// The snapshots are out of date.
     dirty: bool,
     addresses_dirty: bool,
     started: Instant,
+    last_tick: Instant,
     next_sweep: Instant,
 }
 
@@ -143,7 +166,11 @@ impl Task {
     ) -> Result<Self, OverlayError> {
         let names = ProtocolNames::new(&config.realm)?;
         let book = Arc::clone(&shared.book);
-        let swarm = swarm::build(identity.keypair(), &names, &config, book, &shared.counters)?;
+        for (peer, addresses) in &config.remembered {
+            book.lock().set(*peer, addresses);
+        }
+        let (detours, entrance) = DetourTransport::new();
+        let swarm = swarm::build(identity.keypair(), &names, &config, book, &shared.counters, detours)?;
         let (libp2p_id, own, now) = (*swarm.local_peer_id(), shared.peer, Instant::now());
         let mut bootstrap = Bootstrap::new(libp2p_id);
         for text in &config.bootstrap {
@@ -166,6 +193,7 @@ impl Task {
             backoff: Backoff::new(),
             bootstrap,
             relays: Relays::default(),
+            detours: Detours::new(entrance),
             dht: Dht::default(),
             requests: HashMap::new(),
             opening: HashMap::new(),
@@ -180,9 +208,11 @@ impl Task {
             through: HashMap::new(),
             next_number: 0,
             doubted: now,
+            refused: None,
             dirty: true,
             addresses_dirty: true,
             started: now,
+            last_tick: now,
             next_sweep: now,
             config,
         })

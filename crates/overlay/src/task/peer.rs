@@ -9,7 +9,7 @@ use bytes::Bytes;
 use libp2p::core::ConnectedPoint;
 use libp2p::request_response::ResponseChannel;
 use libp2p::swarm::{ConnectionId, Stream};
-use libp2p::{Multiaddr, PeerId as Libp2pId};
+use libp2p::{Multiaddr, PeerId as Libp2pId, identify};
 use sinew_link::Link;
 use sinew_wire::PeerId;
 use tokio::sync::oneshot;
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::messages::{MessageStream, State};
 use crate::codec::Body;
 use crate::streams::Kind;
-use crate::{OverlayError, Purpose, RequestError, address, peer_id};
+use crate::{OverlayError, Purpose, RequestError, address, detour, peer_id};
 
 /// Maximum requests and links that wait for a peer to connect.
 pub(super) const WAITING: usize = 64;
@@ -58,10 +58,24 @@ impl Operation {
     }
 }
 
-/// A stream or request that arrived before the peer was identified.
+/// A stream or request that arrived before the peer had identified itself on that connection.
 pub(super) enum Early {
     Stream { connection: ConnectionId, kind: Kind, stream: Stream },
-    Request { purpose: Purpose, body: Body, channel: ResponseChannel<Body> },
+    Request { connection: ConnectionId, purpose: Purpose, body: Body, channel: ResponseChannel<Body> },
+}
+
+impl Early {
+    pub(super) const fn connection(&self) -> ConnectionId {
+        let (Self::Stream { connection, .. } | Self::Request { connection, .. }) = self;
+        *connection
+    }
+}
+
+/// The identify message of a rival, which is handled if it wins. See `rivals`.
+pub(super) struct Rival {
+    pub(super) since: Instant,
+    pub(super) incarnation: u64,
+    pub(super) info: identify::Info,
 }
 
 /// One connection to a peer.
@@ -77,8 +91,18 @@ pub(super) struct Connection {
     /// We dialled it.
     pub(super) dialled: bool,
     pub(super) opened: Instant,
-    /// When the last ping was answered.
+    /// When the last ping or probe was answered.
     pub(super) heard: Instant,
+    /// When the first probe since then was sent.
+    pub(super) asked: Option<Instant>,
+    /// A probe is under way.
+    pub(super) probing: bool,
+    /// A probe was not answered in time.
+    pub(super) stalled: bool,
+    /// The peer has named our realm on this connection, and is no rival.
+    pub(super) admitted: bool,
+    /// Set while it may lead to a second process with the peer's key.
+    pub(super) rival: Option<Box<Rival>>,
     /// Number of links on this connection.
     pub(super) links: Arc<AtomicUsize>,
     /// Number of incoming message streams.
@@ -109,12 +133,25 @@ impl Connection {
             dialled: point.is_dialer(),
             opened: now,
             heard: now,
+            asked: None,
+            probing: false,
+            stalled: false,
+            admitted: false,
+            rival: None,
             links: Arc::default(),
             readers: Arc::default(),
             incarnation: None,
             seen_at: None,
             closing: false,
         }
+    }
+
+    pub(super) const fn works(&self) -> bool {
+        !self.closing && !self.stalled && self.rival.is_none()
+    }
+
+    pub(super) fn is_detour(&self) -> bool {
+        detour::is_detour(&self.remote)
     }
 
     pub(super) fn links(&self) -> usize {
@@ -154,6 +191,10 @@ pub(super) struct Peer {
     pub(super) asked: usize,
     /// A dial is pending, started by the task or by a protocol.
     pub(super) dialling: bool,
+    /// When it may be dialled again while all its connections are stalled.
+    pub(super) redial: Instant,
+    /// When a second process with its key was last logged.
+    pub(super) cloned: Option<Instant>,
 }
 
 impl Peer {
@@ -178,6 +219,8 @@ impl Peer {
             upgrade: (0, now),
             asked: 0,
             dialling: false,
+            redial: now,
+            cloned: None,
         }
     }
 
@@ -185,8 +228,29 @@ impl Peer {
         self.member.is_some() && !self.connections.is_empty()
     }
 
+    /// Whether some connection to it works, as far as is known.
+    pub(super) fn answers(&self) -> bool {
+        self.connections.iter().any(Connection::works)
+    }
+
+    /// Whether it has a direct connection. A stalled one counts only until another works.
     pub(super) fn is_direct(&self) -> bool {
-        self.connections.iter().any(|connection| !connection.relayed)
+        self.connections.iter().any(|connection| !connection.relayed && (connection.works() || !self.answers()))
+    }
+
+    /// Whether what arrives on this connection is known to come from the member.
+    pub(super) fn admits(&self, id: ConnectionId) -> bool {
+        // A connection that has closed can still deliver what it had read.
+        self.is_member() && self.connections.iter().all(|connection| connection.id != id || connection.admitted)
+    }
+
+    /// Stops the writer after its current message if a better connection exists. A new writer then starts there.
+    pub(super) fn move_message_stream(&self, own: PeerId) {
+        if let State::Open { connection, stop, .. } = &self.messages.state
+            && self.best(own).is_some_and(|best| best.id != *connection)
+        {
+            stop.cancel();
+        }
     }
 
     /// Whether the peer already has the best possible path.
@@ -197,7 +261,7 @@ impl Peer {
     /// The connection to use. Both sides choose the same direct connection. In order, it prefers:
     ///
     /// 1. One to the latest incarnation. An unidentified connection may lead to a dead process.
-    /// 2. A direct one.
+    /// 2. One that is not stalled, and then a direct one.
     /// 3. QUIC. Under packet loss, TCP can stall until a live peer is considered dead.
     /// 4. For a suspected peer, the one that answered last. The others may use an outdated address.
     /// 5. One dialled by the peer with the smaller id, and then the oldest.
@@ -208,10 +272,11 @@ impl Peer {
             identified.max_by_key(|connection| connection.opened).and_then(|connection| connection.incarnation);
         self.connections
             .iter()
-            .filter(|connection| !connection.closing)
+            .filter(|connection| !connection.closing && connection.rival.is_none())
             .min_by_key(|one| {
                 (
                     one.incarnation != incarnation,
+                    one.stalled,
                     one.relayed,
                     !one.quic,
                     self.suspected.map(|_| Reverse(one.heard)),

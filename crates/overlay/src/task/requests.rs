@@ -6,6 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use libp2p::PeerId as Libp2pId;
 use libp2p::request_response::{self, InboundFailure, Message, OutboundFailure, OutboundRequestId, ResponseChannel};
+use libp2p::swarm::ConnectionId;
 use sinew_wire::PeerId;
 use tokio::sync::oneshot;
 
@@ -36,11 +37,23 @@ impl Task {
 
     pub(super) fn on_requests(&mut self, purpose: Purpose, event: request_response::Event<Body, Body>, now: Instant) {
         match event {
-            request_response::Event::Message { peer, message: Message::Request { request, channel, .. }, .. } => {
-                self.on_request(peer, purpose, request, channel, now);
+            request_response::Event::Message {
+                peer,
+                connection_id,
+                message: Message::Request { request, channel, .. },
+            } => {
+                self.on_request(peer, connection_id, purpose, request, channel, now);
             }
-            request_response::Event::Message { message: Message::Response { request_id, response }, .. } => {
-                self.answered(purpose, request_id, Ok(response.bytes));
+            request_response::Event::Message {
+                peer,
+                connection_id,
+                message: Message::Response { request_id, response },
+            } => {
+                // libp2p sends a request on any of a peer's connections.
+                let peer = peer_id::from_libp2p(&peer).and_then(|peer| self.peers.get_mut(&peer));
+                let is_rival =
+                    peer.and_then(|peer| peer.connection(connection_id)).is_some_and(|one| one.rival.is_some());
+                self.answered(purpose, request_id, if is_rival { Err(RequestError::Lost) } else { Ok(response.bytes) });
             }
             request_response::Event::OutboundFailure { request_id, error, .. } => {
                 count!(self, requests_failed);
@@ -94,6 +107,7 @@ impl Task {
     pub(super) fn on_request(
         &mut self,
         libp2p_id: Libp2pId,
+        connection: ConnectionId,
         purpose: Purpose,
         body: Body,
         channel: ResponseChannel<Body>,
@@ -101,9 +115,9 @@ impl Task {
     ) {
         let Some(from) = peer_id::from_libp2p(&libp2p_id) else { return };
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        if !peer.is_member() {
+        if !peer.admits(connection) {
             if peer.early.len() < EARLY {
-                peer.early.push(Early::Request { purpose, body, channel });
+                peer.early.push(Early::Request { connection, purpose, body, channel });
             } else {
                 count!(self, refused_requests_busy);
             }

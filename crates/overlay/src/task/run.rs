@@ -145,6 +145,8 @@ impl Task {
                     self.begin(action, now);
                 }
             }
+            TaskResult::Detour(step) => self.on_detour_step(step, now),
+            TaskResult::Refused(connection) => _ = self.swarm.close_connection(connection),
             TaskResult::Read => {}
         }
     }
@@ -154,6 +156,9 @@ impl Task {
         for action in self.bootstrap.due(now) {
             self.begin(action, now);
         }
+        let pause = now.saturating_duration_since(std::mem::replace(&mut self.last_tick, now) + TICK);
+        self.watch_connections(pause, now);
+        self.advance_searches(now);
         self.maintain_relays(now);
         self.maintain_dht(now);
         if self.next_sweep <= now {

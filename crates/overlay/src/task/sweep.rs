@@ -11,8 +11,9 @@ use sinew_wire::PeerId;
 
 use super::messages::State;
 use super::peer::{Connection, Peer};
+use super::rivals::REFUSAL;
 use super::{Task, count};
-use crate::{Nat, OverlayPeer, Reserve, Status, address, peer_id};
+use crate::{Nat, OverlayPeer, Reserve, Status, Unreached, address, peer_id};
 
 /// Interval between sweeps.
 const SWEEP: Duration = Duration::from_secs(1);
@@ -21,7 +22,7 @@ const SWEEP: Duration = Duration::from_secs(1);
 const DEAD: Duration = Duration::from_secs(40);
 
 /// Timeout for a peer to identify itself.
-const UNIDENTIFIED: Duration = Duration::from_secs(5);
+const UNIDENTIFIED: Duration = Duration::from_secs(8);
 
 /// How long a peer of another realm stays connected, so that it can learn our realm.
 const FOREIGN_GRACE: Duration = Duration::from_millis(500);
@@ -61,6 +62,7 @@ impl Task {
         for libp2p_id in self.nearby.keys().copied().collect::<Vec<_>>() {
             self.dial_nearby(libp2p_id, now);
         }
+        self.dial_remembered(now);
         self.update_nat_status();
         self.dirty = true;
     }
@@ -95,7 +97,7 @@ impl Task {
                         count!(self, pings_lost);
                         self.swarm.close_connection(connection);
                     }
-                    move_message_stream(peer, self.own);
+                    peer.move_message_stream(self.own);
                     self.open_message_stream(id, now);
                 }
             }
@@ -198,7 +200,9 @@ impl Task {
     pub(super) fn publish_addresses(&mut self) {
         let mut known: Vec<Multiaddr> = Vec::new();
         let listening: Vec<Multiaddr> = self.swarm.listeners().cloned().collect();
-        let (relayed, direct): (Vec<_>, Vec<_>) = listening.into_iter().partition(address::is_relayed);
+        let (relayed, mut direct): (Vec<_>, Vec<_>) = listening.into_iter().partition(address::is_relayed);
+        // A host can have many IPv6 addresses, which must not crowd out the others.
+        direct.sort_by_key(|one| address::ip(one).map(|ip| (ip.is_ipv6(), ip)));
         let only_loopback = direct.iter().chain(&self.external).all(address::is_loopback);
         let candidates = self.external.iter().cloned().chain(relayed).chain(direct);
         for one in candidates {
@@ -220,7 +224,21 @@ impl Task {
         }
     }
 
+    /// The peers whose dials fail, and those whose connections are all stalled.
+    fn unreached(&self, now: Instant) -> Vec<Unreached> {
+        let stalled = self.peers.values().filter(|peer| !peer.answers()).filter_map(|peer| {
+            Some(Unreached {
+                peer: peer.id,
+                since: peer.connections.iter().filter_map(|one| one.asked).max()?,
+                last: now,
+            })
+        });
+        let is_connected = |peer: &PeerId| self.peers.get(peer).is_some_and(Peer::is_member);
+        self.backoff.recent(now).filter(|one| !is_connected(&one.peer)).chain(stalled).collect()
+    }
+
     pub(super) fn publish_snapshots(&mut self) {
+        let now = Instant::now();
         let records = self.swarm.behaviour_mut().kad.store_mut().len();
         let members = self.peers.values().filter(|peer| peer.is_member());
         let mut peers: Vec<OverlayPeer> = members.map(|peer| snapshot(peer, self.own)).collect();
@@ -234,6 +252,8 @@ impl Task {
             records,
             relays: self.relays.all_granted(),
             reservations: self.reserved.len(),
+            unreached: self.unreached(now),
+            cloned: self.refused.is_some_and(|(_, at)| now.saturating_duration_since(at) < REFUSAL),
             ..Status::default()
         }));
         self.shared.peers.store(Arc::new(peers));
@@ -264,15 +284,6 @@ fn dead(peer: &mut Peer, now: Instant) -> impl Iterator<Item = ConnectionId> {
     })
 }
 
-/// Stops the writer after its current message if a better connection exists. A new writer then starts there.
-fn move_message_stream(peer: &Peer, own: PeerId) {
-    if let State::Open { connection, stop, .. } = &peer.messages.state
-        && peer.best(own).is_some_and(|best| best.id != *connection)
-    {
-        stop.cancel();
-    }
-}
-
 /// Marks and returns the redundant connections. Only the side that dialled a connection closes it, once it is unused.
 fn duplicates(peer: &mut Peer, own: PeerId, now: Instant) -> impl Iterator<Item = ConnectionId> {
     // While the peer is suspected, the two sides may prefer different connections and would close both.
@@ -287,6 +298,7 @@ fn duplicates(peer: &mut Peer, own: PeerId, now: Instant) -> impl Iterator<Item 
         let needless = connection.id != best
             && !connection.closing
             && connection.dialled
+            && connection.rival.is_none()
             && (connection.relayed || !best_is_relayed)
             && messages != Some(connection.id)
             && connection.links() == 0

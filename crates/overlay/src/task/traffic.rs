@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::{AsyncRead, AsyncWrite};
+use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use libp2p::PeerId as Libp2pId;
 use libp2p::swarm::{ConnectionId, Stream};
 use sinew_link::{Link, Transport};
@@ -62,6 +62,8 @@ impl Task {
             let _gone = reply.send(Err(OverlayError::Busy));
             return;
         }
+        // A link is often wanted because the previous one broke, and the overlay may have used the same path.
+        self.probe(to, now);
         self.submit(to, Operation::Link { reply }, now);
     }
 
@@ -106,11 +108,22 @@ impl Task {
             }
             Operation::Link { reply } => {
                 let Some(connection) = best else { return Operation::Link { reply }.unreachable(to) };
-                let token = self.number();
-                self.opening.insert(token, Opening::Link(to, reply));
-                self.swarm.behaviour_mut().streams.open(libp2p_id, connection, Kind::Link, token);
+                self.open_stream_on(to, connection, Kind::Link, Opening::Link(to, connection, reply));
             }
         }
+    }
+
+    /// Opens a stream on the best connection to a peer. Without a connection, `opening` is dropped.
+    pub(super) fn open_stream(&mut self, to: PeerId, kind: Kind, opening: Opening) {
+        if let Some(connection) = self.peers.get(&to).and_then(|peer| peer.best(self.own)).map(|best| best.id) {
+            self.open_stream_on(to, connection, kind, opening);
+        }
+    }
+
+    pub(super) fn open_stream_on(&mut self, to: PeerId, connection: ConnectionId, kind: Kind, opening: Opening) {
+        let token = self.number();
+        self.opening.insert(token, opening);
+        self.swarm.behaviour_mut().streams.open(peer_id::to_libp2p(&to), connection, kind, token);
     }
 
     /// Starts queued operations after a request has ended.
@@ -193,7 +206,7 @@ impl Task {
             }
             StreamEvent::Opened { token, connection, stream } => match self.opening.remove(&token) {
                 Some(Opening::MessageStream(peer)) => self.on_message_stream_open(peer, token, connection, stream),
-                Some(Opening::Link(peer, reply)) => {
+                Some(Opening::Link(peer, _, reply)) => {
                     let link = self.link(peer, connection, stream);
                     let result = link.ok_or(OverlayError::Unreachable(peer));
                     if result.is_ok() {
@@ -201,11 +214,22 @@ impl Task {
                     }
                     let _gone = reply.send(result);
                 }
+                Some(Opening::Probe(peer, _)) => self.on_probed(peer, connection, true, now),
+                Some(Opening::Detour { carrier, to }) => self.ask_for_detour(carrier, to, stream),
+                Some(Opening::Carry(request)) => self.carry(request, stream),
+                Some(Opening::Refusal(_)) => {
+                    self.tasks.spawn(async move {
+                        // The peer drops the stream once it has taken note.
+                        let mut stream = stream;
+                        let _in_time = tokio::time::timeout(REFUSED, stream.read(&mut [0])).await;
+                        TaskResult::Refused(connection)
+                    });
+                }
                 None => {}
             },
             StreamEvent::Failed { token, problem } => match self.opening.remove(&token) {
                 Some(Opening::MessageStream(peer)) => self.on_message_stream_refused(peer, token, &problem, now),
-                Some(Opening::Link(peer, reply)) => {
+                Some(Opening::Link(peer, _, reply)) => {
                     let error = match problem {
                         Problem::Unsupported => OverlayError::Unsupported(peer),
                         Problem::Io(source) => OverlayError::Broken { peer, source },
@@ -213,7 +237,11 @@ impl Task {
                     };
                     let _gone = reply.send(Err(error));
                 }
-                None => {}
+                Some(Opening::Probe(peer, connection)) => {
+                    self.on_probed(peer, connection, matches!(problem, Problem::Unsupported), now);
+                }
+                Some(Opening::Refusal(connection)) => _ = self.swarm.close_connection(connection),
+                Some(Opening::Detour { .. } | Opening::Carry(_)) | None => {}
             },
         }
     }
@@ -247,7 +275,8 @@ impl Task {
     fn on_inbound_stream(&mut self, libp2p_id: Libp2pId, connection: ConnectionId, kind: Kind, stream: Stream) {
         let Some(id) = peer_id::from_libp2p(&libp2p_id) else { return };
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if !peer.is_member() {
+        // A refusal can't wait, because its connection is about to close.
+        if !peer.admits(connection) && kind != Kind::Cloned {
             if peer.early.len() < EARLY {
                 peer.early.push(Early::Stream { connection, kind, stream });
             } else {
@@ -268,6 +297,8 @@ impl Task {
                     TaskResult::Read
                 });
             }
+            Kind::Detour => self.on_detour_stream(id, stream),
+            Kind::Cloned => self.on_refused_as_clone(id, Instant::now()),
             Kind::Link => {
                 peer.used = Instant::now();
                 let link = if self.event_queue.has_room() { self.link(id, connection, stream) } else { None };
@@ -299,6 +330,8 @@ impl Task {
             peer.used = Instant::now();
             peer.last_received = peer.used;
         }
+        // A peer sends nothing to a node that it refuses.
+        self.refused.take_if(|(by, _)| *by == from);
         self.event_queue.push(Event::Message { from, body });
     }
 
@@ -307,7 +340,9 @@ impl Task {
         let Some(libp2p_id) = self.peers.get(&peer).map(|peer| peer.libp2p_id) else { return };
         match early {
             Early::Stream { connection, kind, stream } => self.on_inbound_stream(libp2p_id, connection, kind, stream),
-            Early::Request { purpose, body, channel } => self.on_request(libp2p_id, purpose, body, channel, now),
+            Early::Request { connection, purpose, body, channel } => {
+                self.on_request(libp2p_id, connection, purpose, body, channel, now)
+            }
         }
     }
 }

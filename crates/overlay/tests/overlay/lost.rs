@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{config, node, start};
+use crate::common::{config, node, start, until};
 use sinew_link::Identity;
 use sinew_overlay::OverlayConfig;
 use tokio::runtime::{Builder, Runtime};
@@ -102,6 +102,32 @@ async fn a_peer_that_refuses_this_node_is_redialled_with_backoff() {
         (node(&[]).await, start(&Identity::generate(), OverlayConfig { filter, ..config() }).await);
     refused.overlay.add_addresses(refusing.id(), &refusing.addresses());
     refused.overlay.send(refusing.id(), "hello".into()).unwrap();
-    crate::common::until("the redial is held back", || refused.overlay.status().counters.dials_held_back > 0).await;
+    until("the redial is held back", || refused.overlay.status().counters.dials_held_back > 0).await;
     assert_eq!(refused.overlay.status().counters.dials, 1);
+}
+
+#[tokio::test]
+async fn a_second_process_with_the_same_key_is_refused_until_the_first_is_killed() {
+    let (mut witness, key) = (node(&[]).await, Identity::generate());
+    let settings = || OverlayConfig { bootstrap: witness.addresses(), ..config() };
+    let (doomed, same_key, first_settings) = (runtime(), key.clone(), settings());
+    let second_settings = settings();
+    let first = doomed.spawn(async move { start(&same_key, first_settings).await }).await.unwrap();
+    witness.connected(key.peer_id()).await;
+    let second = start(&key, second_settings).await;
+    let send = || second.overlay.send(witness.id(), "second".into()).unwrap();
+    let heard = || witness.overlay.status().counters.messages_received;
+    until("the second is refused", || {
+        send();
+        second.overlay.status().refusal().is_some()
+    })
+    .await;
+    assert_eq!((heard(), first.overlay.status().refusal()), (0, None));
+
+    doomed.shutdown_background();
+    until("the second is heard", || {
+        send();
+        heard() > 0
+    })
+    .await;
 }

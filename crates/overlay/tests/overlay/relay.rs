@@ -105,3 +105,25 @@ async fn a_node_learns_that_it_can_be_dialled() {
     assert_eq!(known.overlay.status().nat, Nat::Public);
     assert!(known.addresses().iter().any(|address| address.starts_with("/dns4/node.example/tcp/4500/p2p/")));
 }
+
+#[tokio::test]
+async fn two_nodes_without_listeners_talk_through_a_member_that_is_no_relay() {
+    let carrier = start(&Identity::generate(), config()).await;
+    let hidden = || OverlayConfig { bootstrap: carrier.addresses(), listen: Vec::new(), ..config() };
+    let (mut one, mut other) =
+        (start(&Identity::generate(), hidden()).await, start(&Identity::generate(), hidden()).await);
+    one.connected(carrier.id()).await;
+    other.connected(carrier.id()).await;
+    let (overlay, to) = (one.overlay.clone(), other.id());
+    let insisting = async {
+        loop {
+            overlay.send(to, "hello".into()).unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = insisting => {}
+        (from, _) = other.message() => assert_eq!(from, one.id()),
+    }
+    assert!(carrier.overlay.status().counters.detour_bytes_carried > 0);
+}

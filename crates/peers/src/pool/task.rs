@@ -444,14 +444,8 @@ impl Task {
                 _ => false,
             };
             if same {
-                // It may have new addresses, so its backoff ends.
-                self.table.forgive(&peer);
-                if let Some(slot) = self.slots.get_mut(&peer) {
-                    slot.waiting = false;
-                    if slot.link.is_none() && slot.dial.is_none() {
-                        self.arm(peer, None);
-                    }
-                }
+                // It may have new addresses.
+                self.end_backoff(peer);
                 continue;
             }
             self.forget(peer);
@@ -461,11 +455,22 @@ impl Task {
                 self.arm(peer, None);
             }
         }
-        for peer in pending.direct {
+        for peer in pending.paths {
+            self.end_backoff(peer);
             if let Some(slot) = self.slots.get_mut(&peer)
                 && slot.link.as_ref().is_some_and(|up| up.info.path == Path::Relayed)
             {
                 slot.upgrade = Instant::now();
+            }
+        }
+    }
+
+    fn end_backoff(&mut self, peer: PeerId) {
+        self.table.forgive(&peer);
+        if let Some(slot) = self.slots.get_mut(&peer) {
+            slot.waiting = false;
+            if slot.link.is_none() && slot.dial.is_none() {
+                self.arm(peer, None);
             }
         }
     }

@@ -133,7 +133,7 @@ impl Context {
     }
 
     pub(crate) fn link_info(&self, greeting: &Greeting, dialled: bool) -> LinkInfo {
-        let path = Path::new(greeting.transport, !self.is_direct(&greeting.peer));
+        let path = Path::new(greeting.transport, greeting.remote.contains("/p2p-circuit"));
         LinkInfo { path, remote: greeting.remote.clone(), dialled, since: Instant::now() }
     }
 }

@@ -156,15 +156,12 @@ impl Driver {
         match event {
             overlay::Event::Connected { peer, direct } => {
                 self.membership.introduce(peer, now);
-                if direct {
-                    self.context.members.mark_direct(peer);
-                }
+                self.context.members.mark_path(peer);
+                debug!(peer = %peer.short(), direct, "the overlay has connected");
             }
             overlay::Event::Path { peer, direct } => {
                 debug!(peer = %peer.short(), direct, "the overlay's path has changed");
-                if direct {
-                    self.context.members.mark_direct(peer);
-                }
+                self.context.members.mark_path(peer);
             }
             // Only the membership decides whether a node has failed.
             overlay::Event::Disconnected { .. } => {}

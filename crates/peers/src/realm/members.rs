@@ -25,8 +25,8 @@ pub(crate) struct Members {
 pub(crate) struct MemberChanges {
     /// Members that came up, went down or have new addresses.
     pub(crate) changed: HashSet<PeerId>,
-    /// Members to which the overlay has found a direct path.
-    pub(crate) direct: HashSet<PeerId>,
+    /// Members to which the overlay has a new path.
+    pub(crate) paths: HashSet<PeerId>,
 }
 
 impl Members {
@@ -62,10 +62,10 @@ impl Members {
         self.has_changes.notify_one();
     }
 
-    /// Notifies the pool of a direct path to a member.
-    pub(crate) fn mark_direct(&self, peer: PeerId) {
+    /// Notifies the pool that the overlay has a new path to a member.
+    pub(crate) fn mark_path(&self, peer: PeerId) {
         if self.up.read().contains_key(&peer) {
-            self.pending.lock().direct.insert(peer);
+            self.pending.lock().paths.insert(peer);
             self.has_changes.notify_one();
         }
     }

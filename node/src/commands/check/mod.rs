@@ -193,7 +193,7 @@ fn links(check: &Check, pool: &Value) -> Option<Finding> {
 /// Nodes that can't be reached though there is work for them.
 fn blocked(samples: &Samples<'_>) -> Option<Finding> {
     let count = samples.value("sinew_peers_blocked").filter(|count| *count > 0.0)?;
-    let detail = format!("cannot link to {count} nodes with pending traffic: see `sinew doctor`");
+    let detail = format!("cannot link to {count} nodes that are up: see `sinew doctor`");
     Some(Finding::new("blocked", State::Warning, detail))
 }
 

@@ -183,7 +183,7 @@ async fn peer(row: &Value, limit: Duration) -> Line {
     if let Some(reason) = row["blocked"].as_str() {
         return Line::failed(
             "peer",
-            format!("cannot link to {name}, which has pending traffic: {reason}"),
+            format!("cannot link to {name}, which is up: {reason}"),
             "check that node's log; if the link is refused, restart the node that was started last",
         );
     }

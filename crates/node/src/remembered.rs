@@ -1,0 +1,146 @@
+//! Remembers some members in the data directory, so that a restarted node finds the realm without its bootstrap nodes.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use sinew_peers::Mesh;
+use sinew_store::atomic_file;
+use sinew_wire::PeerId;
+use tracing::warn;
+
+/// The file's name in the data directory.
+const NAME: &str = "members";
+
+/// The version of its format.
+const VERSION: u32 = 1;
+
+/// Most members in the file. One that answers is enough.
+const MEMBERS: usize = 32;
+
+/// The time between a change and its write, which gathers the changes that follow.
+const DELAY: Duration = Duration::from_secs(2);
+
+/// The file, as JSON.
+#[derive(Debug, Serialize, Deserialize)]
+struct Content {
+    version: u32,
+    realm: String,
+    members: Vec<Member>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Member {
+    node: String,
+    mesh: Vec<String>,
+}
+
+/// The members that the file holds.
+#[derive(Debug)]
+pub(crate) struct Remembered {
+    path: PathBuf,
+    content: Content,
+}
+
+impl Remembered {
+    /// Reads the file. It only saves a search, so one that is missing, damaged or of another realm counts as empty.
+    pub(crate) async fn load(data_dir: &Path, realm: &str) -> Self {
+        let (path, realm) = (data_dir.join(NAME), realm.to_owned());
+        let file = path.clone();
+        let members = match blocking(move || read(&file)).await {
+            Ok(content) if content.realm == realm => content.members,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                warn!(path = %path.display(), %error, "the remembered members are ignored");
+                Vec::new()
+            }
+            _ => Vec::new(),
+        };
+        Self { path, content: Content { version: VERSION, realm, members } }
+    }
+
+    /// The members with their multiaddresses.
+    pub(crate) fn members(&self) -> Vec<(PeerId, Vec<String>)> {
+        let members = self.content.members.iter().take(MEMBERS);
+        members.filter_map(|member| Some((member.node.parse().ok()?, member.mesh.clone()))).collect()
+    }
+
+    /// Keeps the file up to date. Never returns.
+    pub(crate) async fn follow(mut self, mesh: Mesh) {
+        let mut changes = mesh.members_changed();
+        loop {
+            tokio::time::sleep(DELAY).await;
+            changes.mark_unchanged();
+            let (up, lost) = (mesh.peers(), mesh.lost_peers());
+            let known = up.into_iter().map(|peer| peer.info).chain(lost.into_iter().map(|peer| peer.info));
+            let members = known.take(MEMBERS).map(|info| Member { node: info.peer.to_string(), mesh: info.mesh });
+            if let Err(error) = self.save(members.collect()).await {
+                warn!(path = %self.path.display(), %error, "the members could not be remembered");
+            }
+            let _the_mesh_is_held_here = changes.changed().await;
+        }
+    }
+
+    /// A node that is alone keeps what it has: that is when it needs it.
+    async fn save(&mut self, members: Vec<Member>) -> io::Result<()> {
+        if members.is_empty() || members == self.content.members {
+            return Ok(());
+        }
+        let content = Content { version: VERSION, realm: self.content.realm.clone(), members };
+        let (path, bytes) = (self.path.clone(), serde_json::to_vec(&content)?);
+        blocking(move || atomic_file::replace(&path, |file| file.write_all(&bytes))).await?;
+        self.content = content;
+        Ok(())
+    }
+}
+
+fn read(path: &Path) -> io::Result<Content> {
+    let content: Content = serde_json::from_slice(&std::fs::read(path)?)?;
+    if content.version != VERSION {
+        return Err(io::Error::other(format!("its format is version {}, and not {VERSION}", content.version)));
+    }
+    Ok(content)
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: &str = "12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X";
+    const ADDRESS: &str = "/ip4/10.0.0.1/tcp/4500";
+
+    /// A file as the first release with this format writes it. Every later one must read it.
+    const VERSION_1: &str = r#"{"version":1,"realm":"plant","members":[{"node":"12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X","mesh":["/ip4/10.0.0.1/tcp/4500"]}]}"#;
+
+    async fn members_in(text: &str, realm: &str) -> Vec<(PeerId, Vec<String>)> {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(NAME), text).unwrap();
+        Remembered::load(dir.path(), realm).await.members()
+    }
+
+    #[tokio::test]
+    async fn version_1_is_read() {
+        assert_eq!(members_in(VERSION_1, "plant").await, [(NODE.parse().unwrap(), vec![ADDRESS.to_owned()])]);
+    }
+
+    #[tokio::test]
+    async fn a_file_that_is_damaged_newer_or_of_another_realm_counts_as_empty() {
+        assert_eq!(members_in(VERSION_1, "office").await, []);
+        for text in ["", &VERSION_1[..60], &VERSION_1.replace(":1,", ":2,")] {
+            assert_eq!(members_in(text, "plant").await, [], "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn being_alone_erases_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut remembered = Remembered::load(dir.path(), "plant").await;
+        remembered.save(vec![Member { node: NODE.to_owned(), mesh: vec![ADDRESS.to_owned()] }]).await.unwrap();
+        remembered.save(Vec::new()).await.unwrap();
+        assert_eq!(std::fs::read_to_string(dir.path().join(NAME)).unwrap(), VERSION_1);
+    }
+}

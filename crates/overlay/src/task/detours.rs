@@ -1,0 +1,202 @@
+//! Looks for detours to peers that can't be dialled, and carries those of others.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+use libp2p::swarm::Stream;
+use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
+use rand::seq::SliceRandom;
+use sinew_wire::PeerId;
+
+use super::messages::Slot;
+use super::peer::Peer;
+use super::{Opening, Task, TaskResult, count};
+use crate::backoff::Backoff;
+use crate::detour::{self, Entrance, Header};
+use crate::streams::Kind;
+use crate::{Reserve, peer_id};
+
+/// How long a dial may try before a detour is looked for as well.
+pub(super) const DIRECT_FIRST: Duration = Duration::from_millis(1500);
+
+/// Peers that one search asks, one per tick. The next search picks others.
+const CANDIDATES: usize = 8;
+
+/// Maximum searches at once. Other peers get their turn when they are dialled again.
+const SEARCHES: usize = 64;
+
+/// Maximum detours that this node carries or is setting up. Further ones are refused, and ask another node.
+const CARRIED: usize = 1024;
+
+/// How long a carrier hesitates whose own path to the destination is relayed, so that a shorter detour comes first.
+const SHORTER_FIRST: Duration = Duration::from_secs(2);
+
+pub(super) struct Detours {
+    entrance: Entrance,
+    searches: HashMap<PeerId, Search>,
+    /// Spaces out the searches for a peer that nobody reaches.
+    backoff: Backoff,
+}
+
+struct Search {
+    start: Instant,
+    /// Those yet to be asked, the best last. `None` before the start.
+    candidates: Option<Vec<PeerId>>,
+    /// The end of the handshake over a detour that was granted.
+    paused_until: Option<Instant>,
+}
+
+/// A detour that this node was asked to carry.
+pub(super) struct Request {
+    from: PeerId,
+    to: PeerId,
+    stream: Stream,
+    slot: Slot,
+}
+
+/// A finished step in the life of a detour.
+pub(super) enum Step {
+    /// A carrier has joined our stream to the peer that we look for.
+    Granted { carrier: PeerId, to: PeerId, stream: Stream },
+    /// A peer has said what its stream is for.
+    Announced { by: PeerId, header: Header, stream: Stream, slot: Slot },
+    /// A request has waited for [`SHORTER_FIRST`].
+    Waited(Request),
+    /// A detour that we carried has ended.
+    Ended([PeerId; 2]),
+    /// The other end refused or went away.
+    Failed,
+}
+
+impl Detours {
+    pub(super) fn new(entrance: Entrance) -> Self {
+        Self { entrance, searches: HashMap::new(), backoff: Backoff::new() }
+    }
+}
+
+impl Task {
+    fn takes_detours(&self) -> bool {
+        self.config.reserve != Reserve::Never
+    }
+
+    /// Looks for a detour to a peer from `start` on, unless a connection to it works by then.
+    pub(super) fn seek_detour(&mut self, to: PeerId, start: Instant) {
+        if let Some(search) = self.detours.searches.get_mut(&to) {
+            search.start = search.start.min(start);
+        } else if self.takes_detours()
+            && self.detours.searches.len() < SEARCHES
+            && self.detours.backoff.may_dial(&to, start)
+        {
+            self.detours.searches.insert(to, Search { start, candidates: None, paused_until: None });
+        }
+    }
+
+    /// Lets each search ask its next candidate.
+    pub(super) fn advance_searches(&mut self, now: Instant) {
+        let mut searches = std::mem::take(&mut self.detours.searches);
+        searches.retain(|to, search| {
+            if self.peers.get(to).is_some_and(Peer::answers) {
+                self.detours.backoff.succeeded(to);
+                return false;
+            }
+            if now < search.start || search.paused_until.is_some_and(|until| now < until) {
+                return true;
+            }
+            let Some(carrier) = search.candidates.get_or_insert_with(|| self.carriers()).pop() else {
+                self.detours.backoff.failed(*to, now);
+                return false;
+            };
+            self.open_stream(carrier, Kind::Detour, Opening::Detour { carrier, to: *to });
+            true
+        });
+        self.detours.searches = searches;
+    }
+
+    /// Some directly connected members, the best last: relays, which are meant for this, and then any.
+    fn carriers(&self) -> Vec<PeerId> {
+        let is_near = |peer: &&Peer| peer.is_member() && peer.answers() && peer.is_direct();
+        let mut near: Vec<&Peer> = self.peers.values().filter(is_near).collect();
+        near.shuffle(&mut rand::rng());
+        near.sort_by_key(|peer| !peer.relays);
+        near.iter().take(CANDIDATES).rev().map(|peer| peer.id).collect()
+    }
+
+    pub(super) fn ask_for_detour(&mut self, carrier: PeerId, to: PeerId, stream: Stream) {
+        self.spawn_step(async move {
+            detour::ask(stream, to).await.map_or(Step::Failed, |stream| Step::Granted { carrier, to, stream })
+        });
+    }
+
+    pub(super) fn on_detour_stream(&mut self, by: PeerId, mut stream: Stream) {
+        let Some(slot) = Slot::take(&self.shared.carried, CARRIED).filter(|_| self.takes_detours()) else {
+            return count!(self, refused_detours);
+        };
+        self.spawn_step(async move {
+            Header::read(&mut stream).await.map_or(Step::Failed, |header| Step::Announced { by, header, stream, slot })
+        });
+    }
+
+    pub(super) fn on_detour_step(&mut self, step: Step, now: Instant) {
+        match step {
+            Step::Granted { carrier, to, stream } => self.take_detour(carrier, to, stream, now),
+            Step::Announced { by, header: Header::To(to), stream, slot } => {
+                self.consider(Request { from: by, to, stream, slot });
+            }
+            Step::Announced { by, header: Header::From(from), stream, .. } => {
+                if !self.detours.entrance.arrive(peer_id::to_libp2p(&by), peer_id::to_libp2p(&from), stream) {
+                    count!(self, refused_detours);
+                }
+            }
+            Step::Waited(request) => self.open_stream(request.to, Kind::Detour, Opening::Carry(request)),
+            Step::Ended(ends) => self.circuit_closed(ends.map(|end| peer_id::to_libp2p(&end))),
+            Step::Failed => {}
+        }
+    }
+
+    fn take_detour(&mut self, carrier: PeerId, to: PeerId, stream: Stream, now: Instant) {
+        if self.peers.get(&to).is_some_and(Peer::answers) {
+            return;
+        }
+        if let Some(search) = self.detours.searches.get_mut(&to) {
+            search.paused_until = Some(now + DIRECT_FIRST);
+        }
+        tracing::debug!(peer = %to, %carrier, "taking a detour");
+        count!(self, detours_taken);
+        let through = vec![detour::address(peer_id::to_libp2p(&carrier))];
+        let options = DialOpts::peer_id(peer_id::to_libp2p(&to)).condition(PeerCondition::Always).addresses(through);
+        self.detours.entrance.set_departure(Some(stream));
+        let _the_search_goes_on = self.dial(options.build());
+        self.detours.entrance.set_departure(None);
+    }
+
+    /// Carries a detour if this node has a working connection to its destination. It dials nobody for it.
+    fn consider(&mut self, request: Request) {
+        let destination = self.peers.get(&request.to).filter(|peer| peer.is_member() && peer.id != request.from);
+        let path = destination.and_then(|peer| peer.best(self.own)).filter(|path| !path.stalled);
+        match path.map(|path| path.relay) {
+            Some(None) => self.open_stream(request.to, Kind::Detour, Opening::Carry(request)),
+            Some(Some(relay)) if relay != peer_id::to_libp2p(&request.from) => self.spawn_step(async move {
+                tokio::time::sleep(SHORTER_FIRST).await;
+                Step::Waited(request)
+            }),
+            _ => {}
+        }
+    }
+
+    pub(super) fn carry(&mut self, request: Request, destination: Stream) {
+        let Request { from, to, stream, slot } = request;
+        count!(self, detours_carried);
+        self.circuit_opened([from, to].map(|end| peer_id::to_libp2p(&end)));
+        let counters = Arc::clone(&self.shared.counters);
+        self.spawn_step(async move {
+            detour::carry(from, stream, destination, &counters.detour_bytes_carried).await;
+            drop(slot);
+            Step::Ended([from, to])
+        });
+    }
+
+    fn spawn_step(&mut self, step: impl Future<Output = Step> + Send + 'static) {
+        self.tasks.spawn(async move { TaskResult::Detour(step.await) });
+    }
+}
