@@ -1,6 +1,6 @@
 //! Received + missed = sent, for every subscriber whose node lives: a mesh of real processes, in which nodes and subscribers
 //! are stopped, cut off, flooded and killed in an order that a seed decides, on a network that is by turns slow, far,
-//! lossy or without IPv4.
+//! lossy, partly connected or without IPv4.
 //!
 //! In CI it runs for a short while. By hand, for longer and with a seed of its own:
 //!
@@ -44,6 +44,11 @@ async fn received_and_missed_are_what_was_sent() -> Result<()> {
         mesh.sums_hold().await?;
     }
     mesh.end().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_message_arrives_with_three_pairs_of_five_nodes_cut() -> Result<()> {
+    all_arrives_under(Condition::PairsCut(3), 5).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@ mod conditions;
 mod publisher;
 mod subscriber;
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use acked::Acked;
@@ -42,6 +43,8 @@ pub(crate) enum Fault {
     Burst,
     /// A node is killed and started again.
     KilledNode,
+    /// A second host runs from a copy of a node's data directory.
+    ClonedHost,
     /// The network is like this for a while, and the sums are taken before it recovers.
     Network(Condition),
 }
@@ -56,9 +59,11 @@ impl Fault {
             Self::Partition,
             Self::Burst,
             Self::KilledNode,
+            Self::ClonedHost,
             Self::Network(Condition::SLOW),
             Self::Network(Condition::FAR),
             Self::Network(Condition::LOSSY),
+            Self::Network(Condition::PairsCut(2)),
             Self::Network(Condition::OnlyIpv6),
         ]
     }
@@ -186,6 +191,16 @@ impl Mesh {
             Fault::KilledNode => {
                 tokio::time::sleep(pause.min(Duration::from_secs(1))).await;
                 self.kill(at).await?;
+            }
+            Fault::ClonedHost => {
+                let site = self.network.host()?;
+                let clone = launch(&self.network, &site, &self.sites)?;
+                let original = self.seats[at].node.as_ref().context("the node runs")?.data_dir().join(".");
+                let copied = Command::new("cp").arg("-a").arg(original).arg(clone.data.path()).status()?;
+                ensure!(copied.success(), "the data directory was not copied");
+                let clone = clone.start().await?;
+                tokio::time::sleep(pause).await;
+                clone.kill().await?;
             }
             Fault::Network(condition) => {
                 self.impose(condition, at, chance)?;
