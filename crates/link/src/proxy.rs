@@ -56,7 +56,7 @@ pub async fn read_proxy_header(
     };
     let client = named.unwrap_or(proxy);
     let ip = Some(client.ip().to_canonical()).filter(|ip| !ip.is_loopback());
-    Ok(Some(SocketAddr::new(ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), client.port())))
+    Ok(Some(SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), client.port())))
 }
 
 async fn read_line(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {

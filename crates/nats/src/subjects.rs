@@ -20,7 +20,7 @@ pub(crate) fn to_sinew(subject: &[u8], has_wildcards: bool) -> Cow<'_, [u8]> {
     if subject.first() != Some(&b'$') && memchr::memchr2(b'*', b'>', subject).is_none() {
         return subject.into();
     }
-    std::str::from_utf8(subject).map_or(subject.into(), |text| escape(text, has_wildcards).into_bytes().into())
+    std::str::from_utf8(subject).map_or_else(|_| subject.into(), |text| escape(text, has_wildcards).into_bytes().into())
 }
 
 /// As [`to_sinew`], for text.

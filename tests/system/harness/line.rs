@@ -2,7 +2,7 @@
 //! bursts of offloaded UDP. A TAP device gets single packets.
 
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,13 +24,16 @@ pub struct Line {
     pub loss: u32,
 }
 
+/// More than any line of the tests holds. Beyond it, packets wait in the device.
+const PACKETS_IN_FLIGHT: usize = 65_536;
+
 impl Line {
     /// As good as no line.
     pub const CLEAR: Self = Self { round_trip: Duration::ZERO, kilobits: 1_000_000, loss: 0 };
 
     /// Carries packets in one direction, until the devices are deleted.
     pub(crate) fn carry(self, from: Arc<Iface>, to: Arc<Iface>, seed: u64) {
-        let (travelling, arriving) = channel::<(Instant, Vec<u8>)>();
+        let (travelling, arriving) = sync_channel::<(Instant, Vec<u8>)>(PACKETS_IN_FLIGHT);
         thread::spawn(move || {
             let (mut chance, mut free_at, mut buffer) = (StdRng::seed_from_u64(seed), Instant::now(), [0; 2_048]);
             while let Ok(length) = from.recv(&mut buffer) {

@@ -17,7 +17,8 @@ async fn link() -> (Established, Established) {
         listen(([127, 0, 0, 1], 0).into(), Families::Both, &credentials(), &config).expect("listens");
     let client = dialling_endpoint(([127, 0, 0, 1], 0).into(), &config).expect("an endpoint");
     let (address, credentials) = (server.local_addr().expect("is bound"), credentials());
-    let accepting = async { accept(server.accept().await.expect("somebody"), &configs).await };
+    let accepting =
+        async { accept(server.accept().await.expect("somebody"), &configs, config.handshake_timeout).await };
     let dialling = async {
         let mut link = connect(&client, address, &credentials, None, &config).await?;
         link.2.send(&mut [Bytes::from_static(b"ping")]).await?;

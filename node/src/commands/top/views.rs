@@ -212,7 +212,7 @@ fn topics(frame: &Frame, window: &Window) -> Table {
         let topic = known.get(name);
         let told = |number: Option<u64>| number.map_or_else(unknown, whole);
         let in_realm = unheard.get(name).copied();
-        let matched = topic.map(|topic| topic.matched).or(in_realm.map(|_| 0));
+        let matched = topic.map(|topic| topic.matched).or_else(|| in_realm.map(|_| 0));
         let matched = told(matched).tone(if matched == Some(0) { Tone::Warning } else { Tone::Plain });
         Row {
             cells: vec![

@@ -136,7 +136,7 @@ async fn the_members_of_a_group_take_turns_wherever_they_are() {
         }
         mesh.join();
         let mut publisher = mesh.nodes[0].service.client(1);
-        (0..runs).for_each(|_| _ = publisher.publish("jobs", &vec!["job"; messages]));
+        (0..runs).for_each(|_| publisher.publish("jobs", &vec!["job"; messages]));
         mesh.settle();
         let jobs = members.each_ref().map(|member| member.payloads(1).len());
         assert_eq!([jobs[0] + jobs[1], jobs[2], jobs[3] + jobs[4] + jobs[5]], [20, 10, 30], "{runs} runs");
