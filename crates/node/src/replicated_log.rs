@@ -59,12 +59,21 @@ fn peer(node: PeerId, name: Option<String>, up: bool) -> Peer {
     Peer { node, name: name.unwrap_or_else(|| node.short()), up }
 }
 
-/// A node is often listed for both QUIC and TCP, and one answer is enough.
-fn silent_addresses(bootstrap: &[BootstrapStatus]) -> Vec<String> {
-    let place = |entry: &BootstrapStatus| entry.address.replace("/udp/", "/tcp/").replace("/quic-v1", "");
-    let answered: Vec<_> =
-        bootstrap.iter().filter(|entry| entry.peer.is_some() || entry.ourselves).map(place).collect();
-    bootstrap.iter().filter(|entry| !answered.contains(&place(entry))).map(|entry| entry.address.clone()).collect()
+/// The bootstrap addresses that have not answered, and are not among those of the `members`.
+fn silent_addresses(bootstrap: &[BootstrapStatus], members: &[String]) -> Vec<String> {
+    // A node is often listed for both QUIC and TCP, and one answer is enough.
+    let place = |address: &String| {
+        let without_id = address.split_once("/p2p/").map_or(address.as_str(), |(address, _)| address);
+        without_id.replace("/udp/", "/tcp/").replace("/quic-v1", "")
+    };
+    let reached = bootstrap.iter().filter(|entry| entry.peer.is_some() || entry.ourselves);
+    let answered: Vec<_> = reached.map(|entry| &entry.address).chain(members).map(place).collect();
+    bootstrap
+        .iter()
+        .map(|entry| &entry.address)
+        .filter(|address| !answered.contains(&place(address)))
+        .cloned()
+        .collect()
 }
 
 impl Settle for Others {
@@ -98,7 +107,8 @@ impl Network for Others {
     }
 
     fn silent_bootstrap(&self) -> Vec<String> {
-        silent_addresses(&self.overlay.status().bootstrap)
+        let members: Vec<_> = self.mesh.peers().into_iter().flat_map(|peer| peer.info.mesh).collect();
+        silent_addresses(&self.overlay.status().bootstrap, &members)
     }
 
     fn is_joining(&self) -> bool {
@@ -106,5 +116,29 @@ impl Network for Others {
             let overlay = self.overlay.status();
             overlay.peers > 0 || overlay.alone().is_some()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bootstrap_node_is_silent_only_if_nothing_is_heard_from_its_address() {
+        let entry = |(address, answers): (&str, bool)| BootstrapStatus {
+            address: address.to_owned(),
+            peer: answers.then(|| PeerId::from_public_key([1; 32])),
+            ourselves: false,
+            failures: 0,
+            problem: None,
+        };
+        let bootstrap = [
+            ("/dns/a/udp/4500/quic-v1", false),
+            ("/dns/a/tcp/4500", true),
+            ("/ip4/10.0.0.2/tcp/4500", false),
+            ("/ip4/10.0.0.3/tcp/4500", false),
+        ];
+        let members = ["/ip4/10.0.0.2/udp/4500/quic-v1".to_owned()];
+        assert_eq!(silent_addresses(&bootstrap.map(entry), &members), ["/ip4/10.0.0.3/tcp/4500"]);
     }
 }

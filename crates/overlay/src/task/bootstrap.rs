@@ -238,6 +238,12 @@ impl Bootstrap {
         self.entries.iter_mut().filter(|entry| entry.peers.contains(&peer)).for_each(|entry| entry.set_member(peer));
     }
 
+    /// Ends the pauses after failures. A node that has just connected may be the one that an entry is waiting for.
+    pub(super) fn retry_now(&mut self, now: Instant) {
+        let waiting = self.entries.iter_mut().filter(|entry| entry.failures > 0);
+        waiting.filter_map(|entry| entry.next.as_mut()).for_each(|next| *next = now.min(*next));
+    }
+
     /// The last connection of the peer has ended.
     pub(super) fn hung_up(&mut self, peer: PeerId, now: Instant) {
         for entry in self.entries.iter_mut().filter(|entry| entry.peers.contains(&peer) && entry.member != Some(peer)) {

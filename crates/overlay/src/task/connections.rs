@@ -275,6 +275,7 @@ impl Task {
         if new {
             self.backoff.succeeded(&peer);
             self.bootstrap.member(peer);
+            self.bootstrap.retry_now(now);
             self.event_queue.peer_changed(peer);
         }
         for early in early {
