@@ -179,7 +179,7 @@ async fn a_directory_that_was_set_back_is_reported_and_the_lost_message_can_be_r
     holds(&keeper, &["early", "acknowledged"]).await?;
     fs::rename(files(keeper.data_dir()), keeper.data_dir().join("other-history"))?;
     roles(&absent, THREE).await?;
-    ok(&absent, "store").await?;
+    status_when(&absent, |status| status["term"].is_u64() && status["problem"].is_null()).await?;
     holds(&keeper, &["early", "other"]).await
 }
 
