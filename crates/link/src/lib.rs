@@ -39,6 +39,7 @@ mod narrow;
 mod over;
 mod probe;
 mod profile;
+#[cfg(feature = "proxy")]
 mod proxy;
 mod quic;
 #[cfg(unix)]
@@ -69,6 +70,7 @@ pub use link::Link;
 pub use listener::{Incoming, Listener};
 pub use probe::Probe;
 pub use profile::RealmProfile;
+#[cfg(feature = "proxy")]
 pub use proxy::{Proxies, read_proxy_header};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::memory::Pipe;
+#[cfg(feature = "proxy")]
 use crate::proxy::{Proxies, read_proxy_header};
 use crate::quic::{ListenError, ServerConfigs};
 use crate::socket::Families;
@@ -28,6 +29,7 @@ pub struct Listener {
     config: Arc<LinkConfig>,
     /// One permit per pending handshake.
     handshakes: Arc<Semaphore>,
+    #[cfg(feature = "proxy")]
     proxies: Proxies,
 }
 
@@ -129,15 +131,24 @@ impl Listener {
             }
         };
         let handshakes = Arc::new(Semaphore::new(config.max_pending_handshakes.min(Semaphore::MAX_PERMITS)));
-        Ok(Self { socket, address, config: Arc::new(config.clone()), handshakes, proxies: Proxies::default() })
+        Ok(Self {
+            socket,
+            address,
+            config: Arc::new(config.clone()),
+            handshakes,
+            #[cfg(feature = "proxy")]
+            proxies: Proxies::default(),
+        })
     }
 
     /// Expects a PROXY header on the TCP connections of these load balancers. [`Incoming::spoken`] reads it.
+    #[cfg(feature = "proxy")]
     #[must_use]
     pub fn behind(self, proxies: Proxies) -> Self {
         Self { proxies, ..self }
     }
 
+    #[cfg(feature = "proxy")]
     fn proxy_of(&self, attempt: &Attempt) -> Option<SocketAddr> {
         let (Attempt::Tls { stream, .. }, Address::Tls { port, .. }) = (attempt, &self.address) else { return None };
         stream.peer_addr().ok().filter(|peer| self.proxies.includes(peer.ip(), *port))
@@ -164,7 +175,10 @@ impl Listener {
             };
             let pending = self.config.max_pending_handshakes.saturating_sub(self.handshakes.available_permits());
             if let Some(attempt) = attempt.validated(pending) {
+                #[cfg(feature = "proxy")]
                 let proxy = self.proxy_of(&attempt);
+                #[cfg(not(feature = "proxy"))]
+                let proxy = None;
                 return Ok(Incoming { attempt, remote, proxy, config: Arc::clone(&self.config), handshake });
             }
         }
@@ -295,6 +309,7 @@ impl Incoming {
     pub async fn spoken(&mut self) -> Result<bool, LinkError> {
         match &mut self.attempt {
             Attempt::Tls { stream, .. } => {
+                #[cfg(feature = "proxy")]
                 if let Some(proxy) = self.proxy.take() {
                     let client = read_proxy_header(stream, proxy).await;
                     let Some(client) = client.map_err(|error| LinkError::Handshake(error.to_string()))? else {
