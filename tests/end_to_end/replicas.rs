@@ -184,6 +184,27 @@ async fn a_directory_that_was_set_back_is_reported_and_the_lost_message_can_be_r
 }
 
 #[tokio::test]
+async fn a_node_that_has_lost_its_files_is_ready_only_when_it_votes_again() -> Result<()> {
+    let mut nodes = Cluster::joined(3, &[]).await?.nodes;
+    create(&nodes[0], 3).await?;
+    roles(&nodes[0], THREE).await?;
+    let emptied = nodes.remove(2).leave().await?.1;
+    fs::remove_dir_all(files(emptied.data.path()))?;
+    let emptied = emptied.start().await?;
+    let ready = async {
+        loop {
+            if let (200, report) = emptied.admin("/readyz").await? {
+                return anyhow::Ok(serde_json::from_str::<Value>(&report)?);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let report = soon("readiness", ready).await??;
+    ensure!(report["store"]["has_leader"] == true, "{report}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn no_log_is_created_while_a_bootstrap_node_is_silent() -> Result<()> {
     let unused = std::net::TcpListener::bind("127.0.0.1:0")?;
     let silent = format!("/ip4/127.0.0.1/tcp/{}", unused.local_addr()?.port());

@@ -15,20 +15,30 @@ const NAME: &str = "replicas.json";
 const VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct Seen {
+struct File {
     version: u32,
     realm: String,
-    replicas: Vec<(Peer, LogId)>,
+    #[serde(flatten)]
+    seen: Seen,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Seen {
+    /// Those on other nodes.
+    pub(crate) replicas: Vec<(Peer, LogId)>,
+    /// Whether this node had one too. It outlasts a deleted `store` directory.
+    #[serde(default)]
+    pub(crate) own: bool,
 }
 
 /// A missing or unreadable file counts as empty.
-pub(crate) fn load(data_dir: &Path, realm: &str) -> Vec<(Peer, LogId)> {
-    let seen = fs::read(data_dir.join(NAME)).ok().and_then(|bytes| serde_json::from_slice::<Seen>(&bytes).ok());
-    seen.filter(|seen| seen.version == VERSION && seen.realm == realm).map(|seen| seen.replicas).unwrap_or_default()
+pub(crate) fn load(data_dir: &Path, realm: &str) -> Seen {
+    let file = fs::read(data_dir.join(NAME)).ok().and_then(|bytes| serde_json::from_slice::<File>(&bytes).ok());
+    file.filter(|file| file.version == VERSION && file.realm == realm).map(|file| file.seen).unwrap_or_default()
 }
 
-pub(crate) fn save(data_dir: &Path, realm: String, replicas: Vec<(Peer, LogId)>) -> io::Result<()> {
-    let text = json(&Seen { version: VERSION, realm, replicas });
+pub(crate) fn save(data_dir: &Path, realm: String, seen: Seen) -> io::Result<()> {
+    let text = json(&File { version: VERSION, realm, seen });
     atomic_file::replace(&data_dir.join(NAME), |file| file.write_all(&text))
 }
 
@@ -40,7 +50,7 @@ mod tests {
     fn version_1_is_read() {
         let node = format!(r#"{{"node":{:?},"name":"a","up":true}}"#, [7; 32]);
         let text = format!(r#"{{"version":1,"realm":"r","replicas":[[{node},{{"log":2,"generation":3}}]]}}"#);
-        let (peer, id) = serde_json::from_str::<Seen>(&text).unwrap().replicas.remove(0);
+        let (peer, id) = serde_json::from_str::<File>(&text).unwrap().seen.replicas.remove(0);
         assert_eq!((peer.node.public_key(), id), (&[7; 32], LogId { log: 2, generation: 3 }));
     }
 }

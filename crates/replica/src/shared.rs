@@ -163,6 +163,8 @@ pub(crate) struct Shared {
     pub(crate) creating: tokio::sync::Mutex<()>,
     /// The last replicas seen. They still count after all of them have left the realm.
     last_seen: Mutex<Vec<(Peer, LogId)>>,
+    /// Whether this node had one of several replicas when it last ran.
+    pub(crate) had_replica: bool,
     pub(crate) draining: AtomicBool,
     pub(crate) stop: CancellationToken,
     pub(crate) counters: Counters,
@@ -186,7 +188,8 @@ impl Shared {
             read_tickets: AtomicU64::new(0),
             readable: watch::Sender::default(),
             creating: tokio::sync::Mutex::default(),
-            last_seen: Mutex::new(last_seen),
+            had_replica: last_seen.own,
+            last_seen: Mutex::new(last_seen.replicas),
             draining: AtomicBool::new(false),
             stop: CancellationToken::new(),
             counters: Counters::default(),

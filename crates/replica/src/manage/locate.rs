@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::calls::{Call, Info, call_on};
 use crate::error::{LogError, Result};
 use crate::network::{LogId, Peer, Purpose};
-use crate::seen;
+use crate::seen::{self, Seen};
 use crate::shared::{REQUEST_TIMEOUT, Shared, View};
 
 const POLL: Duration = Duration::from_millis(50);
@@ -85,19 +85,24 @@ pub(crate) fn why_unavailable(shared: &Shared) -> LogError {
 /// Records the realm's replicas whenever they change, also on a node that has none.
 pub(crate) async fn remember_replicas(shared: Arc<Shared>) {
     let Some(mut changes) = shared.network.as_ref().map(|network| network.changes()) else { return };
-    let mut saved = Vec::new();
+    let (mut saved, mut view) = (Seen::default(), shared.view.subscribe());
     loop {
         let replicas = shared.other_replicas();
-        if replicas != saved
+        let seen = Seen { own: shared.has_replica() && !replicas.is_empty(), replicas };
+        if seen != saved
             && let Some(data_dir) = shared.config.data_dir.clone()
         {
-            saved.clone_from(&replicas);
+            saved.clone_from(&seen);
             let realm = shared.config.realm.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::save(&data_dir, realm, replicas)).await {
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::save(&data_dir, realm, seen)).await {
                 tracing::warn!(%error, "cannot save the list of replicas in the data directory");
             }
         }
-        if changes.changed().await.is_err() {
+        let changed = tokio::select! {
+            changed = changes.changed() => changed,
+            changed = view.changed() => changed,
+        };
+        if changed.is_err() {
             return;
         }
     }

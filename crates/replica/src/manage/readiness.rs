@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// How long a running replica waits for a leader. Without one there is nothing to catch up with.
+/// How long a node waits to hear from a leader. Without one there is nothing to catch up with.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 
 /// What the replica is doing.

@@ -73,7 +73,8 @@ impl Supervisor {
             Some(Ok(space)) => directory.sized_for(space),
             _ => directory,
         };
-        let catch_up = CatchUp { pending: shared.has_replica() && !shared.other_replicas().is_empty() };
+        let catch_up =
+            CatchUp { pending: shared.had_replica || (shared.has_replica() && !shared.other_replicas().is_empty()) };
         // A check fails until its first report.
         let (check, now) = (catch_up.pending.then(|| health.check("store", Scope::Ready)), Instant::now());
         Self { shared, application, health, check, catch_up, busy_at: now, path, directory, run: None, retry_at: now }
@@ -103,7 +104,7 @@ impl Supervisor {
                     }
                 }
                 Some(command) = commands.recv() => self.execute(command).await,
-                _ = reviews.tick(), if self.shared.has_replica() => self.review().await,
+                _ = reviews.tick(), if self.shared.has_replica() || self.catch_up.pending => self.review().await,
             }
         }
     }
@@ -323,8 +324,9 @@ impl Supervisor {
     fn progress(&mut self) -> Progress {
         let is_current = self.shared.overview.lock().is_current;
         match (self.shared.phase(), is_current) {
-            (Phase::Absent, _) | (Phase::Running(_), Some(true)) => Progress::Done,
-            (Phase::Running(_), None) => Progress::Leaderless(self.busy_at.elapsed()),
+            (Phase::Running(_), Some(true)) => Progress::Done,
+            // A leader invites a node that has lost its files.
+            (Phase::Absent, _) | (Phase::Running(_), None) => Progress::Leaderless(self.busy_at.elapsed()),
             _ => {
                 self.busy_at = Instant::now();
                 Progress::Behind
