@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hashbrown::HashMap;
 use libp2p::swarm::Stream;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use rand::seq::SliceRandom;
 use sinew_wire::PeerId;
 
+use super::detour_state::{Request, Search, Step};
 use super::messages::Slot;
 use super::peer::Peer;
 use super::{Opening, Task, TaskResult, count};
-use crate::backoff::Backoff;
-use crate::detour::{self, Entrance, Header};
+use crate::detour::{self, Header};
 use crate::streams::Kind;
 use crate::{Reserve, peer_id};
 
@@ -31,49 +30,6 @@ const CARRIED: usize = 1024;
 
 /// How long a carrier hesitates whose own path to the destination is relayed, so that a shorter detour comes first.
 const SHORTER_FIRST: Duration = Duration::from_secs(2);
-
-pub(super) struct Detours {
-    entrance: Entrance,
-    searches: HashMap<PeerId, Search>,
-    /// Spaces out the searches for a peer that nobody reaches.
-    backoff: Backoff,
-}
-
-struct Search {
-    start: Instant,
-    /// Those yet to be asked, the best last. `None` before the start.
-    candidates: Option<Vec<PeerId>>,
-    /// The end of the handshake over a detour that was granted.
-    paused_until: Option<Instant>,
-}
-
-/// A detour that this node was asked to carry.
-pub(super) struct Request {
-    from: PeerId,
-    to: PeerId,
-    stream: Stream,
-    slot: Slot,
-}
-
-/// A finished step in the life of a detour.
-pub(super) enum Step {
-    /// A carrier has joined our stream to the peer that we look for.
-    Granted { carrier: PeerId, to: PeerId, stream: Stream },
-    /// A peer has said what its stream is for.
-    Announced { by: PeerId, header: Header, stream: Stream, slot: Slot },
-    /// A request has waited for [`SHORTER_FIRST`].
-    Waited(Request),
-    /// A detour that we carried has ended.
-    Ended([PeerId; 2]),
-    /// The other end refused or went away.
-    Failed,
-}
-
-impl Detours {
-    pub(super) fn new(entrance: Entrance) -> Self {
-        Self { entrance, searches: HashMap::new(), backoff: Backoff::new() }
-    }
-}
 
 impl Task {
     fn takes_detours(&self) -> bool {

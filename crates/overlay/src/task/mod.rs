@@ -4,6 +4,7 @@
 mod bootstrap;
 mod close;
 mod connections;
+mod detour_state;
 mod detours;
 mod dht;
 mod dials;
@@ -36,7 +37,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use self::bootstrap::Bootstrap;
-use self::detours::Detours;
+use self::detour_state::Detours;
 use self::event_queue::EventQueue;
 use self::messages::{Inbound, Written};
 use self::peer::Peer;
@@ -71,7 +72,7 @@ pub(crate) use count;
 enum TaskResult {
     Written(Written),
     Resolved(usize, Result<Vec<Multiaddr>, String>),
-    Detour(detours::Step),
+    Detour(detour_state::Step),
     /// A refused connection can be closed.
     Refused(ConnectionId),
     /// A reader ended.
@@ -95,7 +96,7 @@ enum Opening {
         to: PeerId,
     },
     /// To the destination of a detour that this node carries.
-    Carry(detours::Request),
+    Carry(detour_state::Request),
     /// To tell a rival why its connection is closed.
     Refusal(ConnectionId),
 }

@@ -1,0 +1,54 @@
+//! What the task keeps about detours: the searches for one, and the steps that are under way.
+
+use std::time::Instant;
+
+use hashbrown::HashMap;
+use libp2p::swarm::Stream;
+use sinew_wire::PeerId;
+
+use super::messages::Slot;
+use crate::backoff::Backoff;
+use crate::detour::{Entrance, Header};
+
+pub(super) struct Detours {
+    pub(super) entrance: Entrance,
+    pub(super) searches: HashMap<PeerId, Search>,
+    /// Spaces out the searches for a peer that nobody reaches.
+    pub(super) backoff: Backoff,
+}
+
+pub(super) struct Search {
+    pub(super) start: Instant,
+    /// Those yet to be asked, the best last. `None` before the start.
+    pub(super) candidates: Option<Vec<PeerId>>,
+    /// The end of the handshake over a detour that was granted.
+    pub(super) paused_until: Option<Instant>,
+}
+
+/// A detour that this node was asked to carry.
+pub(super) struct Request {
+    pub(super) from: PeerId,
+    pub(super) to: PeerId,
+    pub(super) stream: Stream,
+    pub(super) slot: Slot,
+}
+
+/// A finished step in the life of a detour.
+pub(super) enum Step {
+    /// A carrier has joined our stream to the peer that we look for.
+    Granted { carrier: PeerId, to: PeerId, stream: Stream },
+    /// A peer has said what its stream is for.
+    Announced { by: PeerId, header: Header, stream: Stream, slot: Slot },
+    /// A request has waited for a shorter detour to come first.
+    Waited(Request),
+    /// A detour that we carried has ended.
+    Ended([PeerId; 2]),
+    /// The other end refused or went away.
+    Failed,
+}
+
+impl Detours {
+    pub(super) fn new(entrance: Entrance) -> Self {
+        Self { entrance, searches: HashMap::new(), backoff: Backoff::new() }
+    }
+}
