@@ -14,7 +14,7 @@ use crate::output::Output;
 
 /// Exit codes that scripts rely on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Code {
+pub enum Code {
     Ok = 0,
     Failure = 1,
     Usage = 2,
@@ -50,16 +50,16 @@ pub(crate) fn usage(problem: impl std::fmt::Display) -> anyhow::Error {
 
 /// Prints the error on stderr and returns its exit code. A closed stdout is not an error: `sinew sub t | head` ends
 /// quietly.
-pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
+pub(crate) fn report(error: &anyhow::Error, output: Output) -> Code {
     let broken_pipe = error
         .chain()
         .filter_map(|cause| cause.downcast_ref::<io::Error>())
         .any(|cause| cause.kind() == io::ErrorKind::BrokenPipe);
     if broken_pipe && error.is::<io::Error>() {
-        return Code::Ok.into();
+        return Code::Ok;
     }
     output.error(words(error));
-    code_of(error).into()
+    code_of(error)
 }
 
 /// Formats an error with its causes, skipping any cause that an outer message already quotes.
@@ -101,7 +101,7 @@ pub(crate) fn code_of(error: &anyhow::Error) -> Code {
 }
 
 /// The exit code of an error of the SDK, if it is one.
-fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
+pub fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
     let connect = || error.downcast_ref().map(connect_code);
     let publish = || error.downcast_ref().map(publish_code);
     let subscribe = || error.downcast_ref().map(subscribe_code);

@@ -1,7 +1,3 @@
-/// mimalloc suits the load: many small buffers allocated and freed on several threads.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Turns off transparent huge pages. Each new huge page makes the kernel clear 2 MiB, which stalls a link for
 /// milliseconds. A node's receive buffers take ten or more such pages in its first second. Latency matters more than
 /// the few percent of throughput that huge pages give.

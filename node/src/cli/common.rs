@@ -10,7 +10,7 @@ use sinew_node::{Address, parse_duration};
 use super::values::trimmed;
 
 /// Flags of every command.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
     /// Node to connect to: quic://host:port, tls://host:port or unix:///path; several, comma separated, are tried in turn

@@ -1,7 +1,7 @@
 //! Catches a secret that was given in place of a path, before an error message quotes it into a CI log.
 
 use std::env;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 
 /// The flags and variables that are easily given a secret, and what they expect.
 const EXPECTED: [(&str, &str); 6] = [
@@ -26,8 +26,7 @@ pub(crate) fn contains_secret(text: &str) -> bool {
 }
 
 /// Exits with a usage error if one of these flags or variables holds a secret.
-pub(crate) fn refuse_misplaced() {
-    let arguments: Vec<_> = env::args_os().collect();
+pub(crate) fn refuse_misplaced(arguments: &[OsString]) {
     for (name, expected) in EXPECTED {
         let (flag, variable) = (format!("--{name}"), format!("SINEW_{}", name.replace('-', "_").to_uppercase()));
         let separate = arguments.windows(2).filter(|pair| pair[0] == *flag).filter_map(|pair| pair[1].to_str());

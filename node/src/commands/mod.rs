@@ -10,6 +10,7 @@ mod clients;
 mod config;
 mod connect;
 mod context;
+pub(crate) mod defaults;
 mod doctor;
 mod drain;
 mod find;

@@ -1,0 +1,36 @@
+//! The `sinew` command as a library, for the binary and the Python package. Its API may change in any release: programs
+//! use `sinew-client` and `sinew-node`.
+
+mod cli;
+mod commands;
+mod contexts;
+mod escape;
+mod exit;
+mod human;
+mod logging;
+mod memory;
+mod operator;
+mod output;
+mod runtime;
+mod stdout;
+mod supervisor;
+mod template;
+
+use std::ffi::OsString;
+
+use crate::cli::Cli;
+use crate::output::Output;
+
+pub use crate::commands::defaults::{Destination, client_builder};
+pub use crate::exit::{Code, sdk_code};
+
+/// Runs a command line, whose first word is the program's name. Call it once: it sets up the process's log and signals,
+/// and exits the process after `--help` or a usage error.
+pub fn run(arguments: &[OsString]) -> Code {
+    memory::use_small_pages();
+    cli::secrets::refuse_misplaced(arguments);
+    let matches = cli::definition().get_matches_from(arguments);
+    let cli = Cli::from_matches(&matches);
+    let output = Output::new(&cli.common);
+    commands::run(cli, &matches, output).unwrap_or_else(|error| exit::report(&error, output))
+}
