@@ -9,11 +9,13 @@ use sinew_wire::PeerId;
 use crate::certificate::Certificate;
 use crate::claim::Claim;
 use crate::entry::{ANONYMOUS_ROLE, Entry, InviteScope, Revoked};
+use crate::grant::{Holder, grant};
 use crate::list::{LOCAL_ROLE, List};
-use crate::login::{Credential, Login, Origin};
+use crate::login::{Credential, Login, Origin, TOKEN_USER};
 use crate::permissions::{Decision, Grant, Permissions, Reason};
+use crate::placeholder::ClientId;
 use crate::refusal::Refusal;
-use crate::rules::{Effect, Rules, Verb};
+use crate::rules::Verb;
 use crate::signed::{LineProof, SignedList};
 use crate::text::{Name, Timestamp};
 
@@ -72,7 +74,7 @@ impl Access {
         match list.and_then(|list| Some((list, list.by_key(publisher)?.1))) {
             _ if self.is_revoked(publisher) => false,
             Some((list, Entry::Client(name, _))) => {
-                list.grant_of(name).is_ok_and(|grant| permissions(grant, None).may(Verb::Publish, topic))
+                list.grant_of(name, ClientId::Any).is_ok_and(|grant| permissions(grant, None).may(Verb::Publish, topic))
             }
             _ => true,
         }
@@ -83,6 +85,16 @@ impl Access {
     pub fn has_password(&self, user: &str) -> bool {
         let entry = self.signed().and_then(|signed| signed.list().by_user(user));
         matches!(entry, Some(Entry::Client(_, client)) if matches!(client.credential, Credential::Password(_)))
+    }
+
+    /// The login for a token: `name.secret` if a client has that name, and otherwise the password of the user `token`.
+    /// So the clients of a NATS server can keep their token.
+    pub fn token_login<'a>(&self, token: &'a str) -> Login<'a> {
+        let is_known = |user| self.signed().is_some_and(|signed| signed.list().by_user(user).is_some());
+        match token.split_once('.') {
+            Some((name, _)) if is_known(name) || !is_known(TOKEN_USER) => Login::token(token),
+            _ => Login::Secret { name: TOKEN_USER, secret: token },
+        }
     }
 
     /// The proof that `key` is revoked, if it is.
@@ -131,17 +143,28 @@ impl Access {
     ///
     /// While the list is open, only case 1 refuses a client.
     pub fn admit(&self, login: &Login<'_>, origin: Origin, clock: Timestamp) -> Result<Arc<Permissions>, Refusal> {
-        let permissions = self.judge(Claim::new(login), origin, clock);
+        self.admit_as(login, None, origin, clock)
+    }
+
+    /// [Admits](Self::admit) a client that may have an MQTT client identifier, for the patterns with `{client}`.
+    pub fn admit_as(
+        &self,
+        login: &Login<'_>,
+        client_id: Option<&str>,
+        origin: Origin,
+        clock: Timestamp,
+    ) -> Result<Arc<Permissions>, Refusal> {
+        let permissions = self.judge(Claim::new(login), client_id, origin, clock);
         permissions.refusal().map_or_else(|| Ok(Arc::new(permissions)), Err)
     }
 
     /// Admits a connected client again, under another list of the same realm or at a later time. If it is no longer
     /// admitted, the result allows nothing and has a [`refusal`](Permissions::refusal).
     pub fn readmit(&self, client: &Permissions, clock: Timestamp) -> Arc<Permissions> {
-        Arc::new(self.judge(client.claim.clone(), client.origin, clock))
+        Arc::new(self.judge(client.claim.clone(), client.client_id.as_deref(), client.origin, clock))
     }
 
-    fn judge(&self, mut claim: Claim, origin: Origin, clock: Timestamp) -> Permissions {
+    fn judge(&self, mut claim: Claim, client_id: Option<&str>, origin: Origin, clock: Timestamp) -> Permissions {
         let key = claim.key();
         let refused = |refusal| permissions(Grant::Nothing(refusal), key);
         let result = match self.signed() {
@@ -150,20 +173,22 @@ impl Access {
             None => refused(Refusal::NoList),
             Some(signed) => {
                 let now = signed.head().time(clock);
-                let strict = self.check_client(signed, &mut claim, origin, now).unwrap_or_else(refused);
+                let strict =
+                    self.check_client(signed, &mut claim, ClientId::Of(client_id), origin, now).unwrap_or_else(refused);
                 match open_period(signed.list(), now).filter(|_| strict.refusal() != Some(Refusal::Revoked)) {
                     Some(until) => Permissions { open: true, expires: earlier(strict.expires, until), ..strict },
                     None => strict,
                 }
             }
         };
-        Permissions { claim, origin, ..result }
+        Permissions { claim, origin, client_id: client_id.map(Box::from), ..result }
     }
 
     fn check_client(
         &self,
         signed: &SignedList,
         claim: &mut Claim,
+        client_id: ClientId<'_>,
         origin: Origin,
         now: Timestamp,
     ) -> Result<Permissions, Refusal> {
@@ -181,7 +206,7 @@ impl Access {
                     if origin == Origin::Plaintext && !client.plain {
                         return Err(Refusal::Plaintext(line));
                     }
-                    return Ok(permissions(grant(list, name, line, client.role.as_ref(), &client.rules)?, Some(id)));
+                    return Ok(permissions(grant(list, line, Holder::of_line(name, client), client_id)?, Some(id)));
                 }
                 Some((_, Entry::Client(..))) => return Err(Refusal::WrongLogin),
                 Some((line, Entry::Unknown { .. })) => return Err(Refusal::UnknownField(line)),
@@ -190,9 +215,9 @@ impl Access {
         }
         match claim {
             Claim::Certified { key, certificate, verified } => {
-                self.check_certified(signed, *key, certificate, verified, now)
+                self.check_certified(signed, *key, certificate, verified, client_id, now)
             }
-            Claim::Key(_) | Claim::Anonymous => check_unlisted(list, claim.key(), origin),
+            Claim::Key(_) | Claim::Anonymous => check_unlisted(list, claim.key(), client_id, origin),
             _ => Err(Refusal::WrongLogin),
         }
     }
@@ -203,6 +228,7 @@ impl Access {
         key: PeerId,
         certificate: &Certificate,
         verified: &mut bool,
+        client_id: ClientId<'_>,
         now: Timestamp,
     ) -> Result<Permissions, Refusal> {
         let (list, name) = (signed.list(), &certificate.name);
@@ -224,7 +250,7 @@ impl Access {
         if list.get(&format!("clients.{name}")).is_some() {
             return Err(Refusal::Certificate("has the name of another client"));
         }
-        let grant = grant(list, name, line, Some(role), &Rules::default())?;
+        let grant = grant(list, line, Holder::of_role(name, role), client_id)?;
         Ok(Permissions { expires: earlier(certificate.until, *until), ..permissions(grant, Some(key)) })
     }
 
@@ -289,17 +315,17 @@ impl Access {
 
 impl List {
     /// The permissions of the client or certificate called `name`, without a login: the basis of `explain`.
-    fn grant_of(&self, name: &Name) -> Result<Grant, Refusal> {
+    fn grant_of(&self, name: &Name, client_id: ClientId<'_>) -> Result<Grant, Refusal> {
         let invite = || self.get(&format!("invites.{}", self.invite_for(name)?));
         let role =
             || self.get(&format!("roles.{name}")).filter(|_| matches!(name.as_str(), LOCAL_ROLE | ANONYMOUS_ROLE));
         let id = format!("clients.{name}");
         match self.get(&id).or_else(invite).or_else(role) {
-            Some((line, Entry::Role(_, rules, _))) => grant(self, name, line, None, rules),
-            Some((line, Entry::Client(_, client))) => grant(self, name, line, client.role.as_ref(), &client.rules),
+            Some((line, Entry::Role(..))) => grant(self, line, Holder::of_role(name, name), client_id),
+            Some((line, Entry::Client(_, client))) => grant(self, line, Holder::of_line(name, client), client_id),
             Some(_) if self.revoked.contains(&Revoked::Name(name.clone())) => Err(Refusal::Revoked),
             Some((line, Entry::Invite(_, _, InviteScope::Role(role), _))) => {
-                grant(self, name, line, Some(role), &Rules::default())
+                grant(self, line, Holder::of_role(name, role), client_id)
             }
             Some((line, _)) => Err(Refusal::UnknownField(line)),
             None if self.was_revoked(&id) => Err(Refusal::Revoked),
@@ -312,11 +338,14 @@ impl List {
     ///
     /// Ignores dates and `open`. Use it on a [draft](Access::draft), which has all revocations applied.
     pub fn explain(&self, client: &str, verb: Verb, subject: &Pattern) -> (bool, String) {
-        let permissions = self.permissions_of(client);
+        let permissions = self.permissions_of(client, ClientId::Any);
         let decision = decide(&permissions, verb, subject);
         let mut reasons = vec![decision.reason.to_string()];
         if let Reason::NotAllowed(_) = decision.reason {
             reasons.extend(permissions.allowed(verb).map(|(line, pattern)| Reason::Allowed(line, pattern).to_string()));
+        }
+        if decision.allowed && !decide(&self.permissions_of(client, ClientId::Of(None)), verb, subject).allowed {
+            reasons.push("it depends on the MQTT client identifier".to_owned());
         }
         if decision.reason == Reason::Inbox {
             reasons.push(match verb {
@@ -330,7 +359,7 @@ impl List {
     /// Whether a deny rule applies to the action, or to some topics of a subscription. An additional allow rule would
     /// not override it. The arguments are those of [`explain`](Self::explain).
     pub fn denies(&self, client: &str, verb: Verb, subject: &Pattern) -> bool {
-        let permissions = self.permissions_of(client);
+        let permissions = self.permissions_of(client, ClientId::Any);
         match decide(&permissions, verb, subject).reason {
             Reason::Denied(..) => true,
             Reason::Allowed(..) => verb == Verb::Subscribe && permissions.needs_filter(subject),
@@ -338,10 +367,10 @@ impl List {
         }
     }
 
-    fn permissions_of(&self, client: &str) -> Permissions {
+    fn permissions_of(&self, client: &str, client_id: ClientId<'_>) -> Permissions {
         let grant = match self.by_user(client) {
-            Some(Entry::Client(name, _)) => self.grant_of(name),
-            _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name)),
+            Some(Entry::Client(name, _)) => self.grant_of(name, client_id),
+            _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name, client_id)),
         };
         permissions(grant.unwrap_or_else(Grant::Nothing), None)
     }
@@ -358,34 +387,33 @@ fn decide<'a>(permissions: &'a Permissions, verb: Verb, subject: &Pattern) -> De
 }
 
 /// Admits a client that has neither a line nor a certificate. `key` is `None` for a client of another protocol.
-fn check_unlisted(list: &List, key: Option<PeerId>, origin: Origin) -> Result<Permissions, Refusal> {
+fn check_unlisted(
+    list: &List,
+    key: Option<PeerId>,
+    client_id: ClientId<'_>,
+    origin: Origin,
+) -> Result<Permissions, Refusal> {
     let role = |name: &str, applies: bool| list.get(&format!("roles.{name}")).filter(|_| applies);
     match role(LOCAL_ROLE, origin == Origin::Loopback).or_else(|| role(ANONYMOUS_ROLE, key.is_none())) {
         _ if origin == Origin::Owner => Ok(permissions(Grant::Everything, key)),
         Some((line, Entry::Role(_, _, false))) if origin == Origin::Plaintext => Err(Refusal::Plaintext(line)),
-        Some((line, Entry::Role(name, rules, _))) => Ok(permissions(grant(list, name, line, None, rules)?, key)),
+        Some((line, Entry::Role(name, ..))) => {
+            Ok(permissions(grant(list, line, Holder::of_role(name, name), client_id)?, key))
+        }
         _ => Err(key.map_or(Refusal::WrongLogin, Refusal::UnknownKey)),
     }
 }
 
-/// Combines the rules of a line with those of its role.
-fn grant(list: &List, name: &Name, line: usize, role: Option<&Name>, own: &Rules) -> Result<Grant, Refusal> {
-    let mut rules: Vec<_> = own.0.iter().map(|rule| (line, rule.for_client(name))).collect();
-    if let Some(role) = role {
-        match list.get(&format!("roles.{role}")).ok_or(Refusal::NoPermissions(line))? {
-            (line, Entry::Role(_, role, _)) => rules.extend(role.0.iter().map(|rule| (line, rule.for_client(name)))),
-            // The role has a field that this release does not know. It may be a restriction, so grant nothing.
-            (line, _) => return Err(Refusal::UnknownField(line)),
-        }
-    }
-    if rules.iter().all(|(_, rule)| rule.effect == Effect::Deny) {
-        return Err(Refusal::NoPermissions(line));
-    }
-    Ok(Grant::Rules { name: name.clone(), line, rules })
-}
-
 fn permissions(grant: Grant, id: Option<PeerId>) -> Permissions {
-    Permissions { grant, id, open: false, expires: None, claim: Claim::Invalid, origin: Origin::Plaintext }
+    Permissions {
+        grant,
+        id,
+        open: false,
+        expires: None,
+        claim: Claim::Invalid,
+        origin: Origin::Plaintext,
+        client_id: None,
+    }
 }
 
 /// `Some` while the list is open, with the end of that period if it has one.

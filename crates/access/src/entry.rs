@@ -11,7 +11,7 @@ use toml::{Table, Value};
 use crate::MAX_LINE_BYTES;
 use crate::error::{Error, ensure, invalid, within};
 use crate::login::Credential;
-use crate::rules::{Effect, Rules, Verb};
+use crate::rules::{Effect, Rule, Rules, Verb};
 use crate::text::{Name, Timestamp, is_hidden};
 
 /// The role of NATS, MQTT and HTTP clients that send no login.
@@ -260,15 +260,38 @@ impl Fields {
             self.string("secret", Credential::parse_secret)?,
             self.string("nkey", Credential::parse_nkey)?,
             self.string("password", Credential::parse_password)?,
+            self.string("bcrypt", Credential::parse_bcrypt)?,
         ];
-        ensure!(given.iter().flatten().count() <= 1, "a client has only one of key, secret, password and nkey");
+        ensure!(given.iter().flatten().count() <= 1, "a client has only one of key, secret, password, bcrypt and nkey");
         Ok(given.into_iter().flatten().next())
     }
 
+    fn table(&mut self, field: &str) -> Result<Self, Error> {
+        let table = self.take(field, "a table, like { publish = [\"a.>\"] }", |value| value.as_table().cloned())?;
+        Ok(Self(table.unwrap_or_default()))
+    }
+
+    /// Keeps what is left of an inner table as unknown fields.
+    fn restore(&mut self, name: &str, inner: Self) {
+        self.0.extend(inner.0.into_iter().map(|(field, value)| (format!("{name}.{field}"), value)));
+    }
+
     fn rules(&mut self) -> Result<Rules, Error> {
-        let deny = self.take("deny", "a table, like { publish = [\"a.>\"] }", |value| value.as_table().cloned())?;
-        let mut deny = Self(deny.unwrap_or_default());
-        let mut rules = Rules::default();
+        let common = self.add_rules(Rules::default())?;
+        if let Some(Rule { verb, pattern, effect, .. }) = common.0.iter().find(|rule| rule.needs_own_field()) {
+            let deny = if *effect == Effect::Deny { "deny." } else { "" };
+            return Err(invalid!(
+                "patterns with {{user}} or {{client}} have their own field: write personal.{deny}{verb} = [\"{pattern}\"]"
+            ));
+        }
+        let mut personal = self.table("personal")?;
+        let rules = personal.add_rules(common)?;
+        self.restore("personal", personal);
+        Ok(rules)
+    }
+
+    fn add_rules(&mut self, mut rules: Rules) -> Result<Rules, Error> {
+        let mut deny = self.table("deny")?;
         for (fields, effect) in [(&mut *self, Effect::Allow), (&mut deny, Effect::Deny)] {
             for verb in Verb::ALL {
                 let strings = |value: &Value| value.as_array()?.iter().map(owned_string).collect::<Option<Vec<_>>>();
@@ -277,7 +300,7 @@ impl Fields {
                 }
             }
         }
-        self.0.extend(deny.0.into_iter().map(|(field, value)| (format!("deny.{field}"), value)));
+        self.restore("deny", deny);
         Ok(rules)
     }
 }

@@ -44,6 +44,7 @@ mod delta;
 mod edit;
 mod entry;
 mod error;
+mod grant;
 mod head;
 mod invite;
 mod invite_file;
@@ -58,6 +59,7 @@ mod passwd;
 mod password;
 mod permissions;
 mod permit;
+mod placeholder;
 mod realm;
 mod refusal;
 pub mod report;
@@ -80,10 +82,10 @@ pub use invite_file::InviteFile;
 pub use join_file::{JoinFile, split_signed};
 pub use key_file::RealmKeyFile;
 pub use list::List;
-pub use login::{Credential, Login, Origin};
+pub use login::{Credential, Login, Origin, TOKEN_USER};
 pub use merge::Change;
 pub use operator::Preview;
-pub use passwd::{ImportedUser, PasswordFile};
+pub use passwd::{ImportedUser, PasswordFile, names_for};
 pub use password::PasswordHash;
 pub use permissions::{Decision, Permissions, Reason};
 pub use permit::{DenialSink, Denied, Permit, SharedAccess};
@@ -113,6 +115,8 @@ pub const FIELDS: &[&str] = &[
     "call",
     "serve",
     "manage",
+    "personal",
+    "bcrypt",
 ];
 
 /// Maximum size of a list in bytes, with LF line endings. Revocations have a separate allowance of the same size.

@@ -24,7 +24,7 @@ fn advice(pattern: &str) -> Option<String> {
     } else if pattern.starts_with(['\'', '"', '‘', '“', '„']) {
         Some("remove the extra quotes".to_owned())
     } else if pattern.split(['.', '/']).any(|token| matches!(token, "%u" | "%c")) {
-        Some("write {name} for the client's name".to_owned())
+        Some("write {name} for the client's name, {user} for its login, or {client} for its identifier".to_owned())
     } else if pattern.split('.').any(is_mqtt_syntax) {
         let tokens = pattern.split(['.', '/']).map(|token| match token {
             "" => "/",

@@ -9,6 +9,7 @@ use sinew_wire::PeerId;
 
 use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked};
 use crate::error::{Error, ensure, invalid, within};
+use crate::placeholder::{NAME, USER};
 use crate::realm::Realm;
 use crate::text::{Name, lines};
 use crate::{MAX_LINES, MAX_LIST_BYTES, MAX_NODES};
@@ -23,6 +24,7 @@ pub(crate) const LOCAL_ROLE: &str = "local";
 /// realm = "plant"
 /// open = 2026-12-18T18:00:00Z   # or true: refuse only revoked keys
 /// roles.sensor = { publish = ["sensors.{name}.>"], deny = { publish = ["sensors.*.test"] } }
+/// roles.device = { personal = { publish = ["devices.{user}.{client}.>"] } }
 /// roles.local = { subscribe = [">"] }   # for loopback clients without a line
 /// nodes.host1 = { key = "12D3KooW..." }
 /// clients.hall = { key = "12D3KooW...", role = "sensor", call = ["time"] }
@@ -107,8 +109,8 @@ impl List {
             && matches!(name.as_str(), LOCAL_ROLE | ANONYMOUS_ROLE)
         {
             ensure!(
-                rules.0.iter().all(|rule| !rule.personal),
-                "role {name} cannot use {{name}}: its clients have none"
+                rules.0.iter().all(|rule| !rule.has(NAME) && !rule.has(USER)),
+                "role {name} cannot use {NAME} or {USER}: its clients have none"
             );
         }
         Ok(())

@@ -8,8 +8,11 @@ use sinew_wire::PeerId;
 use crate::certificate::Certificate;
 use crate::crypto::{Hash, Signature};
 use crate::error::{Error, invalid};
-use crate::password::{MAX_ITERATIONS, PasswordHash};
+use crate::password::{MAX_COST, MAX_ITERATIONS, PasswordHash};
 use crate::text::Name;
+
+/// The user whose password a token without a name is.
+pub const TOKEN_USER: &str = "token";
 
 /// The first byte of a NATS user key; `U` in base32.
 const NKEY_USER: u8 = 20 << 3;
@@ -89,7 +92,7 @@ pub enum Credential {
     Secret([u8; 32]),
     /// `nkey = "U..."`. Never valid as a `key`: a NATS client signs any nonce, so any server could impersonate it.
     Nkey(PeerId),
-    /// `password = "$7$..."`, imported from Mosquitto.
+    /// `password = "$7$..."` or `bcrypt = "$2a$..."`, imported from another server.
     Password(PasswordHash),
 }
 
@@ -108,6 +111,19 @@ impl Credential {
                 "password must be a hash from mosquitto_passwd: $6$, or $7$ with up to {MAX_ITERATIONS} iterations"
             )
         })
+    }
+
+    /// Parses a bcrypt hash, as nats-server stores it.
+    pub fn parse_bcrypt(text: &str) -> Result<Self, Error> {
+        let hash = PasswordHash::parse_bcrypt(text).map(Self::Password);
+        hash.ok_or_else(|| {
+            invalid!("a bcrypt hash has 60 characters, starts with $2, and has a cost of 4 to {MAX_COST}")
+        })
+    }
+
+    /// Hashes a password that a person has chosen. The seed becomes its salt.
+    pub fn hash_password(password: &str, seed: [u8; 32]) -> Self {
+        Self::Password(PasswordHash::new(password, seed))
     }
 
     /// Whether the client logs in with a user name and a password, generated or imported.
@@ -154,6 +170,7 @@ impl fmt::Display for Credential {
         match *self {
             Self::Key(key) => write!(f, "key = \"{key}\""),
             Self::Secret(hash) => write!(f, "secret = \"sha256:{}\"", Hash(hash)),
+            Self::Password(hash) if hash.is_bcrypt() => write!(f, "bcrypt = \"{hash}\""),
             Self::Password(hash) => write!(f, "password = \"{hash}\""),
             Self::Nkey(key) => write!(f, "nkey = \"{}\"", encode_nkey(key)),
         }

@@ -43,7 +43,7 @@ impl PasswordFile {
                 let is_other_login = name.as_str() != login && self.0.contains_key(name.as_str());
                 !is_other_login && !chosen.contains(name) && list.by_user(name.as_str()).is_none()
             };
-            let name = line.map(|(name, _)| name.clone()).or_else(|| names(login).find(is_free));
+            let name = line.map(|(name, _)| name.clone()).or_else(|| names_for(login).find(is_free));
             let name = name.expect("the names never run out");
             let is_revoked = |name: Name| list.revoked.contains(&Revoked::Key(password.id(&name)));
             let skipped = match line {
@@ -53,7 +53,11 @@ impl PasswordFile {
                 Some((_, client)) if !matches!(client.credential, Credential::Password(_)) => {
                     Some("its line has another kind of login")
                 }
-                _ => names(login).take(EARLIER_NAMES).chain([name.clone()]).any(is_revoked).then_some("it is revoked"),
+                _ => names_for(login)
+                    .take(EARLIER_NAMES)
+                    .chain([name.clone()])
+                    .any(is_revoked)
+                    .then_some("it is revoked"),
             };
             chosen.insert(name.clone());
             users.push(ImportedUser { name, login: login.clone(), password, skipped });
@@ -84,8 +88,8 @@ impl FromStr for PasswordFile {
     }
 }
 
-/// The names that resemble `login`, best first.
-fn names(login: &str) -> impl Iterator<Item = Name> {
+/// The names of a line that resemble `login`, best first. They never run out.
+pub fn names_for(login: &str) -> impl Iterator<Item = Name> {
     let valid = login.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
     let name = move |number: u32| if number == 1 { format!("{valid:.32}") } else { format!("{valid:.25}_{number}") };
     (1..).filter_map(move |number| name(number).parse().ok())

@@ -23,12 +23,13 @@ pub struct Permissions {
     pub(crate) expires: Option<Timestamp>,
     pub(crate) claim: Claim,
     pub(crate) origin: Origin,
+    pub(crate) client_id: Option<Box<str>>,
 }
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Grant {
     Everything,
-    /// `line` admitted the client. Each rule comes with the number of its own line, and has `{name}` filled in.
+    /// `line` admitted the client. Each rule comes with the number of its own line, and has its placeholders filled in.
     Rules {
         name: Name,
         line: usize,
@@ -135,7 +136,7 @@ impl Permissions {
         self.check_subscription(pattern, true).reason.is_refusal()
     }
 
-    /// Whether a pattern with `{name}` allows calls to `service`. Such calls must bypass the result cache, which does
+    /// Whether a pattern with a placeholder allows calls to `service`. Such calls must bypass the result cache, which does
     /// not distinguish callers.
     pub fn is_personal_call(&self, service: &str) -> bool {
         self.rules(Effect::Allow, Verb::Call).any(|(_, rule)| rule.personal && rule.pattern.matches(service))

@@ -39,6 +39,13 @@ impl Gateway {
         ClientEntry::login(&self.0, client, login).await
     }
 
+    /// The login that a token stands for. Waits until the node has its list. Cancel safe.
+    pub async fn token_login<'a>(&self, token: &'a str) -> Login<'a> {
+        let access = &self.0.config.access;
+        self.0.draining.run_until_cancelled(access.started.cancelled()).await;
+        access.shared.load().token_login(token)
+    }
+
     /// Whether logins are checked against an access list.
     pub fn has_access_list(&self) -> bool {
         !self.0.config.access.shared.load().is_unrestricted()

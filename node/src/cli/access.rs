@@ -27,8 +27,9 @@ Examples:
   sinew grant devices-4711 --invite devices.invite         a certificate, made offline";
 
 const ROLE_HELP: &str = "\
-In a pattern, {name} stands for the client's name. Two roles apply without a grant: `local` to clients on a node's \
-loopback address, and `anonymous` to MQTT, NATS and HTTP clients without a login.
+In a pattern, {name} stands for the client's name, {user} for its login, and {client} for its MQTT client \
+identifier. Two roles apply without a grant: `local` to clients on a node's loopback address, and \
+`anonymous` to MQTT, NATS and HTTP clients without a login.
 
 Example:
   sinew role sensor --publish 'sensors.{name}.>' --deny 'publish=sensors.*.test'";

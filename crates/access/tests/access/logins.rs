@@ -133,3 +133,14 @@ fn invite_and_key_files_survive_an_editor() {
     let text = RealmKeyFile { key: realm_key(1), nodes: vec!["a".into()], servers: vec!["b".into()] }.reveal();
     assert_eq!(saved(&text).parse::<RealmKeyFile>().unwrap().reveal(), text);
 }
+
+#[test]
+fn a_token_is_the_password_of_the_user_token_unless_it_names_a_client() {
+    let ((secret, generated), kept) = (Credential::generate_secret([1; 32]), Credential::hash_password("a.b", [2; 32]));
+    let node =
+        node(&format!("clients.app = {{ {generated}, call = ['a'] }}\nclients.token = {{ {kept}, call = ['a'] }}"));
+    let admit = |token: &str| node.access().admit(&node.access().token_login(token), Encrypted, at(0));
+    assert_eq!(admit("a.b").unwrap().name(), Some(&name("token")));
+    assert_eq!(admit(&format!("app.{secret}")).unwrap().name(), Some(&name("app")));
+    fails(admit("a.c"), "wrong");
+}

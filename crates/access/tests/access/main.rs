@@ -5,6 +5,7 @@ mod decoders;
 mod formats;
 mod lists;
 mod logins;
+mod placeholders;
 mod properties;
 mod simulation;
 mod spreading;

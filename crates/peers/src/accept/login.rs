@@ -26,7 +26,7 @@ pub(crate) async fn login(
     }
     let source = Source { protocol: PROTOCOL, address: greeting.remote.clone() };
     let login = Login::Key(greeting.peer, certificate.as_ref());
-    let admission = access.clients.admit(&login, origin_of_link(greeting), source)?;
+    let admission = access.clients.admit(&login, None, origin_of_link(greeting), source)?;
     let endpoint =
         Endpoint { protocol: PROTOCOL, transport: greeting.transport.as_str(), remote: greeting.remote.clone() };
     Ok(Client::new(session, greeting.peer, hello.instance, hello.name, endpoint, admission))

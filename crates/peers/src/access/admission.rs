@@ -82,11 +82,12 @@ impl Admissions {
     pub(crate) fn admit(
         self: &Arc<Self>,
         login: &Login<'_>,
+        client_id: Option<&str>,
         origin: Origin,
         source: Source,
     ) -> Result<Admission, Refusal> {
         let generation = self.access.generation();
-        let permissions = self.access.load().admit(login, origin, now()).inspect_err(|refusal| {
+        let permissions = self.access.load().admit_as(login, client_id, origin, now()).inspect_err(|refusal| {
             let peer = match login {
                 Login::Key(key, certificate) => (Some(*key), certificate.map(|certificate| certificate.name.as_str())),
                 Login::Secret { name, .. } => (None, Some(*name)),

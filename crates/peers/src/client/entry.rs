@@ -30,7 +30,8 @@ pub struct NewClient {
     pub remote: SocketAddr,
     /// Whether the connection uses TLS.
     pub encrypted: bool,
-    /// The name that it gives itself. It is shortened, and control characters are removed.
+    /// The name that it gives itself; in MQTT, its client identifier. Listings show it shortened, without control
+    /// characters.
     pub name: String,
 }
 
@@ -175,6 +176,7 @@ async fn enter(context: &Context, new: &NewClient, login: Login<'_>) -> Result<C
 async fn admit(context: &Context, new: &NewClient, login: Login<'_>) -> Result<Admission, LoginError> {
     let (access, origin) = (&context.config.access, origin_of_socket(new.remote, new.encrypted));
     let source = Source { protocol: new.protocol, address: new.remote.to_string() };
+    let client_id = (new.protocol == "mqtt").then(|| new.name.clone());
     access.started.cancelled().await;
     let admitted = match login {
         Login::Secret { name, secret } if access.shared.load().has_password(name) => {
@@ -182,11 +184,11 @@ async fn admit(context: &Context, new: &NewClient, login: Login<'_>) -> Result<A
             let permit = HASHING.acquire().await;
             let hashing = tokio::task::spawn_blocking(move || {
                 let _permit = permit;
-                clients.admit(&Login::Secret { name: &name, secret: &secret }, origin, source)
+                clients.admit(&Login::Secret { name: &name, secret: &secret }, client_id.as_deref(), origin, source)
             });
             hashing.await.map_err(|_| LoginError::Draining)?
         }
-        _ => access.clients.admit(&login, origin, source),
+        _ => access.clients.admit(&login, client_id.as_deref(), origin, source),
     };
     admitted.map_err(LoginError::Access)
 }

@@ -6,9 +6,6 @@ use sinew_wire::{Limit, Refusal};
 
 use crate::connection::Remote;
 
-/// A token without a name is the password of this user, so that the clients of a NATS server can keep their token.
-const TOKEN_USER: &str = "token";
-
 /// Has no `Debug`, so that no secret reaches a log.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Credentials {
@@ -42,8 +39,7 @@ impl Hello {
             Credentials::Anonymous => Login::Anonymous,
             Credentials::Password { user, .. } if user.is_empty() => Login::Anonymous,
             Credentials::Password { user, password } => Login::Secret { name: user, secret: password },
-            Credentials::Token(secret) if !secret.contains('.') => Login::Secret { name: TOKEN_USER, secret },
-            Credentials::Token(token) => Login::token(token),
+            Credentials::Token(token) => gateway.token_login(token).await,
             Credentials::Nkey { nkey, nonce, signature } => Login::Nkey { nkey, nonce: nonce.as_bytes(), signature },
         };
         let client =

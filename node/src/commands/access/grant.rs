@@ -44,9 +44,9 @@ pub(super) async fn run(grant: &Grant, invocation: &Invocation) -> Result<Code> 
 }
 
 /// The fields of a client's line.
-fn client(grant: &Grant, credential: Credential, user: Option<String>) -> Result<Client> {
+fn client(grant: &Grant, credential: Credential) -> Result<Client> {
     let plain = grant.plain && !matches!(credential, Credential::Key(_));
-    Ok(Client { credential, user, role: grant.role.clone(), rules: rules(&grant.rules)?, plain })
+    Ok(Client { credential, user: None, role: grant.role.clone(), rules: rules(&grant.rules)?, plain })
 }
 
 async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<Code> {
@@ -61,7 +61,7 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     let known = given.or_else(|| existing.as_ref().map(|client| client.credential));
     let identity = Identity::generate();
     let credential = known.unwrap_or_else(|| Credential::Key(identity.peer_id()));
-    let mut line = client(grant, credential, None)?;
+    let mut line = client(grant, credential)?;
     if let Some(existing) = &existing {
         line.user.clone_from(&existing.user);
         line.plain |= existing.plain;
@@ -146,16 +146,23 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
     let mut edit = operator.edit("grant --import")?;
     let file = files::read(path)?.parse::<PasswordFile>();
     let file = file.map_err(|error| usage(format!("{}: {error}; nothing was changed", path.display())))?;
+    let role = grant.role.as_ref().and_then(|role| edit.base.get(&format!("roles.{role}")));
+    let role_uses_name = matches!(role, Some((_, Entry::Role(_, rules, _))) if rules.uses_name());
     let mut lines = Vec::new();
     for ImportedUser { name, login, password, skipped } in file.users(&edit.list) {
         if let Some(reason) = skipped {
             operator.output.say_always(format_args!("skipping user {login:?}: {reason}"));
         } else {
-            let user = (login != name.as_str()).then_some(login);
-            if let Some(user) = user.as_ref().filter(|_| edit.base.get(&format!("clients.{name}")).is_none()) {
-                operator.output.say(format_args!("for user {user:?}, {{name}} in a pattern stands for {name}"));
+            let mut line = client(grant, password)?;
+            if login != name.as_str() {
+                if role_uses_name && edit.base.get(&format!("clients.{name}")).is_none() {
+                    operator.output.say(format_args!(
+                        "for user {login:?}, {{name}} in the role stands for {name}; {{user}} stands for the login"
+                    ));
+                }
+                (line.rules, line.user) = (line.rules.also_for_login(&login), Some(login));
             }
-            lines.push((name, client(grant, password, user)?));
+            lines.push((name, line));
         }
     }
     edit.list = edit.list.grant_all(&lines)?;
