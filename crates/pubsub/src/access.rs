@@ -30,7 +30,7 @@ impl PubSub {
         self.0.shared.access.get_or_init(|| access.clone());
         let mut removed = 0_u64;
         for shard in &self.0.shards {
-            shard.invalidate_routes();
+            shard.revise(|subscription| self.renew_claim(subscription));
             let mut is_allowed = |run: &Run| {
                 let is_allowed = access.may_retain(run.origin.peer, run.topic.as_str());
                 removed += u64::from(!is_allowed);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
@@ -10,10 +11,16 @@ use sinew_core::Interval;
 use sinew_topic::Pattern;
 use sinew_wire::Policy;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
+use crate::inbox;
 use crate::reach::NodeInterest;
 use crate::subscription::Subscription;
-use crate::subscription::spec::Kind;
+use crate::subscription::spec::{Kind, Owner};
+
+/// An inbox without a wildcard usually serves one request, and replies find it without a claim. So its claim waits up
+/// to this long, and most are never announced.
+const CLAIM_DELAY: Duration = Duration::from_millis(50);
 
 /// The node's *interest*: its subscriptions summed up by pattern. Tracks which changes are not announced yet.
 ///
@@ -28,8 +35,11 @@ pub struct InterestFeed {
 #[derive(Debug, Default)]
 struct State {
     patterns: HashMap<Pattern, PatternEntry>,
-    /// Patterns that changed since they were taken. All of them are in `patterns`.
+    /// Patterns that changed since they were taken.
     dirty: HashSet<Pattern>,
+    /// Changed claims that are not in `dirty` yet, and when they move there.
+    delayed: HashSet<Pattern>,
+    due: Option<Instant>,
 }
 
 /// Kept while the pattern has subscriptions, and until its removal is announced.
@@ -87,18 +97,30 @@ impl InterestFeed {
     pub async fn changed(&self) {
         loop {
             let notified = self.changed.notified();
-            if !self.state.lock().dirty.is_empty() {
-                return;
+            let due = match &*self.state.lock() {
+                state if !state.dirty.is_empty() && state.due.is_none_or(|due| due > Instant::now()) => return,
+                state => state.due,
+            };
+            match due {
+                Some(due) if due <= Instant::now() => self.hurry(),
+                Some(due) => _ = timeout_at(due, notified).await,
+                None => notified.await,
             }
-            notified.await;
         }
+    }
+
+    /// Lets [`take`](Self::take) return the claims that are delayed.
+    pub fn hurry(&self) {
+        let State { dirty, delayed, due, .. } = &mut *self.state.lock();
+        dirty.extend(std::mem::take(delayed));
+        *due = None;
     }
 
     /// Takes up to `max` changed patterns with their current interest, or `None` for a pattern without subscriptions.
     /// Reverted changes are skipped, so a short or empty result does not mean that the feed is empty.
     pub fn take(&self, max: usize) -> Vec<(Pattern, Option<NodeInterest>)> {
         let mut state = self.state.lock();
-        let State { patterns, dirty } = &mut *state;
+        let State { patterns, dirty, .. } = &mut *state;
         let taken: Vec<Pattern> = dirty.iter().take(max).cloned().collect();
         let mut announced = Vec::with_capacity(taken.len());
         for pattern in taken {
@@ -166,6 +188,20 @@ impl InterestFeed {
         });
     }
 
+    /// Counts a subscription to an inbox.
+    pub(crate) fn add_claim(&self, pattern: &Pattern, owner: Owner) {
+        match inbox::to_claim(pattern, owner) {
+            Some(claim) => self.update(&claim, claim.is_literal(), |entry| entry.direct += 1),
+            None => tracing::warn!(%pattern, "the name of an inbox is too long to be announced to other nodes"),
+        }
+    }
+
+    pub(crate) fn remove_claim(&self, pattern: &Pattern, owner: Owner) {
+        if let Some(claim) = inbox::to_claim(pattern, owner) {
+            self.update(&claim, false, |entry| entry.direct -= 1);
+        }
+    }
+
     /// Records a change of a subscription's interval. Intervals are not part of the announced interest.
     pub(crate) fn set_every(&self, subscription: &Subscription, before: Interval) {
         if subscription.kind() == Kind::Topics
@@ -193,21 +229,35 @@ impl InterestFeed {
         });
     }
 
-    /// Takes constant time, because the list of groups is built only in [`Self::take`].
     fn change(&self, subscription: &Subscription, change: impl FnOnce(&mut PatternEntry, bool)) {
-        if subscription.kind() != Kind::Topics {
-            return;
+        if subscription.kind() == Kind::Topics {
+            self.update(subscription.pattern(), false, |entry| {
+                change(entry, subscription.spec.policy == Policy::Block)
+            });
         }
-        let pattern = subscription.pattern();
+    }
+
+    /// Takes constant time, because the list of groups is built only in [`Self::take`].
+    fn update(&self, pattern: &Pattern, is_delayed: bool, change: impl FnOnce(&mut PatternEntry)) {
         let mut state = self.state.lock();
-        let State { patterns, dirty } = &mut *state;
+        let State { patterns, dirty, delayed, due } = &mut *state;
         let entry = patterns.entry(pattern.clone()).or_default();
-        change(entry, subscription.spec.policy == Policy::Block);
-        if entry.is_unused() {
+        change(entry);
+        let is_news = if entry.is_unused() {
             patterns.remove(pattern);
             dirty.remove(pattern);
-        } else if dirty.insert(pattern.clone()) {
-            drop(state);
+            delayed.remove(pattern);
+            false
+        } else if is_delayed {
+            delayed.insert(pattern.clone());
+            let is_first = due.is_none();
+            due.get_or_insert_with(|| Instant::now() + CLAIM_DELAY);
+            is_first
+        } else {
+            dirty.insert(pattern.clone())
+        };
+        drop(state);
+        if is_news {
             self.changed.notify_one();
         }
     }

@@ -10,8 +10,10 @@ use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 
 use crate::hub::PubSub;
+use crate::inbox::{self, Place};
 use crate::node::Remote;
 use crate::reach::NodeInterest;
+use crate::route::Interested;
 use crate::stored_topics::StoredTopics;
 
 impl PubSub {
@@ -40,34 +42,44 @@ impl PubSub {
         applied
     }
 
-    fn apply_interest(&self, remote: &Arc<Remote>, pattern: &Pattern, interest: Option<NodeInterest>) -> bool {
+    fn apply_interest(&self, remote: &Arc<Remote>, announced: &Pattern, interest: Option<NodeInterest>) -> bool {
         // Held to the end, so that two changes of one pattern reach the shards in their order.
         let mut interests = remote.interests.lock();
         let Some(known) = interests.as_mut() else { return false };
-        let shards = self.0.shards_of(pattern);
         let notify_if = |blocking_changed| {
             if blocking_changed {
                 self.0.blocking_changed.notify_one();
             }
         };
         let Some(interest) = interest.filter(|interest| !interest.is_empty()) else {
-            if let Some(key) = known.remove(pattern) {
-                shards.iter().for_each(|shard| notify_if(shard.remove_interest(key, pattern)));
-            }
+            notify_if(known.remove(announced).is_some_and(|key| self.remove_interest(key, announced)));
             return true;
         };
-        let key = match known.get(pattern) {
+        let (pattern, owner) = inbox::from_announced(announced);
+        let key = match known.get(announced) {
             Some(key) => *key,
             None if known.len() >= self.0.shared.forwarding.max_patterns => return false,
             None => {
                 let key = self.0.next_key.fetch_add(1, Ordering::Relaxed);
-                known.insert(pattern.clone(), key);
+                known.insert(announced.clone(), key);
+                if let Some((inbox, owner)) = sinew_topic::inbox(pattern.as_str()).zip(owner) {
+                    self.0.inboxes.add(inbox, owner, Place::Elsewhere);
+                }
                 key
             }
         };
-        let interest = Arc::new(interest);
-        shards.iter().for_each(|shard| notify_if(shard.set_interest(key, pattern, remote, &interest)));
+        let interested = Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner };
+        self.0.shards_of(&interested.pattern).iter().for_each(|shard| notify_if(shard.set_interest(key, &interested)));
         true
+    }
+
+    /// Returns whether the interest included a subscription with policy `block`.
+    fn remove_interest(&self, key: u64, announced: &Pattern) -> bool {
+        let (pattern, owner) = inbox::from_announced(announced);
+        if let Some((inbox, owner)) = sinew_topic::inbox(pattern.as_str()).zip(owner) {
+            self.0.inboxes.release(inbox, owner, Place::Elsewhere);
+        }
+        self.0.shards_of(&pattern).iter().fold(false, |blocked, shard| shard.remove_interest(key, &pattern) | blocked)
     }
 
     /// Waits until another node has added or removed a subscription with policy `block`, as the log's leader does when
@@ -87,7 +99,7 @@ impl PubSub {
     pub fn remove_remote(&self, remote: &Arc<Remote>) {
         let Some(interests) = remote.interests.lock().take() else { return };
         for (pattern, key) in interests {
-            self.0.shards_of(&pattern).iter().for_each(|shard| _ = shard.remove_interest(key, &pattern));
+            self.remove_interest(key, &pattern);
         }
         self.0.nodes.write().retain(|_, known| !Arc::ptr_eq(known, remote));
         self.0.followers.touch_all();
@@ -134,7 +146,7 @@ impl PubSub {
         let interests = remote.interests.lock();
         let mut shards = vec![false; self.0.shards.len()];
         for pattern in interests.iter().flat_map(HashMap::keys) {
-            match pattern.first_token() {
+            match inbox::from_announced(pattern).0.first_token() {
                 Some(first) => shards[self.0.shard_index(first)] = true,
                 None => shards.fill(true),
             }

@@ -21,6 +21,7 @@ use crate::run::{Origin, Slice};
 use crate::subscription::Subscription;
 use crate::subscription::absence::RouteCounter;
 use crate::subscription::merge::merge_shared;
+use crate::subscription::spec::Owner;
 
 /// A route with at least this many non-blocking direct subscriptions is served by the delivery workers.
 const WIDE: usize = 128;
@@ -92,6 +93,8 @@ pub(crate) struct Interested {
     pub(crate) remote: Arc<Remote>,
     pub(crate) pattern: Pattern,
     pub(crate) interest: Arc<NodeInterest>,
+    /// The login that has subscribed, if the pattern is an inbox.
+    pub(crate) owner: Option<Owner>,
 }
 
 impl Route {
@@ -250,7 +253,7 @@ fn add_remotes(matched: Vec<Interested>, by_group: &mut ByGroup) -> Vec<RouteNod
     }
     let mut nodes: Vec<(Arc<Remote>, Recipients)> = Vec::new();
     let mut index: HashMap<u64, usize> = HashMap::new();
-    for Interested { remote, pattern, interest } in matched {
+    for Interested { remote, pattern, interest, .. } in matched {
         let at = *index.entry(remote.number).or_insert_with(|| {
             nodes.push((Arc::clone(&remote), remote.no_recipients()));
             nodes.len() - 1
@@ -284,7 +287,7 @@ fn add_remotes(matched: Vec<Interested>, by_group: &mut ByGroup) -> Vec<RouteNod
 fn add_away(matched: Vec<Interested>, by_group: &ByGroup) -> Vec<(Arc<Remote>, Recipients)> {
     let mut nodes: Vec<(Arc<Remote>, Recipients)> = Vec::new();
     let mut groups: HashSet<Arc<str>> = HashSet::new();
-    for Interested { remote, pattern, interest } in matched {
+    for Interested { remote, pattern, interest, .. } in matched {
         let at = nodes.iter().position(|(known, _)| Arc::ptr_eq(known, &remote)).unwrap_or_else(|| {
             nodes.push((Arc::clone(&remote), remote.no_recipients()));
             nodes.len() - 1

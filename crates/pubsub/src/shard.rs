@@ -9,9 +9,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use sinew_topic::{Pattern, PatternTrie, Topic};
 
 use crate::inbox;
-use crate::node::Remote;
 use crate::persistent::table::{Persistence, Table};
-use crate::reach::NodeInterest;
 use crate::retained::{Retained, RetainedTotals};
 use crate::route::{Interested, Matched, Route};
 use crate::route_cache::{RouteCache, RouteTotals};
@@ -122,20 +120,13 @@ impl Shard {
 
     /// Adds or replaces another node's interest in a pattern. Returns whether its number of subscriptions with policy
     /// `block` has changed.
-    pub(crate) fn set_interest(
-        &self,
-        key: u64,
-        pattern: &Pattern,
-        remote: &Arc<Remote>,
-        interest: &Arc<NodeInterest>,
-    ) -> bool {
+    pub(crate) fn set_interest(&self, key: u64, interested: &Interested) -> bool {
         let mut replaced = None;
         self.change(|patterns, _| {
-            patterns.trie.insert(pattern, key);
-            let (remote, interest) = (Arc::clone(remote), Arc::clone(interest));
-            replaced = patterns.interests.insert(key, Interested { remote, pattern: pattern.clone(), interest });
+            patterns.trie.insert(&interested.pattern, key);
+            replaced = patterns.interests.insert(key, interested.clone());
         });
-        replaced.map_or(0, |replaced| replaced.interest.blocking) != interest.blocking
+        replaced.map_or(0, |replaced| replaced.interest.blocking) != interested.interest.blocking
     }
 
     /// Returns whether the interest included a subscription with policy `block`.
@@ -157,6 +148,11 @@ impl Shard {
     /// Makes all routes stale, after a node or client has become unreachable or has come back.
     pub(crate) fn invalidate_routes(&self) {
         self.change(|_, _| {});
+    }
+
+    /// Visits the local subscriptions while none can be added or removed, and makes all routes stale.
+    pub(crate) fn revise(&self, visit: impl Fn(&Subscription)) {
+        self.change(|patterns, _| patterns.subscriptions.values().for_each(|subscription| visit(subscription)));
     }
 
     /// The local subscriptions to exactly this pattern.

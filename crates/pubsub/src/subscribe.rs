@@ -12,9 +12,10 @@ use crate::client::ClientState;
 use crate::config::PubSubConfig;
 use crate::failover::member_key;
 use crate::hub::PubSub;
+use crate::inbox::Place;
 use crate::run::Slice;
 use crate::subscription::closing::CloseCause;
-use crate::subscription::spec::{Kind, SubscriptionSpec};
+use crate::subscription::spec::{Kind, Owner, SubscriptionSpec};
 use crate::subscription::{Subscription, access};
 
 /// Why a subscription is refused.
@@ -127,13 +128,14 @@ impl PubSub {
         if hub.subscriptions.fetch_update(Ordering::Relaxed, Ordering::Relaxed, admit).is_err() {
             return refuse(Limit::Subscriptions, max_subscriptions);
         }
+        let owner = Owner::of(&client.permit);
         if let Kind::Inbox(inbox) = spec.kind(client.queue.is_some())
-            && !hub.inboxes.claim(inbox, client.permit.permissions().id())
+            && !hub.inboxes.claim(inbox, owner)
         {
             hub.subscriptions.fetch_sub(1, Ordering::Relaxed);
             return Err(Denied(format!("{} is the inbox of another login", spec.pattern)).into());
         }
-        let subscription = self.install(former, spec, client, now, confirm);
+        let subscription = self.install(former, spec, (client, owner), now, confirm);
         hub.shared.metrics.subscriptions.inc();
         Ok(subscription)
     }
@@ -143,7 +145,7 @@ impl PubSub {
         &self,
         former: &Predecessor,
         spec: SubscriptionSpec,
-        client: &Arc<ClientState>,
+        (client, owner): (&Arc<ClientState>, Owner),
         now: Instant,
         confirm: impl FnOnce(),
     ) -> Arc<Subscription> {
@@ -164,6 +166,11 @@ impl PubSub {
             hub.follow(topic, &subscription);
             return subscription;
         }
+        if let Kind::Inbox(_) = subscription.kind() {
+            // While the subscription is in its shard, a change of the access list may renew the claim.
+            subscription.set_claimed(owner);
+            hub.interest.add_claim(subscription.pattern(), owner);
+        }
         for shard in self.0.shards_of(subscription.pattern()) {
             shard.insert(&subscription, former.as_deref(), now);
         }
@@ -171,9 +178,7 @@ impl PubSub {
         hub.interest.add(&subscription);
         if let Some(former) = former {
             hub.interest.remove(former);
-            if let Kind::Inbox(inbox) = former.kind() {
-                hub.inboxes.release(inbox);
-            }
+            self.release_inbox(former);
             former.resume_as(&subscription, *position);
         }
         hub.demand_changed(subscription.pattern());
@@ -218,6 +223,26 @@ impl PubSub {
         self.count_ended();
     }
 
+    fn release_inbox(&self, subscription: &Subscription) {
+        if let Kind::Inbox(inbox) = subscription.kind() {
+            self.0.inboxes.release(inbox, subscription.claimed(), Place::Here);
+            self.0.interest.remove_claim(subscription.pattern(), subscription.claimed());
+        }
+    }
+
+    /// Moves an inbox to its client's current login. A client that is older than the access list has had none so far.
+    pub(crate) fn renew_claim(&self, subscription: &Subscription) {
+        if let Kind::Inbox(inbox) = subscription.kind()
+            && let owner = subscription.login()
+            && owner != subscription.claimed()
+        {
+            self.0.inboxes.add(inbox, owner, Place::Here);
+            self.0.interest.add_claim(subscription.pattern(), owner);
+            self.release_inbox(subscription);
+            subscription.set_claimed(owner);
+        }
+    }
+
     pub(crate) fn count_ended(&self) {
         self.0.subscriptions.fetch_sub(1, Ordering::Relaxed);
         self.0.shared.metrics.subscriptions.dec();
@@ -227,7 +252,7 @@ impl PubSub {
     pub(crate) fn uninstall(&self, subscription: &Subscription, cause: CloseCause) -> Vec<Slice> {
         match subscription.kind() {
             Kind::Topics => self.0.interest.remove(subscription),
-            Kind::Inbox(inbox) => self.0.inboxes.release(inbox),
+            Kind::Inbox(_) => {}
             Kind::Demand(topic) => {
                 self.0.followers.remove(topic, subscription);
                 return subscription.close(cause);
@@ -236,6 +261,7 @@ impl PubSub {
         for shard in self.0.shards_of(subscription.pattern()) {
             shard.remove(subscription);
         }
+        self.release_inbox(subscription);
         if subscription.group().is_some() {
             self.0.group_members.lock().remove(&member_key(&subscription.client, subscription.key));
         }

@@ -60,6 +60,8 @@ pub struct Subscription {
     /// The permit's generation when a denied topic was last recorded. The generation increases whenever the client's
     /// permissions change, and only the first denied topic of each generation is recorded.
     refused_generation: AtomicU64,
+    /// For an inbox, the [`Owner`](spec::Owner) under which it is counted and announced.
+    claimed: AtomicU64,
     load: Load,
     /// Whether this subscription is included in its queue group's count of silent members. `InterestFeed` keeps that
     /// count, and changes this flag under its lock.

@@ -16,7 +16,7 @@ use crate::run::{Block, Origin, Slice};
 use crate::subscribe::Predecessor;
 use crate::subscription::Subscription;
 use crate::subscription::closing::CloseCause;
-use crate::subscription::spec::SubscriptionSpec;
+use crate::subscription::spec::{Owner, SubscriptionSpec};
 
 /// Entry bytes that a tap takes out of its queue at a time.
 const TAKE_BYTES: usize = 128 << 10;
@@ -147,7 +147,8 @@ impl PubSub {
     pub fn tap(&self, pattern: Pattern, buffer: usize, now: Instant) -> Tap {
         let client = ClientState::new(Features::default(), Permit::unrestricted());
         let spec = SubscriptionSpec { buffer, ..SubscriptionSpec::new(0, pattern) };
-        let subscription = self.install(&Predecessor::default(), spec, &client, now, || {});
+        let subscription =
+            self.install(&Predecessor::default(), spec, (&client, Owner::of(&client.permit)), now, || {});
         Tap { hub: self.clone(), subscription, slices: Vec::new() }
     }
 

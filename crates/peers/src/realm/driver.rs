@@ -202,6 +202,7 @@ impl Driver {
         match command {
             Command::Settle { answer } => {
                 // The answer must cover every earlier subscription.
+                self.pubsub.interest().hurry();
                 self.take_interest(usize::MAX);
                 self.next_settle += 1;
                 // Drop the requests that have timed out.

@@ -294,6 +294,7 @@ impl Session for ClientSession {
     #[inline]
     fn publish(&mut self, message: Publish<'_>, now: Instant) -> Result<u64, Refusal> {
         let Publish { topic, reply, headers, payload, options } = message;
+        self.runs.settling.note_message(reply);
         let published = match reply {
             None => self.runs.append(topic, options, Entry { id: &[], headers, payload }, now),
             Some(reply_to) => self.requests.send(&message, reply_to, &mut self.runs, &self.queue, now),
@@ -303,9 +304,8 @@ impl Session for ClientSession {
 
     fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal> {
         self.runs.flush_before(|| subscribe.pattern.parse().ok(), now);
-        // Replies find an inbox by its address, so a request need not wait.
-        if self.settles && !sinew_topic::is_inbox(subscribe.pattern) {
-            self.runs.settling.subscribed = Some(now);
+        if self.settles {
+            self.runs.settling.note_subscription(subscribe.pattern, self.permit().is_enforced(), now);
         }
         // While flushing, report success without subscribing: the client would not repeat a refused subscription on its
         // next node.

@@ -173,6 +173,7 @@ impl Runs {
     /// Queues a barrier behind the client's messages, once the mesh knows its subscriptions.
     pub(super) fn barrier(&mut self, token: u64, now: Instant) {
         self.flush(now);
+        self.settling.note_message(None);
         match self.settling.must_wait(&self.context, now) {
             true => self.settling.hold(Held::Barrier(token)),
             false => self.publisher.barrier(token),

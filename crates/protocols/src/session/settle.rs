@@ -2,7 +2,7 @@
 //!
 //! A client may ask by subscribing to a topic and then publishing. A responder on another node answers sooner
 //! than its node learns of the subscription. So the messages that follow a subscription wait until all nodes know it,
-//! and so does the answer to a NATS `flush`.
+//! and so does the answer to a NATS `flush`. A request need not wait for the inbox that it names as its reply address.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,6 +20,9 @@ const MAX_WAIT: Duration = Duration::from_millis(250);
 /// Beyond this many batches, messages join the last one.
 const MAX_BATCHES: usize = 64;
 
+/// Further new inboxes count as ordinary subscriptions.
+const MAX_INBOXES: usize = 256;
+
 #[derive(Debug)]
 pub(super) enum Held {
     Run(Submission),
@@ -30,11 +33,40 @@ pub(super) enum Held {
 #[derive(Debug, Default)]
 pub(super) struct Settling {
     /// The time of the newest subscription that no batch waits for.
-    pub(super) subscribed: Option<Instant>,
+    subscribed: Option<Instant>,
+    /// The new inboxes that no request has named yet, at most [`MAX_INBOXES`].
+    inboxes: Vec<(Pattern, Instant)>,
     batches: VecDeque<(AbortOnDropHandle<()>, Vec<Held>)>,
 }
 
 impl Settling {
+    /// Notes a new subscription. `is_enforced` says whether an access list applies to the client.
+    pub(super) fn note_subscription(&mut self, pattern: &str, is_enforced: bool, now: Instant) {
+        let inbox = sinew_topic::is_inbox(pattern).then(|| Pattern::parse(pattern).ok()).flatten();
+        // An inbox with a wildcard serves all requests of a connection. No responder may learn its name before all nodes
+        // know its owner.
+        match inbox.filter(|inbox| self.inboxes.len() < MAX_INBOXES && (inbox.is_literal() || !is_enforced)) {
+            Some(inbox) => self.inboxes.push((inbox, now)),
+            None => self.subscribed = Some(now),
+        }
+    }
+
+    /// Notes a message or a barrier, which may tell others of the new inboxes.
+    #[inline]
+    pub(super) fn note_message(&mut self, reply: Option<&str>) {
+        if !self.inboxes.is_empty() {
+            self.wait_for_inboxes(reply);
+        }
+    }
+
+    fn wait_for_inboxes(&mut self, reply: Option<&str>) {
+        let named = reply.and_then(|reply| self.inboxes.iter().position(|(inbox, _)| inbox.matches(reply)));
+        // If a client has an inbox per request, the other new ones are for requests that are still to come.
+        if !named.is_some_and(|at| self.inboxes.swap_remove(at).0.is_literal()) {
+            self.subscribed = self.subscribed.max(self.inboxes.drain(..).map(|(_, at)| at).max());
+        }
+    }
+
     /// Whether the next run or barrier must be [held](Self::hold).
     #[inline]
     pub(super) fn must_wait(&mut self, context: &Arc<Context>, now: Instant) -> bool {

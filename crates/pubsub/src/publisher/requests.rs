@@ -6,9 +6,9 @@ use sinew_core::request::{ROUTE_PREFIX, node_tag};
 use sinew_topic::Topic;
 
 use super::{Publisher, Sender};
-use crate::reply;
-use crate::route::{Matched, Route};
+use crate::route::{Interested, Matched, Route};
 use crate::run::Slice;
+use crate::{inbox, reply};
 
 impl Publisher {
     /// Whether a message of this publisher on the topic would have a subscriber anywhere in the realm.
@@ -27,16 +27,22 @@ impl Publisher {
             return None;
         }
         let remote = self.hub.nodes.read().get(&node).cloned();
-        let mut others = Matched::default();
-        // Unlike an inbox, an ordinary topic may have further subscribers anywhere.
-        if !sinew_topic::is_inbox(address.as_str()) {
-            others = self.hub.shards[self.hub.shard_index(address.as_str())].matching(address);
-            let mut direct = others.remote.iter().filter(|known| known.interest.direct > 0);
-            if direct.any(|known| remote.as_ref().is_some_and(|remote| Arc::ptr_eq(remote, &known.remote))) {
-                return None;
+        let is_addressed =
+            |known: &Interested| remote.as_ref().is_some_and(|remote| Arc::ptr_eq(remote, &known.remote));
+        let mut others = self.matching(address);
+        if sinew_topic::is_inbox(address.as_str()) {
+            if let Some(all) = inbox::shared_with(others, is_addressed) {
+                return Some(Arc::new(Route::to_node(address.clone(), None, all, self.hub.workers.len())));
             }
+            others = Matched::default();
+        } else if others.remote.iter().any(|known| known.interest.direct > 0 && is_addressed(known)) {
+            return None;
         }
         Some(Arc::new(Route::to_node(address.clone(), remote, others, self.hub.workers.len())))
+    }
+
+    fn matching(&self, address: &Topic) -> Matched {
+        self.hub.shards[self.hub.shard_index(address.as_str())].matching(address)
     }
 
     /// Marks the requests whose replies this client waits for. Returns `None` for a client of Sinew's own protocol,
@@ -45,9 +51,12 @@ impl Publisher {
         let Sender::Client(client) = &self.sender else { return None };
         client.queue.as_ref()?;
         let is_subscribed = |topic: Topic| self.hub.route(&topic).direct.iter().any(|s| Arc::ptr_eq(&s.client, client));
-        let is_own = |address: &str| {
-            sinew_topic::is_inbox(address)
-                || (!address.starts_with(ROUTE_PREFIX) && Topic::parse(address).is_ok_and(is_subscribed))
+        let is_here =
+            |topic: Topic| self.matching(&topic).local.iter().any(|local| inbox::is_inbox_subscription(local));
+        let is_own = |address: &str| match sinew_topic::inbox(address) {
+            // A client may have the reply sent to the inbox of a third one.
+            Some(inbox) => !self.hub.inboxes.is_elsewhere(inbox) || Topic::parse(address).is_ok_and(is_here),
+            None => !address.starts_with(ROUTE_PREFIX) && Topic::parse(address).is_ok_and(is_subscribed),
         };
         let parts = slices.iter().flat_map(|slice| slice.split_by(|entry| reply::address(entry).is_some_and(is_own)));
         Some(parts.map(|(part, is_own)| if is_own { part.into_requests() } else { part }).collect())

@@ -35,7 +35,7 @@ impl Route {
     /// The route of a reply to the node of its requester, if that is known, and to `matched`. It is never current.
     pub(crate) fn to_node(topic: Topic, remote: Option<Arc<Remote>>, mut matched: Matched, workers: usize) -> Self {
         let interest = Arc::new(NodeInterest { direct: 1, ..NodeInterest::default() });
-        let node = remote.map(|remote| Interested { remote, pattern: topic.clone().into(), interest });
+        let node = remote.map(|remote| Interested { remote, pattern: topic.clone().into(), interest, owner: None });
         matched.remote.extend(node);
         Self { generation: u64::MAX, ..Self::new(topic, Arc::default(), matched, workers, Arc::default()) }
     }

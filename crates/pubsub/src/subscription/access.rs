@@ -8,7 +8,7 @@ use sinew_topic::Topic;
 
 use super::{State, Subscription};
 use crate::client::ClientState;
-use crate::subscription::spec::{Kind, SubscriptionSpec};
+use crate::subscription::spec::{Kind, Owner, SubscriptionSpec};
 
 /// Checks a new or open subscription, and records a refusal.
 pub(crate) fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(), Denied> {
@@ -30,6 +30,18 @@ impl Subscription {
     /// It is no longer allowed, and the refusal is recorded. The caller must [end](crate::PubSub::end) it.
     pub fn recheck(&self) -> Result<(), Denied> {
         check(&self.spec, &self.client)
+    }
+
+    pub(crate) fn login(&self) -> Owner {
+        Owner::of(&self.client.permit)
+    }
+
+    pub(crate) fn claimed(&self) -> Owner {
+        Owner(self.claimed.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_claimed(&self, owner: Owner) {
+        self.claimed.store(owner.0, Ordering::Relaxed);
     }
 
     /// Whether the client may receive a topic that the pattern matches.

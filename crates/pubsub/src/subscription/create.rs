@@ -66,6 +66,7 @@ impl Subscription {
             feed,
             throttle: OnceLock::new(),
             refused_generation: AtomicU64::new(0),
+            claimed: AtomicU64::new(0),
             load: Load::default(),
             counted_silent: AtomicBool::new(false),
             suspended: AtomicBool::new(false),

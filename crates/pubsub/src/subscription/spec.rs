@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use sinew_access::Permit;
 use sinew_core::Interval;
-use sinew_core::request::SDK_INBOX;
+use sinew_core::request::{SDK_INBOX, node_tag};
 use sinew_topic::Pattern;
 use sinew_wire::Policy;
 
@@ -65,8 +66,18 @@ impl SubscriptionSpec {
 pub(crate) enum Kind<'a> {
     /// Messages from the whole realm.
     Topics,
-    /// Replies to this inbox. Other nodes are not informed.
+    /// The messages to this inbox. Other nodes learn of it as a [claim](crate::inbox).
     Inbox(&'a str),
     /// The demand for this topic.
     Demand(&'a str),
+}
+
+/// A login as the owner of inboxes: the start of its id. All clients without a login count as one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Owner(pub(crate) u64);
+
+impl Owner {
+    pub(crate) fn of(permit: &Permit) -> Self {
+        Self(permit.permissions().id().map_or(0, node_tag))
+    }
 }

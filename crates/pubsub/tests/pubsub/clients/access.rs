@@ -261,6 +261,54 @@ async fn a_reply_does_not_leave_the_node_of_its_inbox() {
 }
 
 #[tokio::test]
+async fn an_inbox_belongs_to_one_login_in_the_whole_realm() {
+    let mut mesh = Mesh::new(3);
+    // The owner has connected before its node had the list.
+    let permit = Permit::unrestricted();
+    let (asked, asker) = session_as(&mesh.nodes[0].service, permit.clone(), 100);
+    let (overheard, monitor) = session_as(&mesh.nodes[1].service, other_login(), 100);
+    let (copies, same_login) = session_as(&mesh.nodes[2].service, Permit::new(admit(ALL), None), 100);
+    let inbox = asker.subscribe(1, "_INBOX.me.*");
+    monitor.subscribe(1, ">");
+    monitor.subscribe(2, "_INBOX.>");
+    permit.replace(admit(ALL));
+    mesh.nodes[0].service.hub.access_changed(&SharedAccess::new(sign(&list(ALL))));
+    mesh.join();
+    let squat = |mesh: &Mesh| try_subscribe(&mesh.nodes[1].service, &monitor, "_INBOX.me.7", |_| {});
+    assert!(matches!(squat(&mesh), Err(SubscribeError::Denied(_))));
+    let second = same_login.subscribe(1, "_INBOX.me.*");
+    mesh.share_interest();
+    for node in 0..3 {
+        mesh.nodes[node].service.client(2).publish("_INBOX.me.1", &["salary"]);
+    }
+    mesh.settle();
+    assert_eq!([drain(&asked), drain(&copies)], [["salary[1]"; 3]; 2]);
+    assert_eq!(drain(&overheard), NOTHING);
+
+    mesh.nodes[0].service.hub.unsubscribe(&inbox);
+    mesh.nodes[2].service.hub.unsubscribe(&second);
+    mesh.share_interest();
+    assert!(squat(&mesh).is_ok());
+}
+
+#[tokio::test]
+async fn a_contested_inbox_gets_only_what_is_addressed_to_its_node() {
+    let mut mesh = Mesh::new(3);
+    let (asked, asker) = session_as(&mesh.nodes[0].service, Permit::new(admit(ALL), None), 100);
+    let (overheard, rival) = session_as(&mesh.nodes[1].service, other_login(), 100);
+    asker.subscribe(1, "_INBOX.me.*");
+    rival.subscribe(1, "_INBOX.me.*");
+    mesh.join();
+    mesh.nodes[2].service.client(2).publish("_INBOX.me.1", &["for whom?"]);
+    for node in [1, 2] {
+        mesh.nodes[node].service.client(3).publish("_R.6464646464646464._INBOX.me.1", &["reply"]);
+    }
+    mesh.settle();
+    assert_eq!(drain(&asked), ["reply[1]"; 2]);
+    assert_eq!(drain(&overheard), NOTHING);
+}
+
+#[tokio::test]
 async fn a_deny_applies_to_inboxes_and_the_list_explains_it() {
     const RULES: &str = r#"call = ["a"], deny = { publish = ["_INBOX.no.>"], subscribe = ["_INBOX.no.>", "*.*.x"] }"#;
     let service = service();

@@ -14,7 +14,7 @@ async fn a_reply_reaches_a_subscription_that_its_node_has_not_announced() {
     responder.subscribe(1, "ask");
     responder.subscribe(2, "_INBOX.>");
     mesh.join();
-    asker.subscribe(1, "_INBOX.me.*");
+    asker.subscribe(1, "_INBOX.me.1");
     assert!(mesh.nodes[0].service.hub.interest().take(10).is_empty());
     asker.subscribe(2, "mine");
     let headers = ["_INBOX.me.1", "elsewhere", "mine"].map(|to| ("reply-to", to.to_owned())).to_vec();
@@ -55,4 +55,45 @@ async fn open_reserved_names_cross_nodes() {
     mesh.nodes[0].service.client(1).publish("$SRV.PING", &["1"]);
     mesh.flow();
     assert_eq!(received(&client), ["1"]);
+}
+
+#[tokio::test]
+async fn an_inbox_gets_messages_and_replies_from_every_node() {
+    let mut mesh = Mesh::new(3);
+    let [(_, mut asker), (requests, mut responder), (answers, owner)] =
+        [0, 1, 2].map(|node| session(&mesh.nodes[node].service, 100));
+    responder.subscribe(1, "ask");
+    let inbox = owner.subscribe(1, "_INBOX.me.*");
+    mesh.join();
+    let headers = vec![("reply-to", "_INBOX.me.1".to_owned())];
+    asker.publish_with("ask", &["1"], Options { headers, ..Options::default() });
+    responder.publish("_INBOX.me.1", &["plain"]);
+    mesh.flow();
+    assert_eq!(drain(&requests), ["1[1]_INBOX.me.1"]);
+    assert_eq!(drain(&answers), ["plain[1]"]);
+
+    let (copies, second) = session(&mesh.nodes[0].service, 100);
+    second.subscribe(1, "_INBOX.me.2");
+    mesh.nodes[0].service.hub.interest().hurry();
+    mesh.share_interest();
+    responder.publish(&format!("{PREFIX}_INBOX.me.2"), &["both"]);
+    mesh.flow();
+    assert_eq!([drain(&answers), drain(&copies)], [["both[1]"], ["both[1]"]]);
+
+    mesh.nodes[2].service.hub.unsubscribe(&inbox);
+    mesh.share_interest();
+    assert!(!responder.publisher.has_subscribers(&"_INBOX.me.1".parse().expect("a topic")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_inbox_for_one_request_is_announced_only_if_it_lasts() {
+    let service = service();
+    let ((_queue, client), interest) = (session(&service, 100), service.hub.interest());
+    let brief = client.subscribe(1, "_INBOX.brief");
+    client.subscribe(2, "_INBOX.lasting");
+    assert!(interest.take(10).is_empty());
+    service.hub.unsubscribe(&brief);
+    interest.changed().await;
+    let announced: Vec<_> = interest.take(10).iter().map(|(pattern, _)| pattern.to_string()).collect();
+    assert_eq!(announced, ["$inbox.0.lasting"]);
 }
