@@ -20,7 +20,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-protocols"],
     &["sinew-node"],
     &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],
-    &["sinew-system-tests"],
+    &["sinew-python", "sinew-system-tests"],
 ];
 
 /// Crates of lower layers that only a node needs, and that would make the SDK heavy.

@@ -1,0 +1,495 @@
+"""The client, for asyncio. `blocking.py` wraps the same code."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import sys
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar, Unpack, overload
+
+from . import _codec, _native, _node, _session
+from ._codec import Result
+from ._feeds import TURN, Demand, Feed, Subscription
+from ._node import Node
+from ._services import Announcement, Serving
+from ._session import Session, log
+from ._streams import Bucket, Queue, Receipt, Stream, as_list, stream_info
+from ._waiting import ASYNCIO, Closing, Opening, Style, opens
+from .errors import ConnectError, Error, InvalidArgument, TimedOut, UnknownOutcome
+from .options import (
+    CallOptions,
+    ConnectOptions,
+    NodeOptions,
+    PublishOptions,
+    ServeOptions,
+    ServiceOptions,
+    StoreOptions,
+    SubscribeOptions,
+    Time,
+)
+from .records import (
+    Connection,
+    ConnectionEvent,
+    Found,
+    Instance,
+    Match,
+    Reply,
+    Report,
+    Resync,
+    Service,
+    ServiceChange,
+    Settled,
+    Stored,
+    StreamInfo,
+)
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_DEFAULTS = {"close_timeout": 5.0, "stream_timeout": 10.0}
+
+
+@dataclass(frozen=True)
+class Answer(Generic[Result]):
+    """One provider's answer to `gather`."""
+
+    node: str
+    provider: str
+    error: Error | None
+    _result: Any
+
+    @property
+    def result(self) -> Result:
+        """Raises `error` if there is one."""
+        if self.error is not None:
+            raise self.error
+        result: Result = self._result
+        return result
+
+
+def _reader(kind: Any) -> Callable[[bytes], Any]:
+    """Decodes results. Made before the call, so that a type that cannot be read fails without executing anything."""
+    return Reply if kind is Reply else _codec.decoder(kind)
+
+
+def _read(decode: Callable[[bytes], Any], body: bytes) -> Any:
+    try:
+        return decode(body)
+    except ValueError as problem:
+        error = InvalidArgument(f"invalid result: {problem}")
+        error.executed = "yes"
+        raise error from None
+
+
+class Client(Closing):
+    """A connection to the mesh, which reconnects by itself. Any task, thread or event loop may use it.
+
+    In payloads, arguments and results, bytes stay bytes, a `str` is UTF-8, and anything else is JSON.
+    """
+
+    def __init__(self, session: Session, close_timeout: Time, node: Node | None = None) -> None:
+        self._session, self._native, self._run = session, session.native, session.run
+        self._try_publish = session.native.try_publish
+        self._close_timeout, self._node = close_timeout, node
+        self._left = TURN
+
+    def __repr__(self) -> str:
+        return f"<sinew.Client {'closed' if self._session.is_closed else 'open'}>"
+
+    @property
+    def id(self) -> str:
+        """The client's identity, which others see as `publisher` and `caller`."""
+        return self._native.id()
+
+    @property
+    def connection(self) -> Connection | None:
+        """`None` while the client is disconnected."""
+        row = self._native.connection()
+        return None if row is None else Connection(*row)
+
+    @property
+    def node(self) -> Node:
+        """The node that `embedded` has started."""
+        if self._node is None:
+            raise AttributeError("only the client of `embedded` has a node")
+        return self._node
+
+    def events(self) -> Feed[ConnectionEvent]:
+        """The changes of the connection from now on."""
+        return Feed(self._session, "events", self._native.events(), lambda row: ConnectionEvent(*row))
+
+    async def publish(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> None:
+        """Queues a message, which each subscriber gets at most once. Waits while the node is behind or away."""
+        self._left = left = self._left - 1
+        if options or left <= 0 or not self._try_publish(topic, payload):
+            await self._publish(topic, payload, options)
+
+    async def _publish(self, topic: str, payload: object, options: PublishOptions) -> None:
+        encoded = _codec.encode(payload)
+        if options or not self._try_publish(topic, encoded):
+            await self._run(_native.publish(self._native, topic, encoded, options, False, None))
+        if self._left <= 0:
+            self._left = 4 * TURN
+            await self._session.style.sleep(0)
+
+    async def publish_reported(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> Report:
+        """Like `publish`, and reports for how many subscribers the message was queued."""
+        return Report(
+            *await self._run(_native.publish(self._native, topic, _codec.encode(payload), options, True, None))
+        )
+
+    async def publish_acked(
+        self, topic: str, payload: object = b"", *, timeout: Time = 5.0, **options: Unpack[PublishOptions]
+    ) -> Report:
+        """Delivers a message at least once, and reports how many subscribers have read it within the timeout."""
+        publish = _native.publish(self._native, topic, _codec.encode(payload), options, True, timeout)
+        return Report(*await self._run(publish))
+
+    async def publish_durable(self, topic: str, payload: object = b"", **options: Unpack[StoreOptions]) -> Stored:
+        """Stores a message in the stream of its topic, and waits until it is on disk."""
+        return await (await self.send_durable(topic, payload, **options)).wait()
+
+    async def send_durable(self, topic: str, payload: object = b"", **options: Unpack[StoreOptions]) -> Receipt:
+        """Like `publish_durable`, but returns once the message is queued. Keep many receipts open for a high rate."""
+        return Receipt(
+            self._session, await self._run(_native.store(self._native, topic, _codec.encode(payload), options))
+        )
+
+    async def outcome(self, error: UnknownOutcome) -> Stored:
+        """Goes on waiting for an unanswered write. Unlike writing again, this cannot store it twice."""
+        return await Receipt(self._session, error._receipt).wait()
+
+    async def flush(self, timeout: Time | None = None) -> None:
+        """Waits until the node has processed all that was published. Raises if some of it was denied or may be lost."""
+        await self._session.within(timeout, self._native.flush())
+
+    @opens
+    async def subscribe(self, pattern: str, **options: Unpack[SubscribeOptions]) -> Subscription:
+        """Subscribes to topics: `*` matches one token, and a final `>` one or more."""
+        return Subscription(self._session, pattern, await self._run(_native.subscribe(self._native, pattern, options)))
+
+    async def settle(self, timeout: Time = 5.0) -> Settled:
+        """Waits until all nodes know the subscriptions and services of this client."""
+        return Settled(*await self._run(_native.settle(self._native, timeout)))
+
+    @opens
+    async def demand(self, topic: str) -> Demand:
+        """Follows how often a topic's messages are wanted, so that its source can rest."""
+        return Demand(self._session, await self._run(_native.follow_demand(self._native, topic)))
+
+    async def call(
+        self,
+        name: str,
+        argument: object = b"",
+        *,
+        result: type[Result] = bytes,  # type: ignore[assignment]
+        **options: Unpack[CallOptions],
+    ) -> Result:
+        """Calls one provider, and reads its answer as `result`. An error says whether the call was `executed`."""
+        if result is bytes:
+            return (await self._run(_native.call(self._native, name, _codec.encode(argument), options, False)))[0]  # type: ignore[return-value]
+        return await self._call(name, argument, result, options, asks_subscribers=False)
+
+    async def request(
+        self,
+        name: str,
+        argument: object = b"",
+        *,
+        result: type[Result] = bytes,  # type: ignore[assignment]
+        **options: Unpack[CallOptions],
+    ) -> Result:
+        """Like `call`, but without a provider it asks the topic's subscribers, such as NATS and MQTT responders."""
+        return await self._call(name, argument, result, options, asks_subscribers=True)
+
+    async def _call(
+        self, name: str, argument: object, kind: type[Result], options: CallOptions, asks_subscribers: bool
+    ) -> Result:
+        decode = _reader(kind)
+        body, headers = await self._run(
+            _native.call(self._native, name, _codec.encode(argument), options, asks_subscribers)
+        )
+        result: Any = Reply(body, _codec.text_headers(headers)) if decode is Reply else _read(decode, body)
+        return result  # type: ignore[no-any-return]
+
+    async def call_stream(
+        self,
+        name: str,
+        argument: object = b"",
+        *,
+        result: type[Result] = bytes,  # type: ignore[assignment]
+        **options: Unpack[CallOptions],
+    ) -> AsyncGenerator[Result, None]:
+        """Sends one argument, and yields the answers. Closing the generator cancels the call."""
+        decode = _reader(result)
+        answers, _ = await self._run(_native.open_call(self._native, name, _codec.encode(argument), options))
+        with contextlib.closing(answers):
+            while (answer := await self._run(answers.next())) is not None:
+                yield _read(decode, answer)
+
+    async def exchange(
+        self,
+        name: str,
+        items: Iterable[object] | AsyncIterable[object],
+        *,
+        result: type[Result] = bytes,  # type: ignore[assignment]
+        **options: Unpack[CallOptions],
+    ) -> AsyncGenerator[Result, None]:
+        """Sends items and yields answers at the same time. An exception in `items` cancels the call."""
+        if isinstance(items, str | bytes):
+            raise TypeError("items must be an iterable of payloads, not one payload")
+        decode = _reader(result)
+        answers, sender = await self._run(_native.open_call(self._native, name, None, options))
+        failures: list[Exception] = []
+
+        async def send_all() -> None:
+            try:
+                await self._send_items(sender, items)
+            except Exception as failure:
+                failures.append(failure)
+                answers.close()
+
+        cancel = self._session.style.spawn(send_all())
+        try:
+            while (answer := await self._run(answers.next())) is not None:
+                yield _read(decode, answer)
+        finally:
+            answers.close()
+            cancel()
+        if failures:
+            raise failures[0]
+
+    async def _send_items(self, sender: _native.Sender, items: Iterable[object] | AsyncIterable[object]) -> None:
+        if isinstance(items, AsyncIterable):
+            async for item in items:
+                if not await self._run(sender.send(_codec.encode(item))):
+                    return
+        else:
+            for item in items:
+                if not await self._run(sender.send(_codec.encode(item))):
+                    return
+        await self._run(sender.finish())
+
+    async def upload(
+        self,
+        name: str,
+        items: Iterable[object] | AsyncIterable[object],
+        *,
+        result: type[Result] = bytes,  # type: ignore[assignment]
+        **options: Unpack[CallOptions],
+    ) -> Result:
+        """Sends items, and returns the one result."""
+        decode, last = _reader(result), b""
+        async for answer in self.exchange(name, items, **options):
+            last = answer
+        value: Result = _read(decode, last)
+        return value
+
+    async def gather(
+        self,
+        name: str,
+        argument: object = b"",
+        *,
+        result: type[Result] = bytes,  # type: ignore[assignment]
+        answers: int = 0,
+        **options: Unpack[CallOptions],
+    ) -> AsyncGenerator[Answer[Result], None]:
+        """Calls all providers, and yields their answers as they arrive: all, or the first `answers`."""
+        decode = _reader(result)
+        rows = await self._run(_native.gather(self._native, name, _codec.encode(argument), answers, options))
+        with contextlib.closing(rows):
+            while (row := await self._run(rows.next())) is not None:
+                node, provider, outcome = row
+                try:
+                    outcome = outcome if isinstance(outcome, Error) else _read(decode, outcome)
+                except Error as error:
+                    outcome = error
+                yield Answer(node, provider, outcome if isinstance(outcome, Error) else None, outcome)
+
+    @overload
+    def serve(self, name: str, **options: Unpack[ServeOptions]) -> Callable[[F], F]: ...
+
+    @overload
+    def serve(self, name: str, handler: Callable[..., Any], **options: Unpack[ServeOptions]) -> Opening[Serving]: ...
+
+    def serve(
+        self, name: str, handler: Callable[..., Any] | None = None, **options: Unpack[ServeOptions]
+    ) -> Callable[[F], F] | Opening[Serving]:
+        """Serves a procedure, as a decorator or with `await client.serve(name, handler)`, which waits for the node.
+
+        The handler's annotations say how to read the argument. A generator answers with a stream, and a parameter
+        annotated as an iterator receives one. A plain `def` runs in a thread.
+        """
+        if handler is not None:
+            return Opening(self._serve(name, handler, options))
+
+        def decorate(function: F) -> F:
+            Serving(self._session, name, function, options)._open_soon()
+            return function
+
+        return decorate
+
+    async def _serve(self, name: str, handler: Callable[..., Any], options: ServeOptions) -> Serving:
+        return await Serving(self._session, name, handler, options)._open()
+
+    @opens
+    async def announce(self, name: str, **options: Unpack[ServiceOptions]) -> Announcement:
+        """Announces a service that is reached by another protocol."""
+        return Announcement(self._session, name, await self._run(_native.announce(self._native, name, options)))
+
+    async def lookup(self, name: str, timeout: Time = 5.0) -> list[Instance]:
+        """The instances of a service. Raises `NotFound` if there are none."""
+        rows = await self._run(_native.lookup(self._native, name, timeout))
+        return [
+            Instance(name, node, provider, region, dict(metadata)) for name, node, provider, region, metadata in rows
+        ]
+
+    async def services(self) -> list[Service]:
+        """The services of the realm, sorted by name."""
+        return [Service(*row) for row in await self._run(_native.services(self._native))]
+
+    @opens
+    async def watch_services(self, prefix: str = "") -> Feed[ServiceChange | Resync]:
+        """The services whose names start with `prefix`, and then each change."""
+        source = await self._run(_native.watch_services(self._native, prefix))
+        return Feed(self._session, "services", source, lambda row: ServiceChange(*row) if row else Resync())
+
+    async def find(self, question: str, *, wait: Time = 0) -> Found:
+        """Ranks services by the words that they share with the question. Other nodes get `wait`, or 200 ms."""
+        rows, missing = await self._run(_native.find(self._native, question, wait))
+        found = Found(
+            Match(name, about, fit, instances, dict(metadata)) for name, about, fit, instances, metadata in rows
+        )
+        found.missing = missing
+        return found
+
+    def stream(self, name: str) -> Stream:
+        """A stream by its name. `create` it before its first use."""
+        return Stream(self._session, name)
+
+    def bucket(self, name: str) -> Bucket:
+        """A key-value bucket by its name."""
+        return Bucket(self._session, name)
+
+    def queue(self, name: str) -> Queue:
+        """A work queue by its name."""
+        return Queue(self._session, name)
+
+    async def streams(self, pattern: str | None = None) -> list[StreamInfo]:
+        """The streams, buckets and queues: all, or those that store a topic that matches the pattern."""
+        return [stream_info(row) for row in await self._run(_native.list_streams(self._native, pattern))]
+
+    async def wait_closed(self) -> None:
+        """Keeps a program that only serves alive until the client is closed. Raises if it gives up reconnecting."""
+        async with self.events() as events:
+            if not self._session.is_closed:
+                async for event in events:
+                    if event.kind == "lost":
+                        raise ConnectError(event.text)
+
+    async def close(self) -> None:
+        """Answers the open calls, sends what is queued, disconnects, and stops an embedded node.
+
+        Raises if published messages were denied or may be lost. The end of the process closes a client too.
+        """
+        session = self._session
+        # An inherited client is the parent's to close.
+        if session.is_closed or session not in _session.sessions:
+            return
+        try:
+            await self._withdraw_all()
+        finally:
+            await self._disconnect()
+
+    async def _withdraw_all(self) -> None:
+        """Each withdrawal starts at once, so they share the time."""
+        withdrawals = [withdrawal for offer in list(self._session.offers) if (withdrawal := offer._withdraw())]
+        for withdrawal in withdrawals:
+            withdrawal.limit(self._close_timeout)
+        for withdrawal in withdrawals:
+            with contextlib.suppress(TimedOut, ConnectError):
+                await self._run(withdrawal)
+
+    async def _disconnect(self) -> None:
+        session = self._session
+        if session.is_closed:
+            return
+        session.is_closed = True
+        for offer in list(session.offers):
+            offer._abandon()
+        try:
+            await self._run(self._native.close())
+        finally:
+            _session.sessions.discard(session)
+            if self._node is not None:
+                await self._node._stop(session.style)
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            await self.close()
+        except Error as error:
+            if kind is None:
+                raise
+            log.warning("while closing: %s", error)
+
+
+def _variable(name: str) -> str | None:
+    return os.environ.get(name, "").strip() or None
+
+
+async def _connect(style: Style, destination: Any, options: dict[str, Any], node: Node | None) -> Client:
+    options = _DEFAULTS | {name: value for name, value in options.items() if value is not None}
+    program = re.sub(r"[^\w.-]", "?", os.path.basename(sys.argv[0] if sys.argv else ""), flags=re.ASCII)[:100]
+    program = "python" if program[:1] in ("", "-") else program
+    native = await style.run(_native.connect(destination, program, options))
+    return Client(Session(native, style), options["close_timeout"], node)
+
+
+async def open_connected(style: Style, servers: str | Sequence[str] | None, options: ConnectOptions) -> Client:
+    _session.prepare()
+    rest: dict[str, Any] = dict(options)
+    context, realm, identity = (
+        rest.pop(key, None) or _variable(f"SINEW_{key.upper()}") for key in ("context", "realm", "identity")
+    )
+    urls = [
+        url.strip()
+        for given in as_list(servers or _variable("SINEW_SERVER"))
+        for url in given.split(",")
+        if url.strip()
+    ]
+    try:
+        return await _connect(style, (urls, context, realm, identity and os.path.expanduser(identity)), rest, None)
+    except ConnectError as error:
+        if not urls and not identity:
+            error.add_note("To start a node: `sinew up`. To run one in this process: sinew.embedded().")
+        raise
+
+
+async def open_embedded(style: Style, options: NodeOptions) -> Client:
+    _session.prepare()
+    rest: dict[str, Any] = {name: value for name, value in options.items() if name not in _node.OWN_OPTIONS}
+    identity = rest.pop("identity", None)
+    node = await _node.start(style, options)
+    try:
+        await _node.wait_for_peers(node, style, options.get("wait_for_peers") or 0)
+        return await _connect(style, ([node.url], "none", node.realm, identity), rest, node)
+    except BaseException:
+        await node._stop(style)
+        raise
+
+
+@opens
+async def connect(servers: str | Sequence[str] | None = None, **options: Unpack[ConnectOptions]) -> Client:
+    """Connects to the first node that answers: `quic://host:port`, `tls://host:port` or `unix:///path`.
+
+    Without `servers` it does what the `sinew` command does: SINEW_SERVER, the saved context, the servers of the
+    identity file, and then this host.
+    """
+    return await open_connected(ASYNCIO, servers, options)
+
+
+@opens
+async def embedded(**options: Unpack[NodeOptions]) -> Client:
+    """Starts a node in this process, and connects to it. It opens no port without `mesh`, `bootstrap` or `listen`."""
+    return await open_embedded(ASYNCIO, options)

@@ -1,0 +1,173 @@
+"""Things to iterate over: subscriptions, readers, watches and workers. And demand."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Callable
+from typing import Any, Generic, Self, TypeVar
+
+from . import _native
+from ._native import Message
+from ._session import Session, log
+from ._waiting import Closing
+from .errors import ConnectError, Ended
+from .options import Time
+from .records import CaughtUp, Event, Lagged, Resumed, Stale
+
+T = TypeVar("T")
+
+# A loop that never has to wait lets other tasks run after this many items.
+TURN = 256
+_EVENTS: dict[object, Event] = {0: Resumed(), "resumed": Resumed(), "caught-up": CaughtUp(), "stale": Stale()}
+
+
+class Feed(Closing, Generic[T]):
+    """Items as they arrive. Iteration ends when the feed or its client is closed, and raises on any other end.
+
+    Gaps are logged as warnings. `events` yields them instead. A cancelled wait loses nothing.
+    """
+
+    def __init__(
+        self,
+        session: Session,
+        name: str,
+        source: _native.Source | _native.Subscription,
+        convert: Callable[[Any], T],
+        follow: bool = True,
+    ) -> None:
+        self._session, self._name, self._source, self._convert, self._follow = session, name, source, convert, follow
+        self._take = source.take
+        self._left = TURN
+
+    def __repr__(self) -> str:
+        return f"<sinew.{type(self).__name__} {self._name}>"
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        item = await self._next_item(None)
+        if item is None:
+            raise StopAsyncIteration
+        return item
+
+    async def next(self, timeout: Time | None = None) -> T:
+        """The next item. Raises `TimedOut` after the timeout, and `Ended` after the last item."""
+        item = await self._next_item(timeout)
+        if item is None:
+            raise Ended(f"{self._name} has ended")
+        return item
+
+    async def events(self) -> AsyncIterator[T | Event]:
+        """The items, with `Lagged` and the other events in their places."""
+        while (row := await self._next_row(None)) is not None:
+            yield self._event(row) or self._convert(row)
+
+    async def close(self) -> None:
+        """Ends the feed at once. Unread items are dropped."""
+        self._source.close()
+
+    async def _next_row(self, timeout: Time | None) -> Any:
+        self._left -= 1
+        if self._left <= 0:
+            self._left = TURN
+            await self._session.style.sleep(0)
+        try:
+            row = self._take()
+            return await self._session.within(timeout, self._source.next()) if row is None else row
+        except ConnectError:
+            if self._session.is_closed:
+                return None
+            raise
+
+    async def _next_item(self, timeout: Time | None) -> T | None:
+        while (row := await self._next_row(timeout)) is not None:
+            if (event := self._event(row)) is None:
+                return self._convert(row)
+            self._report(event)
+        return None
+
+    def _event(self, row: object) -> Event | None:
+        if not isinstance(row, int | str):
+            return None
+        if row == "caught-up" and not self._follow:
+            self._source.close()
+        return _EVENTS.get(row) or Lagged(int(row))
+
+    def _report(self, event: Event | None) -> None:
+        if isinstance(event, Lagged):
+            log.warning("%s: missed %d messages", self._name, event.missed)
+        elif isinstance(event, Stale):
+            log.warning("%s: the node is cut off from the leader, so its data may be old", self._name)
+        elif isinstance(event, Resumed):
+            log.warning("%s: resumed after an interruption", self._name)
+
+
+class Subscription(Feed[Message]):
+    """The messages whose topics match a pattern. Messages that are not read queue at the node, under its policy."""
+
+    _source: _native.Subscription
+
+    def __init__(self, session: Session, pattern: str, source: _native.Subscription) -> None:
+        super().__init__(session, pattern, source, lambda message: message)
+
+    async def __anext__(self) -> Message:
+        self._left = left = self._left - 1
+        if left > 0 and (row := self._take()) is not None:
+            if type(row) is Message:
+                return row
+            self._report(self._event(row))
+        return await super().__anext__()
+
+    def set_every(self, every: Time) -> None:
+        """Changes the interval: 0 for every message, `math.inf` for a pause."""
+        self._source.set_every(every)
+
+    async def stop(self) -> None:
+        """Unsubscribes, but first fetches what is queued at the node. Iteration ends after those messages."""
+        await self._session.run(self._source.stop())
+
+
+class Demand(Closing):
+    """How often the subscribers of a topic want a message. Iterating over it waits until the next one is due."""
+
+    def __init__(self, session: Session, native: _native.Demand) -> None:
+        self._session, self._native = session, native
+
+    @property
+    def every(self) -> float:
+        """Seconds: 0 if somebody wants every message, and `math.inf` if nobody wants any."""
+        return self._native.current()[0]
+
+    @property
+    def batch(self) -> int:
+        """How many samples a source that batches them should put into one message at most."""
+        return self._native.current()[1]
+
+    @property
+    def wanted(self) -> bool:
+        return self.every != math.inf
+
+    async def due(self) -> bool:
+        """Waits until a message is wanted, which is at once while `every` is 0. Returns `False` once it is closed."""
+        return await self._wait(until_due=True)
+
+    async def changed(self) -> bool:
+        """Waits for an update. Returns `False` once it is closed."""
+        return await self._wait(until_due=False)
+
+    async def close(self) -> None:
+        self._native.close()
+
+    async def __aiter__(self) -> AsyncIterator[None]:
+        while await self.due():
+            yield
+
+    async def _wait(self, until_due: bool) -> bool:
+        await self._session.style.sleep(0)
+        try:
+            return await self._session.run(self._native.wait(until_due))
+        except ConnectError:
+            if self._session.is_closed:
+                return False
+            raise

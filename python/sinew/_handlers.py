@@ -1,0 +1,176 @@
+"""Runs one call: reads a handler's annotations, decodes its argument, and sends what it returns or raises."""
+
+from __future__ import annotations
+
+import collections.abc as abc
+import contextlib
+import inspect
+import time
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, get_args, get_origin
+
+from . import _codec, _native
+from ._session import log
+from ._waiting import ASYNCIO, BLOCKING, block
+from .errors import AppError
+from .records import Readable, Reply
+
+_RAISED, _BAD_ARGUMENT = 1, 400
+_STREAMS = (abc.AsyncIterator, abc.AsyncIterable, abc.AsyncGenerator, abc.Iterator, abc.Iterable, abc.Generator)
+
+
+@dataclass(frozen=True)
+class Request(Readable):
+    """An incoming call. A handler gets it through a parameter with this annotation."""
+
+    body: bytes = b""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    caller: str = ""
+    deadline: float = field(default_factory=lambda: time.monotonic() + 10)
+    """By `time.monotonic`."""
+    _call: _native.Call | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def time_left(self) -> float:
+        return max(0.0, self.deadline - time.monotonic())
+
+    @property
+    def cancelled(self) -> bool:
+        """Nobody waits for the result any more. An `async def` handler is then cancelled; a thread can only ask."""
+        return self._call is not None and self._call.has_ended()
+
+    def _bytes(self) -> bytes:
+        return self.body
+
+
+def _request(call: _native.Call) -> Request:
+    headers, caller, left = call.details()
+    return Request(call.body(), _codec.text_headers(headers), caller, time.monotonic() + left, call)
+
+
+def _item_kind(kind: Any) -> Any:
+    return (get_args(kind) or [bytes])[0]
+
+
+def _is_stream(kind: Any) -> bool:
+    return (get_origin(kind) or kind) in _STREAMS
+
+
+def _is(test: Callable[[Any], bool], function: Any) -> bool:
+    """Also looks into an object with `__call__`."""
+    return test(function) or test(type(function).__call__)
+
+
+class Handler:
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+        self._name, self._function = name, function
+        yields_async = _is(inspect.isasyncgenfunction, function)
+        self.is_async = yields_async or _is(inspect.iscoroutinefunction, function)
+        self._run = (ASYNCIO if self.is_async else BLOCKING).run
+        self._yields = yields_async or _is(inspect.isgeneratorfunction, function)
+        self.streams = self._yields
+        try:
+            signature = inspect.signature(function, eval_str=True)
+        except ValueError:  # Some built-in functions have none.
+            signature = inspect.signature(lambda argument: None)
+        self._arguments = self._readers(signature)
+        returns = bytes if signature.return_annotation is signature.empty else signature.return_annotation
+        self._encode = _codec.encoder(_item_kind(returns) if self._yields else returns)
+
+    def _readers(self, signature: inspect.Signature) -> list[Callable[[_native.Call], Any]]:
+        """For each parameter that a call fills, the function that makes its value."""
+        readers: list[Callable[[_native.Call], Any]] = []
+        for parameter in signature.parameters.values():
+            kind = bytes if parameter.annotation is parameter.empty else parameter.annotation
+            is_positional = parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
+            if is_positional and kind is Request:
+                readers.append(_request)
+            elif is_positional and all(reader is _request for reader in readers):
+                readers.append(self._items(_item_kind(kind)) if _is_stream(kind) else _argument(kind))
+            elif parameter.default is not parameter.empty or parameter.kind in (
+                parameter.VAR_POSITIONAL,
+                parameter.VAR_KEYWORD,
+            ):
+                break
+            else:
+                raise TypeError(
+                    f"the handler of {self._name} cannot get {parameter.name!r}: a call has one argument, "
+                    "such as a dataclass, and a second parameter may be a sinew.Request"
+                )
+        return readers
+
+    def _items(self, kind: Any) -> Callable[[_native.Call], Any]:
+        """The argument of a plain call counts as a stream of one item."""
+        self.streams = True
+        decode = _checked(kind)
+
+        async def in_task(call: _native.Call) -> AsyncIterator[Any]:
+            if body := call.body():
+                yield decode(body)
+            while (item := await ASYNCIO.run(call.receive())) is not None:
+                yield decode(item)
+
+        def in_thread(call: _native.Call) -> Iterator[Any]:
+            if body := call.body():
+                yield decode(body)
+            while (item := block(call.receive())) is not None:
+                yield decode(item)
+
+        return in_task if self.is_async else in_thread
+
+    async def execute(self, call: _native.Call) -> None:
+        try:
+            result = self._function(*[read(call) for read in self._arguments])
+            if self._yields:
+                result = await self._send_all(call, result)
+            elif self.is_async:
+                result = await result
+            if type(result) is bytes:
+                call.reply(result)
+            elif type(result) is Reply:
+                call.reply(_codec.encode(result.body), result.headers)
+            else:
+                call.reply(self._encode(result))
+        except AppError as error:
+            call.fail(error.code, error.body)
+        except Exception as error:
+            # After the end of a call, its streams fail as a matter of course.
+            if not (self.streams and call.has_ended()):
+                log.exception("the handler of %s raised an exception", self._name)
+            call.fail(_RAISED, f"{type(error).__name__}: {error}".encode(errors="replace"))
+        except BaseException as error:
+            call.fail(_RAISED, type(error).__name__.encode())
+            raise
+
+    async def _send_all(self, call: _native.Call, items: Any) -> bytes:
+        if not call.wants_items():
+            raise AppError(_BAD_ARGUMENT, f"{self._name} answers with a stream: call it with call_stream")
+        if self.is_async:
+            async with contextlib.aclosing(items):
+                async for item in items:
+                    await self._run(call.send(self._encode(item)))
+        else:
+            with contextlib.closing(items):
+                for item in items:
+                    await self._run(call.send(self._encode(item)))
+        return b""
+
+
+def _checked(kind: Any) -> Callable[[bytes], Any]:
+    decode = _codec.decoder(kind)
+
+    def checked(payload: bytes) -> Any:
+        try:
+            return decode(payload)
+        except ValueError as problem:
+            raise AppError(_BAD_ARGUMENT, f"invalid argument: {problem}") from None
+
+    return checked
+
+
+def _argument(kind: Any) -> Callable[[_native.Call], Any]:
+    if kind is bytes:
+        return _native.Call.body
+    decode = _checked(kind)
+    return lambda call: decode(call.body())

@@ -1,0 +1,183 @@
+"""A node inside this process."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import itertools
+import os
+import re
+import socket
+import stat
+from collections.abc import Iterator, Mapping
+from datetime import timedelta
+from typing import Any
+
+from . import _native, _session
+from ._streams import as_list
+from ._waiting import Style
+from .errors import Error, InvalidArgument
+from .options import ClientOptions, NodeOptions
+
+OWN_OPTIONS = NodeOptions.__optional_keys__ - ClientOptions.__optional_keys__
+_MESH_PORT = 4500
+_POLL_SECONDS = 0.01
+_numbers = itertools.count(1)
+
+Setting = tuple[str, str, list[str]]
+
+
+class Node:
+    """The node of `sinew.embedded`. It stops when that client is closed."""
+
+    id: str
+    name: str
+    realm: str
+    url: str
+    """Where other clients of this process connect."""
+    addresses: list[str]
+    """Where clients connect, with the real ports. Includes the listeners for NATS, MQTT and HTTP."""
+    mesh_addresses: list[str]
+    """For the `bootstrap` of other nodes. Empty if the node is alone."""
+    admin: str | None
+    """The dashboard's address, if the setting "admin" is given."""
+
+    def __init__(self, native: _native.Node, url: str) -> None:
+        self._node, self.url = native, url
+        self.id, self.name, self.realm, self.admin, clients, self.mesh_addresses, others = native.describe()
+        self.addresses = clients + others
+        directory = native.data_dir()
+        self._lock = None if directory is None else os.stat(os.path.join(directory, "lock"))
+        _session.nodes.add(self)
+
+    def __repr__(self) -> str:
+        return f"<sinew.Node {self.name} at {self.url}>"
+
+    @property
+    def peers(self) -> list[str]:
+        """The ids of the other nodes that are up."""
+        return self._node.peers()
+
+    async def _stop(self, style: Style) -> None:
+        await style.run(self._node.shutdown())
+        _session.nodes.discard(self)
+
+    def _close_inherited(self) -> None:
+        """In a forked child, which would otherwise keep the data directory and the ports after the parent's end."""
+        listeners = " ".join([*self.addresses, *self.mesh_addresses, self.admin or ""])
+        ports = {int(port) for port in re.findall(r"(?::|/udp/|/tcp/)(\d+)(?=[/ ]|$)", listeners)}
+        for descriptor in map(int, os.listdir("/dev/fd")):
+            with contextlib.suppress(OSError):
+                found = os.fstat(descriptor)
+                is_lock = self._lock is not None and os.path.samestat(found, self._lock)
+                if is_lock or (stat.S_ISSOCK(found.st_mode) and self._is_own(descriptor, ports)):
+                    os.close(descriptor)
+
+    def _is_own(self, descriptor: int, ports: set[int]) -> bool:
+        with socket.socket(fileno=os.dup(descriptor)) as copy:
+            address = copy.getsockname()
+            if copy.family in (socket.AF_INET, socket.AF_INET6):
+                return address[1] in ports
+            return f"unix://{address}" in self.addresses
+
+
+def _split(address: str) -> tuple[str, int]:
+    """Reads "host", "host:port", "[::1]:port" or an IPv6 address."""
+    if match := re.fullmatch(r"(?:\[(.+)\]|([^:/\s]+))(?::(\d+))?", address.strip()):
+        return match[1] or match[2], int(match[3] or _MESH_PORT)
+    if _ip(address):
+        return address, _MESH_PORT
+    raise InvalidArgument(
+        f'{address!r} is not "host" or "host:port", where the port is that of the mesh ({_MESH_PORT})'
+    )
+
+
+def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address("127.0.0.1" if host == "localhost" else host)
+    except ValueError:
+        return None
+
+
+def _multiaddresses(host: str, port: int) -> list[str]:
+    head = f"/ip{ip.version}/{ip}" if (ip := _ip(host)) else f"/dns4/{host}"
+    return [f"{head}/udp/{port}/quic-v1", f"{head}/tcp/{port}"]
+
+
+def _is_loopback(multiaddress: str) -> bool:
+    ip = _ip([*multiaddress.split("/"), "", ""][2])
+    return ip is not None and ip.is_loopback
+
+
+def _text(value: object) -> str:
+    if isinstance(value, timedelta):
+        return f"{round(value.total_seconds() * 1000)}ms"
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _flattened(settings: Mapping[str, Any], prefix: str = "") -> Iterator[Setting]:
+    for key, value in settings.items():
+        if isinstance(value, Mapping):
+            yield from _flattened(value, f"{prefix}{key}.")
+        elif value is not None:
+            yield (
+                prefix + key,
+                "settings",
+                [_text(item) for item in (value if isinstance(value, list | tuple) else [value])],
+            )
+
+
+def _given(options: NodeOptions) -> list[Setting]:
+    given: dict[str, Any] = dict(options)
+    keys = {"data_dir": "data_dir", "realm": "realm", "open": "open", "node_name": "name"}
+    settings = [(key, option, [_text(given[option])]) for option, key in keys.items() if given.get(option) is not None]
+    if listen := as_list(options.get("listen")):
+        settings.append(("listen", "listen", listen))
+    return settings + list(_flattened(options.get("settings") or {}))
+
+
+def _mesh_attempts(options: NodeOptions) -> list[tuple[list[Setting], list[Setting]]]:
+    """Defaults and settings for joining a mesh: with the meeting port, and then with any port."""
+    mesh, bootstrap = options.get("mesh"), []
+    for node in as_list(options.get("bootstrap")):
+        bootstrap += [node] if node.startswith("/") else _multiaddresses(*_split(node))
+    if not mesh and not bootstrap:
+        return [([], [])]
+    directory = options.get("data_dir")
+    has_joined = "join_file" in (options.get("settings") or {}) or (
+        directory and os.path.exists(os.path.join(directory, "join"))
+    )
+    # Without `open` or an invite the node refuses to listen on all interfaces, and says what to do.
+    is_public = options.get("open") or has_joined or not all(map(_is_loopback, bootstrap))
+    host, port = _split(mesh) if isinstance(mesh, str) else ("0.0.0.0" if is_public else "127.0.0.1", _MESH_PORT)
+    # Messages between nodes go through their client listeners.
+    links = [f"{scheme}://{f'[{host}]' if ':' in host else host}:0" for scheme in ("quic", "tls")]
+
+    def attempt(own_port: int, others: list[str]) -> tuple[list[Setting], list[Setting]]:
+        joined = [("mesh.bootstrap", "bootstrap", others)] if others else []
+        return [("listen", "mesh", links)], [("mesh.listen", "mesh", _multiaddresses(host, own_port)), *joined]
+
+    holder = _multiaddresses({"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), port) if mesh else []
+    return [attempt(port, bootstrap), attempt(0, bootstrap + holder)]
+
+
+async def start(style: Style, options: NodeOptions) -> Node:
+    *earlier, last = _mesh_attempts(options)
+    for attempt in earlier:
+        try:
+            return await _start(style, options, *attempt)
+        except Error as error:
+            if not getattr(error, "_is_mesh_port", False):
+                raise
+    return await _start(style, options, *last)
+
+
+async def _start(style: Style, options: NodeOptions, defaults: list[Setting], mesh: list[Setting]) -> Node:
+    name = f"python-{os.getpid()}-{next(_numbers)}"
+    starting = _native.start_node(name, defaults, options.get("config"), mesh + _given(options))
+    return Node(await style.run(starting), f"memory://{name}")
+
+
+async def wait_for_peers(node: Node, style: Style, count: int) -> None:
+    while len(node.peers) < count:
+        await style.sleep(_POLL_SECONDS)

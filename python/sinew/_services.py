@@ -1,0 +1,210 @@
+"""Services of this client, and the tasks and threads that execute their calls."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+import types
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from typing import Any, Literal
+
+from . import _native
+from ._feeds import TURN
+from ._handlers import Handler
+from ._session import Session, log
+from ._waiting import ASYNCIO, Closing, block, finish, start_now, start_task, when_ready
+from .errors import ConnectError
+from .options import ServeOptions
+
+_DEFAULT_CONCURRENCY = 64
+
+
+class Announcement(Closing):
+    """A service that others can look up. It lasts until it or its client is closed."""
+
+    def __init__(self, session: Session, name: str, lease: _native.Lease | None) -> None:
+        self.name = name
+        self._session, self._lease = session, lease
+        session.offers.add(self)
+
+    def __repr__(self) -> str:
+        return f"<sinew.{type(self).__name__} {self.name}>"
+
+    @property
+    def announced(self) -> bool:
+        """Whether a node knows it. False from a lost connection until the next node has confirmed it."""
+        return self._lease is not None and self._lease.is_announced()
+
+    async def wait_closed(self) -> None:
+        """Waits until it or its client is closed. Raises if the node ends it, as after a change of the access list."""
+        try:
+            if self._lease is not None:
+                await self._session.run(self._lease.ended())
+        except ConnectError:
+            if not self._session.is_closed:
+                raise
+
+    async def close(self) -> None:
+        """Withdraws the service, and waits for its open calls."""
+        try:
+            if (withdrawal := self._withdraw()) is not None:
+                await self._session.run(withdrawal)
+        finally:
+            self._abandon()
+
+    def _withdraw(self) -> _native.Operation[None] | None:
+        return None if self._lease is None else self._lease.stop()
+
+    def _abandon(self) -> None:
+        self._lease = None
+        self._session.offers.discard(self)
+
+
+class Serving(Announcement):
+    """A procedure that this client serves."""
+
+    def __init__(self, session: Session, name: str, function: Callable[..., Any], options: ServeOptions) -> None:
+        self._handler = Handler(name, function)
+        if self._handler.is_async and session.style is not ASYNCIO:
+            raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
+        self._calls, self._announcing = _native.serve(session.native, name, self._handler.streams, options)
+        self._max_threads = options.get("concurrency") or _DEFAULT_CONCURRENCY
+        super().__init__(session, name, None)
+
+    def set_health(self, health: Literal["good", "degraded", "down"]) -> None:
+        """Nodes prefer other providers to a degraded one, and send no calls to one that is down."""
+        if self._lease is not None:
+            self._lease.set_health(health)
+
+    async def _open(self) -> Serving:
+        try:
+            self._lease = await self._session.run(self._announcing)
+        except BaseException:
+            self._abandon()
+            raise
+        self._execute_calls()
+        return self
+
+    def _open_soon(self) -> None:
+        """For the decorator, which cannot await."""
+        try:
+            announced = start_now(self._announcing)
+        except BaseException:
+            self._abandon()
+            raise
+        announced.add_done_callback(self._on_announced)
+
+    def _on_announced(self, announced: asyncio.Future[_native.Lease]) -> None:
+        if announced.cancelled() or self not in self._session.offers:
+            self._abandon()
+        elif error := announced.exception():
+            log.error("cannot serve %s: %s", self.name, error)
+            self._abandon()
+        else:
+            self._lease = announced.result()
+            self._execute_calls()
+
+    def _execute_calls(self) -> None:
+        if self._handler.is_async:
+            start_task(self._read())
+        else:
+            _Threads(self.name, self._calls, self._handler, self._max_threads).add()
+
+    def _abandon(self) -> None:
+        super()._abandon()
+        self._calls.close()
+
+    async def _read(self) -> None:
+        """Executes calls one after another in this task. The first that has to wait keeps the task for itself."""
+        calls, execute = self._calls, self._handler.execute
+        try:
+            while True:
+                for _ in range(TURN):
+                    call = calls.take() or await ASYNCIO.run(calls.next())
+                    if call is None:
+                        return
+                    steps, context = execute(call), contextvars.copy_context()
+                    try:
+                        awaited = context.run(steps.send, None)
+                    except (StopIteration, asyncio.CancelledError):
+                        continue
+                    break
+                else:
+                    await asyncio.sleep(0)
+                    continue
+                break
+        except BaseException:
+            # The event loop is ending, and callers should turn to other providers.
+            self._abandon()
+            raise
+        while other := calls.take():
+            start_task(self._execute_in_task(other))
+        start_task(self._read())
+        await _until_ended(call, _resume(steps, awaited, context))
+
+    async def _execute_in_task(self, call: _native.Call) -> None:
+        await _until_ended(call, self._handler.execute(call))
+
+
+async def _until_ended(call: _native.Call, work: Awaitable[None]) -> None:
+    """Cancels the current task if the caller gives up or the deadline passes."""
+    task = asyncio.current_task()
+    assert task is not None
+    stop_watching = when_ready(call.ended(), task.cancel)
+    try:
+        await work
+    finally:
+        stop_watching()
+
+
+@types.coroutine
+def _resume(steps: Coroutine[Any, Any, None], awaited: Any, context: contextvars.Context) -> Generator[Any, Any, None]:
+    """Awaits a coroutine that has already run up to its first wait."""
+    try:
+        while True:
+            try:
+                yield awaited
+            except BaseException as error:
+                awaited = context.run(steps.throw, error)
+            else:
+                awaited = context.run(steps.send, None)
+    except StopIteration:
+        return
+
+
+class _Threads:
+    """One thread waits for the next call while the others execute theirs. They are added as needed, up to a limit.
+
+    Not a ThreadPoolExecutor, whose threads would keep the process from exiting.
+    """
+
+    def __init__(self, name: str, calls: _native.Source, handler: Handler, limit: int) -> None:
+        self._name, self._calls, self._handler = name, calls, handler
+        self._reading, self._counting = threading.Lock(), threading.Lock()
+        self._spare, self._idle = limit, 0
+
+    def add(self) -> None:
+        """Starts a thread unless one is idle."""
+        with self._counting:
+            if self._idle or not self._spare:
+                return
+            self._spare -= 1
+            self._idle += 1
+        threading.Thread(target=self._work, name=f"sinew {self._name}", daemon=True).start()
+
+    def _work(self) -> None:
+        while True:
+            with self._reading:
+                call = self._calls.take() or block(self._calls.next())
+            if call is None:
+                return
+            with self._counting:
+                self._idle -= 1
+            try:
+                self.add()
+                contextvars.Context().run(finish, self._handler.execute(call))
+            except BaseException:
+                log.exception("the handler of %s was interrupted", self._name)
+            with self._counting:
+                self._idle += 1

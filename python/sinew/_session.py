@@ -1,0 +1,132 @@
+"""The open connections of this process, and what happens to them at its exit and in a forked child."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import logging
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable
+from typing import Protocol, TypeVar
+
+from . import _native, _waiting
+from ._waiting import Style, block
+from .errors import Error
+from .options import Time
+
+T = TypeVar("T")
+log = logging.getLogger("sinew")
+
+# For all clients together, and again for all nodes.
+_EXIT_SECONDS = 10.0
+# Lines that are normal, or that repeat an exception.
+_QUIET = "libp2p_kad=error,quinn_udp=error,sinew_client::flush=error"
+
+
+class Offer(Protocol):
+    """A service of the session."""
+
+    def _withdraw(self) -> _native.Operation[None] | None: ...
+
+    def _abandon(self) -> None: ...
+
+
+class Embedded(Protocol):
+    _node: _native.Node
+
+    def _close_inherited(self) -> None: ...
+
+
+class Session:
+    """What the objects of one client share. It stays open until it is closed, or the process exits."""
+
+    def __init__(self, native: _native.Client, style: Style) -> None:
+        self.native, self.style, self.run = native, style, style.run
+        self.offers: set[Offer] = set()
+        self.is_closed = False
+        sessions.add(self)
+
+    async def within(self, timeout: Time | None, operation: _native.Operation[T]) -> T:
+        if timeout is not None:
+            operation.limit(timeout)
+        return await self.run(operation)
+
+
+sessions: set[Session] = set()
+nodes: set[Embedded] = set()
+_log: tuple[_native.Source, threading.Thread] | None = None
+_starting = threading.Lock()
+
+
+def prepare() -> None:
+    """Before the first connection of a process."""
+    global _log
+    with _starting:
+        if _log is not None:
+            return
+        level = "debug" if log.level == logging.DEBUG else "info" if log.level == logging.INFO else "warn"
+        lines = _native.log_lines(f"warn,sinew={level},{_QUIET}")
+        _log = lines, threading.Thread(target=_forward, args=(lines,), name="sinew-log", daemon=True)
+        _log[1].start()
+    # The children of multiprocessing end without `atexit`.
+    if "multiprocessing.util" in sys.modules and sys.modules["multiprocessing"].parent_process():
+        sys.modules["multiprocessing.util"].Finalize(None, _at_exit, exitpriority=0)
+
+
+def _forward(lines: _native.Source) -> None:
+    while line := block(lines.next()):
+        _write(*line)
+
+
+def _write(level: int, text: str, dropped: int) -> None:
+    if dropped:
+        log.warning("%d lines of the log were dropped", dropped)
+    log.log(level, "%s", text)
+
+
+def _all_within(seconds: float, operations: list[Callable[[], _native.Operation[None]]]) -> None:
+    deadline = time.monotonic() + seconds
+    for operation in [start() for start in operations]:
+        operation.limit(max(0.0, deadline - time.monotonic()))
+        try:
+            block(operation)
+        except Error as error:
+            log.warning("at exit: %s", error)
+
+
+@atexit.register
+def _at_exit() -> None:
+    """Sends what is queued, and stops the nodes. Ctrl-C ends the wait."""
+    with contextlib.suppress(KeyboardInterrupt):
+        closing = list(sessions)
+        sessions.clear()
+        for session in closing:
+            session.is_closed = True
+            for offer in list(session.offers):
+                offer._abandon()
+        _all_within(_EXIT_SECONDS, [session.native.close for session in closing])
+        _all_within(_EXIT_SECONDS, [node._node.shutdown for node in list(nodes)])
+        if _log is not None:
+            lines, thread = _log
+            while line := lines.take():
+                _write(*line)
+            lines.close()
+            # A thread that still writes to stderr would abort the interpreter's shutdown.
+            thread.join(1.0)
+
+
+def _in_child() -> None:
+    global _log, _starting
+    _native.after_fork()
+    _waiting.forget_parent()
+    for node in nodes:
+        node._close_inherited()
+    sessions.clear()
+    nodes.clear()
+    _log, _starting = None, threading.Lock()
+
+
+os.register_at_fork(after_in_child=_in_child)

@@ -1,0 +1,255 @@
+"""The two ways to wait for a native operation.
+
+Each operation of the API is written once, as a coroutine that waits only through a `Style`. With `ASYNCIO` it suspends.
+With `BLOCKING` it blocks the thread instead, so that `finish` can run it without an event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import itertools
+import os
+import select
+import threading
+import time
+import weakref
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar
+
+from ._native import Operation, Port
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+_tokens = itertools.count()
+_loops: dict[asyncio.AbstractEventLoop, _LoopPort] = {}
+# Not one for each thread: a signal handler may wait while the code that it interrupted does.
+_idle_ports: list[tuple[Port, select.poll]] = []
+_descriptors: weakref.WeakKeyDictionary[Port, tuple[int, int]] = weakref.WeakKeyDictionary()
+_inherited: list[object] = []
+# The event loop holds its tasks only weakly.
+_tasks: set[asyncio.Task[Any]] = set()
+
+
+def _new_port() -> tuple[Port, int]:
+    port = Port()
+    _descriptors[port] = port.descriptors()
+    return port, _descriptors[port][0]
+
+
+class _LoopPort:
+    """Resolves the futures of one event loop's waiting operations, all that are ready at once."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.port, descriptor = _new_port()
+        self.waiting: dict[int, asyncio.Future[None]] = {}
+        loop.add_reader(descriptor, self._wake)
+
+    def _wake(self) -> None:
+        waiting = self.waiting
+        for token in self.port.take():
+            woken = waiting.pop(token, None)
+            if woken is not None and not woken.done():
+                woken.set_result(None)
+
+
+def _port_of(loop: asyncio.AbstractEventLoop) -> _LoopPort:
+    for closed in [other for other in list(_loops) if other.is_closed()]:
+        _loops.pop(closed, None)
+    port = _loops[loop] = _LoopPort(loop)
+    return port
+
+
+def _idle_port() -> tuple[Port, select.poll]:
+    try:
+        return _idle_ports.pop()
+    except IndexError:
+        (port, descriptor), poller = _new_port(), select.poll()
+        poller.register(descriptor, select.POLLIN)
+        return port, poller
+
+
+def block(operation: Operation[T]) -> T:
+    """Waits in `poll`, where Python handles signals."""
+    port, poller = _idle_port()
+    pid = _pid
+    try:
+        while (result := operation.poll(port, 0)) is operation:
+            poller.poll()
+            port.take()
+        return result  # type: ignore[return-value]
+    except BaseException:
+        operation.cancel()
+        raise
+    finally:
+        if pid == _pid:
+            _idle_ports.append((port, poller))
+
+
+def finish(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that waits in the blocking style."""
+    try:
+        work.send(None)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    work.close()
+    raise TypeError("a blocking client cannot wait for asyncio: use sinew.connect")
+
+
+class Style(Protocol):
+    async def run(self, operation: Operation[T]) -> T:
+        """Waits for the result. If the wait is cancelled or interrupted, so is the operation."""
+
+    async def sleep(self, seconds: float) -> None: ...
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        """Starts work in the background, and returns a function that cancels it where that is possible."""
+
+
+class _Asyncio:
+    async def run(self, operation: Operation[T]) -> T:
+        loop = asyncio.get_running_loop()
+        port = _loops.get(loop) or _port_of(loop)
+        token = next(_tokens)
+        try:
+            while (result := operation.poll(port.port, token)) is operation:
+                woken = port.waiting[token] = loop.create_future()
+                await woken
+            return result  # type: ignore[return-value]
+        except BaseException:
+            port.waiting.pop(token, None)
+            operation.cancel()
+            raise
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        return start_task(work).cancel
+
+
+class _Blocking:
+    async def run(self, operation: Operation[T]) -> T:
+        return block(operation)
+
+    async def sleep(self, seconds: float) -> None:
+        if seconds:
+            time.sleep(seconds)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        threading.Thread(target=finish, args=(work,), name="sinew", daemon=True).start()
+        return lambda: None
+
+
+ASYNCIO: Style = _Asyncio()
+BLOCKING: Style = _Blocking()
+
+
+def start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    task = asyncio.get_running_loop().create_task(work)
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+    return task
+
+
+def start_now(operation: Operation[T]) -> asyncio.Future[T]:
+    """Takes the first step before it returns, so that the node gets this request before later ones."""
+    loop = asyncio.get_running_loop()
+    result = operation.poll((_loops.get(loop) or _port_of(loop)).port, next(_tokens))
+    if result is operation:
+        return start_task(ASYNCIO.run(operation))
+    done: asyncio.Future[Any] = loop.create_future()
+    done.set_result(result)
+    return done
+
+
+def when_ready(operation: Operation[object], act: Callable[[], object]) -> Callable[[], None]:
+    """Acts when an operation of one step is ready, without a task. Returns a function that ends the wait."""
+    loop = asyncio.get_running_loop()
+    port, token, woken = _loops.get(loop) or _port_of(loop), next(_tokens), loop.create_future()
+    is_waiting = True
+
+    def on_wake(_: object) -> None:
+        if is_waiting:
+            act()
+
+    def stop() -> None:
+        nonlocal is_waiting
+        is_waiting = False
+        port.waiting.pop(token, None)
+        operation.cancel()
+
+    woken.add_done_callback(on_wake)
+    if operation.poll(port.port, token) is operation:
+        port.waiting[token] = woken
+    else:
+        woken.set_result(None)
+    return stop
+
+
+_pid = os.getpid()
+
+
+def forget_parent() -> None:
+    """In a forked child. The parent's loops stay referenced: closing one would change the selector that both share."""
+    global _pid
+    _pid = os.getpid()
+    _inherited.append((dict(_loops), set(_tasks)))
+    for pair in list(_descriptors.values()):
+        for descriptor in pair:
+            os.close(descriptor)
+    for table in (_loops, _tasks, _idle_ports, _descriptors):
+        table.clear()
+
+
+class Closing:
+    """Something that `async with` closes."""
+
+    async def close(self) -> None:
+        raise NotImplementedError
+
+    async def __aenter__(self: C) -> C:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await self.close()
+
+
+C = TypeVar("C", bound=Closing)
+
+
+class Opening(Generic[C]):
+    """Use it with `await`, or with `async with`, which also closes the result."""
+
+    def __init__(self, work: Coroutine[Any, Any, C]) -> None:
+        self._work = work
+
+    def __await__(self) -> Generator[Any, None, C]:
+        return self._work.__await__()
+
+    async def __aenter__(self) -> C:
+        self._opened = await self._work
+        return self._opened
+
+    async def __aexit__(self, kind: type[BaseException] | None, *rest: object) -> None:
+        await self._opened.__aexit__(kind, *rest)
+
+    # With these it counts as a coroutine, which `asyncio.create_task` asks for.
+    def send(self, value: None) -> Any:
+        return self._work.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._work.throw(*error)
+
+    def close(self) -> None:
+        self._work.close()
+
+
+def opens(function: Callable[P, Coroutine[Any, Any, C]]) -> Callable[P, Opening[C]]:
+    @functools.wraps(function)
+    def opening(*args: P.args, **kwargs: P.kwargs) -> Opening[C]:
+        return Opening(function(*args, **kwargs))
+
+    return opening

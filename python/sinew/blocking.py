@@ -1,0 +1,332 @@
+"""The same API without `await`. It needs no event loop, and does not mind a running one, as in Jupyter.
+
+Each class wraps its namesake in `sinew`, and has no logic of its own.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, overload
+
+from . import _client, _feeds, _services, _streams
+from ._native import Message
+from ._node import Node
+from ._waiting import BLOCKING, Closing, finish
+from .options import ConnectOptions, NodeOptions, PublishOptions, ServeOptions, Time
+from .records import Connection, Event
+
+__all__ = [
+    "Announcement", "Bucket", "Client", "Demand", "Feed", "Job", "Queue", "Receipt", "Serving", "Stream",
+    "Subscription", "connect", "embedded",
+]  # fmt: skip
+
+T = TypeVar("T")
+R = TypeVar("R")
+P = ParamSpec("P")
+C = TypeVar("C", bound=Closing)
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def _wait(work: Awaitable[T]) -> T:
+    return finish(work)  # type: ignore[arg-type]
+
+
+def _iterate(items: AsyncIterator[T]) -> Generator[T, None, None]:
+    try:
+        while True:
+            yield _wait(anext(items))
+    except StopAsyncIteration:
+        return
+    finally:
+        if isinstance(items, AsyncGenerator):
+            _wait(items.aclose())
+
+
+def _wraps(method: Callable[Concatenate[Any, P], T], wrap: Callable[[T], R]) -> Callable[Concatenate[Any, P], R]:
+    @functools.wraps(method)
+    def wrapper(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return wrap(method(self._inner, *args, **kwargs))
+
+    return wrapper
+
+
+def _same(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+    return _wraps(method, lambda result: result)
+
+
+def _blocks(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
+    return _wraps(method, _wait)
+
+
+def _opens(
+    method: Callable[Concatenate[Any, P], Awaitable[T]], wrap: Callable[[T], R]
+) -> Callable[Concatenate[Any, P], R]:
+    return _wraps(method, lambda work: wrap(_wait(work)))
+
+
+def _yields(
+    method: Callable[Concatenate[Any, P], AsyncIterator[T]],
+) -> Callable[Concatenate[Any, P], Generator[T, None, None]]:
+    return _wraps(method, _iterate)
+
+
+class _Wrapper(Generic[T]):
+    def __init__(self, inner: T) -> None:
+        self._inner = inner
+
+    def __repr__(self) -> str:
+        return repr(self._inner).replace("sinew.", "sinew.blocking.", 1)
+
+
+class _Closing(_Wrapper[C]):
+    def close(self) -> None:
+        _wait(self._inner.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *rest: object) -> None:
+        _wait(self._inner.__aexit__(kind, *rest))
+
+
+class Feed(_Closing[_feeds.Feed[Any]], Generic[T]):
+    __doc__ = _feeds.Feed.__doc__
+
+    def __init__(self, inner: _feeds.Feed[Any], wrap: Callable[[Any], T] = lambda item: item) -> None:
+        self._inner, self._wrap = inner, wrap
+
+    def __iter__(self) -> Iterator[T]:
+        return map(self._wrap, _iterate(self._inner))
+
+    def __next__(self) -> T:
+        return next(iter(self))
+
+    def next(self, timeout: Time | None = None) -> T:
+        """The next item. Raises `TimedOut` after the timeout, and `Ended` after the last item."""
+        return self._wrap(_wait(self._inner.next(timeout)))
+
+    def events(self) -> Iterator[T | Event]:
+        """The items, with `Lagged` and the other events in their places."""
+        return (item if isinstance(item, Event) else self._wrap(item) for item in _iterate(self._inner.events()))
+
+
+class Subscription(Feed[Message]):
+    __doc__ = _feeds.Subscription.__doc__
+
+    set_every = _same(_feeds.Subscription.set_every)
+    stop = _blocks(_feeds.Subscription.stop)
+
+    def __iter__(self) -> Iterator[Message]:
+        inner = self._inner
+        take = inner._take
+        while True:
+            while type(row := take()) is Message:
+                yield row
+            inner._report(inner._event(row))
+            if (row := finish(inner._next_item(None))) is None:
+                return
+            yield row
+
+
+class Demand(_Closing[_feeds.Demand]):
+    __doc__ = _feeds.Demand.__doc__
+
+    due = _blocks(_feeds.Demand.due)
+    changed = _blocks(_feeds.Demand.changed)
+
+    def __iter__(self) -> Iterator[None]:
+        return _iterate(aiter(self._inner))
+
+    @property
+    def every(self) -> float:
+        return self._inner.every
+
+    @property
+    def batch(self) -> int:
+        return self._inner.batch
+
+    @property
+    def wanted(self) -> bool:
+        return self._inner.wanted
+
+
+class Announcement(_Closing[_services.Announcement]):
+    __doc__ = _services.Announcement.__doc__
+
+    wait_closed = _blocks(_services.Announcement.wait_closed)
+
+    @property
+    def name(self) -> str:
+        return self._inner.name
+
+    @property
+    def announced(self) -> bool:
+        return self._inner.announced
+
+
+class Serving(Announcement):
+    __doc__ = _services.Serving.__doc__
+
+    set_health = _same(_services.Serving.set_health)
+
+
+class Receipt(_Wrapper[_streams.Receipt]):
+    __doc__ = _streams.Receipt.__doc__
+
+    wait = _blocks(_streams.Receipt.wait)
+
+
+class Job(_streams.Delivery):
+    """A message for a worker. `with job` acknowledges it, or reports a failure if the block raises."""
+
+    __slots__ = ()
+
+    ack = _blocks(_streams.Job.ack)
+    nak = _blocks(_streams.Job.nak)
+    term = _blocks(_streams.Job.term)
+    progress = _blocks(_streams.Job.progress)
+
+    @property
+    def _inner(self) -> _streams.Job:
+        return _copy(self, _streams.Job)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *rest: object) -> None:
+        _wait(self._inner.__aexit__(kind, *rest))
+
+
+def _copy(delivery: _streams.Delivery, kind: Callable[..., T]) -> T:
+    return kind(*(getattr(delivery, name) for name in delivery.__dataclass_fields__))
+
+
+def _jobs(inner: _feeds.Feed[_streams.Job]) -> Feed[Job]:
+    return Feed(inner, lambda job: _copy(job, Job))
+
+
+class _Managed(_Wrapper[_streams.Managed]):
+    create = _blocks(_streams.Managed.create)
+    update = _blocks(_streams.Managed.update)
+    info = _blocks(_streams.Managed.info)
+    consumers = _blocks(_streams.Managed.consumers)
+    remove = _blocks(_streams.Managed.remove)
+
+    @property
+    def name(self) -> str:
+        return self._inner.name
+
+
+def _feed(inner: _feeds.Feed[T]) -> Feed[T]:
+    return Feed(inner)
+
+
+class Stream(_Managed):
+    __doc__ = _streams.Stream.__doc__
+
+    read = _opens(_streams.Stream.read, _feed)
+    consume = _opens(_streams.Stream.consume, _jobs)
+    remove_consumer = _blocks(_streams.Stream.remove_consumer)
+
+
+class Bucket(_Managed):
+    __doc__ = _streams.Bucket.__doc__
+
+    get = _blocks(_streams.Bucket.get)
+    put = _blocks(_streams.Bucket.put)
+    delete = _blocks(_streams.Bucket.delete)
+    entries = _blocks(_streams.Bucket.entries)
+    history = _blocks(_streams.Bucket.history)
+    watch = _opens(_streams.Bucket.watch, _feed)
+
+
+class Queue(_Managed):
+    __doc__ = _streams.Queue.__doc__
+
+    push = _blocks(_streams.Queue.push)
+    send = _opens(_streams.Queue.send, Receipt)
+    work = _opens(_streams.Queue.work, _jobs)
+
+
+class Client(_Closing[_client.Client]):
+    """A connection to the mesh, which reconnects by itself. Any thread may use it.
+
+    In payloads, arguments and results, bytes stay bytes, a `str` is UTF-8, and anything else is JSON.
+    """
+
+    def __init__(self, inner: _client.Client) -> None:
+        self._inner, self._try_publish = inner, inner._try_publish
+
+    @property
+    def id(self) -> str:
+        return self._inner.id
+
+    @property
+    def connection(self) -> Connection | None:
+        return self._inner.connection
+
+    @property
+    def node(self) -> Node:
+        return self._inner.node
+
+    def publish(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> None:
+        """Queues a message, which each subscriber gets at most once. Waits while the node is behind or away."""
+        if options or not self._try_publish(topic, payload):
+            finish(self._inner._publish(topic, payload, options))
+
+    events = _wraps(_client.Client.events, _feed)
+    publish_reported = _blocks(_client.Client.publish_reported)
+    publish_acked = _blocks(_client.Client.publish_acked)
+    publish_durable = _blocks(_client.Client.publish_durable)
+    send_durable = _opens(_client.Client.send_durable, Receipt)
+    outcome = _blocks(_client.Client.outcome)
+    flush = _blocks(_client.Client.flush)
+    subscribe = _opens(_client.Client.subscribe, Subscription)
+    settle = _blocks(_client.Client.settle)
+    demand = _opens(_client.Client.demand, Demand)
+    call = _blocks(_client.Client.call)
+    request = _blocks(_client.Client.request)
+    call_stream = _yields(_client.Client.call_stream)
+    exchange = _yields(_client.Client.exchange)
+    upload = _blocks(_client.Client.upload)
+    gather = _yields(_client.Client.gather)
+    announce = _opens(_client.Client.announce, Announcement)
+    lookup = _blocks(_client.Client.lookup)
+    services = _blocks(_client.Client.services)
+    watch_services = _opens(_client.Client.watch_services, _feed)
+    find = _blocks(_client.Client.find)
+    stream = _wraps(_client.Client.stream, Stream)
+    bucket = _wraps(_client.Client.bucket, Bucket)
+    queue = _wraps(_client.Client.queue, Queue)
+    streams = _blocks(_client.Client.streams)
+    wait_closed = _blocks(_client.Client.wait_closed)
+
+    @overload
+    def serve(self, name: str, **options: Unpack[ServeOptions]) -> Callable[[F], F]: ...
+
+    @overload
+    def serve(self, name: str, handler: Callable[..., Any], **options: Unpack[ServeOptions]) -> Serving: ...
+
+    def serve(
+        self, name: str, handler: Callable[..., Any] | None = None, **options: Unpack[ServeOptions]
+    ) -> Callable[[F], F] | Serving:
+        """Serves a procedure, as a decorator or with a handler. Calls run in threads."""
+        if handler is not None:
+            return Serving(finish(self._inner._serve(name, handler, options)))
+
+        def decorate(function: F) -> F:
+            self.serve(name, function, **options)
+            return function
+
+        return decorate
+
+
+def connect(servers: str | Sequence[str] | None = None, **options: Unpack[ConnectOptions]) -> Client:
+    """Like `sinew.connect`."""
+    return Client(finish(_client.open_connected(BLOCKING, servers, options)))
+
+
+def embedded(**options: Unpack[NodeOptions]) -> Client:
+    """Like `sinew.embedded`."""
+    return Client(finish(_client.open_embedded(BLOCKING, options)))

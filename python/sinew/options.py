@@ -1,0 +1,205 @@
+"""The keyword arguments of the operations. `None` selects an option's default."""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from os import PathLike
+from typing import Literal, TypeAlias, TypedDict
+
+Time: TypeAlias = float | timedelta
+"""Seconds, or a timedelta."""
+
+Headers: TypeAlias = Mapping[str, str | bytes]
+Path: TypeAlias = str | PathLike[str]
+
+Start: TypeAlias = Literal["first", "new"] | int | datetime | timedelta
+"""The oldest message, the next one, a sequence number, a time, or an age."""
+
+
+class Attention(float, enum.Enum):
+    """Usual intervals of a user interface, for `every`."""
+
+    HIGH = 0.1
+    MEDIUM = 0.5
+    LOW = 2.0
+    NONE = math.inf
+
+
+@dataclass(frozen=True)
+class Cache:
+    """Lets the callers' nodes cache results. Calls are equal if their arguments and the headers in `vary` are."""
+
+    ttl: Time
+    error_ttl: Time = 0
+    max_bytes: int = 1 << 20
+    vary: Sequence[str] = ()
+
+
+class ClientOptions(TypedDict, total=False):
+    name: str | None
+    """Shown by `sinew clients`. Default: the program and its process id."""
+    identity: Path | None
+    """A key file, such as the NAME.id from `sinew grant`, which also names the realm and its servers."""
+    compression: bool
+    """Compresses runs of messages over 1 KiB."""
+    connect_timeout: Time | None
+    """For each server. Default 5 s."""
+    close_timeout: Time | None
+    """How long `close` waits for open calls, and then for the node. Default 5 s."""
+    call_timeout: Time | None
+    """For calls without a `timeout`. Default 10 s."""
+    stream_timeout: Time | None
+    """How long a request to a stream, bucket or queue is repeated. Default 10 s."""
+    max_calls: int | None
+    """Open calls; further ones wait. Default 256."""
+    max_in_flight: int | None
+    """Publishes that await a report; further ones wait. Default 4,096."""
+    max_call_bytes: int | None
+    """Default 64 MiB."""
+    max_message_bytes: int | None
+    """Default 1 MiB."""
+
+
+class ConnectOptions(ClientOptions, total=False):
+    context: str | None
+    """A context saved by `sinew context`, or "none". Default: SINEW_CONTEXT, else the one in use."""
+    realm: str | None
+    wait: bool
+    """Waits for a node that is not up yet."""
+    max_reconnects: int | None
+    """Attempts after a lost connection. Default: no limit."""
+    min_reconnect_delay: Time | None
+    max_reconnect_delay: Time | None
+
+
+class NodeOptions(ClientOptions, total=False):
+    data_dir: Path | None
+    """Holds the node's identity, streams, buckets and queues. Without it nothing is stored."""
+    mesh: bool | str | None
+    """The "host:port" where nodes meet; `True` is port 4500. If it is taken, this node joins the one that has it."""
+    bootstrap: str | Sequence[str] | None
+    """Nodes to join: "host", "host:port" or multiaddresses."""
+    wait_for_peers: int | None
+    """Returns only when this many other nodes are up."""
+    listen: str | Sequence[str] | None
+    """URLs for other clients, such as "quic://127.0.0.1:4400" or "nats://127.0.0.1:4222"."""
+    realm: str | None
+    open: bool | None
+    """Listens on all interfaces, and admits anyone who names the realm."""
+    node_name: str | None
+    config: Path | None
+    """A configuration file of `sinew up`. The other options override it."""
+    settings: Mapping[str, object] | None
+    """Any keys of that file, such as {"limits.max_clients": 500}."""
+
+
+class StoreOptions(TypedDict, total=False):
+    headers: Headers | None
+    id: str | bytes | None
+    """A second message with this id is suppressed for two minutes."""
+    ttl: Time | None
+    """Drops the message if it is queued or stored for longer."""
+
+
+class PublishOptions(StoreOptions, total=False):
+    retain: bool
+    """Keeps the message as the topic's value. An empty one clears it."""
+    require_subscribers: bool
+    """Raises `NotFound` if the topic has no subscriber."""
+
+
+class SubscribeOptions(TypedDict, total=False):
+    group: str | None
+    """A queue group: each message goes to one of its members."""
+    policy: Literal["drop-oldest", "drop-newest", "latest", "block"] | None
+    """What the node does when the subscription's queue is full."""
+    every: Time | None
+    """At most one message per topic in this time. 0 is every message, and `math.inf` a pause."""
+    last_values: bool
+    """Begins with the retained values."""
+    buffer: int | None
+    """The most messages that the node queues."""
+    window: int | None
+    """The most bytes in transit or unread in this process. Default 1 MiB."""
+
+
+class CallOptions(TypedDict, total=False):
+    timeout: Time | None
+    """For the whole call, streams included. Default 10 s."""
+    headers: Headers | None
+    idempotent: bool
+    """Retries even a call that may have been executed."""
+    patient: bool
+    """Waits for a provider until the timeout."""
+    hedged: bool
+    """Also calls a second provider if the first is unusually slow. Only for idempotent calls."""
+    fresh: bool
+    """Bypasses cached results."""
+    key: str | bytes | None
+    """Calls with the same key go to the same provider."""
+    strategy: Literal["balanced", "fastest", "round-robin"] | None
+    priority: int | None
+    """From 0 to 255. Under overload, lower ones are refused first. Default 128."""
+    window: int | None
+    """The most bytes of answers in transit or unread."""
+
+
+class ServiceOptions(TypedDict, total=False):
+    about: str | None
+    """One sentence, by which `find` finds the service."""
+    metadata: Mapping[str, str] | None
+    ttl: Time | None
+    """How long the node keeps the service without a renewal."""
+
+
+class ServeOptions(ServiceOptions, total=False):
+    concurrency: int | None
+    """Calls that run at once, from 1 to 1,024. Default 64."""
+    idempotent: bool
+    """A call may be executed twice without harm, so nodes retry it."""
+    cache: Cache | None
+
+
+class StreamOptions(TypedDict, total=False):
+    """`math.inf` removes a limit."""
+
+    topics: str | Sequence[str] | None
+    """The patterns to store, for streams only. Default "NAME.>"."""
+    keep: Time | None
+    keep_count: float | None
+    keep_bytes: float | None
+    keep_last: float | None
+    """Messages per topic. In a bucket, the length of a key's history."""
+    full: Literal["drop-oldest", "refuse"] | None
+    dedup: Time | None
+    """How long message ids are remembered. Default 2 min."""
+    replicas: Literal[1, 3, 5] | None
+    without: Sequence[str] | None
+    """Creates the realm's first stream although these nodes do not answer."""
+
+
+class PutOptions(TypedDict, total=False):
+    if_revision: int | None
+    """Raises `WrongRevision` unless the key has this revision. With 0, the key must have no value."""
+    ttl: Time | None
+    """Deletes the key after this time."""
+
+
+class PushOptions(TypedDict, total=False):
+    delay: Time | None
+    id: str | bytes | None
+    """A second job with this id is not stored, within the queue's `dedup` time."""
+    headers: Headers | None
+
+
+class WorkOptions(TypedDict, total=False):
+    ack_wait: Time | None
+    """How long any worker may hold a message before it is delivered again. Default 30 s."""
+    max_deliveries: int | None
+    """After this many failures a message becomes a dead letter. Default 20."""
+    prefetch: int | None
+    """The most messages that this worker fetches at once. Default 500."""

@@ -1,0 +1,252 @@
+"""The values that operations return."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Literal, TypeAlias
+
+from . import _codec
+from ._codec import T
+from ._native import Message
+
+
+def _text(message: Message) -> str:
+    """The payload as text."""
+    return message.payload.decode()
+
+
+def _json(message: Message, kind: Any = Any) -> Any:
+    """The payload, parsed as JSON. Raises ValueError unless it is a `kind`."""
+    return _codec.parse(message.payload, kind)
+
+
+def _headers(message: Message) -> dict[str, str]:
+    """The first value of each header, as text. `raw_headers` has all, as bytes."""
+    return _codec.text_headers(message.raw_headers)
+
+
+# Messages are made in Rust for speed, but Rust never calls Python code.
+for _name, _member in {"text": property(_text), "json": _json, "headers": property(_headers)}.items():
+    setattr(Message, _name, _member)
+
+
+class Readable:
+    """Reads the bytes of a record."""
+
+    __slots__ = ()
+
+    def _bytes(self) -> bytes:
+        raise NotImplementedError
+
+    @property
+    def text(self) -> str:
+        """The content as text."""
+        return self._bytes().decode()
+
+    def json(self, kind: type[T] = Any) -> T:  # type: ignore[assignment]
+        """The content, parsed as JSON. Raises ValueError unless it is a `kind`."""
+        return _codec.parse(self._bytes(), kind)
+
+
+@dataclass(frozen=True)
+class Lagged:
+    """Messages are missing here: the reader was too slow, or retention removed them."""
+
+    missed: int
+
+
+@dataclass(frozen=True)
+class Resumed:
+    """A subscription is back after a lost connection, and may have missed messages. A reader is no longer `Stale`."""
+
+
+@dataclass(frozen=True)
+class CaughtUp:
+    """A reader has had all that was stored when it began."""
+
+
+@dataclass(frozen=True)
+class Stale:
+    """A reader's node is cut off from the leader, so its data may be old."""
+
+
+Event: TypeAlias = Lagged | Resumed | CaughtUp | Stale
+
+
+@dataclass(frozen=True)
+class ConnectionEvent:
+    kind: Literal[
+        "connected", "disconnected", "reconnecting", "resubscribed", "subscription-lost", "service-lost",
+        "publish-denied", "lost", "closed", "missed", "other",
+    ]  # fmt: skip
+    text: str
+
+    def __str__(self) -> str:
+        return self.text
+
+
+@dataclass(frozen=True)
+class Connection:
+    server: str
+    node: str
+    max_message_bytes: int
+
+
+@dataclass(frozen=True)
+class Report:
+    """What became of a message, in numbers of subscribers."""
+
+    matched: int
+    delivered: int
+    dropped: int
+    unknown: int
+    duplicates: int
+    complete: bool
+    """All expected deliveries succeeded. Also true without subscribers."""
+
+
+@dataclass(frozen=True)
+class Settled:
+    """How many other nodes know this client's subscriptions, and how many did not answer."""
+
+    nodes: int
+    missing: int
+
+
+@dataclass(frozen=True)
+class Reply(Readable):
+    """A result with its headers. A handler may return one, and a caller asks for it with `result=Reply`."""
+
+    body: bytes
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+    def _bytes(self) -> bytes:
+        return self.body
+
+
+@dataclass(frozen=True)
+class Instance:
+    """One provider of a service."""
+
+    name: str
+    node: str
+    provider: str
+    region: str
+    metadata: dict[str, str]
+
+
+@dataclass(frozen=True)
+class Service:
+    name: str
+    instances: int
+    nodes: int
+
+
+@dataclass(frozen=True)
+class ServiceChange:
+    name: str
+    instances: int
+    """0 if the service is gone."""
+
+
+@dataclass(frozen=True)
+class Resync:
+    """Forget all services: the watch lists them again."""
+
+
+@dataclass(frozen=True)
+class Match:
+    name: str
+    about: str
+    fit: float
+    """From 0 to 1. Comparable only within one search."""
+    instances: int
+    metadata: dict[str, str]
+
+
+class Found(list[Match]):
+    """The matches of a search, best first."""
+
+    missing: int = 0
+    """Nodes that did not answer in time."""
+
+
+@dataclass(frozen=True)
+class Stored:
+    """A message is on the disks of a majority of the replicas."""
+
+    seq: int
+    disks: int
+    replicas: int
+    duplicate: bool
+
+
+@dataclass(frozen=True, slots=True)
+class StoredMessage(Readable):
+    topic: str
+    payload: bytes
+    raw_headers: list[tuple[str, bytes]] = field(repr=False)
+    id: bytes | None
+    seq: int
+    """Its number in the stream."""
+    time: datetime
+    deleted: bool
+    """It marks a key of a bucket as deleted."""
+    source: tuple[str, int] | None
+    """A dead letter's original topic and number."""
+
+    @property
+    def headers(self) -> dict[str, str]:
+        return _codec.text_headers(self.raw_headers)
+
+    def _bytes(self) -> bytes:
+        return self.payload
+
+
+@dataclass(frozen=True, slots=True)
+class Entry(Readable):
+    """One revision of a key."""
+
+    key: str
+    value: bytes
+    revision: int
+    time: datetime
+    deleted: bool
+
+    def _bytes(self) -> bytes:
+        return self.value
+
+
+@dataclass(frozen=True)
+class StreamInfo:
+    """Times are in seconds, and `None` is no limit."""
+
+    name: str
+    kind: Literal["stream", "bucket", "queue"]
+    topics: list[str]
+    messages: int
+    bytes: int
+    first_seq: int
+    last_seq: int
+    consumers: int
+    keep: float | None
+    keep_bytes: int | None
+    keep_count: int | None
+    keep_last: int | None
+    full: Literal["drop-oldest", "refuse"]
+    dedup: float
+
+
+@dataclass(frozen=True)
+class ConsumerInfo:
+    name: str
+    filter: list[str]
+    ack_wait: float
+    max_deliveries: int
+    pending: int
+    in_progress: int
+    retrying: int
+    dead: int
+    missed: int

@@ -1,0 +1,29 @@
+"""Fixtures, which pytest finds by itself once the package is installed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from . import blocking
+from ._node import Node
+
+
+@pytest.fixture
+def sinew_client(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[blocking.Client]:
+    """A blocking client of a new node with an empty store. During the test, `sinew.connect()` reaches that node too."""
+    with blocking.embedded(data_dir=tmp_path_factory.mktemp("sinew")) as client:
+        monkeypatch.setenv("SINEW_SERVER", client.node.url)
+        monkeypatch.setenv("SINEW_CONTEXT", "none")
+        monkeypatch.delenv("SINEW_REALM", raising=False)
+        monkeypatch.delenv("SINEW_IDENTITY", raising=False)
+        yield client
+
+
+@pytest.fixture
+def sinew_node(sinew_client: blocking.Client) -> Node:
+    """The node of `sinew_client`, for tests that connect by themselves."""
+    return sinew_client.node

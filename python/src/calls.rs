@@ -1,0 +1,134 @@
+//! Calling procedures.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use pyo3::prelude::*;
+use sinew_client::{Answers, CallBuilder, CallSender, SendError, Strategy};
+use tokio::sync::Mutex;
+
+use crate::arguments::{Options, configure, data, flag, headers, one_of, time, unknown};
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::operation::Operation;
+use crate::process::Owned;
+use crate::source::Source;
+use crate::value::{header_list, made, none, value};
+
+fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallBuilder> {
+    configure(client.sdk()?.calling(name), options, |call, option, given| match option {
+        "timeout" => Ok(call.deadline(time(given)?)),
+        "headers" => headers(call, given, |call, key, value| call.header(key, value)),
+        "priority" => Ok(call.priority(given.extract()?)),
+        "key" => Ok(call.key(data(given)?.to_vec())),
+        "window" => Ok(call.window(given.extract()?)),
+        "idempotent" => flag(call, given, CallBuilder::idempotent),
+        "patient" => flag(call, given, CallBuilder::patient),
+        "hedged" => flag(call, given, CallBuilder::hedged),
+        "fresh" => flag(call, given, CallBuilder::fresh),
+        "strategy" => Ok(call.strategy(match given.extract()? {
+            "balanced" => Strategy::Balanced,
+            "fastest" => Strategy::Fastest,
+            "round-robin" => Strategy::RoundRobin,
+            _ => return one_of("balanced, fastest or round-robin"),
+        })),
+        _ => unknown(),
+    })
+}
+
+/// Gives the result and its headers. With `asks_subscribers` it also reaches NATS and MQTT responders.
+#[pyfunction]
+pub(crate) fn call(
+    client: &Client,
+    name: &str,
+    body: &[u8],
+    options: &Options<'_>,
+    asks_subscribers: bool,
+) -> PyResult<Operation> {
+    let (call, body) = (builder(client, name, options)?, Bytes::copy_from_slice(body));
+    let result = |reply: sinew_client::Reply| value((reply.body.clone(), header_list(reply.headers())));
+    if asks_subscribers {
+        Operation::new(async move { Ok(result(call.request(body).await?)) })
+    } else {
+        Operation::new(async move { Ok(result(call.send(body).await?)) })
+    }
+}
+
+/// Gives a source of answers, and a sender of items unless `body` is the one argument.
+#[pyfunction]
+pub(crate) fn open_call(
+    client: &Client,
+    name: &str,
+    body: Option<&[u8]>,
+    options: &Options<'_>,
+) -> PyResult<Operation> {
+    let (call, body) = (builder(client, name, options)?, body.map(Bytes::copy_from_slice));
+    let source = |answers: Answers| Source::new(answers.map(|answer| Ok(value(answer?))));
+    Operation::new(async move {
+        let Some(body) = body else {
+            let (sender, answers) = call.open().await?;
+            let sender = Arc::new(Mutex::new(Some(sender)));
+            return Ok(made(move |_| Ok((source(answers)?, Sender(Owned::new(sender)?)))));
+        };
+        let answers = call.stream(body).await?;
+        Ok(made(move |_| Ok((source(answers)?, None::<Sender>))))
+    })
+}
+
+/// Gives a source of each provider's node, id, and result or exception.
+#[pyfunction]
+pub(crate) fn gather(
+    client: &Client,
+    name: &str,
+    body: &[u8],
+    answers: u16,
+    options: &Options<'_>,
+) -> PyResult<Operation> {
+    let (call, body) = (builder(client, name, options)?.answers(answers), Bytes::copy_from_slice(body));
+    Operation::new(async {
+        let answers = call.gather(body).await?.map(|answer| {
+            let answer = answer?;
+            Ok(made(move |py| {
+                let result = match answer.result {
+                    Ok(body) => value(body)(py)?,
+                    Err(error) => Failure::from(error).exception(py)?.unbind(),
+                };
+                Ok((answer.node.to_string(), answer.provider.to_string(), result))
+            }))
+        });
+        Ok(made(|_| Source::new(answers)))
+    })
+}
+
+/// The caller's half of a stream of items.
+#[pyclass(frozen, module = "sinew._native")]
+#[derive(Debug)]
+pub(crate) struct Sender(Owned<Arc<Mutex<Option<CallSender>>>>);
+
+#[pymethods]
+impl Sender {
+    /// Gives `False` if the call has ended. Its answers then have the outcome.
+    fn send(&self, item: &[u8]) -> PyResult<Operation> {
+        let (sender, item) = (Arc::clone(self.0.get()?), Bytes::copy_from_slice(item));
+        Operation::new(async move {
+            let mut sender = sender.lock().await;
+            let Some(sender) = &mut *sender else { return Ok(value(false)) };
+            match sender.send(item).await {
+                Err(SendError::Ended) => Ok(value(false)),
+                sent => Ok(sent.map(|()| value(true))?),
+            }
+        })
+    }
+
+    fn finish(&self) -> PyResult<Operation> {
+        let sender = Arc::clone(self.0.get()?);
+        Operation::new(async move {
+            let sender = sender.lock().await.take();
+            if let Some(sender) = sender {
+                let _answers_have_the_outcome = sender.finish().await;
+            }
+            Ok(none())
+        })
+    }
+}

@@ -1,0 +1,136 @@
+//! The connection.
+
+use futures::StreamExt;
+use pyo3::prelude::*;
+use sinew::Destination;
+use sinew_client::{Builder, ConnectionEvent, FlushError, Reconnect};
+
+use crate::arguments::{Options, configure, data, flag, time, unknown};
+use crate::failure::Failure;
+use crate::operation::{Operation, Outcome};
+use crate::process::Owned;
+use crate::source::Source;
+use crate::value::{made, none, value};
+
+#[pyclass(frozen, module = "sinew._native")]
+#[derive(Debug)]
+pub(crate) struct Client(Owned<sinew_client::Client>);
+
+/// `destination` has the values of the command's flags `--server`, `--context`, `--realm` and `--identity`.
+#[pyfunction]
+pub(crate) fn connect(
+    destination: (Vec<String>, Option<String>, Option<String>, Option<std::path::PathBuf>),
+    program: &str,
+    options: &Options<'_>,
+) -> PyResult<Operation> {
+    let (servers, context, realm, identity) = destination;
+    let invalid = |problem: String| Failure::new("InvalidArgument", problem);
+    let server = servers.iter().map(|url| url.parse()).collect::<Result<_, sinew_client::AddressError>>();
+    let server = server.map_err(|error| invalid(error.to_string()))?;
+    let builder = sinew::client_builder(Destination { server, context, realm, identity }, program).map_err(invalid)?;
+    let (builder, reconnect) = configure((builder, Reconnect::default()), options, set)?;
+    Operation::spawned(async move {
+        let client = builder.reconnect(reconnect).connect().await?;
+        Ok(made(|_| Ok(Client(Owned::new(client)?))))
+    })
+}
+
+fn set(
+    (builder, mut reconnect): (Builder, Reconnect),
+    name: &str,
+    given: &Bound<'_, PyAny>,
+) -> PyResult<(Builder, Reconnect)> {
+    let builder = match name {
+        "name" => builder.name(given.extract::<String>()?),
+        "wait" => flag(builder, given, Builder::retry_first)?,
+        "compression" => builder.compression(given.is_truthy()?),
+        "connect_timeout" => builder.connect_timeout(time(given)?),
+        "close_timeout" => builder.close_timeout(time(given)?),
+        "stream_timeout" => builder.stream_timeout(time(given)?),
+        "call_timeout" => builder.call_deadline(time(given)?),
+        "max_in_flight" => builder.max_in_flight(given.extract()?),
+        "max_calls" => builder.max_calls(given.extract()?),
+        "max_call_bytes" => builder.max_call_bytes(given.extract()?),
+        "max_message_bytes" => builder.max_message_bytes(given.extract()?),
+        _ => {
+            match name {
+                "max_reconnects" => reconnect.max_attempts = Some(given.extract()?),
+                "min_reconnect_delay" => reconnect.min_delay = time(given)?,
+                "max_reconnect_delay" => reconnect.max_delay = time(given)?,
+                _ => return unknown(),
+            }
+            builder
+        }
+    };
+    Ok((builder, reconnect))
+}
+
+impl Client {
+    pub(crate) fn sdk(&self) -> PyResult<&sinew_client::Client> {
+        self.0.get()
+    }
+
+    pub(crate) fn operation<F>(&self, work: impl FnOnce(sinew_client::Client) -> F) -> PyResult<Operation>
+    where
+        F: Future<Output = Outcome> + Send + 'static,
+    {
+        Operation::new(work(self.sdk()?.clone()))
+    }
+}
+
+/// Adds the node's reason to a denial, because it names the line of the access list.
+pub(crate) fn explained(client: &sinew_client::Client, failure: Failure, is_denial: bool) -> Failure {
+    client.last_denial().filter(|_| is_denial).map_or(failure, |reason| Failure::new("Denied", reason.to_string()))
+}
+
+fn flushed(client: &sinew_client::Client, result: Result<(), FlushError>) -> Outcome {
+    result.map(|()| none()).map_err(|error| explained(client, error.into(), error == FlushError::Denied))
+}
+
+#[pymethods]
+impl Client {
+    /// Publishes bytes or text if that needs no waiting. `publish` reports why it failed.
+    fn try_publish(&self, topic: &str, payload: &Bound<'_, PyAny>) -> PyResult<bool> {
+        let Ok(payload) = data(payload) else { return Ok(false) };
+        Ok(self.sdk()?.message(topic).payload(payload).try_publish().is_ok())
+    }
+
+    fn id(&self) -> PyResult<String> {
+        Ok(self.sdk()?.peer_id().to_string())
+    }
+
+    /// The server, the node's id and the largest message, while connected.
+    fn connection(&self) -> PyResult<Option<(String, String, usize)>> {
+        Ok(self.sdk()?.connection().map(|to| (to.server.to_string(), to.node.to_string(), to.max_message_bytes)))
+    }
+
+    /// Each event's kind and text.
+    fn events(&self) -> PyResult<Source> {
+        Source::new(self.sdk()?.events().map(|event| {
+            let kind = match &event {
+                ConnectionEvent::Connected { .. } => "connected",
+                ConnectionEvent::Disconnected { .. } => "disconnected",
+                ConnectionEvent::Reconnecting { .. } => "reconnecting",
+                ConnectionEvent::Resubscribed { .. } => "resubscribed",
+                ConnectionEvent::SubscriptionLost { .. } => "subscription-lost",
+                ConnectionEvent::ServiceLost { .. } => "service-lost",
+                ConnectionEvent::PublishDenied { .. } => "publish-denied",
+                ConnectionEvent::Lost { .. } => "lost",
+                ConnectionEvent::Closed => "closed",
+                ConnectionEvent::Missed(_) => "missed",
+                _ => "other",
+            };
+            Ok(value((kind, event.to_string())))
+        }))
+    }
+
+    fn flush(&self) -> PyResult<Operation> {
+        self.operation(|client| async move { flushed(&client, client.flush().await) })
+    }
+
+    fn close(&self) -> PyResult<Operation> {
+        let client = self.sdk()?.clone();
+        // The SDK's `close` is not cancel safe, so its task goes on if the wait for it is cancelled.
+        Operation::new(async { tokio::spawn(async move { flushed(&client, client.close().await) }).await? })
+    }
+}

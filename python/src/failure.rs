@@ -1,0 +1,139 @@
+//! Chooses the class of `sinew.errors` for an error.
+
+use std::error::Error;
+
+use pyo3::prelude::*;
+use sinew::Code;
+use sinew_client::streams::{Rejection, StreamError};
+use sinew_client::{CallError, Executed, FindError, FlushError, PublishError, Refusal, WatchError};
+use sinew_node::{ConfigError, StartError};
+
+use crate::value::{Value, value};
+
+pub(crate) struct Failure {
+    class: &'static str,
+    text: String,
+    attributes: Vec<(&'static str, Value)>,
+}
+
+impl Failure {
+    pub(crate) fn new(class: &'static str, text: impl Into<String>) -> Self {
+        Self { class, text: text.into(), attributes: Vec::new() }
+    }
+
+    pub(crate) fn with(mut self, attribute: &'static str, value: Value) -> Self {
+        self.attributes.push((attribute, value));
+        self
+    }
+
+    pub(crate) fn class(self, class: &'static str) -> Self {
+        Self { class, ..self }
+    }
+
+    fn of_call(self, error: &CallError) -> Self {
+        let executed = match error.executed() {
+            Executed::Yes => "yes",
+            Executed::No => "no",
+            Executed::Maybe => "maybe",
+        };
+        let failure = self.with("executed", value(executed));
+        match error {
+            CallError::NoProvider | CallError::NoPeers | CallError::NotSent(_) => failure.class("NoProvider"),
+            CallError::TooLarge { .. } => failure.class("InvalidArgument"),
+            CallError::Overloaded { retry_after } => {
+                failure.class("Overloaded").with("retry_after", value(retry_after.as_secs_f64()))
+            }
+            CallError::Application { code, body } => {
+                failure.class("AppError").with("code", value(*code)).with("body", value(body.clone()))
+            }
+            _ => failure,
+        }
+    }
+
+    fn of_publish(self, error: &PublishError) -> Self {
+        match error {
+            PublishError::Disconnected | PublishError::Unanswered(_) => self.uncertain(),
+            PublishError::TooLarge { .. } => self.class("InvalidArgument"),
+            _ => self,
+        }
+    }
+
+    fn of_stream(self, error: &StreamError) -> Self {
+        match error {
+            StreamError::Message(error) => self.of_publish(error),
+            StreamError::Unknown(_) => self.uncertain(),
+            StreamError::Rejected(Rejection::Conflict(_)) => self.class("Conflict"),
+            StreamError::Rejected(Rejection::WrongRevision { current, .. }) => {
+                self.class("WrongRevision").with("current", value(*current))
+            }
+            _ => self,
+        }
+    }
+
+    fn uncertain(self) -> Self {
+        self.with("executed", value("maybe"))
+    }
+
+    /// Skips `__init__`: Python code that runs below a Rust frame can end a daemon thread there at exit.
+    pub(crate) fn exception(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        let class = py.import("sinew.errors")?.getattr(self.class)?;
+        let exception = class.call_method1("__new__", (&class,))?;
+        exception.setattr("args", (self.text,))?;
+        for (attribute, value) in self.attributes {
+            exception.setattr(attribute, value(py)?)?;
+        }
+        Ok(exception)
+    }
+}
+
+/// The same groups as the exit codes of the command.
+fn class_of(error: &(dyn Error + 'static)) -> &'static str {
+    let (find, watch) = (error.downcast_ref(), error.downcast_ref());
+    let code = match (find, watch) {
+        (Some(FindError::Question(_)), _) | (_, Some(WatchError::Prefix(_))) => Some(Code::Usage),
+        (Some(FindError::Closed), _) | (_, Some(WatchError::Closed)) => Some(Code::CannotConnect),
+        (Some(FindError::Refused(Refusal::Denied(_))), _) | (_, Some(WatchError::Refused(Refusal::Denied(_)))) => {
+            Some(Code::Denied)
+        }
+        (Some(FindError::TimedOut(_)), _) => Some(Code::TimedOut),
+        _ if error.is::<ConfigError>() || matches!(error.downcast_ref(), Some(StartError::Config(_))) => {
+            Some(Code::Usage)
+        }
+        _ => sinew::sdk_code(error),
+    };
+    match code {
+        Some(Code::Usage) => "InvalidArgument",
+        Some(Code::TimedOut) => "TimedOut",
+        Some(Code::NobodyThere) => "NotFound",
+        Some(Code::CannotConnect) => "ConnectError",
+        Some(Code::Denied) => "Denied",
+        Some(Code::Ok | Code::Failure) | None => "Error",
+    }
+}
+
+impl<E: Error + 'static> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let error: &(dyn Error + 'static) = &error;
+        let failure = Self::new(class_of(error), error.to_string());
+        if let Some(error) = error.downcast_ref() {
+            failure.of_call(error)
+        } else if let Some(error) = error.downcast_ref() {
+            failure.of_publish(error)
+        } else if let Some(error) = error.downcast_ref() {
+            failure.of_stream(error)
+        } else if error.is::<FlushError>() {
+            failure.uncertain()
+        } else if let Some(StartError::Mesh(_)) = error.downcast_ref() {
+            failure.with("_is_mesh_port", value(true))
+        } else {
+            failure
+        }
+    }
+}
+
+/// Only for Python's own threads.
+impl From<Failure> for PyErr {
+    fn from(failure: Failure) -> Self {
+        Python::attach(|py| failure.exception(py).map_or_else(|error| error, Self::from_value))
+    }
+}

@@ -1,0 +1,63 @@
+//! `sinew._native`: the SDK, the node and the command for Python. It moves bytes; the API is in `python/sinew`.
+//!
+//! No thread of the runtime ever touches the interpreter. An SDK future becomes an [`operation::Operation`], which a
+//! Python thread polls. Its waker only makes a socket readable, on which that thread or its event loop waits.
+
+mod arguments;
+mod calls;
+mod client;
+mod demand;
+mod failure;
+mod lease;
+mod log;
+mod messages;
+mod node;
+mod operation;
+mod process;
+mod receipt;
+mod serve;
+mod services;
+mod source;
+mod streams;
+mod value;
+mod work;
+
+use std::ffi::OsString;
+use std::io::Write;
+
+use pyo3::prelude::*;
+
+/// Runs the `sinew` command, and returns its exit code.
+#[pyfunction]
+fn command(py: Python<'_>, arguments: Vec<OsString>) -> u8 {
+    let code = py.detach(|| sinew::run(&arguments));
+    // Rust flushes only when its own `main` returns.
+    let _closed = std::io::stdout().flush();
+    code as u8
+}
+
+#[pymodule]
+mod _native {
+    #[pymodule_export]
+    use crate::{
+        calls::{Sender, call, gather, open_call},
+        client::{Client, connect},
+        command,
+        demand::{Demand, follow_demand},
+        lease::Lease,
+        log::log_lines,
+        messages::{Message, Subscription, publish, subscribe},
+        node::{Node, start_node},
+        operation::{Operation, Port},
+        process::after_fork,
+        receipt::{Receipt, store},
+        serve::{Call, serve},
+        services::{announce, find, lookup, services, settle, watch_services},
+        source::Source,
+        streams::{Bucket, Stream, list_streams, open_bucket},
+        work::{Delivery, Queue, consume, open_queue},
+    };
+
+    #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+}

@@ -1,0 +1,171 @@
+//! Serving procedures. The SDK's handler only passes each call to Python and waits for the answer.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use sinew_client::{AppError, CachePolicy, ItemSender, Items, PeerId, Request, Response, SendError, ServeBuilder};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::arguments::{Options, configure, flag, headers, metadata, time, unknown};
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::lease::Offer;
+use crate::operation::Operation;
+use crate::process::Owned;
+use crate::source::Source;
+use crate::value::{HeaderList, header_list, made, none, value};
+
+/// The highest concurrency of a procedure. Beyond it, calls wait for Python to take one.
+const MAX_WAITING: usize = 1024;
+
+/// Gives the source of calls, and the operation that announces the procedure.
+#[pyfunction]
+pub(crate) fn serve(
+    client: &Client,
+    name: &str,
+    streams: bool,
+    options: &Options<'_>,
+) -> PyResult<(Source, Operation)> {
+    let builder = configure(client.sdk()?.serve(name), options, set)?;
+    let (waiting, mut taken) = mpsc::channel::<Incoming>(MAX_WAITING);
+    let calls = futures::stream::poll_fn(move |cx| taken.poll_recv(cx))
+        .filter(|call| std::future::ready(!call.ended.is_cancelled()))
+        .map(|call| Ok(made(|_| Ok(Call(Owned::new(Arc::new(call))?)))));
+    let handler = move |request| hand_over(request, waiting.clone());
+    let announce = async move {
+        let serving = if streams { builder.stream_handler(handler).await } else { builder.handler(handler).await };
+        Ok(Offer::Served(serving?).into_lease())
+    };
+    Ok((Source::new(calls)?, Operation::new(announce)?))
+}
+
+fn set(builder: ServeBuilder, name: &str, given: &Bound<'_, PyAny>) -> PyResult<ServeBuilder> {
+    match name {
+        "concurrency" => Ok(builder.concurrency(given.extract()?)),
+        "ttl" => Ok(builder.ttl(time(given)?)),
+        "about" => Ok(builder.about(given.extract::<&str>()?)),
+        "metadata" => {
+            Ok(metadata(given)?.into_iter().fold(builder, |builder, (key, text)| builder.metadata(key, text)))
+        }
+        "idempotent" => flag(builder, given, ServeBuilder::idempotent),
+        "cache" => {
+            let millis = |field| PyResult::Ok(time(&given.getattr(field)?)?.as_millis().try_into().unwrap_or(u32::MAX));
+            Ok(builder.cache(CachePolicy {
+                ttl_ms: millis("ttl")?,
+                negative_ttl_ms: millis("error_ttl")?,
+                max_bytes: given.getattr("max_bytes")?.extract()?,
+                vary: given.getattr("vary")?.extract()?,
+            }))
+        }
+        _ => unknown(),
+    }
+}
+
+/// The SDK drops this future when the call is cancelled or its deadline passes.
+async fn hand_over(request: Request, waiting: mpsc::Sender<Incoming>) -> Result<Response, AppError> {
+    let (answer, answered) = oneshot::channel();
+    let ended = CancellationToken::new();
+    let _ends = ended.clone().drop_guard();
+    let call = Incoming {
+        headers: header_list(request.headers()),
+        deadline: Instant::now() + request.time_left(),
+        wants_items: request.wants_items(),
+        body: request.body,
+        caller: request.caller,
+        items: request.items.into(),
+        sender: request.sender.into(),
+        answer: Mutex::new(Some(answer)),
+        ended,
+    };
+    let _nobody_answers_then = waiting.send(call).await;
+    answered.await.unwrap_or_else(|_| Err(AppError::text("the handler has ended without an answer")))
+}
+
+struct Incoming {
+    body: Bytes,
+    headers: HeaderList,
+    caller: PeerId,
+    deadline: Instant,
+    wants_items: bool,
+    items: tokio::sync::Mutex<Items>,
+    sender: tokio::sync::Mutex<ItemSender>,
+    answer: Mutex<Option<oneshot::Sender<Result<Response, AppError>>>>,
+    ended: CancellationToken,
+}
+
+#[pyclass(frozen, module = "sinew._native")]
+pub(crate) struct Call(Owned<Arc<Incoming>>);
+
+impl Call {
+    fn answer(&self, result: Result<Response, AppError>) -> PyResult<()> {
+        if let Some(answer) = self.0.get()?.answer.lock().take() {
+            let _caller_is_gone = answer.send(result);
+        }
+        Ok(())
+    }
+}
+
+#[pymethods]
+impl Call {
+    fn body(&self) -> PyResult<&[u8]> {
+        Ok(&self.0.get()?.body)
+    }
+
+    /// The headers, the caller's id, and the seconds until the deadline.
+    fn details(&self) -> PyResult<(HeaderList, String, f64)> {
+        let call = self.0.get()?;
+        let left = call.deadline.saturating_duration_since(Instant::now());
+        Ok((call.headers.clone(), call.caller.to_string(), left.as_secs_f64()))
+    }
+
+    fn wants_items(&self) -> PyResult<bool> {
+        Ok(self.0.get()?.wants_items)
+    }
+
+    fn has_ended(&self) -> PyResult<bool> {
+        Ok(self.0.get()?.ended.is_cancelled())
+    }
+
+    fn ended(&self) -> PyResult<Operation> {
+        let ended = self.0.get()?.ended.clone();
+        Operation::new(async move {
+            ended.cancelled().await;
+            Ok(none())
+        })
+    }
+
+    /// The caller's next item, or `None` after the last of a complete stream.
+    fn receive(&self) -> PyResult<Operation> {
+        let call = Arc::clone(self.0.get()?);
+        Operation::new(async move {
+            let item = call.ended.run_until_cancelled(async { call.items.lock().await.next().await }).await;
+            Ok(value(item.ok_or(SendError::Ended)?))
+        })
+    }
+
+    fn send(&self, item: &[u8]) -> PyResult<Operation> {
+        let (call, item) = (Arc::clone(self.0.get()?), Bytes::copy_from_slice(item));
+        Operation::new(async move {
+            call.sender.lock().await.send(item).await?;
+            Ok(none())
+        })
+    }
+
+    #[pyo3(signature = (body, headers = None))]
+    fn reply(&self, body: &[u8], headers: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
+        let mut response = Ok(Response::new(Bytes::copy_from_slice(body)));
+        if let Some(given) = headers {
+            response = self::headers(response, given, |response, key, value| response?.header(key, value))?;
+        }
+        self.answer(Ok(response.map_err(Failure::from)?))
+    }
+
+    fn fail(&self, code: u16, body: &[u8]) -> PyResult<()> {
+        self.answer(Err(AppError::new(code, Bytes::copy_from_slice(body))))
+    }
+}

@@ -1,0 +1,81 @@
+//! Announcing and finding services.
+
+use pyo3::prelude::*;
+use sinew_client::{Service, ServiceEvent};
+
+use crate::arguments::{Options, configure, metadata, time, unknown};
+use crate::client::Client;
+use crate::lease::Offer;
+use crate::operation::Operation;
+use crate::source::Source;
+use crate::value::{made, value};
+
+#[pyfunction]
+pub(crate) fn announce(client: &Client, name: &str, options: &Options<'_>) -> PyResult<Operation> {
+    let service = configure(Service::new(name), options, |service, option, given| match option {
+        "ttl" => Ok(service.ttl(time(given)?)),
+        "about" => Ok(service.about(given.extract::<&str>()?)),
+        "metadata" => {
+            Ok(metadata(given)?.into_iter().fold(service, |service, (key, text)| service.metadata(key, text)))
+        }
+        _ => unknown(),
+    })?;
+    client.operation(|client| async move { Ok(Offer::Announced(client.announce(service).await?).into_lease()) })
+}
+
+#[pyfunction]
+pub(crate) fn lookup(client: &Client, name: String, timeout: &Bound<'_, PyAny>) -> PyResult<Operation> {
+    let deadline = time(timeout)?;
+    client.operation(|client| async move {
+        let found = client.lookup_within(name, deadline).await?.into_iter();
+        let rows = found.map(|of| (of.name, of.node.to_string(), of.provider.to_string(), of.region, of.metadata));
+        Ok(value(rows.collect::<Vec<_>>()))
+    })
+}
+
+#[pyfunction]
+pub(crate) fn services(client: &Client) -> PyResult<Operation> {
+    client.operation(|client| async move {
+        let rows = client.services().all().await?.into_iter().map(|of| (of.name, of.instances, of.nodes));
+        Ok(value(rows.collect::<Vec<_>>()))
+    })
+}
+
+/// Gives the matches, and the number of nodes that did not answer.
+#[pyfunction]
+pub(crate) fn find(client: &Client, question: String, wait: &Bound<'_, PyAny>) -> PyResult<Operation> {
+    let wait = time(wait)?;
+    client.operation(|client| async move {
+        let found = client.find_with_wait(question, wait).await?;
+        let rows = found.services.into_iter().map(|of| (of.name, of.about, of.fit, of.instances, of.metadata));
+        Ok(value((rows.collect::<Vec<_>>(), found.missing)))
+    })
+}
+
+/// Gives a source of names with their numbers of instances. An empty tuple says that the list starts again.
+#[pyfunction]
+pub(crate) fn watch_services(client: &Client, prefix: String) -> PyResult<Operation> {
+    client.operation(|client| async move {
+        let watch = client.watch_services(prefix).await?;
+        Ok(made(|_| {
+            Source::unfold(watch, |mut watch| async move {
+                let item = match watch.next().await {
+                    Some(ServiceEvent::Changed { name, instances }) => Some(Ok(value((name, instances)))),
+                    Some(_) => Some(Ok(value(()))),
+                    None => watch.end_reason().map(|reason| Err(reason.into())),
+                };
+                (item, watch)
+            })
+        }))
+    })
+}
+
+/// Gives the numbers of nodes that have confirmed the subscriptions, and that have not.
+#[pyfunction]
+pub(crate) fn settle(client: &Client, timeout: &Bound<'_, PyAny>) -> PyResult<Operation> {
+    let deadline = time(timeout)?;
+    client.operation(|client| async move {
+        let settled = client.settle(deadline).await?;
+        Ok(value((settled.nodes, settled.missing)))
+    })
+}

@@ -1,0 +1,277 @@
+//! Managing and reading streams and buckets.
+
+use std::time::Duration;
+
+use pyo3::prelude::*;
+use sinew_client::streams::{
+    self, Entry, ReadEvent, Replicas, Start, StoredMessage, StreamConfig, StreamInfo, WatchEvent, WhenFull,
+};
+
+use crate::arguments::{Options, configure, one_of, texts, time, unknown};
+use crate::client::Client;
+use crate::messages::Message;
+use crate::operation::{Operation, Outcome};
+use crate::process::Owned;
+use crate::receipt::write_failure;
+use crate::source::Source;
+use crate::value::{Value, made, none, timestamp, value};
+
+/// A stream, bucket or queue by its name.
+#[pyclass(frozen, module = "sinew._native")]
+#[derive(Debug)]
+pub(crate) struct Stream {
+    client: Owned<sinew_client::Client>,
+    name: String,
+}
+
+impl Stream {
+    pub(crate) fn filtered(&self, filter: Vec<String>) -> PyResult<streams::Stream> {
+        Ok(filter.into_iter().fold(self.client.get()?.stream(&self.name), streams::Stream::filter))
+    }
+}
+
+/// The settings that were given. For a limit, infinity means none.
+#[derive(Default)]
+struct Changes {
+    topics: Option<Vec<String>>,
+    keep: Option<Option<Duration>>,
+    keep_bytes: Option<Option<u64>>,
+    keep_count: Option<Option<u64>>,
+    keep_last: Option<Option<u64>>,
+    full: Option<WhenFull>,
+    dedup: Option<Duration>,
+    replicas: Option<u8>,
+    without: Vec<String>,
+}
+
+impl Changes {
+    fn set(mut self, name: &str, given: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let limit = || if given.extract::<f64>()?.is_infinite() { Ok(None) } else { given.extract().map(Some) };
+        match name {
+            "topics" => self.topics = Some(texts(given)?),
+            "keep" => self.keep = Some(Some(time(given)?).filter(|keep| *keep != Duration::MAX)),
+            "keep_bytes" => self.keep_bytes = Some(limit()?),
+            "keep_count" => self.keep_count = Some(limit()?),
+            "keep_last" => self.keep_last = Some(limit()?),
+            "dedup" => self.dedup = Some(time(given)?),
+            "replicas" => self.replicas = Some(given.extract()?),
+            "without" => self.without = texts(given)?,
+            "full" => match given.extract()? {
+                "drop-oldest" => self.full = Some(WhenFull::DropOldest),
+                "refuse" => self.full = Some(WhenFull::Refuse),
+                _ => return one_of("drop-oldest or refuse"),
+            },
+            _ => return unknown(),
+        }
+        Ok(self)
+    }
+
+    async fn apply(self, client: &sinew_client::Client, mut config: StreamConfig, is_new: bool) -> Outcome {
+        let name = config.name.clone();
+        config.topics = self.topics.unwrap_or(config.topics);
+        config.keep = self.keep.unwrap_or(config.keep);
+        config.keep_bytes = self.keep_bytes.unwrap_or(config.keep_bytes);
+        config.keep_count = self.keep_count.unwrap_or(config.keep_count);
+        config.keep_last = self.keep_last.unwrap_or(config.keep_last);
+        config.full = self.full.unwrap_or(config.full);
+        config.dedup = self.dedup.unwrap_or(config.dedup);
+        if !self.without.is_empty() {
+            client.replicate(&name, Replicas::default().without(self.without)).await?;
+        }
+        if is_new {
+            client.create_stream(config).await?
+        } else {
+            client.update_stream(config).await?
+        }
+        if let Some(count) = self.replicas {
+            client.replicate(&name, Replicas::at_least(count)).await?;
+        }
+        Ok(none())
+    }
+}
+
+/// The stream's name, kind and topics, its size, and its limits.
+fn info_row(info: StreamInfo) -> impl for<'py> IntoPyObject<'py> + Send + 'static {
+    let StreamConfig { name, kind, topics, keep, keep_bytes, keep_count, keep_last, full, dedup, .. } = info.config;
+    let full = if full == WhenFull::Refuse { "refuse" } else { "drop-oldest" };
+    (
+        (name, kind.to_string(), topics),
+        (info.messages, info.bytes, info.first_seq, info.last_seq, info.consumers),
+        (keep.map(|keep| keep.as_secs_f64()), keep_bytes, keep_count, keep_last, full, dedup.as_secs_f64()),
+    )
+}
+
+#[pyfunction]
+pub(crate) fn list_streams(client: &Client, pattern: Option<String>) -> PyResult<Operation> {
+    client.operation(|client| async move {
+        let found =
+            if let Some(pattern) = pattern { client.streams_for(&pattern).await } else { client.streams().await };
+        Ok(value(found?.into_iter().map(info_row).collect::<Vec<_>>()))
+    })
+}
+
+/// `first`, `new`, `seq` with a number, or `time` with milliseconds since 1970.
+pub(crate) fn start(given: &Bound<'_, PyAny>) -> PyResult<Start> {
+    let (kind, number): (String, u64) = given.extract()?;
+    match &*kind {
+        "first" => Ok(Start::First),
+        "new" => Ok(Start::New),
+        "seq" => Ok(Start::Seq(number)),
+        "time" => Ok(Start::TimeMs(number)),
+        _ => one_of("first, new, a sequence number, a datetime or a timedelta"),
+    }
+}
+
+/// The message, when it was stored, whether it is a deletion, and where a dead letter came from.
+pub(crate) type StoredRow = (Message, f64, bool, Option<(String, u64)>);
+
+pub(crate) fn stored_row(py: Python<'_>, stored: &StoredMessage) -> StoredRow {
+    let source = stored.source().map(|(topic, seq)| (topic.to_owned(), seq));
+    (Message::copy(py, stored), timestamp(stored.time()), stored.is_deletion(), source)
+}
+
+#[pymethods]
+impl Stream {
+    #[new]
+    fn new(client: &Client, name: String) -> PyResult<Self> {
+        Ok(Self { client: Owned::new(client.sdk()?.clone())?, name })
+    }
+
+    fn create(&self, kind: &str, options: &Options<'_>) -> PyResult<Operation> {
+        let (client, changes) = (self.client.get()?.clone(), configure(Changes::default(), options, Changes::set)?);
+        let config = match kind {
+            "bucket" => StreamConfig::bucket(&self.name),
+            "queue" => StreamConfig::queue(&self.name),
+            _ => StreamConfig::new(&self.name, [format!("{}.>", self.name)]),
+        };
+        Operation::new(async move { changes.apply(&client, config, true).await })
+    }
+
+    fn update(&self, options: &Options<'_>) -> PyResult<Operation> {
+        let (client, changes) = (self.client.get()?.clone(), configure(Changes::default(), options, Changes::set)?);
+        let stream = client.stream(&self.name);
+        Operation::new(async move { changes.apply(&client, stream.info().await?.config, false).await })
+    }
+
+    fn info(&self) -> PyResult<Operation> {
+        let stream = self.filtered(Vec::new())?;
+        Operation::new(async move { Ok(value(info_row(stream.info().await?))) })
+    }
+
+    fn consumers(&self) -> PyResult<Operation> {
+        let stream = self.filtered(Vec::new())?;
+        Operation::new(async move {
+            let rows = stream.consumers().await?.into_iter().map(|of| {
+                let streams::ConsumerConfig { name, filter, ack_wait, max_deliveries, .. } = of.config;
+                let ack_wait = ack_wait.as_secs_f64();
+                (name, filter, ack_wait, max_deliveries, of.pending, of.in_progress, of.retrying, of.dead, of.missed)
+            });
+            Ok(value(rows.collect::<Vec<_>>()))
+        })
+    }
+
+    /// Removes the consumer, or else the stream.
+    fn remove(&self, consumer: Option<String>) -> PyResult<Operation> {
+        let stream = self.filtered(Vec::new())?;
+        Operation::new(async move {
+            if let Some(name) = consumer {
+                stream.remove_consumer(&name).await?
+            } else {
+                stream.remove().await?
+            }
+            Ok(none())
+        })
+    }
+
+    /// Gives a source of stored messages, numbers of missed ones, and the names of other events.
+    fn read(&self, start: &Bound<'_, PyAny>, filter: Vec<String>) -> PyResult<Operation> {
+        let (stream, start) = (self.filtered(filter)?, self::start(start)?);
+        let item = |event| match event {
+            ReadEvent::Message(stored) => made(move |py| Ok(stored_row(py, &stored))),
+            ReadEvent::Lagged(missed) => value(missed),
+            ReadEvent::CaughtUp => value("caught-up"),
+            ReadEvent::Stale => value("stale"),
+            _ => value("resumed"),
+        };
+        Operation::new(async move {
+            let reader = stream.read(start).await?;
+            Ok(made(move |_| {
+                Source::unfold(reader, move |mut reader| async move {
+                    (Some(reader.next().await.map(item).map_err(Into::into)), reader)
+                })
+            }))
+        })
+    }
+}
+
+#[pyclass(frozen, module = "sinew._native")]
+pub(crate) struct Bucket(Owned<streams::Bucket>);
+
+#[pyfunction]
+pub(crate) fn open_bucket(client: &Client, name: String) -> PyResult<Operation> {
+    client.operation(|client| async move {
+        let bucket = client.bucket(&name).await?;
+        Ok(made(|_| Ok(Bucket(Owned::new(bucket)?))))
+    })
+}
+
+fn entry_row(entry: Entry) -> (String, bytes::Bytes, u64, f64, bool) {
+    (entry.key, entry.value, entry.revision, timestamp(entry.time), entry.deleted)
+}
+
+fn entry_rows(entries: Vec<Entry>) -> Value {
+    value(entries.into_iter().map(entry_row).collect::<Vec<_>>())
+}
+
+#[pymethods]
+impl Bucket {
+    fn get(&self, key: String, stale: bool) -> PyResult<Operation> {
+        let bucket = self.0.get()?.clone();
+        Operation::new(async move {
+            let entry = if stale { bucket.get_stale(&key).await } else { bucket.get(&key).await };
+            Ok(value(entry?.map(entry_row)))
+        })
+    }
+
+    /// Without a value it deletes the key. Gives the new revision.
+    fn put(&self, key: &str, value: Option<&[u8]>, options: &Options<'_>) -> PyResult<Operation> {
+        let bucket = self.0.get()?;
+        let put = value.map_or_else(|| bucket.delete(key), |value| bucket.put(key, value));
+        let put = configure(put, options, |put, name, given| match name {
+            "if_revision" => Ok(put.if_revision(given.extract()?)),
+            "ttl" => Ok(put.ttl(time(given)?)),
+            _ => unknown(),
+        })?;
+        Operation::new(async { Ok(self::value(put.await.map_err(write_failure)?)) })
+    }
+
+    fn entries(&self, pattern: String) -> PyResult<Operation> {
+        let bucket = self.0.get()?.clone();
+        Operation::new(async move { Ok(entry_rows(bucket.entries(&pattern).await?)) })
+    }
+
+    fn history(&self, key: String) -> PyResult<Operation> {
+        let bucket = self.0.get()?.clone();
+        Operation::new(async move { Ok(entry_rows(bucket.history(&key).await?)) })
+    }
+
+    /// Like `Stream.read`, with entries.
+    fn watch(&self, pattern: String) -> PyResult<Operation> {
+        let bucket = self.0.get()?.clone();
+        let item = |event| match event {
+            WatchEvent::Entry(entry) => value(entry_row(entry)),
+            WatchEvent::Lagged(missed) => value(missed),
+            WatchEvent::CaughtUp => value("caught-up"),
+            WatchEvent::Stale => value("stale"),
+            _ => value("resumed"),
+        };
+        Operation::new(async move {
+            let watch = bucket.watch(&pattern).await?;
+            Ok(made(move |_| {
+                Source::unfold(watch, move |mut watch| async move {
+                    (Some(watch.next().await.map(item).map_err(Into::into)), watch)
+                })
+            }))
+        })
+    }
+}

@@ -1,0 +1,91 @@
+import enum
+import uuid
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any, Literal, NotRequired, TypedDict
+
+import msgspec
+import pydantic
+import pytest
+
+import sinew
+from sinew._codec import decoder, encode, encoder
+
+
+class Colour(enum.Enum):
+    RED = "red"
+
+
+class Size(enum.StrEnum):
+    BIG = "big"
+
+
+class Model(pydantic.BaseModel, strict=True):
+    when: datetime
+
+
+class Struct(msgspec.Struct):
+    n: int
+
+
+class Row(TypedDict):
+    a: int
+    b: NotRequired[str]
+
+
+@dataclass
+class Tree:
+    colour: Colour
+    children: list["Tree"] = field(default_factory=list)
+
+
+NOW = datetime.now(UTC)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (str, '"quoted"'),
+        (str, ""),
+        (str | None, "123"),
+        (str | None, None),
+        (int | None, None),
+        (Any, "bare words"),
+        (Literal["on", "off"], "on"),
+        (Size, Size.BIG),
+        (Tree, Tree(Colour.RED, [Tree(Colour.RED)])),
+        (list[Model], [Model(when=NOW)]),
+        (dict[int, Struct], {1: Struct(2)}),
+        (Row, {"a": 1}),
+        (tuple[uuid.UUID, Decimal, datetime], (uuid.uuid4(), Decimal("0.10"), NOW)),
+        (set[int], {1, 2}),
+    ],
+)
+def test_values_come_back_as_they_were(kind, value):
+    for payload in (encode(value), encoder(kind)(value)):
+        assert decoder(kind)(payload) == value
+
+
+@pytest.mark.parametrize(
+    ("kind", "payload", "words"),
+    [
+        (int, b"true", "expected int"),
+        (int, b"x", "not JSON"),
+        (str, b"\xff", "utf-8"),
+        (list, b"[" * 100_000, "not JSON"),
+        (Tree, b"{}", "Tree needs colour"),
+        (Tree | None, b'{"colour":"red","children":[{"colour":3}]}', "children: colour: 3"),
+        (Model, b'{"when":[]}', "when"),
+        (Struct, b'{"n":"1"}', "int"),
+        (tuple[int, int], b"[1]", "2 items"),
+    ],
+    ids=range(9),
+)
+def test_wrong_payloads_say_what_is_wrong(kind, payload, words):
+    with pytest.raises(ValueError, match=words):
+        decoder(kind)(payload)
+
+
+def test_json_strings_have_quotes():
+    assert encoder(sinew.Json[str])("a") == b'"a"' and decoder(sinew.Json[str])(b'"a"') == "a"

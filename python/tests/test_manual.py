@@ -1,0 +1,73 @@
+"""The programs of the manual, and the examples."""
+
+import contextlib
+import http.client
+import json
+import pathlib
+import re
+import signal
+
+import pytest
+from conftest import output, wait_until
+
+REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
+EXAMPLES = REPOSITORY / "examples/python"
+PROGRAM = re.compile(r"^```python\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
+
+
+def interrupt(process):
+    process.send_signal(signal.SIGINT)
+    output(process)
+
+
+@pytest.mark.parametrize("page", ["README.md", "python/README.md", "docs/python.md", "docs/python-tutorial.md"])
+def test_the_programs_print_what_the_page_says(page, hub, start, meeting_point, tmp_path):
+    programs, running = PROGRAM.findall((REPOSITORY / page).read_text()), []
+    assert programs
+    for number, (text, printed) in enumerate(programs):
+        path = tmp_path / f"test_{number}.py"
+        path.write_text(text.replace("mesh=True", f'mesh="{meeting_point}"'))
+        if text.startswith("def test_"):
+            assert "1 passed" in output(start("-m", "pytest", "-p", "no:asyncio", path))
+        elif "KeyboardInterrupt" in text:
+            running.append(start(path))
+            assert running[-1].stdout.readline()
+        else:
+            assert output(start(path)) == printed
+    for process in running:
+        interrupt(process)
+
+
+def test_the_web_service_calls_its_worker(hub, start):
+    web = start("-m", "uvicorn", "--app-dir", EXAMPLES, "--port", "0", "web:app")
+    port = next(found for line in web.stderr if (found := re.search(r"http://127.0.0.1:(\d+)", line)))[1]
+
+    def post(text):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", int(port))) as connection:
+            connection.request("POST", "/words", json.dumps({"text": text}), {"content-type": "application/json"})
+            response = connection.getresponse()
+            return response.status, json.load(response)
+
+    assert post("a")[0] == 503
+    worker = start(EXAMPLES / "web.py")
+    assert worker.stdout.readline()
+    assert post("to be or not to") == (200, {"total": 5, "most_common": "to"})
+    assert post("") == (422, {"detail": "the text has no words"})
+    interrupt(worker)
+
+
+def test_the_job_queue_retries_and_gives_up(hub, start):
+    assert output(start(EXAMPLES / "jobs.py", "failed")) == ""
+    output(start(EXAMPLES / "jobs.py", "push", "cat.png", "notes.txt"))
+    worker = start(EXAMPLES / "jobs.py", "work")
+    lines = [worker.stdout.readline() for _ in range(4)]
+    assert "resized cat.png" in lines[0] and "attempt 3 of 3" in lines[3]
+    wait_until(lambda: "notes.txt" in output(start(EXAMPLES / "jobs.py", "failed")))
+    interrupt(worker)
+
+
+def test_the_sensor_follows_its_subscriber(hub, start):
+    sensor = start(EXAMPLES / "sensor.py")
+    assert sensor.stdout.readline()
+    assert hub.subscribe("sensors.load", every=0.2).next().json()["every"] >= 0.2
+    interrupt(sensor)

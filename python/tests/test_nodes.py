@@ -1,0 +1,109 @@
+"""Embedded nodes, the command, and how a client finds its node."""
+
+import json
+import signal
+import subprocess
+import sys
+
+import pytest
+from conftest import command, output, program
+
+import sinew
+
+
+def test_two_processes_without_a_server_exchange_a_message_a_call_and_a_job(start, meeting_point):
+    worker = f"""
+        with sinew.blocking.embedded(mesh="{meeting_point}", data_dir="worker") as client:
+            messages = client.subscribe("news")
+            client.serve("upper", lambda text: text.upper())
+            print(messages.next().text)
+            with client.queue("jobs").work().next() as job:
+                print(job.text)
+    """
+    boss = f"""
+        async def main():
+            async with sinew.embedded(mesh="{meeting_point}", wait_for_peers=1) as client:
+                print(await client.call("upper", "call", result=str, patient=True, timeout=60))
+                await client.queue("jobs").push("job")
+                print((await client.publish_acked("news", "message", timeout=60)).delivered)
+
+        asyncio.run(main())
+    """
+    processes = [start(*program(worker)), start(*program(boss))]
+    assert [output(process) for process in processes] == ["message\njob\n", "CALL\n1\n"]
+
+
+def test_bootstrap_takes_host_and_port(meeting_point):
+    with sinew.blocking.embedded(mesh=meeting_point, realm="plant", node_name="first") as first:
+        seed = meeting_point.replace("127.0.0.1", "localhost")
+        with sinew.blocking.embedded(mesh="127.0.0.1:0", bootstrap=seed, realm="plant", wait_for_peers=1) as second:
+            assert second.node.peers == [first.node.id] and first.node.name == "first"
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"settings": {"limits": {"max_client": 5}}}, "max_clients"),
+        ({"listen": "quic://0.0.0.0:0"}, "open"),
+        ({"bootstrap": "quic://127.0.0.1:4400"}, "host:port"),
+        ({"config": "missing.toml"}, "missing.toml"),
+    ],
+)
+def test_wrong_settings_are_named(options, words):
+    with pytest.raises(sinew.InvalidArgument, match=words):
+        sinew.blocking.embedded(**options)
+
+
+def test_a_missing_node_is_a_connection_error(tmp_path):
+    with pytest.raises(ConnectionError, match="nothing"):
+        sinew.blocking.connect(f"unix://{tmp_path}/nothing")
+
+
+def test_the_log_of_the_sdk_reaches_logging(start, tmp_path):
+    waits = f"""
+        import logging
+        logging.basicConfig(stream=sys.stdout, format="%(name)s %(levelname)s %(message)s")
+        sinew.blocking.connect("unix://{tmp_path}/nothing", wait=True)
+    """
+    assert start(*program(waits)).stdout.readline().startswith("sinew WARNING ")
+
+
+def test_the_command_talks_to_python_and_has_its_exit_codes(hub):
+    hub.serve("upper", lambda text: text.upper())
+    assert command("call", "upper", "hello").strip() == "HELLO"
+    assert sinew.__version__ in command("version")
+    assert subprocess.run([sys.executable, "-m", "sinew", "call", "nobody"], capture_output=True).returncode == 4
+
+
+def test_the_saved_context_is_used(hub, monkeypatch):
+    monkeypatch.delenv("SINEW_SERVER")
+    command("context", "add", "hub", "--server", hub.node.addresses[0])
+    command("context", "use", "hub")
+    with sinew.blocking.connect() as client:
+        assert client.connection.node == hub.node.id
+    with pytest.raises(sinew.InvalidArgument, match="no context is named"):
+        sinew.blocking.connect(context="other")
+
+
+def test_an_identity_enters_a_secured_realm_and_is_held_to_its_permissions(start, meeting_point):
+    command("realm", "new", "demo", "--at", meeting_point, "--dir", "secrets")
+    command("realm", "join", "secrets/join", "--data-dir", "node")
+    url = f"quic://{meeting_point}"
+    node = start(
+        "-m", "sinew", "up", "--json", "--data-dir", "node", "--listen", url, "--mesh", "off", "--admin", "off"
+    )
+    assert json.loads(node.stdout.readline())["event"] == "ready"
+    command("grant", "hall", "--publish", "sensors.>")
+
+    with sinew.blocking.connect(identity="hall.id") as client:
+        client.publish("sensors.hall", 1)
+        client.flush()
+        client.publish("doors.open")
+        with pytest.raises(sinew.Denied, match="doors.open"):
+            client.flush()
+        with pytest.raises(PermissionError):
+            client.subscribe("doors.>")
+    with pytest.raises(sinew.Denied):
+        sinew.blocking.connect(url, realm="demo")
+    node.send_signal(signal.SIGINT)
+    assert node.wait() == 0

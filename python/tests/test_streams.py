@@ -1,0 +1,110 @@
+import inspect
+import math
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import sinew
+
+
+async def test_a_stream_stores_and_replays(client):
+    orders = client.stream("orders")
+    with pytest.raises(sinew.NotFound):
+        await client.publish_durable("orders.new")
+    await orders.create(keep=timedelta(days=30), keep_count=100)
+    receipts = [await client.send_durable(f"orders.{n % 2}", n) for n in range(4)]
+    assert [(await receipt.wait()).seq for receipt in receipts] == [1, 2, 3, 4]
+    assert [(await client.publish_durable("orders.0", 4, id="x")).duplicate for _ in range(2)] == [False, True]
+
+    async def read(*start, **options):
+        return [message.json() async for message in await orders.read(*start, follow=False, **options)]
+
+    assert await read() == await read(timedelta(hours=1)) == [0, 1, 2, 3, 4]
+    assert await read(2, filter="orders.0") == [2, 4]
+    assert await read("new") == []
+    async with orders.read(5) as reader:
+        events = reader.events()
+        assert abs((await anext(events)).time - datetime.now(UTC)) < timedelta(minutes=5)
+        assert await anext(events) == sinew.CaughtUp()
+        await events.aclose()
+
+
+def test_settings_change_one_by_one(sinew_client):
+    orders = sinew_client.stream("orders")
+    orders.create(topics="shop.>", keep=60, keep_count=5, replicas=1)
+    with pytest.raises(sinew.Conflict):
+        orders.create()
+    orders.update(keep_count=math.inf)
+    assert (orders.info().topics, orders.info().keep, orders.info().keep_count) == (["shop.>"], 60, None)
+    assert [info.name for info in sinew_client.streams("shop.a")] == ["orders"]
+    reader = orders.read()
+    orders.remove()
+    with pytest.raises(sinew.NotFound):
+        reader.next()
+
+
+async def test_a_consumer_keeps_its_position(client):
+    orders = client.stream("orders")
+    await orders.create()
+    for number in range(2):
+        await client.publish_durable("orders.new", number)
+        async with orders.consume("billing") as jobs, await jobs.next() as job:
+            assert job.json() == number
+            await job.progress()
+    assert [(info.name, info.pending) for info in await orders.consumers()] == [("billing", 0)]
+    await orders.remove_consumer("billing")
+    assert await orders.consumers() == []
+
+
+def test_a_failed_job_comes_again_and_ends_as_a_dead_letter(sinew_client):
+    queue = sinew_client.queue("jobs")
+    assert queue.push({"file": "a.png"}, headers={"k": "v"}, delay=0.01).seq == 1
+    with queue.work() as jobs:
+        with pytest.raises(OSError), jobs.next():
+            raise OSError
+        jobs.next().nak(0.01)
+        with jobs.next() as job:
+            assert (job.deliveries, job.json(), job.headers["k"]) == (3, {"file": "a.png"}, "v")
+            job.term()
+        with pytest.raises(sinew.Error, match="settled"):
+            job.ack()
+    assert sinew_client.stream("dead-letters").read().next().source[1] == 1
+
+
+def test_a_bucket_compares_and_sets(sinew_client):
+    config = sinew_client.bucket("config")
+    config.create(keep_last=5)
+    assert config.get("lamp.7") is None
+    revision = config.put("lamp.7", "on", if_revision=0)
+    with pytest.raises(sinew.WrongRevision) as raised:
+        config.put("lamp.7", "off", if_revision=0)
+    assert raised.value.current == revision == config.get("lamp.7", stale=True).revision
+    with config.watch("lamp.*") as changes:
+        assert changes.next().text == "on" == config.entries()[0].text
+        config.delete("lamp.7")
+        assert changes.next().deleted
+    assert [entry.deleted for entry in config.history("lamp.7")] == [False, True]
+
+
+def test_data_outlives_its_node(tmp_path):
+    with sinew.blocking.embedded(data_dir=tmp_path / "state") as client:
+        client.queue("jobs").send("a.png")
+        with pytest.raises(sinew.Error, match="another node is using it"):
+            sinew.blocking.embedded(data_dir=tmp_path / "state")
+    with sinew.blocking.embedded(data_dir=tmp_path / "state") as client:
+        assert client.queue("jobs").work().next().text == "a.png"
+
+
+def test_a_node_without_a_directory_says_what_is_missing():
+    with sinew.blocking.embedded() as client, pytest.raises(sinew.Error, match="data.dir"):
+        client.queue("jobs").push("a")
+
+
+@pytest.mark.parametrize("name", sinew.blocking.__all__)
+def test_both_styles_have_the_same_members(name):
+    def public(thing):
+        return {member for member in dir(thing) if not member.startswith("_")}
+
+    blocking = getattr(sinew.blocking, name)
+    assert public(getattr(sinew, name)) <= public(blocking)
+    assert not inspect.getmembers(blocking, inspect.iscoroutinefunction)
