@@ -124,7 +124,7 @@ def test_a_file_of_format_1_is_read_and_a_damaged_one_stops_the_start(nodes, mqt
     node.stop()
     file, saved = node.directory / "retained", HERE / "data/retained-v1"
     good = saved.read_bytes()
-    for content, error in (good[:-9], "checksum is wrong"), (good[:8] + b"\2" + good[9:], "has format 2"), (b"", "no valid header"):
+    for content, error in (good[:-9], "checksum is wrong"), (good[:8] + b"\2" + good[9:], "has format 2"), (good[:8] + b"\3" + good[9:], "has format 3"), (b"", "no valid header"):
         file.write_bytes(content)
         with pytest.raises(AssertionError, match=error):
             node.start()
@@ -149,3 +149,51 @@ def test_a_periodic_repair_brings_a_value_whose_copy_was_refused(nodes, mqtt, re
     subscriber.subscribe("v/c")
     publisher.publish("v/a", "", retain=True)
     assert subscriber.payloads(1) == ["late"]
+
+
+def test_a_file_of_format_2_is_read(nodes, retained):
+    node = nodes.node()
+    node.stop()
+    shutil.copy(HERE / "data/retained-v2", node.directory / "retained")
+    node.start()
+    assert retained(node) == {"v/kept": "old", "v/changed": "new"}
+
+
+def test_changes_are_appended_and_a_drain_leaves_the_format_of_earlier_releases(nodes, mqtt, retained):
+    node = nodes.node()
+    file, client = node.directory / "retained", mqtt(node)
+    for topic in "v/kept", "v/changed", "v/deleted":
+        client.publish(topic, "old", retain=True)
+
+    def saved(text):
+        content = file.read_bytes() if file.exists() else b""
+        return content if text in content[: int.from_bytes(content[12:20], "little")] else None
+
+    before = wait_until(lambda: saved(b"v.deleted"), "the values are saved")
+    client.publish("v/deleted", "", retain=True)
+    client.publish("v/changed", "new", retain=True)
+    after = wait_until(lambda: saved(b"new"), "the changes are saved")
+    assert after[24:].startswith(before[24:]) and after.count(b"v.kept") == 1
+    for end, version in (node.kill, 2), (node.stop, 1):
+        end()
+        assert file.read_bytes()[8] == version
+        node.start()
+        assert retained(node) == {"v/kept": "old", "v/changed": "new"}
+
+
+def test_a_large_home_has_every_value_after_a_restart_and_on_a_new_node(nodes, mqtt):
+    node = nodes.node()
+    topics = {f"home/{device}/{entity}/config" for device in range(180) for entity in range(70)}
+    publisher = mqtt(node)
+    for topic in topics:
+        publisher.paho.publish(topic, "x" * 600, retain=True)
+    wait_until(lambda: node.metric("sinew_retained_persistent_values") == len(topics), "all are retained")
+    node.stop()
+    node.start()
+    second = nodes.node("--bootstrap", node.ready["mesh"][0])
+    wait_until(lambda: second.metric("sinew_retained_persistent_values") == len(topics), "the new node has all")
+    subscriber = mqtt(node)
+    subscriber.subscribe("home/+/+/config")
+    assert sorted(message.topic for message in subscriber.received()) == sorted(topics)
+    printed = second.sinew("sub", "home.>", "--last", "--json", "--count", len(topics)).stdout
+    assert len(set(printed.splitlines())) == len(topics)

@@ -68,6 +68,8 @@ pub enum Next {
 pub struct WriteBatch {
     /// Handed to the link, in order.
     pub chunks: Vec<Bytes>,
+    /// Set by a source that has worked for long without anything to send. The writer then lets other tasks run.
+    pub must_yield: bool,
     scratch: BytesMut,
     /// Where the last deliver frame in `scratch` begins.
     last_run: Option<usize>,
@@ -231,12 +233,13 @@ impl Outgoing {
     /// Gathers up to about `max_bytes`: control frames first, then each ready source in turn.
     pub fn collect(&self, now: Instant, batch: &mut WriteBatch, max_bytes: usize) -> Next {
         batch.clear();
+        batch.must_yield = false;
         let mut state = self.state.lock();
         loop {
             // Control frames go before each source, so that `Subscribed` precedes the subscription's first run.
             batch.append(&mut state.control);
             let serve = state.closing.as_ref().is_none_or(|closing| closing.flush);
-            if !serve || batch.gathered() >= max_bytes {
+            if !serve || batch.must_yield || batch.gathered() >= max_bytes {
                 break;
             }
             let Some(source) = state.ready.pop_front() else { break };
@@ -255,7 +258,7 @@ impl Outgoing {
                 encode_control(&Control::Goodbye(Goodbye { reason: reason.clone() }), batch.head());
                 Next::Finish(reason)
             }
-            _ if batch.gathered() == 0 => Next::Wait,
+            _ if batch.gathered() == 0 && !batch.must_yield => Next::Wait,
             _ => Next::Write,
         };
         drop(state);

@@ -76,6 +76,8 @@ pub async fn write(
             }
             wrote(Wrote::Sent { bytes, calls: call_bytes });
             tokio::task::consume_budget().await;
+        } else if batch.must_yield {
+            tokio::task::yield_now().await;
         } else if !held && calls.is_held() {
             held = true;
             wrote(Wrote::Held);

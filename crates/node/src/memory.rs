@@ -10,6 +10,9 @@ use crate::cgroup::Controller;
 /// The defaults of [`Limits`](crate::Limits) are for this much memory, or more. Below it they shrink in proportion.
 const PLENTY: u64 = 1 << 30;
 
+/// The defaults for retained values are for this much memory. They cost nothing until they are used.
+const PLENTY_FOR_RETAINED: u64 = 4 << 30;
+
 /// Memory of a node with empty queues. It is not available for queues and caches.
 const OWN: u64 = 24 << 20;
 
@@ -46,6 +49,17 @@ pub(crate) fn scaled(size: u64, least: u64) -> u64 {
     share(size, available(), least)
 }
 
+/// Scales a default limit on retained values to the available memory, but not below `least`.
+pub(crate) fn scaled_retained(most: u64, least: u64) -> u64 {
+    retained_share(most, available(), least)
+}
+
+/// A multiple of `least`.
+fn retained_share(most: u64, available: Option<u64>, least: u64) -> u64 {
+    let available = available.map_or(PLENTY_FOR_RETAINED, |available| available.min(PLENTY_FOR_RETAINED));
+    (most / least * available / PLENTY_FOR_RETAINED).max(1) * least
+}
+
 fn share(size: u64, available: Option<u64>, least: u64) -> u64 {
     match available {
         Some(available) if available < PLENTY => {
@@ -74,6 +88,16 @@ mod tests {
         {
             assert_eq!(limit(text), bytes, "{text:?}");
         }
+    }
+
+    #[test]
+    fn a_server_retains_millions_of_values_and_a_small_host_thousands() {
+        let values = |mib: u64| retained_share(2_000_000, Some(mib << 20), 10_000);
+        assert_eq!(
+            [65_536, 4_096, 2_048, 512, 64, 1].map(values),
+            [2_000_000, 2_000_000, 1_000_000, 250_000, 30_000, 10_000]
+        );
+        assert_eq!(retained_share(512 << 20, Some(512 << 20), 1 << 20), 64 << 20);
     }
 
     #[test]

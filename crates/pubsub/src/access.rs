@@ -7,19 +7,27 @@ use sinew_topic::Topic;
 use sinew_wire::PeerId;
 
 use crate::hub::PubSub;
-use crate::run::Run;
+use crate::retained::value::Value;
+use crate::retained::values::Values;
+use crate::shard::Shard;
+
+/// The local and the persistent values of a shard.
+fn tables(shard: &Shard) -> [Values; 2] {
+    let state = shard.state.lock();
+    [state.retained.values.clone(), state.persistent.values.clone()]
+}
+
+fn refused(values: &Values, may_retain: impl Fn(PeerId, &str) -> bool) -> impl Iterator<Item = Value> {
+    let all = values.walk().select(|value| !value.is_deletion());
+    all.filter(move |value| !may_retain(value.record().publisher, value.topic()))
+}
 
 impl PubSub {
     /// The publishers and topics of the retained values that a list would remove.
     pub fn retained_refused_by(&self, preview: &Preview) -> Vec<(PeerId, Topic)> {
-        let mut values = Vec::new();
-        for shard in &self.0.shards {
-            let state = shard.state.lock();
-            let runs = state.retained.runs().chain(state.persistent.runs());
-            values.extend(runs.map(|run| (run.origin.peer, run.topic.clone())));
-        }
-        values.retain(|(publisher, topic)| !preview.may_retain(*publisher, topic.as_str()));
-        values
+        let tables: Vec<_> = self.0.shards.iter().flat_map(tables).collect();
+        let values = tables.iter().flat_map(|values| refused(values, |peer, topic| preview.may_retain(peer, topic)));
+        values.filter_map(|value| Some((value.record().publisher, Topic::parse(value.topic()).ok()?))).collect()
     }
 
     /// Rebuilds all routes, and removes the retained values that their publishers may no longer publish.
@@ -31,14 +39,16 @@ impl PubSub {
         let mut removed = 0_u64;
         for shard in &self.0.shards {
             shard.revise(|subscription| self.renew_claim(subscription));
-            let mut is_allowed = |run: &Run| {
-                let is_allowed = access.may_retain(run.origin.peer, run.topic.as_str());
-                removed += u64::from(!is_allowed);
-                is_allowed
-            };
-            let mut state = shard.state.lock();
-            state.retained.retain(&mut is_allowed);
-            state.persistent.retain(is_allowed);
+            let [local, persistent] = tables(shard);
+            let may_retain = |peer, topic: &str| access.may_retain(peer, topic);
+            for value in refused(&local, may_retain) {
+                shard.state.lock().retained.discard(&value);
+                removed += 1;
+            }
+            for value in refused(&persistent, may_retain) {
+                shard.state.lock().persistent.discard(&value);
+                removed += 1;
+            }
         }
         self.0.followers.touch_all();
         if removed > 0 {

@@ -24,7 +24,7 @@ use crate::inbox::InboxOwners;
 use crate::interest::InterestFeed;
 use crate::node::Remote;
 use crate::persistent::table::Persistence;
-use crate::retained::RetainedTotals;
+use crate::retained::local::RetainedTotals;
 use crate::route::Route;
 use crate::route_cache::RouteTotals;
 use crate::run::Origin;
@@ -267,9 +267,9 @@ impl Hub {
             let oldest = |shard: usize| Some((self.shards[shard].state.lock().retained.oldest()?, shard));
             let Some((_, shard)) = (0..self.shards.len()).filter_map(oldest).min() else { return };
             let forgotten = self.shards[shard].state.lock().retained.pop_oldest();
-            if let Some(topic) = forgotten {
+            if let Some(value) = forgotten {
                 self.shared.metrics.retained_evicted.inc();
-                all.warn_evicted(&topic, now);
+                all.warn_evicted(value.topic(), now);
             }
         }
     }

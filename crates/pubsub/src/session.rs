@@ -48,7 +48,20 @@ impl SessionQueue {
 
     /// Waits for new items, after [`SessionQueue::pop`] has returned `None`. May return early. Cancel safe.
     pub async fn ready(&self) {
-        self.queue.ready.notified().await;
+        match self.is_searching() {
+            true => tokio::task::yield_now().await,
+            false => self.queue.ready.notified().await,
+        }
+    }
+
+    /// Whether the last [`SessionQueue::pop`] returned `None` only to interrupt a long search for retained values.
+    pub fn is_searching(&self) -> bool {
+        self.queue.is_searching()
+    }
+
+    /// Skips the rest of the retained values that are being popped, if their subscription `has_ended`.
+    pub fn skip_retained(&self, has_ended: impl Fn(u32) -> bool) {
+        self.queue.end_replays(has_ended);
     }
 
     /// Takes the next item, with at most `max_messages` and about `max_bytes`. Results and gaps come first.

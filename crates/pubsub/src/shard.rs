@@ -10,7 +10,8 @@ use sinew_topic::{Pattern, PatternTrie, Topic};
 
 use crate::inbox;
 use crate::persistent::table::{Persistence, Table};
-use crate::retained::{Retained, RetainedTotals};
+use crate::retained::local::{Retained, RetainedTotals};
+use crate::retained::replay::Replay;
 use crate::route::{Interested, Matched, Route};
 use crate::route_cache::{RouteCache, RouteTotals};
 use crate::stored_topics::StoredTopics;
@@ -103,11 +104,15 @@ impl Shard {
                 patterns.remove(former);
             }
             if subscription.spec.last {
-                let pattern = subscription.pattern();
-                let values = state.persistent.matching(pattern, now).chain(state.retained.matching(pattern, now));
-                let is_visible =
-                    |topic: &Topic| subscription.may_receive(topic) && inbox::may_read(subscription, topic, None);
-                subscription.push(values.filter(|value| is_visible(&value.run().topic)));
+                for values in [&state.persistent.values, &state.retained.values] {
+                    if values.is_empty() {
+                        continue;
+                    }
+                    let reader = Arc::clone(subscription);
+                    let is_visible =
+                        move |topic: &Topic| reader.may_receive(topic) && inbox::may_read(&reader, topic, None);
+                    subscription.begin_with(Replay::new(values, subscription.pattern(), is_visible), now);
+                }
             }
             patterns.trie.insert(subscription.pattern(), subscription.key);
             patterns.subscriptions.insert(subscription.key, Arc::clone(subscription));

@@ -4,6 +4,7 @@ pub(crate) mod item;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -14,6 +15,7 @@ use sinew_wire::PublishResult;
 use tokio::sync::Notify;
 
 use crate::confirm::SessionResults;
+use crate::retained::replay::Replay;
 use crate::run::Slice;
 use crate::shared_queue::item::{Feed, Gaps, Item, Queued};
 use crate::subscriber::{Backlog, Lagging, Load, Shared, wake_all};
@@ -27,6 +29,8 @@ pub(crate) struct SharedQueue {
     pub(crate) load: Load,
     /// Notified when the queue is no longer empty.
     pub(crate) ready: Notify,
+    /// The last pop found nothing in a page of retained values. The reader lets other tasks run, and pops again.
+    is_searching: AtomicBool,
     shared: Arc<Shared>,
     state: Mutex<State>,
     /// Has its own lock, because a result may be settled under the lock of this or any other queue.
@@ -40,6 +44,8 @@ struct State {
     last_serial: u64,
     /// The serial of the item before each barrier, and its token.
     barriers: VecDeque<(u64, u64)>,
+    /// Retained values that were too many to queue, each with the serial that gives its place.
+    replays: VecDeque<(u64, Arc<Feed>, Replay)>,
     gaps: Gaps,
     /// `scheduled` means that the reader will pop again without being woken.
     backlog: Backlog,
@@ -56,6 +62,7 @@ impl SharedQueue {
             max_bytes: limits.bytes,
             last_serial: 0,
             barriers: VecDeque::new(),
+            replays: VecDeque::new(),
             gaps: Gaps::default(),
             backlog: Backlog::default(),
             blocks_reported: false,
@@ -66,6 +73,7 @@ impl SharedQueue {
             key,
             load: Load::default(),
             ready: Notify::new(),
+            is_searching: AtomicBool::new(false),
             shared,
             state: Mutex::new(state),
             results: Mutex::default(),
@@ -77,6 +85,37 @@ impl SharedQueue {
         let mut state = self.state.lock();
         self.push_locked(&mut state, slice, feed);
         self.after_push(state);
+    }
+
+    /// Queues retained values, or their replay if they are too many. Without room for that, reports a gap.
+    pub(crate) fn begin_with(&self, mut replay: Replay, feed: &Arc<Feed>, now: Instant) {
+        let mut state = self.state.lock();
+        if let Some(values) = replay.take_if_fits(&state.queue, state.max_bytes, &self.shared.budget, now) {
+            values.into_iter().for_each(|value| self.push_locked(&mut state, value, feed));
+        } else if !state.backlog.closed
+            && state.replays.len() * Replay::MEMORY < self.shared.byte_limit(state.max_bytes, 0)
+        {
+            state.last_serial += 1;
+            let serial = state.last_serial;
+            state.replays.push_back((serial, Arc::clone(feed), replay));
+        } else {
+            state.gaps.add(feed, 1);
+            self.shared.metrics.dropped(DropReason::QueueFull).inc();
+        }
+        self.after_push(state);
+    }
+
+    /// Ends the first replays, for as long as they belong to a subscription that `has_ended`.
+    pub(crate) fn end_replays(&self, has_ended: impl Fn(u32) -> bool) {
+        let mut state = self.state.lock();
+        while state.replays.front().is_some_and(|(_, feed, _)| feed.numbers.iter().copied().all(&has_ended)) {
+            state.replays.pop_front();
+        }
+        self.after_pop(state);
+    }
+
+    pub(crate) fn is_searching(&self) -> bool {
+        self.is_searching.load(Relaxed)
     }
 
     /// Queues a slice. If it `waits` for room, returns the part that does not fit and notifies `waiter` later.
@@ -169,13 +208,26 @@ impl SharedQueue {
             return Some(Queued::Published(result));
         }
         let mut state = self.state.lock();
-        let queued = state.queue.messages();
+        let queued = (state.queue.messages(), state.replays.len());
+        self.is_searching.store(false, Relaxed);
         let item = self.next(&mut state, max, permit, now);
         state.backlog.scheduled = item.is_some();
-        if state.queue.messages() < queued {
+        if (state.queue.messages(), state.replays.len()) != queued {
             state.last_taken = Some(now);
             self.after_pop(state);
         }
+        item
+    }
+
+    #[cold]
+    fn next_retained(&self, state: &mut State, now: Instant) -> Option<Item> {
+        let (serial, feed, replay) = state.replays.front_mut()?;
+        let value = replay.next(&self.shared.budget, now);
+        let item = value.map(|slice| Item { slice, feed: Arc::clone(feed), serial: *serial });
+        if replay.is_done() {
+            state.replays.pop_front();
+        }
+        self.is_searching.store(item.is_none(), Relaxed);
         item
     }
 
@@ -185,15 +237,25 @@ impl SharedQueue {
                 return Some(Queued::Gap { subscription, missed });
             }
             let front = state.queue.iter().next();
-            if state.barriers.front().is_some_and(|(after, _)| front.is_none_or(|item| item.serial > *after)) {
+            let replay = state.replays.front().map(|(serial, ..)| *serial);
+            let replay = replay.filter(|serial| front.is_none_or(|item| item.serial > *serial));
+            let first = replay.or_else(|| front.map(|item| item.serial));
+            if state.barriers.front().is_some_and(|(after, _)| first.is_none_or(|serial| serial > *after)) {
                 return state.barriers.pop_front().map(|(_, token)| Queued::Barrier(token));
             }
-            let front = &front.filter(|_| max.messages > 0)?.slice;
-            let bytes = match front.messages() > max.messages {
-                true => max.bytes.min(sinew_wire::entry::prefix_len(front.block(), max.messages)),
-                false => max.bytes,
+            if max.messages == 0 {
+                return None;
+            }
+            let item = if replay.is_some() {
+                self.next_retained(state, now)?
+            } else {
+                let front = &front?.slice;
+                let bytes = match front.messages() > max.messages {
+                    true => max.bytes.min(sinew_wire::entry::prefix_len(front.block(), max.messages)),
+                    false => max.bytes,
+                };
+                state.queue.pop(bytes)?
             };
-            let item = state.queue.pop(bytes)?;
             if !state.may_receive(&item, permit) {
                 self.shared.drop_slice(&item.slice.requeued(), 1, DropReason::Denied);
             } else if item.slice.is_expired(now) {
@@ -209,6 +271,7 @@ impl SharedQueue {
     pub(crate) fn close(&self) -> impl Iterator<Item = Item> + use<> {
         let mut state = self.state.lock();
         state.backlog.closed = true;
+        state.replays.clear();
         let left = state.queue.drain();
         self.after_pop(state);
         left
@@ -269,7 +332,7 @@ impl SharedQueue {
     }
 
     fn update_accounting(&self, state: &mut State) {
-        state.backlog.charge(state.queue.memory(), &self.shared.budget);
+        state.backlog.charge(state.queue.memory() + state.replays.len() * Replay::MEMORY, &self.shared.budget);
         let is_full = state.backlog.closed || !state.queue.has_room();
         // Rounded down, because a short queue says nothing about a client without credit: it may hold other
         // subscriptions' messages, and is about to be written. Members of a group with short queues take turns.

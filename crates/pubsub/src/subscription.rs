@@ -7,6 +7,7 @@ mod create;
 mod local;
 pub(crate) mod merge;
 mod pressure;
+mod replays;
 pub(crate) mod spec;
 mod thinning;
 mod untaken;
@@ -29,6 +30,7 @@ use crate::attention::throttle::Throttle;
 use crate::client::ClientState;
 use crate::confirm::Ack;
 use crate::large_headers;
+use crate::retained::replay::Replay;
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
 use crate::shared_queue::item::Feed;
@@ -74,6 +76,8 @@ pub struct Subscription {
 #[derive(Debug)]
 struct State {
     queue: Queue<Slice, LatestKey>,
+    /// Retained values that go before the queue: at most two replays for each shard.
+    replays: Vec<Replay>,
     window: SendWindow,
     missed: Lag,
     backlog: Backlog,
@@ -379,8 +383,9 @@ impl Subscription {
 
 impl State {
     fn has_work(&self) -> bool {
+        let has_messages = !self.queue.is_empty() || !self.replays.is_empty();
         !self.backlog.closed
-            && (self.missed.has_unreported() || (!self.queue.is_empty() && self.window.available() > 0 && !self.silent))
+            && (self.missed.has_unreported() || (has_messages && self.window.available() > 0 && !self.silent))
     }
 }
 
@@ -398,7 +403,11 @@ impl Source for Subscription {
             if allowed == 0 || state.silent {
                 break;
             }
-            let Some(slice) = state.queue.pop(allowed) else { break };
+            let next = match state.replays.is_empty() {
+                true => state.queue.pop(allowed),
+                false => self.next_retained(&mut state, now, batch),
+            };
+            let Some(slice) = next else { break };
             if needs_filter && !self.may_receive(&slice.run().topic) {
                 // No `Lagged`: the client must not learn of these messages.
                 self.shared.drop_slice(&slice.requeued(), 1, DropReason::Denied);

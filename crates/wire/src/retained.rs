@@ -11,6 +11,16 @@ use crate::cursor::Cursor;
 use crate::entry::{self, EntryLimits};
 use crate::{DecodeError, MAX_HEADERS, PeerId};
 
+/// Bytes in front of the topic.
+pub const FIXED_LEN: usize = 102;
+
+/// The topic of an encoded record, without decoding the rest. Empty if the record is cut short.
+#[inline]
+pub fn topic_of(record: &[u8]) -> &[u8] {
+    let Some((&[.., low, high, _, _, _, _], rest)) = record.split_first_chunk::<FIXED_LEN>() else { return &[] };
+    rest.get(..u16::from_le_bytes([low, high]).into()).unwrap_or_default()
+}
+
 /// Orders the updates of one topic: the greater stamp wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
@@ -56,6 +66,15 @@ impl<'a> Record<'a> {
 
     /// Splits the first record off `bytes`.
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, DecodeError> {
+        let record = Self::decode_trusted(bytes)?;
+        if entry::validate(record.entry, &EntryLimits { payload: usize::MAX, headers: MAX_HEADERS })?.messages != 1 {
+            return Err(DecodeError::invalid("retained value", "has more than one message"));
+        }
+        Ok(record)
+    }
+
+    /// As [`Record::decode`], without checking the entry.
+    pub fn decode_trusted(bytes: &mut &'a [u8]) -> Result<Self, DecodeError> {
         let mut cursor = Cursor::new(bytes, "retained value");
         let stamp = Stamp { time: cursor.u64()?, node: PeerId::from_public_key(cursor.array()?) };
         let publisher = PeerId::from_public_key(cursor.array()?);
@@ -63,9 +82,6 @@ impl<'a> Record<'a> {
         let (topic_len, entry_len) = (cursor.u16()?, cursor.u32()?);
         let topic = cursor.str(topic_len.into(), "topic")?;
         let entry = cursor.bytes(entry_len as usize, "entry")?;
-        if entry::validate(entry, &EntryLimits { payload: usize::MAX, headers: MAX_HEADERS })?.messages != 1 {
-            return Err(DecodeError::invalid("retained value", "has more than one message"));
-        }
         *bytes = cursor.rest();
         Ok(Self { stamp, publisher, instance, seq, expires, topic, entry })
     }

@@ -24,7 +24,7 @@ use sinew_wire::{MAX_HEADERS, MAX_PAYLOAD};
 use super::declare::declare;
 use super::kinds::{self, LogFormat, UseRelays};
 use super::{ADMIN_PORT, Secret};
-use crate::memory::{scaled, scarce};
+use crate::memory::{scaled, scaled_retained, scarce};
 
 const MIB: u64 = 1 << 20;
 const HOUR: Duration = secs(3_600);
@@ -220,7 +220,8 @@ declare! {
     }
 
     /// Resource limits. An error caused by a limit names it. With less than 1 GiB of memory, the defaults of
-    /// `queue_memory`, `retained_bytes`, `call_cache` and the numbers of subscriptions are scaled down.
+    /// `queue_memory`, `call_cache` and the numbers of subscriptions are scaled down. With less than 4 GiB, so are
+    /// those of `retained_values` and `retained_bytes`.
     limits: pub struct Limits {
         /// Connected clients.
         max_clients: usize = 10_000, COUNT in 1..;
@@ -263,9 +264,9 @@ declare! {
         dedup_window: Duration = secs(120), TIME in TIMEOUTS;
         /// Topics whose last value is retained. The limit applies separately to persistent values (saved and
         /// replicated) and local ones (only in this node's memory).
-        retained_values: usize = 10_000, COUNT in ..=MAX_TABLE;
+        retained_values: usize = scaled_retained(2_000_000, 10_000) as usize, COUNT in ..=MAX_TABLE;
         /// Bytes of retained values. Like `retained_values`, the limit applies to each kind separately.
-        retained_bytes: u64 = scaled(32 * MIB, MIB), SCALED_SIZE;
+        retained_bytes: u64 = scaled_retained(512 * MIB, MIB), SCALED_SIZE;
         /// Topics whose route (the list of matching subscribers) is cached.
         plan_cache: usize = 16_384, COUNT in 1..=MAX_TABLE;
         /// Services and procedures announced on the node.

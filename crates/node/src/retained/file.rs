@@ -1,73 +1,91 @@
-//! The file of persistent retained values. `docs/retained.md` describes the format.
+//! The file of persistent retained values: when changes are appended to it, and when it is written anew.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufReader, ErrorKind};
 use std::path::PathBuf;
 use std::time::Instant;
 
-use bytes::Bytes;
-use sinew_pubsub::PubSub;
+use sinew_pubsub::{PubSub, RetainedMark};
 use sinew_store::atomic_file;
 
+use super::format;
+
 pub(super) const NAME: &str = "retained";
-const MAGIC: &[u8] = b"SINEWRET";
-const VERSION: u32 = 1;
+
+/// The file is written anew when it exceeds twice its current records by this much.
+const SLACK: u64 = 1 << 20;
+
+/// A drain leaves up to this many bytes of records in the format of earlier releases, so that the node can be rolled
+/// back. It is more than they held by default.
+const MAX_PLAIN: usize = 64 << 20;
 
 /// All methods block on the disk.
 #[derive(Debug)]
 pub(super) struct RetainedFile {
     pub(super) path: PathBuf,
     pubsub: PubSub,
-    /// The number of changes that the file includes.
-    saved: u64,
+    /// The updates that the file includes.
+    saved: RetainedMark,
+    /// Where to append. `None` if the next save must write the whole file.
+    end: Option<u64>,
 }
 
 impl RetainedFile {
     /// Loads the values into `pubsub`, if the file exists.
     pub(super) fn open(path: PathBuf, pubsub: PubSub) -> io::Result<Self> {
-        match fs::read(&path) {
-            Ok(bytes) => pubsub.restore_retained(records(&bytes)?, Instant::now()).map_err(io::Error::other)?,
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
+        let restore = |records: &[u8]| pubsub.restore_retained(records, Instant::now()).map_err(io::Error::other);
+        let end = match File::open(&path) {
+            Ok(file) => format::read(BufReader::new(file), restore)?,
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(error),
-        }
-        Ok(Self { path, saved: pubsub.retained_stats().changes, pubsub })
+        };
+        Ok(Self { path, saved: pubsub.retained_mark(), pubsub, end })
     }
 
-    /// Replaces the file atomically if a value has changed. Returns the bytes written.
+    /// Saves the changes. Returns the bytes appended.
     pub(super) fn save(&mut self) -> io::Result<u64> {
-        let changes = self.pubsub.retained_stats().changes;
-        if changes == self.saved {
+        let mark = self.pubsub.retained_mark();
+        if mark == self.saved {
             return Ok(0);
         }
-        let chunks = self.pubsub.retained_snapshot().into_chunks();
-        let written = atomic_file::replace(&self.path, |file| write(file, chunks))?;
-        self.saved = changes;
-        Ok(written)
+        let most = 2 * self.pubsub.retained_stats().record_bytes as u64 + SLACK;
+        let mut appended = 0;
+        // Taken, so that a failure is followed by a whole file.
+        if let Some(end) = self.end.take().filter(|end| *end <= most) {
+            let new_end = self.append(end)?;
+            appended = new_end - end;
+            self.end = Some(new_end).filter(|_| !self.pubsub.forgot_retained_since(&self.saved));
+        }
+        if self.end.is_none() {
+            let all = self.pubsub.retained_since(&RetainedMark::default());
+            self.end = Some(atomic_file::replace(&self.path, |file| format::write_blocks(file, all))?);
+        }
+        self.saved = mark;
+        Ok(appended)
     }
-}
 
-fn write(file: &mut File, chunks: impl Iterator<Item = Bytes>) -> io::Result<u64> {
-    file.write_all(&[MAGIC, &VERSION.to_le_bytes()].concat())?;
-    let mut checksum = 0;
-    for chunk in chunks {
-        checksum = crc32c::crc32c_append(checksum, &chunk);
-        file.write_all(&chunk)?;
+    /// The last save of a drain.
+    pub(super) fn close(&mut self) -> io::Result<u64> {
+        let mark = self.pubsub.retained_mark();
+        if self.pubsub.retained_stats().record_bytes > MAX_PLAIN || (self.end.is_none() && mark == self.saved) {
+            return self.save();
+        }
+        let all = self.pubsub.retained_since(&RetainedMark::default());
+        let end = self.end.take();
+        if let Err(error) = atomic_file::replace(&self.path, |file| format::write_plain(file, all)) {
+            // A disk without room for a second file may still take the changes.
+            self.end = end.filter(|_| error.kind() == ErrorKind::StorageFull);
+            return self.save();
+        }
+        self.saved = mark;
+        Ok(0)
     }
-    file.write_all(&checksum.to_le_bytes())?;
-    Ok(file.metadata()?.len())
-}
 
-/// Checks the header and the checksum, and returns what is between them.
-fn records(file: &[u8]) -> io::Result<&[u8]> {
-    let invalid = |why: &str| io::Error::new(ErrorKind::InvalidData, why);
-    let header = file.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk);
-    let (version, rest) = header.ok_or_else(|| invalid("the file has no valid header"))?;
-    let version = u32::from_le_bytes(*version);
-    if version != VERSION {
-        return Err(invalid(&format!("the file has format {version}, and this release reads format {VERSION}")));
-    }
-    match rest.split_last_chunk() {
-        Some((records, checksum)) if crc32c::crc32c(records) == u32::from_le_bytes(*checksum) => Ok(records),
-        _ => Err(invalid("the file is damaged: its checksum is wrong")),
+    fn append(&self, at: u64) -> io::Result<u64> {
+        let mut file = OpenOptions::new().write(true).open(&self.path)?;
+        let end = format::append(&mut file, at, self.pubsub.retained_since(&self.saved))?;
+        file.sync_data()?;
+        format::set_length(&mut file, end)?;
+        file.sync_data().map(|()| end)
     }
 }

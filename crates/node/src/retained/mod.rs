@@ -1,8 +1,10 @@
 //! Saves the persistent retained values, and keeps them equal on all nodes.
 
 mod file;
+mod format;
 mod repair;
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,8 +21,8 @@ use crate::{Settings, component_config};
 
 /// The shortest and the longest pause between two saves.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
-const MAX_PAUSE: Duration = Duration::from_secs(300);
-/// The pause grows with the file, to keep the average below this many bytes a second. Many brokers run on SD cards.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The pause grows with what was appended, to keep the average near this many bytes a second. Many brokers run on SD cards.
 const WRITE_RATE: u64 = 16 << 10;
 /// How often expired values are removed and refusals are logged.
 const SWEEP: Duration = Duration::from_secs(10);
@@ -67,7 +69,7 @@ impl RetainedValues {
     /// Saves the last changes, at the end of a drain.
     pub(crate) async fn save(&self) {
         if let Some(saver) = &self.saver {
-            Arc::clone(saver).save().await;
+            Arc::clone(saver).save(RetainedFile::close).await;
         }
     }
 
@@ -106,16 +108,16 @@ impl Saver {
             tokio::time::sleep(pause).await;
             // A node without persistent values needs no blocking thread.
             if pubsub.retained_stats().changes > 0 {
-                pause = Arc::clone(&self).save().await;
+                pause = Arc::clone(&self).save(RetainedFile::save).await;
             }
         }
     }
 
     /// Returns the pause before the next save.
-    async fn save(self: Arc<Self>) -> Duration {
+    async fn save(self: Arc<Self>, how: fn(&mut RetainedFile) -> io::Result<u64>) -> Duration {
         let saving = spawn_blocking(move || {
             let mut file = self.file.lock();
-            file.save().inspect_err(|error| {
+            how(&mut file).inspect_err(|error| {
                 self.failures.inc();
                 warn!(file = %file.path.display(), %error, "could not save the retained values");
             })
@@ -131,7 +133,10 @@ async fn sweep(pubsub: PubSub) {
     let mut logged = 0;
     loop {
         tokio::time::sleep(SWEEP).await;
-        pubsub.sweep_retained(Instant::now());
+        if pubsub.retained_stats().record_bytes > 0 {
+            let pubsub = pubsub.clone();
+            let _ended_with_the_runtime = spawn_blocking(move || pubsub.sweep_retained(Instant::now())).await;
+        }
         let RetainedStats { values, bytes, refused, .. } = pubsub.retained_stats();
         if refused > logged {
             let advice = "raise limits.retained_values or limits.retained_bytes on all nodes";

@@ -3,7 +3,7 @@
 //! The sender opens a channel, and the receiver answers with its digest. The sender then sends the records of all
 //! buckets that differ, and an empty message. The receiver confirms with an empty message.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::error::Error;
 use std::time::{Duration, Instant};
 
@@ -11,9 +11,9 @@ use bytes::Bytes;
 use sinew_connection::{Channel, End};
 use sinew_peers::Mesh;
 use sinew_pubsub::{Digest, PubSub};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::{Features, MAX_PAYLOAD, PeerId};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking, yield_now};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::debug;
 
@@ -31,6 +31,11 @@ const MAX_WAITING: usize = 16;
 /// The most bytes of a chunk besides its largest payload.
 const CHUNK_OVERHEAD: usize = 256 << 10;
 
+/// The periodic repairs of one node send this many bytes a second at most, on average over [`SEND_AHEAD`]. A node with
+/// lower limits always differs, and would otherwise be sent all values in every round.
+const SEND_RATE: u64 = 256 << 10;
+const SEND_AHEAD: Duration = Duration::from_secs(3_600);
+
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Keeps the list of replicas current. Repairs each node that joins or returns, and one more node in every round.
@@ -39,7 +44,10 @@ pub(super) async fn send_repairs(mesh: Mesh, pubsub: PubSub) {
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut sending, mut due) = (JoinSet::new(), VecDeque::new());
     let mut turn = usize::from(rand::random::<u16>());
+    // For each member, when the bytes that it was sent are paid off.
+    let mut paid_at = HashMap::<PeerId, Instant>::new();
     loop {
+        paid_at.retain(|_, at| *at > Instant::now());
         let members = mesh.members_with(Features::RETAINED);
         let joined = pubsub.set_replicas(&members);
         due.retain(|(peer, _)| members.contains(peer) && !joined.contains(peer));
@@ -51,37 +59,47 @@ pub(super) async fn send_repairs(mesh: Mesh, pubsub: PubSub) {
         }
         tokio::select! {
             Ok(()) = members_changed.changed() => {}
-            Some(_) = sending.join_next() => {}
+            Some(sent) = sending.join_next() => if let Ok((peer, bytes)) = sent {
+                *paid_at.entry(peer).or_insert_with(Instant::now) += Duration::from_millis(bytes * 1_000 / SEND_RATE);
+            },
             _ = rounds.tick() => if due.is_empty() && !members.is_empty() {
                 turn += 1;
-                due.push_back((members[turn % members.len()], IN_TRANSIT));
+                let peer = members[turn % members.len()];
+                if paid_at.get(&peer).is_none_or(|at| *at < Instant::now() + SEND_AHEAD) {
+                    due.push_back((peer, IN_TRANSIT));
+                }
             }
         }
     }
 }
 
-/// A node that has just started may not know this one yet, and refuses the first attempt.
-async fn send_with_retries(mesh: Mesh, pubsub: PubSub, peer: PeerId, min_age: Duration) {
+/// A node that has just started may not know this one yet, and refuses the first attempt. Returns the bytes sent.
+async fn send_with_retries(mesh: Mesh, pubsub: PubSub, peer: PeerId, min_age: Duration) -> (PeerId, u64) {
+    let mut sent = 0;
     for pause_ms in [0, 100, 1_000] {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        match send(&mesh, &pubsub, peer, min_age).await {
-            Ok(()) => return,
+        match send(&mesh, &pubsub, peer, min_age, &mut sent).await {
+            Ok(()) => break,
             Err(error) => debug!(peer = %peer.short(), %error, "could not compare retained values"),
         }
     }
+    (peer, sent)
 }
 
-async fn send(mesh: &Mesh, pubsub: &PubSub, peer: PeerId, min_age: Duration) -> Result<(), Failure> {
-    let mut snapshot = pubsub.retained_snapshot();
-    if snapshot.is_empty() {
+async fn send(mesh: &Mesh, pubsub: &PubSub, peer: PeerId, min_age: Duration, sent: &mut u64) -> Result<(), Failure> {
+    if pubsub.retained_stats().record_bytes == 0 {
         return Ok(());
     }
     let Channel { mut sender, mut receiver, .. } = mesh.open_channel(peer, CHANNEL).await?;
     let digest = step(receiver.recv(size_of::<Digest>())).await?;
-    snapshot.keep_differences(digest.as_chunks().0.try_into()?, min_age);
-    for chunk in snapshot.into_chunks().chain([Bytes::new()]) {
+    let mut chunks = pubsub.retained_differences(digest.as_chunks().0.try_into()?, min_age, MAX_PAYLOAD);
+    // One chunk can take a search through all values.
+    while let (Some(chunk), rest) = spawn_blocking(move || (chunks.next(), chunks)).await? {
+        chunks = rest;
+        *sent += chunk.len() as u64;
         step(sender.send(chunk)).await?;
     }
+    step(sender.send(Bytes::new())).await?;
     step(receiver.recv(0)).await.map(drop)
 }
 
@@ -98,7 +116,7 @@ pub(super) async fn receive_repairs(mesh: Mesh, pubsub: PubSub, max_payload: usi
 
 async fn receive(channel: Channel, pubsub: &PubSub, max_chunk: usize) -> Result<(), Failure> {
     let Channel { mut sender, mut receiver, .. } = channel;
-    let digest = Bytes::copy_from_slice(pubsub.retained_snapshot().digest().as_flattened());
+    let digest = Bytes::copy_from_slice(pubsub.retained_digest().as_flattened());
     step(sender.send(digest)).await?;
     loop {
         let chunk = step(receiver.recv(max_chunk)).await?;
@@ -108,6 +126,7 @@ async fn receive(channel: Channel, pubsub: &PubSub, max_chunk: usize) -> Result<
             return Ok(());
         }
         pubsub.repair_retained(&chunk, Instant::now())?;
+        yield_now().await;
     }
 }
 

@@ -56,7 +56,7 @@ impl ClientSession {
                     codec.write(Item::Published(&result), self, output, now);
                 }
                 None => {
-                    if codec.room() > 0 {
+                    if codec.room() > 0 && !self.queue.is_searching() {
                         self.subscriptions.former_members.clear();
                     }
                     return false;
@@ -83,6 +83,9 @@ impl ClientSession {
         let declined = std::mem::take(&mut self.declined);
         if declined == 0 {
             return;
+        }
+        if retained {
+            self.queue.skip_retained(|number| subscriptions.contains(&number));
         }
         if declined < count {
             slice.split_front(count - declined);

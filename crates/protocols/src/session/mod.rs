@@ -238,6 +238,7 @@ impl ClientSession {
         self.subscriptions.end_all();
         self.subscriptions.revoked.clear();
         self.requests.cancel_calls();
+        self.queue.skip_retained(|_| true);
         while let Some(item) = self.queue.pop(usize::MAX, usize::MAX, Instant::now()) {
             if let Queued::Messages { confirm: Some(token), .. } = item {
                 self.confirm(token);

@@ -1,6 +1,5 @@
 //! Applies the records of other nodes and of the node's own file.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use sinew_topic::Topic;
@@ -9,8 +8,8 @@ use sinew_wire::entry::Entries;
 use sinew_wire::retained::{Record, Stamp};
 
 use super::table::Allowance;
-use super::value::Value;
 use crate::hub::{Hub, PubSub};
+use crate::retained::value::Value;
 use crate::shard::{LockedRoute, ShardState};
 
 /// The topic of a copy that the forwarded message follows.
@@ -39,7 +38,8 @@ impl Source {
 }
 
 impl PubSub {
-    /// Adds the records that this node has saved, whatever the limits. Fails at the first malformed one.
+    /// Applies the records that this node has saved, in their order and whatever the limits. Fails at the first
+    /// malformed one.
     pub fn restore_retained(&self, records: &[u8], now: Instant) -> Result<(), Refusal> {
         self.0.merge_all(records, Source::File, now)
     }
@@ -63,26 +63,28 @@ impl Hub {
             if sinew_topic::is_read_only(record.topic) {
                 return Err(Refusal::Reserved);
             }
-            let value = Value::from_record(&record, topic, &self.shared.budget, now);
-            if value.payload_len() > self.shared.forwarding.limits.entry.payload {
-                // SDK clients would close their connection on a message above the limit.
-                self.persistence.refused.fetch_add(1, Relaxed);
-            } else if source == Source::File {
-                self.store(&value, source, &mut self.shards[self.shard_index(record.topic)].state.lock(), now);
-            } else {
-                self.merge(&value, source, now);
+            let value = Value::from_record(&record, now);
+            let mut state = self.shards[self.shard_index(record.topic)].state.lock();
+            if source == Source::File {
+                self.store(&value, source, &mut state, now);
+            } else if state.persistent.values.get(value.key()).is_none_or(|last| last.stamp() < record.stamp) {
+                // Most records of a repair are known, and need no route.
+                drop(state);
+                self.merge(&topic, &value, source, now);
             }
         }
         Ok(())
     }
 
-    fn merge(&self, value: &Value, source: Source, now: Instant) {
-        let LockedRoute { route, mut state, .. } = self.find(value.topic());
+    fn merge(&self, topic: &Topic, value: &Value, source: Source, now: Instant) {
+        let LockedRoute { route, mut state, .. } = self.find(topic);
         if self.store(value, source, &mut state, now) && source != Source::CopyBeforeMessage {
             // These subscriptions began with an older value, and the publisher's node could not send them the message.
+            let mut slice = None;
             for subscription in route.direct.iter().filter(|subscription| subscription.spec.last) {
-                if !route.count_thinned(&value.slice, subscription.thin(&value.slice)) {
-                    subscription.push([value.slice.clone()]);
+                let slice = slice.get_or_insert_with(|| value.to_slice(&self.shared.budget, now));
+                if !route.count_thinned(slice, subscription.thin(slice)) {
+                    subscription.push([slice.clone()]);
                 }
             }
         }
@@ -90,25 +92,27 @@ impl Hub {
 
     /// Returns whether subscribers now see another value.
     fn store(&self, value: &Value, source: Source, state: &mut ShardState, now: Instant) -> bool {
-        let (topic, publisher) = (value.topic(), value.slice.run().origin.peer);
-        if state.persistent.stamp(topic).is_some_and(|known| known >= value.stamp) {
+        let Record { stamp, publisher, topic, .. } = value.record();
+        let last = state.persistent.values.get(value.key());
+        // The file has the updates in their order, and a deletion there may have the stamp of its value.
+        if source != Source::File && last.as_ref().is_some_and(|last| last.stamp() >= stamp) {
             return false;
         }
-        if self.shared.access.get().is_some_and(|access| !access.may_retain(publisher, topic.as_str())) {
+        if self.shared.access.get().is_some_and(|access| !access.may_retain(publisher, topic)) {
             // This node's list may be out of date. With an earlier stamp, a later repair can still bring the value.
-            state.persistent.delete(topic, Stamp { time: value.stamp.time.saturating_sub(1), ..value.stamp });
+            state.persistent.delete(value, Stamp { time: stamp.time.saturating_sub(1), ..stamp });
             return false;
         }
-        if value.slice.is_expired(now) {
-            state.persistent.delete(topic, value.stamp);
+        if value.is_expired(now) {
+            state.persistent.delete(value, stamp);
             return false;
         }
-        let is_change = !value.is_deletion() || state.persistent.values.contains_key(topic);
+        let is_change = !value.is_deletion() || last.as_ref().is_some_and(|last| !last.is_deletion());
         let allowance = if source == Source::File { Allowance::Unlimited } else { Allowance::Headroom };
-        let is_stored = state.persistent.put(value, allowance);
-        // A local value has no stamp. A tombstone that arrives by repair may be much older than it.
+        let is_stored = state.persistent.put(value, last.as_ref(), allowance);
+        // A local value has no stamp. A deletion that arrives by repair may be much older than it.
         if is_stored && (is_change || source != Source::Repair) {
-            state.retained.remove(topic);
+            state.retained.remove(value.key());
         }
         is_stored && is_change
     }

@@ -12,11 +12,11 @@ use sinew_wire::retained::Stamp;
 
 use super::merge::{COPY_ALONE, COPY_BEFORE_MESSAGE};
 use super::table::Allowance;
-use super::value::{Value, wall_clock};
 use crate::client::ClientState;
 use crate::hub::Hub;
 use crate::node_queue::Forwarded;
 use crate::reach::Recipients;
+use crate::retained::value::{Value, wall_clock};
 use crate::route::Route;
 use crate::run::{Origin, Run, Slice};
 use crate::shard::ShardState;
@@ -31,30 +31,30 @@ impl Hub {
         state: &mut ShardState,
         now: Instant,
     ) {
-        let (topic, budget) = (&route.topic, &self.shared.budget);
+        let last = state.persistent.values.get(route.topic.as_str().as_bytes());
         let from_sdk = client.is_some_and(|client| client.queue.is_none());
-        let replaces = state.persistent.values.contains_key(topic);
+        let replaces = last.as_ref().is_some_and(|last| !last.is_deletion());
         let is_persistent = !from_sdk || replaces || self.persistence.includes_sdk.load(Relaxed);
         let Some(&node) = self.shared.node.get().filter(|_| is_persistent) else {
-            return state.retained.keep(slice, budget);
+            return state.retained.keep(slice, now);
         };
-        let earliest = state.persistent.stamp(topic).map_or(0, |last| last.time.saturating_add(1));
-        let mut value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, budget, now);
+        let earliest = last.as_ref().map_or(0, |last| last.stamp().time.saturating_add(1));
+        let mut value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, now);
         // A will directly follows the value that it replaces. So it loses to whatever the client has published
         // meanwhile on the other side of a partition. A deletion keeps its time, which says when to forget it.
         let is_will = !from_sdk && client.is_some_and(ClientState::is_silent);
         if is_will && replaces && !value.is_deletion() {
-            value.stamp.time = earliest;
+            value = Value::new(slice, Stamp { time: earliest, node }, now);
         }
-        if state.persistent.put(&value, Allowance::Limit) {
-            state.retained.remove(topic);
+        if state.persistent.put(&value, last.as_ref(), Allowance::Limit) {
+            state.retained.remove(value.key());
             self.replicate(&value, route, now);
         } else if from_sdk {
             // The SDK promises that the newest value is always kept, so it becomes a local one.
             if replaces {
-                state.persistent.delete(topic, value.stamp);
+                state.persistent.delete(&value, value.stamp());
             }
-            state.retained.keep(slice, budget);
+            state.retained.keep(slice, now);
         } else if let Some(ack) = &slice.run().ack {
             ack.refuse(RefusedRun::RetainedFull);
         }
@@ -75,10 +75,9 @@ impl Hub {
     /// A message of this node whose payload is the value's record. `None` if there is no memory or frame for it; the
     /// next comparison of digests then transfers the value.
     fn wrap(&self, value: &Value, topic: &str, now: Instant) -> Option<Forwarded> {
-        let (mut record, mut entries) = (BytesMut::new(), BytesMut::new());
-        value.encode(&mut record);
-        Entry { id: &[], headers: &[], payload: &record }.encode(&mut entries);
-        let origin = Arc::new(Origin { peer: value.stamp.node, instance: 0 });
+        let mut entries = BytesMut::new();
+        Entry { id: &[], headers: &[], payload: value.encoded() }.encode(&mut entries);
+        let origin = Arc::new(Origin { peer: value.stamp().node, instance: 0 });
         let summary = Summary { messages: 1, any_id: false, any_headers: false };
         let run = Run::new(Topic::parse(topic).ok()?, &origin, entries.freeze(), summary, 1, now);
         let run = run.admitted(0, &self.shared.budget);

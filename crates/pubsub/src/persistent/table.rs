@@ -1,24 +1,23 @@
 //! The persistent values of one shard, and the totals of the node.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::time::Instant;
 
-use lru::LruCache;
 use parking_lot::RwLock;
-use sinew_core::Batch;
-use sinew_topic::{Pattern, Topic};
 use sinew_wire::retained::Stamp;
 
-use super::value::{Value, wall_clock};
+use super::digest::Sums;
 use crate::config::PubSubConfig;
 use crate::node::Remote;
-use crate::run::{Run, Slice};
+use crate::retained::value::{Value, wall_clock};
+use crate::retained::values::Values;
 
 /// How long a deletion is remembered, in microseconds. A node that was away for longer brings the value back.
-const TOMBSTONE_LIFE: u64 = 24 * 3_600 * 1_000_000;
+const DELETION_LIFE: u64 = 24 * 3_600 * 1_000_000;
+
+/// A shard may remember this many deletions however many the others have, unless the limit on values is lower.
+const OWN_DELETIONS: usize = 10_000;
 
 /// What the shards of a node share.
 #[derive(Debug, Default)]
@@ -27,6 +26,10 @@ pub(crate) struct Persistence {
     max_bytes: usize,
     pub(super) values: AtomicUsize,
     pub(super) bytes: AtomicUsize,
+    deletions: AtomicUsize,
+    /// Of values and deletions.
+    pub(super) record_bytes: AtomicUsize,
+    pub(super) sums: Sums,
     pub(super) changes: AtomicU64,
     pub(super) refused: AtomicU64,
     /// Whether the values of SDK clients are persistent too.
@@ -63,91 +66,103 @@ impl Allowance {
 
 #[derive(Debug)]
 pub(crate) struct Table {
-    pub(super) values: BTreeMap<Topic, Value>,
-    /// The stamps of deleted values. Beyond the limit on values, the oldest are forgotten early.
-    pub(super) tombstones: LruCache<Topic, Stamp>,
+    /// The last update of each topic: a value or a deletion.
+    pub(crate) values: Values,
+    /// The deletions, by time and serial. Beyond the limit on values, the oldest are forgotten early.
+    deletions: BTreeMap<(u64, u64), Value>,
+    /// The greatest serial of a deletion that was forgotten.
+    pub(super) forgotten: u64,
     all: Arc<Persistence>,
 }
 
 impl Table {
     pub(crate) fn new(all: Arc<Persistence>) -> Self {
-        Self { values: BTreeMap::new(), tombstones: LruCache::unbounded(), all }
+        Self { values: Values::default(), deletions: BTreeMap::new(), forgotten: 0, all }
     }
 
-    /// The stamp of the topic's last update.
-    pub(super) fn stamp(&self, topic: &Topic) -> Option<Stamp> {
-        self.values.get(topic).map(|value| value.stamp).or_else(|| self.tombstones.peek(topic).copied())
-    }
-
-    /// Stores a value or a deletion. Returns `false`, and keeps the old value, if there is no room.
-    pub(super) fn put(&mut self, value: &Value, allowance: Allowance) -> bool {
-        let (topic, all) = (value.topic(), &self.all);
+    /// Stores a value or a deletion in place of `last`, the topic's last update. Returns `false`, and keeps the old
+    /// value, if there is no room.
+    pub(super) fn put(&mut self, value: &Value, last: Option<&Value>, allowance: Allowance) -> bool {
         if value.is_deletion() {
-            self.delete(topic, value.stamp);
+            self.delete(value, value.stamp());
             return true;
         }
-        let old = self.values.get(topic).map(|old| old.slice.bytes());
-        let growth = value.slice.bytes().saturating_sub(old.unwrap_or(0));
+        let (old, all) = (last.filter(|last| !last.is_deletion()).map(Value::entry_bytes), &self.all);
+        let growth = value.entry_bytes().saturating_sub(old.unwrap_or(0));
         let too_many = old.is_none() && all.values.load(Relaxed) >= allowance.of(all.max_values);
         if too_many || (growth > 0 && all.bytes.load(Relaxed) + growth > allowance.of(all.max_bytes)) {
-            let refused = all.refused.fetch_add(1, Relaxed) + 1;
+            let (topic, refused) = (value.topic(), all.refused.fetch_add(1, Relaxed) + 1);
             // Ever less often. An MQTT 3.1.1 client gets no error, so the operator has to see it.
             if refused.is_power_of_two() {
                 tracing::warn!(%topic, refused, "no room for a persistent value: raise limits.retained_values or limits.retained_bytes");
             }
             return false;
         }
-        all.values.fetch_add(old.is_none().into(), Relaxed);
-        all.bytes.fetch_add(value.slice.bytes(), Relaxed);
-        all.bytes.fetch_sub(old.unwrap_or(0), Relaxed);
-        all.changes.fetch_add(1, Relaxed);
-        self.tombstones.pop(topic);
-        self.values.insert(topic.clone(), value.clone());
+        self.replace(value.clone());
         true
     }
 
-    pub(super) fn delete(&mut self, topic: &Topic, stamp: Stamp) {
-        if let Some(old) = self.values.remove(topic) {
-            self.all.values.fetch_sub(1, Relaxed);
-            self.all.bytes.fetch_sub(old.slice.bytes(), Relaxed);
-        }
-        self.all.changes.fetch_add(1, Relaxed);
-        self.tombstones.put(topic.clone(), stamp);
-        if self.tombstones.len() > self.all.max_values {
-            self.tombstones.pop_lru();
+    /// Deletes whatever the topic of `value` holds.
+    pub(crate) fn delete(&mut self, value: &Value, stamp: Stamp) {
+        self.replace(value.deletion(stamp));
+        let most = self.all.max_values;
+        if self.all.deletions.load(Relaxed) > most && self.deletions.len() > most.min(OWN_DELETIONS) {
+            self.forget_oldest();
         }
     }
 
-    pub(crate) fn runs(&self) -> impl Iterator<Item = &Run> {
-        self.values.values().map(|value| &**value.slice.run())
-    }
-
-    /// Deletes the values that `keep` rejects. They keep their stamps, because every node decides the same by itself.
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Run) -> bool) {
-        let rejected: Vec<Value> = self.values.values().filter(|value| !keep(value.slice.run())).cloned().collect();
-        rejected.iter().for_each(|value| self.delete(value.topic(), value.stamp));
-    }
-
-    /// Removes expired values and old tombstones.
-    pub(super) fn sweep(&mut self, now: Instant) {
-        self.retain(|run| run.expires.is_none_or(|at| now < at));
-        let oldest = wall_clock().saturating_sub(TOMBSTONE_LIFE);
-        while self.tombstones.peek_lru().is_some_and(|(_, stamp)| stamp.time < oldest) {
-            self.tombstones.pop_lru();
+    /// Deletes a value that a walk has found, unless it was replaced since. The deletion keeps its stamp, because
+    /// every node decides the same by itself.
+    pub(crate) fn discard(&mut self, value: &Value) {
+        if self.values.get(value.key()).is_some_and(|last| last.serial == value.serial) {
+            self.delete(value, value.stamp());
         }
     }
 
-    /// The values that a pattern matches, oldest first, without the expired ones.
-    pub(crate) fn matching(&self, pattern: &Pattern, now: Instant) -> impl Iterator<Item = Slice> {
-        let prefix = pattern.literal_prefix();
-        let end = if pattern.is_literal() { Bound::Included(pattern.as_str()) } else { Bound::Unbounded };
-        let candidates = self.values.range::<str, _>((Bound::Included(prefix), end));
-        let mut found: Vec<&Value> = candidates
-            .take_while(|(topic, _)| topic.as_str().starts_with(prefix))
-            .filter(|(topic, value)| pattern.matches(topic.as_str()) && !value.slice.is_expired(now))
-            .map(|(_, value)| value)
-            .collect();
-        found.sort_unstable_by_key(|value| value.stamp.time);
-        found.into_iter().map(|value| value.slice.clone())
+    /// Forgets one deletion that is too old. Returns whether there was one.
+    pub(super) fn forget_outdated(&mut self) -> bool {
+        let oldest = wall_clock().saturating_sub(DELETION_LIFE);
+        let is_outdated = self.deletions.first_key_value().is_some_and(|((time, _), _)| *time < oldest);
+        if is_outdated {
+            self.forget_oldest();
+        }
+        is_outdated
+    }
+
+    fn forget_oldest(&mut self) {
+        if let Some(deletion) = self.deletions.values().next().and_then(|oldest| self.values.remove(oldest.key())) {
+            self.forgotten = self.forgotten.max(deletion.serial);
+            self.uncount(&deletion);
+        }
+    }
+
+    fn replace(&mut self, mut value: Value) {
+        if let Some(old) = self.values.put(&mut value) {
+            self.uncount(&old);
+        }
+        let all = &self.all;
+        all.changes.fetch_add(1, Relaxed);
+        all.record_bytes.fetch_add(value.encoded().len(), Relaxed);
+        if value.is_deletion() {
+            all.deletions.fetch_add(1, Relaxed);
+            self.deletions.insert((value.stamp().time, value.serial), value);
+        } else {
+            all.values.fetch_add(1, Relaxed);
+            all.bytes.fetch_add(value.entry_bytes(), Relaxed);
+            all.sums.add(&value.record());
+        }
+    }
+
+    fn uncount(&mut self, old: &Value) {
+        let all = &self.all;
+        all.record_bytes.fetch_sub(old.encoded().len(), Relaxed);
+        if old.is_deletion() {
+            all.deletions.fetch_sub(1, Relaxed);
+            self.deletions.remove(&(old.stamp().time, old.serial));
+        } else {
+            all.values.fetch_sub(1, Relaxed);
+            all.bytes.fetch_sub(old.entry_bytes(), Relaxed);
+            all.sums.subtract(&old.record());
+        }
     }
 }

@@ -34,6 +34,7 @@ impl Subscription {
         }
         let mut state = self.state.lock();
         state.backlog.closed = true;
+        state.replays.clear();
         let mut left = Vec::new();
         if let Some(mut untaken) = state.untaken.take() {
             self.take_back(&mut state, &mut untaken, cause, &mut left);

@@ -40,6 +40,7 @@ impl Subscription {
         let (missed, backlog) = (Lag::default(), Backlog::default());
         let state = State {
             queue,
+            replays: Vec::new(),
             window,
             missed,
             backlog,

@@ -5,6 +5,7 @@ mod demand;
 mod intervals;
 mod repair;
 mod replies;
+mod retained;
 mod shared_queue;
 
 use std::sync::Arc;

@@ -9,7 +9,7 @@ pub(crate) fn repair_with(publisher: PeerId, topic: &str, payload: &str) -> impl
     let (queue, _) = session(&other, 1);
     let mut client = other.client_of(Arc::clone(queue.client()), publisher, 1);
     client.publish_with(topic, &[payload], Options { retain: true, ..Options::default() });
-    let records = other.hub.retained_snapshot().into_chunks().next().expect("a value");
+    let records = other.hub.retained_since(&sinew_pubsub::RetainedMark::default()).next().expect("a value");
     move |service| service.hub.repair_retained(&records, Instant::now()).expect("valid")
 }
 

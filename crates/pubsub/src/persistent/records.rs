@@ -1,0 +1,146 @@
+//! What the node needs to save its persistent values and to send them to another node.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use sinew_wire::PeerId;
+
+use super::digest::{Digest, bucket};
+use crate::hub::PubSub;
+use crate::retained::value::{Value, wall_clock};
+use crate::retained::values::Values;
+
+/// A chunk of records ends once it has this many bytes.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Counts of the persistent values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetainedStats {
+    /// Topics with a value.
+    pub values: usize,
+    /// Their entry bytes.
+    pub bytes: usize,
+    /// The bytes of the records of all values and remembered deletions.
+    pub record_bytes: usize,
+    /// Updates since the start.
+    pub changes: u64,
+    /// Updates that a limit kept out.
+    pub refused: u64,
+}
+
+/// A moment in the updates of a node's persistent values. The default is before the first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RetainedMark(Vec<u64>);
+
+impl RetainedMark {
+    fn serial(&self, shard: usize) -> u64 {
+        self.0.get(shard).copied().unwrap_or(0)
+    }
+}
+
+impl PubSub {
+    /// Makes the retained values of SDK clients persistent, like those of other protocols.
+    pub fn persist_sdk_values(&self) {
+        self.0.persistence.includes_sdk.store(true, Relaxed);
+    }
+
+    /// Sets the nodes that get copies of persistent values. Returns those that did not get them until now.
+    pub fn set_replicas(&self, nodes: &[PeerId]) -> Vec<PeerId> {
+        let mut current: Vec<_> = self.0.nodes.read().values().cloned().collect();
+        current.retain(|remote| nodes.contains(&remote.node()));
+        let before = std::mem::replace(&mut *self.0.persistence.replicas.write(), current.clone());
+        current.retain(|remote| !before.iter().any(|known| Arc::ptr_eq(known, remote)));
+        current.iter().map(|remote| remote.node()).collect()
+    }
+
+    /// Counts the persistent values.
+    pub fn retained_stats(&self) -> RetainedStats {
+        let all = &self.0.persistence;
+        RetainedStats {
+            values: all.values.load(Relaxed),
+            bytes: all.bytes.load(Relaxed),
+            record_bytes: all.record_bytes.load(Relaxed),
+            changes: all.changes.load(Relaxed),
+            refused: all.refused.load(Relaxed),
+        }
+    }
+
+    /// Frees the room of old deletions and expired persistent values. With a million values it takes milliseconds.
+    pub fn sweep_retained(&self, now: Instant) {
+        for (shard, values) in self.0.shards.iter().zip(self.tables()) {
+            while shard.state.lock().persistent.forget_outdated() {}
+            for value in values.walk().select(|value| value.is_expired(now)) {
+                shard.state.lock().persistent.discard(&value);
+            }
+        }
+    }
+
+    /// The present moment.
+    pub fn retained_mark(&self) -> RetainedMark {
+        RetainedMark(self.tables().iter().map(Values::last_serial).collect())
+    }
+
+    /// The records of the topics that were updated after `mark`, in chunks of about 64 KiB.
+    ///
+    /// They are read as the iterator advances, which may take as long as a search through all values.
+    pub fn retained_since(&self, mark: &RetainedMark) -> impl Iterator<Item = Bytes> + use<> {
+        let mark = mark.clone();
+        chunks(self.tables().into_iter().enumerate().flat_map(move |(shard, values)| {
+            let serial = mark.serial(shard);
+            values.walk().select(move |value| value.serial > serial)
+        }))
+    }
+
+    /// Whether [`PubSub::retained_since`] may have lacked a deletion, because the node has forgotten it.
+    pub fn forgot_retained_since(&self, mark: &RetainedMark) -> bool {
+        let mut shards = self.0.shards.iter().enumerate();
+        shards.any(|(number, shard)| shard.state.lock().persistent.forgotten > mark.serial(number))
+    }
+
+    /// The digest of the persistent values.
+    pub fn retained_digest(&self) -> Box<Digest> {
+        self.0.persistence.sums.digest()
+    }
+
+    /// As [`PubSub::retained_since`], for the buckets that differ from another node's. Leaves out the updates younger
+    /// than `min_age`, and payloads above `max_payload`. Deletions come first, because they may free room.
+    pub fn retained_differences(
+        &self,
+        theirs: &Digest,
+        min_age: Duration,
+        max_payload: usize,
+    ) -> impl Iterator<Item = Bytes> + use<> {
+        let (ours, now) = (self.retained_digest(), wall_clock());
+        let differs: [bool; 256] = std::array::from_fn(|bucket| ours[bucket] != theirs[bucket]);
+        let is_due = move |value: &Value| {
+            differs[bucket(value.key())]
+                && Duration::from_micros(now.abs_diff(value.stamp().time)) >= min_age
+                && value.payload_len() <= max_payload
+        };
+        let tables = if differs.contains(&true) { self.tables() } else { Vec::new() };
+        let pass = |deletions: bool| {
+            let select = move |value: &Value| value.is_deletion() == deletions && is_due(value);
+            tables.clone().into_iter().flat_map(move |values| values.walk().select(select))
+        };
+        chunks(pass(true).chain(pass(false)))
+    }
+
+    fn tables(&self) -> Vec<Values> {
+        self.0.shards.iter().map(|shard| shard.state.lock().persistent.values.clone()).collect()
+    }
+}
+
+fn chunks(mut values: impl Iterator<Item = Value>) -> impl Iterator<Item = Bytes> {
+    std::iter::from_fn(move || {
+        let mut chunk = BytesMut::new();
+        while chunk.len() < CHUNK_BYTES
+            && let Some(value) = values.next()
+        {
+            chunk.extend_from_slice(value.encoded());
+        }
+        (!chunk.is_empty()).then(|| chunk.freeze())
+    })
+}

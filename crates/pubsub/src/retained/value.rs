@@ -1,0 +1,111 @@
+//! One retained value. It is kept as its encoded record, in one allocation, because a node may hold millions.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::{Bytes, BytesMut};
+use sinew_core::Budget;
+use sinew_topic::Topic;
+use sinew_wire::entry::{self, Entries, Summary};
+use sinew_wire::retained::{self, Record, Stamp};
+
+use crate::run::{Origin, Run, Slice};
+
+/// The wall clock in microseconds. Stamps and expiry times must mean the same on other nodes and after a restart.
+pub(crate) fn wall_clock() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
+}
+
+/// A value, or the deletion of one. Its topic is valid.
+#[derive(Debug, Clone)]
+pub(crate) struct Value {
+    encoded: Arc<[u8]>,
+    expires: Option<Instant>,
+    /// Orders the updates of the table that holds it.
+    pub(crate) serial: u64,
+}
+
+impl Value {
+    /// Copies the last message of a slice.
+    pub(crate) fn new(slice: &Slice, stamp: Stamp, now: Instant) -> Self {
+        let (last, run) = (slice.last(), slice.run());
+        let Origin { peer: publisher, instance } = *run.origin;
+        let expires = run.expires.map_or(0, |at| wall_clock() + at.saturating_duration_since(now).as_micros() as u64);
+        let (topic, entry, seq) = (run.topic.as_str(), last.block(), last.first_seq());
+        Self::encode(&Record { stamp, publisher, instance, seq, expires, topic, entry }, run.expires)
+    }
+
+    /// The caller has checked the topic.
+    pub(crate) fn from_record(record: &Record<'_>, now: Instant) -> Self {
+        let left = (record.expires > 0).then(|| Duration::from_micros(record.expires.saturating_sub(wall_clock())));
+        Self::encode(record, left.and_then(|left| now.checked_add(left)))
+    }
+
+    /// A deletion of this value's topic.
+    pub(crate) fn deletion(&self, stamp: Stamp) -> Self {
+        let (topic, entry) = (self.topic(), &[0; entry::FIXED_LEN]);
+        Self::encode(&Record { stamp, publisher: stamp.node, instance: 0, seq: 0, expires: 0, topic, entry }, None)
+    }
+
+    fn encode(record: &Record<'_>, expires: Option<Instant>) -> Self {
+        let mut encoded = BytesMut::with_capacity(retained::FIXED_LEN + record.topic.len() + record.entry.len());
+        record.encode(&mut encoded);
+        Self { encoded: Arc::from(&encoded[..]), expires, serial: 0 }
+    }
+
+    pub(crate) fn encoded(&self) -> &[u8] {
+        &self.encoded
+    }
+
+    pub(crate) fn record(&self) -> Record<'_> {
+        Record::decode_trusted(&mut self.encoded()).expect("was encoded from a record")
+    }
+
+    pub(crate) fn topic(&self) -> &str {
+        self.record().topic
+    }
+
+    /// The topic, without decoding the rest.
+    pub(crate) fn key(&self) -> &[u8] {
+        retained::topic_of(&self.encoded)
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        self.record().stamp
+    }
+
+    fn entry(&self) -> &[u8] {
+        &self.encoded[retained::FIXED_LEN + self.key().len()..]
+    }
+
+    /// What counts against `retained_bytes`.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.entry().len()
+    }
+
+    pub(crate) fn payload_len(&self) -> usize {
+        Entries::new(self.entry()).next().map_or(0, |(_, entry)| entry.payload.len())
+    }
+
+    pub(crate) fn is_deletion(&self) -> bool {
+        self.payload_len() == 0
+    }
+
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
+        self.expires.is_some_and(|at| at <= now)
+    }
+
+    /// The message for a subscriber. It shares the value's bytes, but may outlive it, and so reserves queue memory
+    /// if that leaves at least as much to others.
+    pub(crate) fn to_slice(&self, budget: &Arc<Budget>, now: Instant) -> Slice {
+        let Record { publisher, instance, seq, topic, entry, .. } = self.record();
+        let topic = Topic::parse(topic).expect("a value has a valid topic");
+        let any_headers = Entries::new(entry).any(|(_, entry)| !entry.headers.is_empty());
+        let summary = Summary { messages: 1, any_id: false, any_headers };
+        let entries = Bytes::from_owner(Arc::clone(&self.encoded)).slice_ref(entry);
+        let run = Run::new(topic, &Arc::new(Origin { peer: publisher, instance }), entries, summary, seq, now);
+        let bytes = entry.len() + Run::OVERHEAD;
+        let memory = (bytes <= budget.free() / 2).then(|| budget.try_reserve(bytes)).flatten();
+        Slice::whole(Arc::new(Run { retained: true, expires: self.expires, memory, ..run }))
+    }
+}
