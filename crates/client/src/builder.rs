@@ -2,7 +2,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig};
-use sinew_wire::{Features, FrameLimits, Hello, MAX_PAYLOAD, PROTOCOL_VERSION, Role};
+use sinew_wire::{Features, FrameLimits, Hello, MAX_LARGE_PAYLOAD, MAX_PAYLOAD, PROTOCOL_VERSION, Role};
 
 use crate::access::TrustedRealm;
 use crate::client::Client;
@@ -58,7 +58,7 @@ impl Client {
                 max_call_bytes: 64 << 20,
                 call_deadline: Duration::from_secs(10),
                 frame_limits: FrameLimits::default(),
-                max_payload: MAX_PAYLOAD,
+                max_payload: MAX_LARGE_PAYLOAD,
             },
         }
     }
@@ -110,8 +110,8 @@ impl Builder {
     /// Shares another client's identity and, over QUIC, its UDP socket. A socket's buffers take megabytes, so this
     /// saves memory in a process with hundreds of clients.
     ///
-    /// Overrides [`Builder::identity`]. [`Builder::max_message_bytes`] must equal that of `other`, whose
-    /// [`Builder::connect_timeout`] also limits this client's handshakes.
+    /// Overrides [`Builder::identity`]. The [`Builder::connect_timeout`] of `other` also limits this client's
+    /// handshakes.
     pub fn beside(mut self, other: &Client) -> Self {
         self.dialer = Some(other.dialer().clone());
         self
@@ -185,7 +185,9 @@ impl Builder {
         self
     }
 
-    /// The largest payload to receive or publish, in bytes. Default 1 MiB; raise it if the nodes allow more.
+    /// The largest payload to publish, in bytes. By default it is what the node allows: 1 MiB, or up to 64 MiB.
+    ///
+    /// With 1 MiB or less it is also the largest payload to receive, and the node reports those above 1 MiB as missed.
     pub const fn max_message_bytes(mut self, bytes: usize) -> Self {
         self.config.max_payload = bytes;
         self
@@ -209,16 +211,19 @@ impl Builder {
         let trusted = profile.map(TrustedRealm::new).transpose();
         let trusted = trusted.map_err(|error| ConnectError::Identity(error.to_string()))?;
         let realm = realm.unwrap_or_else(|| trusted.as_ref().map_or("default", |realm| &realm.name).to_owned());
+        let takes_large = config.max_payload > MAX_PAYLOAD;
+        let features =
+            if takes_large { Features::OURS } else { Features(Features::OURS.0 & !Features::LARGE_PAYLOADS.0) };
         let hello = Hello {
             version: PROTOCOL_VERSION,
             role: Role::Client,
             realm,
             instance: rand::random(),
             name,
-            features: if trusted.is_some() { Features::OURS.with(Features::CERTIFICATE) } else { Features::OURS },
+            features: if trusted.is_some() { features.with(Features::CERTIFICATE) } else { features },
         };
         hello.validate().map_err(ConnectError::Options)?;
-        config.frame_limits = FrameLimits::for_payload(config.max_payload);
+        config.frame_limits = FrameLimits::for_payload(config.max_received());
         let link = LinkConfig {
             frame_limits: config.frame_limits,
             handshake_timeout: config.connect_timeout,

@@ -45,3 +45,10 @@ impl Reconnect {
         Self { min_delay: Duration::ZERO, max_delay: Duration::ZERO, max_attempts: Some(0) }
     }
 }
+
+impl Config {
+    /// The largest payload that a node may deliver. The hello can only say whether that is more than 1 MiB.
+    pub(crate) const fn max_received(&self) -> usize {
+        if self.max_payload > sinew_wire::MAX_PAYLOAD { sinew_wire::MAX_LARGE_PAYLOAD } else { self.max_payload }
+    }
+}

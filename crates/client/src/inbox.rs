@@ -217,7 +217,7 @@ impl Inbox {
             return Ok(false);
         }
         let bytes = run.entries.len() as u64;
-        state.window.receive(bytes)?;
+        if run.messages == 1 { state.window.receive_one(bytes) } else { state.window.receive(bytes) }?;
         state.queued += bytes;
         state.position += u64::from(run.messages);
         state.push(InboxItem::Run(run));

@@ -27,7 +27,7 @@ impl Shared {
             state.finish = state.phase == LinkPhase::Closed;
             // The new writer checks for frames as soon as it starts, so it needs no wake-up.
             state.writer_waits = false;
-            state.max_frame = self.config.frame_limits.run;
+            state.max_frame = self.config.frame_limits.run.min(sinew_wire::FrameLimits::default().run);
             state.features = welcome.features;
             state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);
             if !welcome.features.contains(Features::EVERY) {

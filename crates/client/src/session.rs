@@ -72,8 +72,10 @@ pub(crate) enum SessionEnd {
 
 /// Attaches a link to the client and starts its writer.
 pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> Session {
-    let Established { server, reader, writer, welcome, round_trip } = established;
+    let Established { server, mut reader, writer, welcome, round_trip } = established;
     let config = &shared.config;
+    // The dialer may be that of another client.
+    reader.set_frame_limits(config.frame_limits);
     let connection = Connection {
         server: server.clone(),
         node: welcome.node,
@@ -85,7 +87,7 @@ pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> S
     };
     shared.emit(ConnectionEvent::Connected { server, node: welcome.node, session: welcome.session });
     // Incoming messages are checked against this client's limit, not the node's.
-    let limits = EntryLimits { payload: config.max_payload, headers: sinew_wire::MAX_HEADERS };
+    let limits = EntryLimits { payload: config.max_received(), headers: sinew_wire::MAX_HEADERS };
     let link = shared.attach(connection, &welcome);
     let compress = config.compression && welcome.features.contains(sinew_wire::Features::LZ4);
     let activity = Arc::new(WriteActivity::default());

@@ -110,6 +110,11 @@ pub trait Session {
 
     /// Counts messages that the codec could not pass on to its client.
     fn count_dropped(&mut self, messages: u64);
+
+    /// Appends the payload of a message to `output`. A large one may only be noted, and sent from where it is.
+    fn write_payload(&mut self, payload: &[u8], output: &mut BytesMut) {
+        output.extend_from_slice(payload);
+    }
 }
 
 /// Consecutive messages on one topic, for a client.

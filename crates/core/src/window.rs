@@ -80,8 +80,17 @@ impl ReceiveWindow {
 
     /// Records received bytes. Fails, without any change, if the sender had no credit for them.
     pub const fn receive(&mut self, bytes: u64) -> Result<(), Overrun> {
+        self.receive_within(bytes, self.max_message)
+    }
+
+    /// As [`Self::receive`], for a single message whose size was checked. It may be larger than `max_message`.
+    pub const fn receive_one(&mut self, bytes: u64) -> Result<(), Overrun> {
+        self.receive_within(bytes, if bytes > self.max_message { bytes } else { self.max_message })
+    }
+
+    const fn receive_within(&mut self, bytes: u64, overdraw: u64) -> Result<(), Overrun> {
         let outstanding = self.outstanding.saturating_add(bytes);
-        let allowed = self.size.saturating_add(self.max_message);
+        let allowed = self.size.saturating_add(overdraw);
         if outstanding > allowed {
             return Err(Overrun { outstanding, allowed });
         }

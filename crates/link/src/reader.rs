@@ -125,6 +125,11 @@ impl LinkReader {
         Ok(self.buffer.next_frame()?)
     }
 
+    /// Replaces the limits of [`LinkConfig::frame_limits`], once the greeting has shown what the peer may send.
+    pub const fn set_frame_limits(&mut self, limits: FrameLimits) {
+        self.buffer.limits = limits;
+    }
+
     /// A probe that detects the death of a QUIC peer. `None` for other transports, where the kernel reports it.
     pub fn probe(&self) -> Option<Probe> {
         let connection = self.stream.quic()?.clone();
@@ -210,7 +215,8 @@ impl FrameBuffer {
         if size == 0 {
             self.bytes.resize(INITIAL_SIZE, 0);
         } else if self.end == size {
-            self.bytes.resize(size * 2, 0);
+            let frame = self.front().ok().flatten().map_or(usize::MAX, |(_, whole)| whole);
+            self.bytes.resize((size * 2).min(frame.max(self.ceiling)), 0);
         } else if self.was_full && size < self.ceiling {
             self.bytes.resize((size * 2).min(self.ceiling), 0);
         }

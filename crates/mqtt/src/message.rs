@@ -99,9 +99,9 @@ impl Encoder {
         Self { version, max_packet, missed, max_aliases, aliases: BTreeMap::new(), added: BytesMut::new() }
     }
 
-    /// Returns `false`, and writes nothing, if the packet would be too large for the client.
+    /// Writes a PUBLISH up to its payload. Returns `false`, and writes nothing, if the packet would be too large for the client.
     #[inline]
-    pub(crate) fn write(
+    pub(crate) fn write_head(
         &mut self,
         message: &Message<'_>,
         id: u16,
@@ -133,7 +133,6 @@ impl Encoder {
                 out.extend_from_slice(part);
             }
         }
-        out.extend_from_slice(message.payload);
         true
     }
 

@@ -1,6 +1,7 @@
 //! Writes `MSG` and `HMSG`.
 
 use bytes::BytesMut;
+use sinew_core::session::Session;
 use sinew_wire::Headers;
 use sinew_wire::entry::Entry;
 
@@ -29,6 +30,7 @@ impl Encoder {
         to: Target<'_>,
         entries: impl Iterator<Item = Entry<'a>>,
         mut missed: u64,
+        session: &mut impl Session,
         output: &mut BytesMut,
     ) -> usize {
         let mut bytes = 0;
@@ -55,7 +57,7 @@ impl Encoder {
                 bytes += block.len();
             }
             bytes += payload.len();
-            output.extend_from_slice(payload);
+            session.write_payload(payload, output);
             output.extend_from_slice(b"\r\n");
         }
         bytes

@@ -141,7 +141,7 @@ impl Subscriptions {
         let entries = Entries::new(messages.entries).map(|(_, entry)| entry).take(wanted);
         let subject = subjects::to_nats(messages.topic);
         let to = Target { subject: &subject, sid: &subscription.sid, headers };
-        let bytes = self.encoder.write(to, entries, std::mem::take(&mut subscription.missed), output);
+        let bytes = self.encoder.write(to, entries, std::mem::take(&mut subscription.missed), session, output);
         meter.outbound.count(wanted, bytes);
         subscription.sent += wanted as u64;
         if wanted < messages.count && subscription.group.is_some() {

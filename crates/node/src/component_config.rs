@@ -60,7 +60,7 @@ pub(crate) fn pubsub(config: &Settings) -> PubSubConfig {
     }
 }
 
-/// A node forwards whatever it accepts from its clients, so all nodes of a realm need the same message limits.
+/// A node forwards whatever it accepts from its clients, so all nodes of a realm need the same limit on headers.
 pub(crate) fn forward(config: &Settings) -> ForwardConfig {
     let defaults = ForwardConfig::default();
     ForwardConfig {

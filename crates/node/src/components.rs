@@ -90,7 +90,7 @@ impl Components {
 
         tasks.add(health, "delivery workers", pubsub.pulses().to_vec());
         tasks.add_realm(health, &realm);
-        retained.start(config, realm.others.as_ref().map(|others| &others.mesh), readings);
+        retained.start(realm.others.as_ref().map(|others| &others.mesh), readings);
         let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
         usage.export(registry);
         let access = access.start(config, identity, &gateway, (health, readings)).await;

@@ -19,6 +19,7 @@ pub(crate) struct ProtocolListeners {
     config: ServerConfig,
     offline: OfflineLimits,
     suback_reasons: bool,
+    mqtt_payload: usize,
 }
 
 impl ProtocolListeners {
@@ -45,7 +46,8 @@ impl ProtocolListeners {
             messages: settings.mqtt_offline_messages,
             bytes: component_config::bytes(settings.mqtt_offline_bytes),
         };
-        Ok(Self { listeners, config, offline, suback_reasons: settings.mqtt_suback_reasons })
+        let mqtt_payload = component_config::bytes(settings.mqtt_payload());
+        Ok(Self { listeners, config, offline, mqtt_payload, suback_reasons: settings.mqtt_suback_reasons })
     }
 
     /// Starts accepting. Returns the addresses, with the real ports, and the routes for the admin server.
@@ -58,7 +60,8 @@ impl ProtocolListeners {
         let addresses: Vec<_> = self.listeners.iter().map(|listener| listener.address().clone()).collect();
         let mut routes = Vec::new();
         if !addresses.is_empty() {
-            let (message, budget) = (handles.gateway.config().message, Arc::clone(&handles.budget));
+            let (mut message, budget) = (handles.gateway.config().message, Arc::clone(&handles.budget));
+            message.payload = self.mqtt_payload;
             let mqtt = MqttConfig { message, offline: self.offline, budget, suback_reasons: self.suback_reasons };
             let server = Server::new(&handles.gateway, self.config, mqtt);
             server.export(readings);

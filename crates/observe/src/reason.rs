@@ -62,6 +62,8 @@ reasons! {
         Denied = "denied",
         /// The headers are larger than a client or node of an older version accepts.
         HeadersTooLarge = "headers_too_large",
+        /// The payload is larger than a client, or a node of an older version, accepts.
+        PayloadTooLarge = "payload_too_large",
     }
 }
 

@@ -6,13 +6,16 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use sinew_connection::CLOSE_TIMEOUT;
+use sinew_core::Reservation;
 use sinew_observe::Metrics;
 use sinew_peers::Queued;
 use sinew_wire::Refusal;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::{debug, info};
+
+use crate::shared_payload::SharedPayload;
 
 /// Bytes per read. It starts small, because most clients send little, and grows while reads fill it.
 const MIN_READ: usize = 1 << 10;
@@ -50,6 +53,10 @@ pub(crate) struct Connection {
     pub(crate) input: BytesMut,
     /// To be written. Only append to it.
     pub(crate) output: BytesMut,
+    /// To be written within `output`.
+    pub(crate) payload: Option<Box<SharedPayload>>,
+    /// Pays for `input` while that holds a large message.
+    pub(crate) input_memory: Option<Reservation>,
     pub(crate) remote: Remote,
     stream: Box<dyn ByteStream>,
     /// The part of `output` that the stream has taken.
@@ -62,8 +69,8 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new(stream: Box<dyn ByteStream>, remote: Remote, pending: Option<Queued>, metrics: Metrics) -> Self {
-        let (input, output) = Default::default();
-        Self { input, output, remote, stream, written: 0, read_size: MIN_READ, pending, metrics }
+        let (input, output, payload, input_memory) = Default::default();
+        Self { input, output, payload, input_memory, remote, stream, written: 0, read_size: MIN_READ, pending, metrics }
     }
 
     /// From here on `max_clients` bounds the connection.
@@ -112,12 +119,22 @@ impl Connection {
     }
 
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.written < self.output.len() {
-            let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.output[self.written..]))?;
+        loop {
+            let end = self.payload.as_ref().map_or(self.output.len(), |payload| payload.at);
+            let shared = self.payload.as_mut().filter(|_| self.written == end).map(|payload| &mut payload.rest);
+            let next = shared.as_deref().map_or_else(|| &self.output[self.written..end], |rest| &rest[..]);
+            if next.is_empty() {
+                break;
+            }
+            let written = ready!(Pin::new(&mut self.stream).poll_write(cx, next))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.written += written;
+            match shared {
+                Some(rest) if written == rest.len() => self.payload = None,
+                Some(rest) => rest.advance(written),
+                None => self.written += written,
+            }
             self.metrics.bytes_out.inc_by(written as u64);
         }
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;

@@ -3,6 +3,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_core::{Budget, Reservation};
+use sinew_mqtt::MqttConfig;
 use sinew_observe::{Counter, Metrics};
 use sinew_peers::{Gateway, GatewayConfig, HandshakeLimiter};
 use sinew_pubsub::PubSub;
@@ -20,11 +22,17 @@ const MAX_SETTLES: usize = 32;
 /// A slow client gets this many handshake timeouts: a device on a mobile network can need many seconds.
 const SLOW_TIMEOUTS: u32 = 10;
 
+/// A client's buffer above this size is charged to the queue memory. Only a message above 1 MiB needs one.
+pub(crate) const LARGE_BUFFER: usize = 3 << 19;
+
 /// What the listeners and sessions of a node share.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) gateway: Gateway,
     pub(crate) limits: GatewayConfig,
+    /// The largest payload of any protocol. Each codec applies its own limit.
+    pub(crate) max_payload: usize,
+    budget: Arc<Budget>,
     pub(crate) pubsub: PubSub,
     pub(crate) calls: Calls,
     pub(crate) discovery: Discovery,
@@ -44,11 +52,13 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(gateway: &Gateway) -> Self {
+    pub(crate) fn new(gateway: &Gateway, mqtt: &MqttConfig) -> Self {
         let services = gateway.services();
         Self {
             gateway: gateway.clone(),
             limits: gateway.config().clone(),
+            max_payload: gateway.config().message.payload.max(mqtt.message.payload),
+            budget: Arc::clone(&mqtt.budget),
             pubsub: services.pubsub,
             calls: services.calls,
             discovery: services.discovery,
@@ -67,6 +77,13 @@ impl Context {
     pub(crate) fn over_limit(&self, limit: Limit, allowed: usize) -> Refusal {
         self.metrics.limit_refused(limit).inc();
         Refusal::Limit { limit, allowed: allowed as u64 }
+    }
+
+    /// Charges a large buffer to the queue memory, if that leaves as much again and `1 / spare` of it to others.
+    pub(crate) fn reserve_buffer(&self, bytes: usize, spare: usize) -> Result<Reservation, Refusal> {
+        let limit = self.budget.limit();
+        let memory = self.budget.try_reserve(bytes).filter(|_| self.budget.free() >= bytes.max(limit / spare));
+        memory.ok_or_else(|| self.over_limit(Limit::QueueMemory, limit))
     }
 
     /// Runs a step of a handshake, until the handshake timeout or a drain.

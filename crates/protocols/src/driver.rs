@@ -16,8 +16,10 @@ use sinew_core::session::Codec;
 use sinew_wire::Refusal;
 use tokio::task::yield_now;
 use tokio::time::{sleep_until, timeout};
+use tracing::warn;
 
 use crate::connection::Connection;
+use crate::context::LARGE_BUFFER;
 use crate::session::ClientSession;
 
 /// Reading from a client pauses while this many bytes wait to be written to it. Otherwise replies would pile up for a
@@ -122,6 +124,28 @@ impl<C: Codec> Driver<'_, C> {
         let used = self.codec.read(&self.connection.input, self.session, &mut self.connection.output, now);
         self.session.flush(now);
         self.connection.input.advance(used.map_err(ended_by_codec)?);
+        if self.connection.input.len() > LARGE_BUFFER || self.connection.input_memory.is_some() {
+            self.charge_input()?;
+        }
+        Ok(())
+    }
+
+    /// Charges the part of a large message that has arrived to the queue memory, and frees its buffer afterwards.
+    /// Without memory the connection ends, because clients that waited for each other's might never get it.
+    #[cold]
+    fn charge_input(&mut self) -> Result<(), End> {
+        let Connection { input, input_memory, output, .. } = self.connection;
+        *input_memory = None;
+        if input.len() <= LARGE_BUFFER {
+            *input = BytesMut::from(&input[..]);
+            return Ok(());
+        }
+        let reserved = self.session.context().reserve_buffer(input.len(), 4).inspect_err(|reason| {
+            warn!(%reason, "closed a connection, because there is no memory for its large message");
+            *input = BytesMut::new();
+            self.codec.close(reason, output);
+        });
+        *input_memory = Some(reserved.map_err(End::Refused)?);
         Ok(())
     }
 
@@ -131,7 +155,7 @@ impl<C: Codec> Driver<'_, C> {
         if is_borrowed {
             self.swap_output();
         }
-        let has_more = self.session.deliver(self.codec, &mut self.connection.output, now);
+        let has_more = self.session.deliver_to(self.codec, self.connection, now);
         let written = match self.connection.output.is_empty() {
             true => Poll::Ready(Ok(())),
             false => poll_fn(|cx| Poll::Ready(self.connection.poll_flush(cx))).await,

@@ -23,6 +23,7 @@ mod mqtt;
 mod nats;
 mod server;
 mod session;
+mod shared_payload;
 mod websocket;
 
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};

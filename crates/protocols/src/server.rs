@@ -37,7 +37,7 @@ pub struct Server {
 impl Server {
     /// Creates a server without listeners. Needs a tokio runtime.
     pub fn new(gateway: &Gateway, config: ServerConfig, mqtt: MqttConfig) -> Self {
-        let context = Arc::new(Context::new(gateway));
+        let context = Arc::new(Context::new(gateway, &mqtt));
         let nats = NatsServer::new(&context, config.name, &config.advertise);
         let mqtt = MqttServer::new(&context, mqtt);
         let (tasks, nats_server, mqtt_server) = (context.tasks.clone(), Arc::clone(&nats), Arc::clone(&mqtt));

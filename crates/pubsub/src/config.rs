@@ -77,7 +77,7 @@ pub struct ForwardConfig {
     pub max_patterns: usize,
     /// Runs per node that may be waiting for their result.
     pub max_open_results: usize,
-    /// Size limits for runs from other nodes. They must equal the limits for clients, on every node of the realm.
+    /// The size limits for clients. That of headers also applies to other nodes, and must be the same on all.
     pub limits: RunLimits,
 }
 

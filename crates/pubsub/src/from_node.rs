@@ -7,11 +7,14 @@ use hashbrown::HashSet;
 use lru::LruCache;
 use sinew_core::Interval;
 use sinew_topic::{Pattern, Topic};
+use sinew_wire::MAX_LARGE_PAYLOAD;
+use sinew_wire::entry::EntryLimits;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
 use sinew_wire::{MeshControl, Refusal};
 use tokio::sync::Notify;
 use tracing::warn;
 
+use crate::config::RunLimits;
 use crate::confirm::{Outcome, Wants};
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
@@ -154,7 +157,9 @@ impl Inbound {
             ttl_ms: header.ttl_ms,
         };
         let topic = source.publisher.topic(header.topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-        let mut run = source.publisher.read(topic, block, &hub.shared.forwarding.limits, now)?;
+        // The other node may allow its clients larger payloads than this one does.
+        let limits = EntryLimits { payload: MAX_LARGE_PAYLOAD, ..hub.shared.forwarding.limits.entry };
+        let mut run = source.publisher.read(topic, block, &RunLimits::for_message(limits), now)?;
         run.hops = header.hops;
         let bytes = run.entries.len() as u64;
         if source.blocked && self.pending.saturating_add(bytes) > self.hub.shared.budget.limit() as u64 / BLOCKED_SHARE

@@ -29,7 +29,7 @@ use crate::node_queue::{Forwarded, InFlight, NodeQueue, Sent, encode_forward};
 use crate::reach::Recipients;
 use crate::run::Origin;
 use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
-use crate::{large_headers, reply};
+use crate::{oversized, reply};
 
 /// Missed counts and intervals are sent only while fewer control frames than this are in flight.
 const MAX_REPORTS: usize = 4_096;
@@ -192,13 +192,18 @@ impl Remote {
         rest
     }
 
+    fn set_byte_limit(&self, state: &mut State, arriving: &Forwarded) {
+        let max = state.backlog.stretch(self.shared.forwarding.max_queue_bytes, arriving.bytes(), state.queue.bytes());
+        state.queue.set_byte_limit(self.shared.byte_limit(max, arriving.bytes()));
+    }
+
     fn fill_locked(&self, state: &mut State, item: Forwarded) -> Option<Forwarded> {
-        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.forwarding.max_queue_bytes, item.bytes()));
+        self.set_byte_limit(state, &item);
         state.queue.push_waiting(item).err()
     }
 
     fn push_locked(&self, state: &mut State, item: Forwarded) {
-        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.forwarding.max_queue_bytes, item.bytes()));
+        self.set_byte_limit(state, &item);
         let State { queue, missed, dropped, .. } = state;
         queue.push(item, |gone| {
             *dropped += gone.messages() as u64;
@@ -238,7 +243,7 @@ impl Remote {
             popped = true;
             if item.slice.is_expired(now) {
                 self.drop_locked(state, &item, DropReason::Expired);
-            } else if item.slice.is_requests() || large_headers::exceed(&item.slice, link.features) {
+            } else if item.slice.is_requests() || oversized::is_any(&item.slice, link.features, &self.shared) {
                 self.send_adapted(state, item, link.features, now);
             } else {
                 self.send_run(state, item, now);
@@ -261,21 +266,21 @@ impl Remote {
         state.in_flight.push(Sent::Run(item, token));
     }
 
-    /// Adds this node to the reply addresses, and drops the messages whose headers the other node can't accept.
+    /// Adds this node to the reply addresses, and drops the messages that the other node can't accept.
     #[inline(never)]
     fn send_adapted(&self, state: &mut State, mut item: Forwarded, features: Features, now: Instant) {
         if let Some(node) = self.shared.node.get().filter(|_| item.slice.is_requests()) {
             let max_headers = self.shared.forwarding.limits.entry.headers;
             item.slice = reply::with_prefix(&item.slice, *node, max_headers, &self.shared.budget);
         }
-        if !large_headers::exceed(&item.slice, features) {
+        if !oversized::is_any(&item.slice, features, &self.shared) {
             return self.send_run(state, item, now);
         }
-        for (part, is_large) in item.slice.split_by(large_headers::is_large) {
+        for (part, reason) in oversized::split(&item.slice, features, &self.shared) {
             let part = Forwarded::new(part, Arc::clone(&item.to));
-            match is_large {
-                true => self.drop_locked(state, &part, DropReason::HeadersTooLarge),
-                false => self.send_run(state, part, now),
+            match reason {
+                Some(reason) => self.drop_locked(state, &part, reason),
+                None => self.send_run(state, part, now),
             }
         }
     }

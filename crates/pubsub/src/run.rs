@@ -259,8 +259,8 @@ impl Slice {
     }
 
     /// Splits wherever the result of `test` changes. Returns each part with its result.
-    pub(crate) fn split_by(&self, mut test: impl FnMut(&entry::Entry<'_>) -> bool) -> Vec<(Self, bool)> {
-        let mut parts: Vec<(Self, bool)> = Vec::new();
+    pub(crate) fn split_by<T: Eq>(&self, mut test: impl FnMut(&entry::Entry<'_>) -> T) -> Vec<(Self, T)> {
+        let mut parts: Vec<(Self, T)> = Vec::new();
         for (single, entry) in self.singles() {
             let result = test(&entry);
             match parts.last_mut() {

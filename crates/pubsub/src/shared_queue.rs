@@ -351,7 +351,8 @@ impl SessionResults for SharedQueue {
 impl State {
     /// Numbers an arriving slice, and adapts the byte limit to the free memory.
     fn item(&mut self, slice: Slice, feed: &Arc<Feed>, shared: &Shared) -> Item {
-        self.queue.set_byte_limit(shared.byte_limit(self.max_bytes, slice.bytes()));
+        let max = self.backlog.stretch(self.max_bytes, slice.bytes(), self.queue.bytes());
+        self.queue.set_byte_limit(shared.byte_limit(max, slice.bytes()));
         self.last_serial += 1;
         Item { slice, feed: Arc::clone(feed), serial: self.last_serial }
     }

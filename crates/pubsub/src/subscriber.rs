@@ -10,12 +10,18 @@ use sinew_access::SharedAccess;
 use sinew_core::{Batch, Budget, Queue, Reservation};
 use sinew_observe::{DropReason, Metrics};
 use sinew_topic::Topic;
-use sinew_wire::PeerId;
+use sinew_wire::{FrameLimits, MAX_PAYLOAD, PeerId};
 use tokio::sync::Notify;
 
 use crate::attention::timers::Timers;
 use crate::config::{ForwardConfig, PubSubConfig};
 use crate::run::Slice;
+
+/// Only a message above [`MAX_PAYLOAD`] makes a run larger than this.
+const LARGE_RUN: usize = FrameLimits::for_payload(MAX_PAYLOAD).run;
+
+/// A queue holds this many large messages, whatever its byte limit.
+const LARGE_MESSAGES: usize = 4;
 
 /// The limits, memory budget and metrics of all queues.
 #[derive(Debug)]
@@ -60,6 +66,12 @@ impl Shared {
         }
     }
 
+    /// The largest payload for a peer that has not said that it accepts large ones.
+    #[inline]
+    pub(crate) fn small_payload(&self) -> usize {
+        self.forwarding.limits.entry.payload.min(MAX_PAYLOAD)
+    }
+
     /// Whether less than half of the queue memory is free. Sent messages are then not kept for failover.
     pub(crate) fn is_memory_short(&self) -> bool {
         self.budget.free() < self.budget.limit() / 2
@@ -88,9 +100,22 @@ pub(crate) struct Backlog {
     pub(crate) waiters: Waiters,
     /// Memory of the queue's own tables, charged to the node's budget.
     reserved: Option<Reservation>,
+    /// The largest run above [`LARGE_RUN`] since the queue was last empty.
+    largest: usize,
 }
 
 impl Backlog {
+    /// The queue's own byte limit: `max`, or room for a few large messages while it may hold one.
+    #[inline]
+    pub(crate) fn stretch(&mut self, max: usize, arriving: usize, queued: usize) -> usize {
+        if arriving <= LARGE_RUN && self.largest == 0 {
+            return max;
+        }
+        let earlier = if queued > 0 { self.largest } else { 0 };
+        self.largest = earlier.max(if arriving > LARGE_RUN { arriving } else { 0 });
+        max.max(self.largest.saturating_mul(LARGE_MESSAGES))
+    }
+
     /// Charges the queue's own tables to the budget. Their size rarely changes, so most calls do nothing.
     pub(crate) fn charge(&mut self, bytes: usize, budget: &Arc<Budget>) {
         let charged = self.reserved.as_ref().map_or(0, Reservation::bytes);

@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 use crate::attention::throttle::Throttle;
 use crate::client::ClientState;
 use crate::confirm::Ack;
-use crate::large_headers;
+use crate::oversized;
 use crate::retained::replay::Replay;
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
@@ -179,8 +179,14 @@ impl Subscription {
         rest
     }
 
+    #[inline]
+    fn set_byte_limit(&self, state: &mut State, arriving: &Slice) {
+        let max = state.backlog.stretch(self.shared.config.max_queue_bytes, arriving.bytes(), state.queue.bytes());
+        state.queue.set_byte_limit(self.shared.byte_limit(max, arriving.bytes()));
+    }
+
     fn fill_locked(&self, state: &mut State, slice: Slice) -> Option<Slice> {
-        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.config.max_queue_bytes, slice.bytes()));
+        self.set_byte_limit(state, &slice);
         let messages = slice.messages();
         let ack = slice.reported().cloned();
         let rest = state.queue.push_or_return(slice).err();
@@ -194,7 +200,7 @@ impl Subscription {
         if state.backlog.closed {
             return self.miss_locked(state, &slice, DropReason::SubscriberGone);
         }
-        state.queue.set_byte_limit(self.shared.byte_limit(self.shared.config.max_queue_bytes, slice.bytes()));
+        self.set_byte_limit(state, &slice);
         let (ack, messages, mut refused) = (slice.reported().cloned(), slice.messages() as u64, 0);
         let State { queue, missed, .. } = state;
         let shared = &self.shared;
@@ -418,7 +424,7 @@ impl Source for Subscription {
                 continue;
             }
             oldest.get_or_insert(slice.run().received);
-            sent += match large_headers::exceed(&slice, self.client.features) {
+            sent += match oversized::is_any(&slice, self.client.features, &self.shared) {
                 true => self.write_small(&mut state, &slice, now, batch),
                 false => self.write_slice(&mut state, slice, now, batch),
             };

@@ -91,7 +91,7 @@ pub struct Announcer {
 impl Announcer {
     /// The largest payload that the nodes of the realm accept.
     pub fn max_payload(&self) -> usize {
-        self.publisher.hub.shared.forwarding.limits.entry.payload
+        self.publisher.hub.shared.small_payload()
     }
 
     /// The largest encoded headers that the nodes of the realm accept.

@@ -353,6 +353,9 @@ impl Features {
     /// Accepts messages with more than 4 KiB of headers.
     pub const LARGE_HEADERS: Self = Self(1 << 9);
 
+    /// Accepts messages of up to [`crate::MAX_LARGE_PAYLOAD`], whatever it may publish itself.
+    pub const LARGE_PAYLOADS: Self = Self(1 << 10);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
@@ -378,6 +381,7 @@ impl Features {
         .with(Self::FIND)
         .with(Self::STREAMS)
         .with(Self::LARGE_HEADERS)
+        .with(Self::LARGE_PAYLOADS)
         .with(Self::PASSED_ON)
         .with(Self::MISSED_BY)
         .with(Self::CHANNELS)

@@ -22,6 +22,14 @@ pub struct EntryLimits {
     pub headers: usize,
 }
 
+impl EntryLimits {
+    /// The limits for a message that a stream stores. Clients of every release must be able to read it.
+    #[must_use]
+    pub fn for_streams(self) -> Self {
+        Self { payload: self.payload.min(crate::MAX_PAYLOAD), ..self }
+    }
+}
+
 impl Default for EntryLimits {
     fn default() -> Self {
         Self { payload: crate::MAX_PAYLOAD, headers: crate::MAX_HEADERS }

@@ -25,7 +25,12 @@ impl FrameLimits {
     pub const fn for_payload(max_payload: usize) -> Self {
         let one = (entry::FIXED_LEN + crate::MAX_ID + MAX_HEADERS).saturating_add(max_payload);
         let largest = if one > MAX_RUN_BYTES { one } else { MAX_RUN_BYTES };
-        let part = if max_payload > call::MAX_CHUNK { max_payload } else { call::MAX_CHUNK };
+        // A call is sent in parts, so its frames need not grow with large messages.
+        let part = match max_payload {
+            ..call::MAX_CHUNK => call::MAX_CHUNK,
+            MAX_PAYLOAD.. => MAX_PAYLOAD,
+            between => between,
+        };
         Self {
             control: MAX_CONTROL,
             run: largest.saturating_add(Self::RUN_HEADER_ROOM),

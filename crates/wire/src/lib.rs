@@ -69,8 +69,12 @@ pub use trace::{TRACEPARENT, TraceContext};
 /// Version of the protocol this crate speaks, sent in [`Hello`] and [`Welcome`].
 pub const PROTOCOL_VERSION: u16 = 1;
 
-/// Largest payload of one message, in bytes, unless configured lower: 1 MiB.
+/// Largest payload of one message by default, and in any case for a stream or a peer without
+/// [`Features::LARGE_PAYLOADS`]: 1 MiB.
 pub const MAX_PAYLOAD: usize = 1 << 20;
+
+/// Largest payload that a node can be configured to accept: 64 MiB.
+pub const MAX_LARGE_PAYLOAD: usize = 64 << 20;
 
 /// Largest encoded headers of one message, in bytes: 32 KiB.
 pub const MAX_HEADERS: usize = 32 << 10;

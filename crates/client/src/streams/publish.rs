@@ -81,7 +81,7 @@ impl Shared {
         let is_plain = !any_id && options == StoreOptions::default();
         {
             let mut state = self.state.lock();
-            check_entry(entry, &state.limits)?;
+            check_entry(entry, &state.limits.for_streams())?;
             // Each task that waits for room holds the signals, and must not be overtaken.
             if is_plain
                 && Arc::strong_count(&state.streams.signals) == 1

@@ -114,15 +114,18 @@ impl Outbound {
             return self.store(message, confirm, session);
         }
         let id = if message.qos == Qos::Zero { 0 } else { self.window.next_id() };
-        if !self.encoder.write(message, id, false, out, now) {
+        if !self.encoder.write_head(message, id, false, out, now) {
             return self.drop_one(confirm, session);
         }
+        session.write_payload(message.payload, out);
         let awaits = match message.qos {
             Qos::Zero => return self.confirmations.settle(confirm, true, session),
             Qos::One => packet::PUBACK,
             Qos::Two => packet::PUBREC,
         };
-        let copy = if self.is_persistent { Stored::new(message, &self.budget) } else { None };
+        // The copies of one large message for many clients must not use up the queue memory.
+        let is_kept = self.is_persistent && message.payload.len() <= self.budget.free() / 2;
+        let copy = if is_kept { Stored::new(message, &self.budget) } else { None };
         self.window.push(InFlight { id, awaits, confirm, copy });
     }
 
@@ -172,11 +175,11 @@ impl Outbound {
     fn resend(&mut self, message: InFlight, session: &mut impl Session, out: &mut BytesMut, now: Instant) {
         if message.awaits == packet::PUBCOMP {
             write::ack(packet::PUBREL, self.encoder.version, message.id, Reason::Success, out);
-        } else if !message
-            .copy
-            .as_ref()
-            .is_some_and(|copy| self.encoder.write(&copy.message(), message.id, true, out, now))
+        } else if let Some(copy) = message.copy.as_ref().map(|copy| copy.message())
+            && self.encoder.write_head(&copy, message.id, true, out, now)
         {
+            session.write_payload(copy.payload, out);
+        } else {
             return self.drop_one(message.confirm, session);
         }
         self.window.push(message);

@@ -123,7 +123,14 @@ impl Loader {
 
     /// Validates the merged configuration.
     pub fn finish(self) -> Result<Loaded, ConfigError> {
-        let Self { settings, origins } = self;
+        let Self { mut settings, origins } = self;
+        // Only here is it known whether the default limit was asked for, and so applies to MQTT too.
+        if origins.contains_key("limits.max_message_bytes") && !origins.contains_key("mqtt.max_message_bytes") {
+            let is_default = settings.limits.max_message_bytes == sinew_wire::MAX_PAYLOAD as u64;
+            if is_default && settings.mqtt_max_message_bytes == 0 {
+                settings.mqtt_max_message_bytes = settings.limits.max_message_bytes;
+            }
+        }
         match settings.validate() {
             Ok(()) => Ok(Loaded { config: settings.config.clone(), settings, origins }),
             Err(invalid) => {

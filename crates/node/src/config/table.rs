@@ -19,7 +19,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sinew_link::Address;
 use sinew_protocols::ListenAddress;
-use sinew_wire::{MAX_HEADERS, MAX_PAYLOAD};
+use sinew_wire::{MAX_HEADERS, MAX_LARGE_PAYLOAD, MAX_PAYLOAD};
 
 use super::declare::declare;
 use super::kinds::{self, LogFormat, UseRelays};
@@ -125,6 +125,9 @@ declare! {
         mqtt_offline_messages as "mqtt.offline_messages": usize = 1_000, COUNT in 1..=MAX_TABLE;
         /// Bytes of the messages that one offline MQTT session stores. `limits.queue_memory` bounds them too.
         mqtt_offline_bytes as "mqtt.offline_bytes": u64 = 1_024 * MIB, SIZE;
+        /// Payload bytes per message of an MQTT client. With 0 it is `limits.max_message_bytes` if that is set, and
+        /// otherwise 16 MiB, but at most a quarter of `limits.queue_memory`.
+        mqtt_max_message_bytes as "mqtt.max_message_bytes": u64 = 0, WIRE_SIZE in ..=MAX_LARGE_PAYLOAD as u64;
         /// Tell MQTT 5 clients why a subscription is refused. Otherwise the code is always 0x80, as in MQTT 3.1.1.
         mqtt_suback_reasons as "mqtt.suback_reasons": bool = true, SWITCH;
     }
@@ -229,8 +232,8 @@ declare! {
         max_subscriptions_per_client: usize = if scarce().is_some() { 50_000 } else { 100_000 }, COUNT in 1..;
         /// Subscriptions on the node.
         max_subscriptions: usize = if scarce().is_some() { 100_000 } else { 1_000_000 }, COUNT in 1..;
-        /// Payload bytes per message.
-        max_message_bytes: u64 = MAX_PAYLOAD as u64, WIRE_SIZE in 1..=MAX_PAYLOAD as u64;
+        /// Payload bytes per message. For MQTT, see `mqtt.max_message_bytes`. A stream holds no message above 1 MiB.
+        max_message_bytes: u64 = MAX_PAYLOAD as u64, WIRE_SIZE in 1..=MAX_LARGE_PAYLOAD as u64;
         /// Header bytes per message.
         max_header_bytes: u64 = MAX_HEADERS as u64, WIRE_SIZE in 1..=MAX_HEADERS as u64;
         /// Concurrent handshakes.
@@ -244,9 +247,10 @@ declare! {
         keep_alive: Duration = secs(15), TIME in TIMEOUTS;
         /// Queued messages per subscription.
         max_queue_messages: usize = 65_536, COUNT in 1..;
-        /// Queued bytes per subscription; a larger message is dropped. At least `max_message_bytes` plus 4 KiB.
+        /// Queued bytes per subscription. At least `max_message_bytes` plus 4 KiB, but messages above 1 MiB need no
+        /// more: a queue always holds four of them.
         max_queue_bytes: u64 = 4 * MIB, SIZE;
-        /// Bytes in all queues together. At least `max_message_bytes` plus 4 KiB.
+        /// Bytes in all queues together. At least `max_message_bytes` plus 4 KiB, and four times a limit above 1 MiB.
         queue_memory: u64 = scaled(256 * MIB, 2 * MIB), SCALED_SIZE;
         /// How long a full queue with policy `block` may continuously block its publishers.
         block_timeout: Duration = secs(5), TIME in TIMEOUTS;

@@ -82,7 +82,9 @@ impl Settings {
         })?;
         // One message of full size has to fit, or it could never be published or queued. Headers count up to
         // their former limit only, so that configurations written for it stay valid.
-        let message = limits.max_message_bytes + limits.max_header_bytes.min(sinew_wire::MAX_SMALL_HEADERS as u64);
+        let small = sinew_wire::MAX_PAYLOAD as u64;
+        let message =
+            limits.max_message_bytes.min(small) + limits.max_header_bytes.min(sinew_wire::MAX_SMALL_HEADERS as u64);
         for (key, size) in
             [("limits.max_queue_bytes", limits.max_queue_bytes), ("limits.queue_memory", limits.queue_memory)]
         {
@@ -90,7 +92,12 @@ impl Settings {
                 format!("{} is less than the largest message with headers, {}", format_size(size), format_size(message))
             })?;
         }
-        Ok(())
+        // A large message is in memory several times: as it arrives, in the queues, and as a copy for other nodes.
+        let largest = limits.max_message_bytes.max(self.mqtt_max_message_bytes);
+        ensure(largest <= small || largest * 4 <= limits.queue_memory, "limits.queue_memory", || {
+            let (memory, largest) = (format_size(limits.queue_memory), format_size(largest));
+            format!("{memory} is less than four times the largest message, {largest}")
+        })
     }
 }
 

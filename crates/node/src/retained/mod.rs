@@ -16,8 +16,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tracing::warn;
 
 use self::file::RetainedFile;
+use crate::Settings;
 use crate::data_dir::StorageError;
-use crate::{Settings, component_config};
 
 /// The shortest and the longest pause between two saves.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
@@ -53,15 +53,14 @@ impl RetainedValues {
         Ok(values)
     }
 
-    pub(crate) fn start(&mut self, config: &Settings, mesh: Option<&Mesh>, readings: &Readings) {
+    pub(crate) fn start(&mut self, mesh: Option<&Mesh>, readings: &Readings) {
         self.export(readings);
         self.tasks.spawn(sweep(self.pubsub.clone()));
         if let Some(saver) = &self.saver {
             self.tasks.spawn(Arc::clone(saver).run(self.pubsub.clone()));
         }
         if let Some(mesh) = mesh {
-            let max_payload = component_config::bytes(config.limits.max_message_bytes);
-            self.tasks.spawn(repair::receive_repairs(mesh.clone(), self.pubsub.clone(), max_payload));
+            self.tasks.spawn(repair::receive_repairs(mesh.clone(), self.pubsub.clone()));
             self.tasks.spawn(repair::send_repairs(mesh.clone(), self.pubsub.clone()));
         }
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use sinew_connection::{Channel, End};
 use sinew_peers::Mesh;
 use sinew_pubsub::{Digest, PubSub};
-use sinew_wire::{Features, MAX_PAYLOAD, PeerId};
+use sinew_wire::{Features, MAX_LARGE_PAYLOAD, MAX_PAYLOAD, PeerId};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking, yield_now};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -28,8 +28,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_SENDING: usize = 4;
 /// Repairs that may wait for the receiver. Further ones are closed, and happen in a later round.
 const MAX_WAITING: usize = 16;
-/// The most bytes of a chunk besides its largest payload.
-const CHUNK_OVERHEAD: usize = 256 << 10;
+/// A chunk of records ends with at most one large payload.
+const MAX_CHUNK: usize = MAX_LARGE_PAYLOAD + (256 << 10);
 
 /// The periodic repairs of one node send this many bytes a second at most, on average over [`SEND_AHEAD`]. A node with
 /// lower limits always differs, and would otherwise be sent all values in every round.
@@ -92,7 +92,9 @@ async fn send(mesh: &Mesh, pubsub: &PubSub, peer: PeerId, min_age: Duration, sen
     }
     let Channel { mut sender, mut receiver, .. } = mesh.open_channel(peer, CHANNEL).await?;
     let digest = step(receiver.recv(size_of::<Digest>())).await?;
-    let mut chunks = pubsub.retained_differences(digest.as_chunks().0.try_into()?, min_age, MAX_PAYLOAD);
+    let takes_large = mesh.members_with(Features::LARGE_PAYLOADS).contains(&peer);
+    let max_payload = if takes_large { MAX_LARGE_PAYLOAD } else { MAX_PAYLOAD };
+    let mut chunks = pubsub.retained_differences(digest.as_chunks().0.try_into()?, min_age, max_payload);
     // One chunk can take a search through all values.
     while let (Some(chunk), rest) = spawn_blocking(move || (chunks.next(), chunks)).await? {
         chunks = rest;
@@ -104,22 +106,22 @@ async fn send(mesh: &Mesh, pubsub: &PubSub, peer: PeerId, min_age: Duration, sen
 }
 
 /// Receives one repair at a time, so that a new node gets the values once and not from every member.
-pub(super) async fn receive_repairs(mesh: Mesh, pubsub: PubSub, max_payload: usize) {
+pub(super) async fn receive_repairs(mesh: Mesh, pubsub: PubSub) {
     let (opened, mut waiting) = mpsc::channel(MAX_WAITING);
     mesh.on_channel(CHANNEL, move |channel| _ = opened.try_send(channel));
     while let Some(channel) = waiting.recv().await {
-        if let Err(error) = receive(channel, &pubsub, max_payload.saturating_add(CHUNK_OVERHEAD)).await {
+        if let Err(error) = receive(channel, &pubsub).await {
             debug!(%error, "could not receive retained values");
         }
     }
 }
 
-async fn receive(channel: Channel, pubsub: &PubSub, max_chunk: usize) -> Result<(), Failure> {
+async fn receive(channel: Channel, pubsub: &PubSub) -> Result<(), Failure> {
     let Channel { mut sender, mut receiver, .. } = channel;
     let digest = Bytes::copy_from_slice(pubsub.retained_digest().as_flattened());
     step(sender.send(digest)).await?;
     loop {
-        let chunk = step(receiver.recv(max_chunk)).await?;
+        let chunk = step(receiver.recv(MAX_CHUNK)).await?;
         if chunk.is_empty() {
             step(sender.send(chunk)).await?;
             sender.finish().await;

@@ -123,8 +123,8 @@ fn errors_name_the_line_the_key_and_what_to_do() {
             "sinew.toml:2: limits.lease_default: 2h is not between limits.lease_min (10s) and limits.lease_max (1h)",
         ),
         (
-            "[limits]\nmax_message_bytes = \"2MiB\"\n",
-            "sinew.toml:2: limits.max_message_bytes: 2MiB is more than the protocol carries, 1MiB",
+            "[limits]\nmax_message_bytes = \"65MiB\"\n",
+            "sinew.toml:2: limits.max_message_bytes: 65MiB is more than the protocol carries, 64MiB",
         ),
     ] {
         assert_eq!(complaint(text), expected);

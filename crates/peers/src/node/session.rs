@@ -15,7 +15,9 @@ use sinew_pubsub::Inbound;
 use sinew_services::calls::CallEndpoint;
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::round_trip::{RoundTrip, patience};
-use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, MeshControl, Refusal};
+use sinew_wire::{
+    Control, Features, Frame, FrameKind, FrameLimits, HEADER_LEN, Limit, MAX_LARGE_PAYLOAD, MeshControl, Refusal,
+};
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::info;
@@ -131,7 +133,10 @@ async fn serve(
     close: &Close,
 ) -> End {
     let round_trip = greeting.round_trip();
-    let ((reader, writer), now) = (greeting.finish(), Instant::now());
+    let ((mut reader, writer), now) = (greeting.finish(), Instant::now());
+    if features.contains(Features::LARGE_PAYLOADS) {
+        reader.set_frame_limits(FrameLimits::for_payload(MAX_LARGE_PAYLOAD));
+    }
     let outgoing = member.remote.link_up(position.received, position.window, features);
     let calls = CallQueue::new(context.config.call_queue);
     let mut session = Session {

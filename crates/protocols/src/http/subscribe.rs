@@ -13,14 +13,17 @@ use serde::Serialize;
 use serde_json::json;
 use sinew_connection::End;
 use sinew_core::Interval;
+use sinew_core::Reservation;
 use sinew_core::session::{Session, Subscribe};
 use sinew_nats::header_text;
+use sinew_observe::DropReason;
 use sinew_pubsub::{Queued, Slice};
 use sinew_wire::entry::Entries;
 use sinew_wire::{Headers, Refusal};
 
 use super::error::HttpError;
 use super::parameters::Parameters;
+use crate::context::LARGE_BUFFER;
 use crate::json;
 use crate::session::ClientSession;
 
@@ -77,6 +80,11 @@ impl Feed {
     async fn next_chunk(&mut self) -> Option<Bytes> {
         while self.chunk.is_empty() && self.left > 0 {
             match tokio::time::timeout(self.heartbeat, self.session.next(self.left.min(CHUNK_MESSAGES))).await {
+                Ok(Ok(Queued::Messages { slice, confirm, .. })) if slice.block().len() > LARGE_BUFFER => {
+                    if let Some(chunk) = self.large_chunk(&slice, confirm) {
+                        return Some(chunk);
+                    }
+                }
                 Ok(Ok(Queued::Messages { slice, confirm, .. })) => {
                     self.put_messages(&slice);
                     confirm.into_iter().for_each(|token| self.session.confirm(token));
@@ -93,6 +101,31 @@ impl Feed {
         }
         self.session.context().metrics.bytes_out.inc_by(self.chunk.len() as u64);
         Some(std::mem::take(&mut self.chunk).freeze()).filter(|chunk| !chunk.is_empty())
+    }
+
+    /// Encodes a large message, or reports it as missed if the queue memory can't pay for this client's copy.
+    fn large_chunk(&mut self, slice: &Slice, confirm: Option<u64>) -> Option<Bytes> {
+        struct Charged(BytesMut, #[expect(dead_code, reason = "held until the chunk is written")] Reservation);
+
+        impl AsRef<[u8]> for Charged {
+            fn as_ref(&self) -> &[u8] {
+                &self.0
+            }
+        }
+
+        let left = self.left;
+        self.put_messages(slice);
+        let (chunk, context) = (std::mem::take(&mut self.chunk), self.session.context());
+        let Ok(memory) = context.reserve_buffer(chunk.len(), 2) else {
+            context.metrics.dropped(DropReason::QueueMemory).inc();
+            confirm.into_iter().for_each(|token| self.session.queue().client().confirm_except(token, 1));
+            self.left = left;
+            self.put(Some("lagged"), &json!({ "event": "lagged", "missed": 1 }));
+            return None;
+        };
+        context.metrics.bytes_out.inc_by(chunk.len() as u64);
+        confirm.into_iter().for_each(|token| self.session.confirm(token));
+        Some(Bytes::from_owner(Charged(chunk, memory)))
     }
 
     fn end(&mut self, reason: Refusal) {

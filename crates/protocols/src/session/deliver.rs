@@ -13,6 +13,8 @@ use sinew_wire::{Refusal, RefusedRun};
 use super::ClientSession;
 use super::copies::Copies;
 use super::warnings::Loss;
+use crate::connection::Connection;
+use crate::shared_payload::Payloads;
 
 /// Items are encoded until the output has this size.
 const WRITE_BYTES: usize = 256 << 10;
@@ -21,6 +23,19 @@ const WRITE_BYTES: usize = 256 << 10;
 const ITEM_MESSAGES: usize = 2_048;
 
 impl ClientSession {
+    /// As [`Self::deliver`], without copying a large payload.
+    pub(crate) fn deliver_to(&mut self, codec: &mut impl Codec, connection: &mut Connection, now: Instant) -> bool {
+        if connection.payload.is_some() {
+            return true;
+        }
+        self.payloads = Payloads::Wanted;
+        let has_more = self.deliver(codec, &mut connection.output, now);
+        if let Payloads::Shared(payload) = std::mem::replace(&mut self.payloads, Payloads::Copied) {
+            connection.payload = Some(payload);
+        }
+        has_more
+    }
+
     /// Passes queued items to the codec while `output` has room. Returns whether more may be queued.
     pub(crate) fn deliver<C: Codec>(&mut self, codec: &mut C, output: &mut BytesMut, now: Instant) -> bool {
         for (subscription, reason) in std::mem::take(&mut self.subscriptions.revoked) {
@@ -29,7 +44,7 @@ impl ClientSession {
         for report in std::mem::take(&mut self.requests.reports) {
             codec.write(Item::Published(&report), self, output, now);
         }
-        while output.len() < WRITE_BYTES {
+        while output.len() < WRITE_BYTES && !matches!(self.payloads, Payloads::Shared(_)) {
             if let Some((slice, subscription, confirm)) = self.copies.as_mut().and_then(Copies::next) {
                 self.write_messages(slice, &[subscription], confirm, codec, output, now);
                 continue;
@@ -75,6 +90,7 @@ impl ClientSession {
         output: &mut BytesMut,
         now: Instant,
     ) {
+        self.payloads.offer(&slice);
         let (run, entries, count) = (slice.run(), slice.block(), slice.messages());
         let (topic, retained, expires) = (run.topic.as_str(), run.retained, run.expires);
         let messages = Messages { topic, subscriptions, entries, count, retained, expires, confirm };

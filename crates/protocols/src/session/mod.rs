@@ -17,6 +17,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use futures::FutureExt;
 use sinew_connection::End;
 use sinew_core::Limits;
@@ -39,6 +40,7 @@ pub(crate) use self::subscriptions::Patterns;
 use self::subscriptions::Subscriptions;
 use self::warnings::{Loss, Warnings};
 use crate::context::Context;
+use crate::shared_payload::Payloads;
 
 /// The limits of one client's queue, as on nats-server. Beyond them the oldest messages are dropped and reported.
 pub(crate) const QUEUE_LIMITS: Limits = Limits { messages: usize::MAX, bytes: 64 << 20 };
@@ -58,6 +60,7 @@ pub(crate) struct ClientSession {
     copies: Option<Copies>,
     /// How many messages of the current item the codec did not write, because their subscription had ended.
     declined: usize,
+    payloads: Payloads,
     unblocked: Arc<Notify>,
     phase: Phase,
     warnings: Warnings,
@@ -98,6 +101,7 @@ impl ClientSession {
             queue,
             copies: None,
             declined: 0,
+            payloads: Payloads::Copied,
             phase: Phase::Serving,
             warnings,
             statistics_due: None,
@@ -340,6 +344,11 @@ impl Session for ClientSession {
 
     fn confirm(&mut self, token: u64) {
         self.queue.client().confirm(token);
+    }
+
+    #[inline]
+    fn write_payload(&mut self, payload: &[u8], output: &mut BytesMut) {
+        self.payloads.write(payload, output);
     }
 
     fn decline(&mut self, messages: usize) {

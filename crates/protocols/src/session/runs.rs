@@ -70,8 +70,8 @@ impl Runs {
     #[inline]
     pub(super) fn check_size(&self, entry: &Entry<'_>) -> Result<(), Refusal> {
         let limits = &self.context.limits.message;
-        if entry.payload.len() > limits.payload {
-            Err(self.context.over_limit(Limit::MessageBytes, limits.payload))
+        if entry.payload.len() > self.context.max_payload {
+            Err(self.context.over_limit(Limit::MessageBytes, self.context.max_payload))
         } else if entry.headers.len() > limits.headers {
             Err(self.context.over_limit(Limit::HeaderBytes, limits.headers))
         } else {

@@ -72,7 +72,7 @@ impl Hub {
         }
     }
 
-    /// A message of this node whose payload is the value's record. `None` if there is no memory or frame for it; the
+    /// A message of this node whose payload is the value's record. `None` if there is no memory for it; the
     /// next comparison of digests then transfers the value.
     fn wrap(&self, value: &Value, topic: &str, now: Instant) -> Option<Forwarded> {
         let mut entries = BytesMut::new();
@@ -81,7 +81,7 @@ impl Hub {
         let summary = Summary { messages: 1, any_id: false, any_headers: false };
         let run = Run::new(Topic::parse(topic).ok()?, &origin, entries.freeze(), summary, 1, now);
         let run = run.admitted(0, &self.shared.budget);
-        let fits = run.memory.is_some() && run.entries.len() <= self.shared.forwarding.limits.frame.run;
+        let fits = run.memory.is_some();
         let to = Recipients { direct: 1, ..Recipients::default() };
         fits.then(|| Forwarded::new(Slice::whole(Arc::new(run)), Arc::new(to)))
     }

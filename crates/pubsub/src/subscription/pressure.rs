@@ -9,7 +9,7 @@ use sinew_wire::Policy;
 use tokio::sync::Notify;
 
 use super::{State, Subscription};
-use crate::large_headers;
+use crate::oversized;
 use crate::run::Slice;
 use crate::subscriber::Load;
 
@@ -69,13 +69,13 @@ impl Subscription {
         self.after_push(state);
     }
 
-    /// As [`Self::write_slice`], but reports the messages with large headers as missed.
+    /// As [`Self::write_slice`], but reports the messages that are too large for the client as missed.
     #[cold]
     pub(super) fn write_small(&self, state: &mut State, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
         let mut sent = 0;
-        for (part, is_large) in slice.split_by(large_headers::is_large) {
-            if is_large {
-                self.drop_queued(&mut state.missed, part, DropReason::HeadersTooLarge);
+        for (part, reason) in oversized::split(slice, self.client.features, &self.shared) {
+            if let Some(reason) = reason {
+                self.drop_queued(&mut state.missed, part, reason);
                 self.write_missed(state, batch);
             } else {
                 sent += self.write_slice(state, part, now, batch);

@@ -14,8 +14,9 @@ use sinew_core::{Batch, Limits};
 use sinew_pubsub::{PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec};
 use sinew_stream::{Item, Outcome};
 use sinew_topic::Pattern;
+use sinew_wire::entry::Entries;
 use sinew_wire::stream::{Append, DEAD_PREFIX, DURABLE_INSTANCE, Operation, Response};
-use sinew_wire::{MAX_RUN_MESSAGES, Policy};
+use sinew_wire::{MAX_PAYLOAD, MAX_RUN_MESSAGES, Policy};
 use tokio::sync::oneshot;
 
 use super::local::Local;
@@ -89,6 +90,7 @@ impl Capture {
                 item = self.next(), if proposed.len() < MAX_PROPOSED => item,
             };
             match item {
+                Queued::Messages { slice, confirm, .. } if is_too_large(&slice) => self.refuse(&slice, confirm),
                 Queued::Messages { slice, confirm, .. } if slice.run().origin.instance != DURABLE_INSTANCE => {
                     proposed.push(self.conclude(self.propose(&slice).await, slice.messages() as u64, confirm));
                 }
@@ -97,6 +99,13 @@ impl Capture {
             }
             tokio::task::consume_budget().await;
         }
+    }
+
+    fn refuse(&self, slice: &Slice, confirm: Option<u64>) {
+        let topic = &slice.run().topic;
+        tracing::warn!(%topic, "a message was not stored, because a stream holds none above 1 MiB");
+        self.local.metrics.lost_rejected.inc();
+        confirm.into_iter().for_each(|token| self.queue.client().confirm_except(token, 1));
     }
 
     async fn next(&self) -> Queued {
@@ -142,6 +151,11 @@ impl Capture {
             self.queue.client().confirm_except(token, lost);
         }
     }
+}
+
+/// A message above [`RUN_BYTES`] leaves the queue alone.
+fn is_too_large(slice: &Slice) -> bool {
+    Entries::new(slice.block()).next().is_some_and(|(_, entry)| entry.payload.len() > MAX_PAYLOAD)
 }
 
 impl Drop for Capture {

@@ -107,7 +107,7 @@ impl StreamSession {
         Self {
             events,
             outbox,
-            limits,
+            limits: limits.for_streams(),
             window: Arc::new(Budget::new(WINDOW_BYTES)),
             budget: Arc::clone(&context.budget),
         }

@@ -8,7 +8,7 @@ use sinew_access::Permit;
 use sinew_connection::CallQueue;
 use sinew_topic::validate_topic;
 use sinew_wire::call::{CallFrame, Flags, Reply, Request, Status, Strategy};
-use sinew_wire::{HEADER_LEN, Headers, Limit, MAX_SMALL_HEADERS, PeerId, Refusal};
+use sinew_wire::{HEADER_LEN, Headers, Limit, MAX_PAYLOAD, MAX_SMALL_HEADERS, PeerId, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::calls::link::{CallLink, PeerKind};
@@ -106,6 +106,10 @@ impl UnaryCaller {
         validate_topic(request.name).map_err(|error| Refusal::InvalidName(error.to_string()))?;
         if request.headers.as_bytes().len() > MAX_SMALL_HEADERS {
             return Err(Refusal::Limit { limit: Limit::HeaderBytes, allowed: MAX_SMALL_HEADERS as u64 });
+        }
+        // The request is one frame, which providers and nodes of every release must accept.
+        if request.body.len() > MAX_PAYLOAD {
+            return Err(Refusal::Limit { limit: Limit::MessageBytes, allowed: MAX_PAYLOAD as u64 });
         }
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
             router.metrics.limit_refused(Limit::CallsPerClient).inc();

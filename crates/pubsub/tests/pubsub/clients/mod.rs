@@ -3,6 +3,7 @@
 mod access;
 mod demand;
 mod intervals;
+mod large;
 mod repair;
 mod replies;
 mod retained;

@@ -200,7 +200,8 @@ impl Client {
 fn decode(mut bytes: &[u8]) -> Vec<Seen> {
     let mut seen = Vec::new();
     while let Some((header, rest)) = bytes.split_first_chunk::<HEADER_LEN>() {
-        let header = FrameHeader::decode(*header, &FrameLimits::default()).expect("a frame");
+        let header =
+            FrameHeader::decode(*header, &FrameLimits::for_payload(sinew_wire::MAX_LARGE_PAYLOAD)).expect("a frame");
         let (body, rest) = rest.split_at(header.len);
         match header.kind {
             FrameKind::Deliver => {
