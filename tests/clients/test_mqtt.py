@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import select
 import shutil
 import socket
 import subprocess
@@ -50,6 +51,35 @@ def test_a_shared_subscription_spreads_messages_over_nodes(mesh, mqtt, name):
         publisher.publish(f"{name}/job", number)
     first, second = ([int(message.payload) for message in member.received()] for member in members)
     assert first and second and sorted(first + second) == list(range(60))
+
+
+def test_each_filter_of_a_share_name_is_a_shared_subscription_of_its_own(mesh, mqtt, name):
+    long = "x" * 200
+    groups = {filter: [mqtt(node) for node in mesh[1:]] for filter in ("#", f"{long}/+", f"{long}/1")}
+    for filter, members in groups.items():
+        for member in members:
+            member.subscribe(f"$share/g/{name}/{filter}")
+    for node in mesh[1:]:
+        node.settle()
+    publisher = mqtt(mesh[1])
+    for number in range(20):
+        publisher.publish(f"{name}/{long}/1", number)
+    for members in groups.values():
+        first, second = ([int(message.payload) for message in member.received()] for member in members)
+        assert first and second and sorted(first + second) == list(range(20))
+
+
+def test_a_shared_subscription_joins_the_queue_group_of_its_name(mesh, mqtt, name):
+    member, publisher = mqtt(mesh[1]), mqtt(mesh[0])
+    member.subscribe(f"$share/g/{name}/#")
+    mesh[1].settle()
+    with mesh[2].running("sub", f"{name}.*", "--queue", "g") as worker:
+        while not select.select([worker.stdout], [], [], 0.05)[0]:
+            publisher.publish(f"{name}/job", "probe")
+        member.received()
+        for _ in range(20):
+            publisher.publish(f"{name}/job", "work")
+        assert len(member.received()) == 10
 
 
 def test_every_delivers_the_first_and_the_newest_message(mesh, mqtt, name):

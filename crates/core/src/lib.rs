@@ -27,6 +27,7 @@ mod policy;
 mod queue;
 pub mod request;
 pub mod session;
+pub mod share;
 mod window;
 
 pub use advice::Advice;

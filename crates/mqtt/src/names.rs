@@ -132,7 +132,7 @@ fn unescape(mut rest: &str) -> Option<(char, &str)> {
 pub struct Filter<'a> {
     /// The pattern.
     pub pattern: String,
-    /// The queue group, from the prefix `$share/GROUP/`.
+    /// The share name, from the prefix `$share/GROUP/`.
     pub group: Option<&'a str>,
     /// The interval from the prefix `$every/INTERVAL/`, or zero.
     pub every: Duration,

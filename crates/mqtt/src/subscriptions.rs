@@ -152,10 +152,11 @@ impl Subscriptions {
         let number = number
             .ok_or_else(|| Refusal::Unavailable("the session has used up its subscription numbers".to_owned()))?;
         self.last_number = number;
+        let group = filter.group.map(|_| sinew_core::share::group(text));
         let subscribe = Subscribe {
             number,
             pattern: &filter.pattern,
-            group: filter.group,
+            group: group.as_deref(),
             last: !skips_retained && filter.group.is_none(),
             no_local: options.has(NO_LOCAL),
             every: filter.every,

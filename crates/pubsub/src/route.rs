@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
-use sinew_core::Batch;
+use sinew_core::{Batch, share};
 use sinew_observe::Counter;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::forward::{GroupList, MAX_GROUPS};
@@ -117,6 +117,7 @@ impl Route {
         }
         let (gone, there) = matched.remote.into_iter().partition(|interested: &Interested| interested.remote.is_away());
         let remotes = add_remotes(there, &mut by_group);
+        join_shares(&mut by_group);
         let away = add_away(gone, &by_group);
         let remote_direct = remotes.iter().filter_map(|r| r.direct.as_ref()).map(|to| u64::from(to.direct)).sum();
         merge_shared(&mut direct);
@@ -203,8 +204,10 @@ impl Route {
         self.direct.len() - self.blocking >= WIDE
     }
 
+    /// The group of this name, or else the one that its members have [joined](join_shares) or left behind.
     pub(crate) fn group(&self, name: &str) -> Option<&Group> {
-        self.groups.iter().find(|group| &*group.name == name)
+        let exact = self.groups.iter().find(|group| &*group.name == name);
+        exact.or_else(|| self.groups.iter().find(|group| are_joined(&group.name, name)))
     }
 
     /// Decides where to count the missed messages of a group whose members are all on nodes that are away. Returns one
@@ -283,6 +286,27 @@ fn add_remotes(matched: Vec<Interested>, by_group: &mut ByGroup) -> Vec<RouteNod
     nodes.into_iter().map(route_remote).collect()
 }
 
+/// Makes shared subscriptions members of the queue group that has their share name, if there is one for the topic.
+/// That is how MQTT clients share work with those of other protocols, and with those on nodes of older versions.
+fn join_shares(by_group: &mut ByGroup) {
+    let has_group = |group: &&Arc<str>| share::name(group).is_some_and(|name| by_group.contains_key(name));
+    for shared in by_group.keys().filter(has_group).cloned().collect::<Vec<_>>() {
+        let (members, nodes) = by_group.remove(&shared).unwrap_or_default();
+        let Some(group) = share::name(&shared).and_then(|name| by_group.get_mut(name)) else { continue };
+        group.0.extend(members);
+        for node in nodes {
+            match group.1.iter_mut().find(|known| known.at == node.at) {
+                Some(known) => known.responsive += node.responsive,
+                None => group.1.push(node),
+            }
+        }
+    }
+}
+
+fn are_joined(one: &str, other: &str) -> bool {
+    share::name(one) == Some(other) || share::name(other) == Some(one)
+}
+
 /// The recipients on nodes that are away. A queue group without reachable members is assigned to one of these nodes.
 fn add_away(matched: Vec<Interested>, by_group: &ByGroup) -> Vec<(Arc<Remote>, Recipients)> {
     let mut nodes: Vec<(Arc<Remote>, Recipients)> = Vec::new();
@@ -295,7 +319,8 @@ fn add_away(matched: Vec<Interested>, by_group: &ByGroup) -> Vec<(Arc<Remote>, R
         let to = &mut nodes[at].1;
         to.add_direct(&pattern, &interest);
         for (name, _) in &interest.groups {
-            if !by_group.contains_key(name) && groups.insert(Arc::clone(name)) {
+            let is_reachable = by_group.contains_key(name) || by_group.keys().any(|group| are_joined(group, name));
+            if !is_reachable && groups.insert(Arc::clone(name)) {
                 to.listeners.push(Listener { pattern: pattern.clone(), group: Some(Arc::clone(name)) });
             }
         }
