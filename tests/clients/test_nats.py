@@ -294,3 +294,28 @@ async def test_async_nats_publishes_subscribes_and_requests(mesh, name):
         for process in waiting:
             process.kill()
             process.wait()
+
+
+async def test_a_tracker_on_another_node_sees_a_client_come_and_go(mesh, connect, name):
+    tracker = await connect(mesh[0])
+    events, connects, wide = [await tracker.subscribe(subject) for subject in ("$SYS.>", "$SYS.ACCOUNT.*.CONNECT", "*.ACCOUNT.>")]
+    await settle(mesh[0], tracker)
+    client = await connect(mesh[1], name=name)
+    cid = client.client_id
+    await client.publish("$SYS.ACCOUNT.default.DISCONNECT", b"forged")
+    assert "permissions violation" in str(await asyncio.wait_for(client.errors.get(), PATIENCE)).lower()
+    await client.close()
+
+    async def next_of_client(subscription):
+        while (event := json.loads((message := await subscription.next_msg(PATIENCE)).data))["client"].get("name") != name:
+            pass
+        return message.subject, event
+
+    seen = dict([await next_of_client(events), await next_of_client(events)])
+    came, went = seen["$SYS.ACCOUNT.default.CONNECT"], seen["$SYS.ACCOUNT.default.DISCONNECT"]
+    assert (await next_of_client(connects))[1] == came
+    assert came["type"] == "io.nats.server.advisory.v1.client_connect"
+    assert [came["client"][key] for key in ("id", "host", "acc", "lang")] == [cid, "127.0.0.1", "default", "python3"]
+    assert (went["server"]["id"], went["client"]["id"]) == (came["server"]["id"], came["client"]["id"])
+    assert (went["reason"], went["sent"]) == ("Client Closed", {"msgs": 1, "bytes": 6})
+    assert wide.delivered == 0

@@ -97,7 +97,10 @@ pub struct Connect {
     headers: Option<bool>,
     no_responders: Option<bool>,
     protocol: Option<u8>,
-    lang: Option<String>,
+    /// The language of the client library.
+    pub lang: Option<String>,
+    /// The version of the client library.
+    pub version: Option<String>,
     /// The name that the client gives itself.
     pub name: Option<String>,
     /// The user of a login with a password.

@@ -5,6 +5,9 @@ use crate::name::is_reserved;
 /// `$demand.TOPIC` carries the demand for `TOPIC`: the shortest interval among its subscribers.
 pub const DEMAND_PREFIX: &str = "$demand.";
 
+/// The nodes report under this prefix when NATS clients connect and disconnect.
+pub const EVENTS_PREFIX: &str = "$SYS.ACCOUNT.";
+
 /// NATS clients receive their replies on names with this prefix.
 const INBOX_PREFIX: &str = "_INBOX.";
 
@@ -19,13 +22,17 @@ pub fn is_internal(name: &str) -> bool {
 
 #[cold]
 fn is_open(name: &str) -> bool {
-    OPEN.iter().any(|prefix| name.starts_with(prefix))
+    OPEN.iter().any(|prefix| name.starts_with(prefix)) || is_event(name)
+}
+
+fn is_event(name: &str) -> bool {
+    name.starts_with(EVENTS_PREFIX) || name == "$SYS.>"
 }
 
 /// Whether only nodes may publish on a name.
 #[inline]
 pub fn is_read_only(name: &str) -> bool {
-    is_reserved(name) && (!is_open(name) || name.starts_with(DEMAND_PREFIX))
+    is_reserved(name) && (!is_open(name) || name.starts_with(DEMAND_PREFIX) || is_event(name))
 }
 
 /// The literal token after `_INBOX.`, which identifies the inbox that a name or pattern belongs to.
@@ -51,6 +58,9 @@ mod tests {
             ("$SRV.PING", false, false),
             ("$kv.config.>", false, false),
             ("$demand.a", false, true),
+            ("$SYS.ACCOUNT.*.CONNECT", false, true),
+            ("$SYS.>", false, true),
+            ("$SYS.REQ.SERVER.PING", true, true),
             ("$kv", true, true),
             ("$kvx.a", true, true),
             ("$live.>", true, true),

@@ -1,5 +1,6 @@
 //! Serves a NATS client: `INFO`, TLS, the login, and then the codec.
 
+mod events;
 mod monitor;
 
 use std::sync::Arc;
@@ -8,11 +9,12 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use sinew_connection::End;
-use sinew_nats::{Connect, Info, NatsCodec, write_goodbye};
+use sinew_nats::{Connect, Info, NatsCodec, Traffic, write_goodbye};
 use sinew_observe::Route;
 use sinew_wire::Refusal;
 use tokio::io::AsyncWriteExt;
 
+use self::events::{Client, Events};
 use self::monitor::{Monitor, Monitored};
 use crate::address::ListenAddress;
 use crate::connect_urls::{ConnectUrls, usable_by};
@@ -29,13 +31,22 @@ pub(crate) struct NatsServer {
     urls: Arc<ConnectUrls>,
     connections: AtomicU64,
     monitor: Arc<Monitor>,
+    events: Events,
 }
 
 impl NatsServer {
     pub(crate) fn new(context: &Arc<Context>, node_name: String, named: &[ListenAddress]) -> Arc<Self> {
         let urls = ConnectUrls::start(context, named);
         let monitor = Monitor::new(Arc::clone(context), node_name.clone());
-        Arc::new(Self { context: Arc::clone(context), node_name, urls, connections: AtomicU64::new(0), monitor })
+        let events = Events::new(context, node_name.clone());
+        Arc::new(Self {
+            context: Arc::clone(context),
+            node_name,
+            urls,
+            connections: AtomicU64::new(0),
+            monitor,
+            events,
+        })
     }
 
     pub(crate) fn admin_routes(&self) -> Vec<Route> {
@@ -82,8 +93,10 @@ impl NatsServer {
     async fn serve(&self, mut connection: Connection, info: Info) {
         // The steps before and after `run` are boxed, so that an idle session does not hold their memory.
         match Box::pin(self.log_in(&mut connection, &info)).await {
-            Ok(mut session) => {
-                let end = self.run(&mut connection, info, &mut session).await;
+            Ok((mut session, client)) => {
+                self.events.connected(&client);
+                let (end, traffic) = self.run(&mut connection, info, &mut session).await;
+                self.events.disconnected(&client, traffic, &end);
                 // NATS has no goodbye, so the end of the stream is the orderly way to leave.
                 session.ended(&if matches!(end, End::Eof) { End::Goodbye(Refusal::Closed) } else { end });
                 Box::pin(session.finish()).await;
@@ -94,7 +107,11 @@ impl NatsServer {
     }
 
     /// After a failure, the connection's output holds the error for the client.
-    async fn log_in(&self, connection: &mut Connection, info: &Info) -> Result<Box<ClientSession>, Refusal> {
+    async fn log_in(
+        &self,
+        connection: &mut Connection,
+        info: &Info,
+    ) -> Result<(Box<ClientSession>, Box<Client>), Refusal> {
         let from = connection.remote.address;
         let connect = self.context.handshake_step(from, read_connect(connection)).await.unwrap_or_else(|reason| {
             if info.auth_required {
@@ -104,16 +121,20 @@ impl NatsServer {
         });
         let connect = connect.inspect_err(|reason| connection.count_failed_handshake(reason))?;
         let (name, no_responders) = (connect.name.clone().unwrap_or_default(), connect.wants_no_responders());
+        let mut client = Client::new(info.client_id, &connect, &connection.remote);
         let credentials = credentials(connect, &info.nonce);
         let hello = Hello { protocol: "nats", name, credentials, remote: connection.remote };
         let opened = ClientSession::open(&self.context, hello).await;
         let mut session = opened.inspect_err(|reason| write_goodbye(reason, &mut connection.output))?;
         session.requests().report_no_responders = no_responders;
         session.settles = true;
-        Ok(Box::new(session))
+        if let Some(login) = session.login_name() {
+            client.user = login;
+        }
+        Ok((Box::new(session), client))
     }
 
-    async fn run(&self, connection: &mut Connection, info: Info, session: &mut ClientSession) -> End {
+    async fn run(&self, connection: &mut Connection, info: Info, session: &mut ClientSession) -> (End, Traffic) {
         let (cid, address) = (info.client_id, connection.remote.address);
         let own_urls = usable_by(&connection.remote, &self.urls.own);
         let (mut codec, mut urls) = (NatsCodec::new(info, own_urls, Instant::now()), self.urls.watch());
@@ -125,7 +146,7 @@ impl NatsServer {
             codec.set_connect_urls(usable_by(&connection.remote, &urls.borrow_and_update()));
             tokio::select! {
                 biased;
-                end = drive(connection, &mut codec, session) => return end,
+                end = drive(connection, &mut codec, session) => return (end, codec.meter().read()),
                 Ok(()) = urls.changed() => {}
             }
         }

@@ -186,6 +186,6 @@ fn number(query: &Query, name: &str, default: usize) -> Result<usize, RouteError
     text.parse().map_err(|_| RouteError::BadRequest(format!("parameter {name}={text}: write a whole number")))
 }
 
-fn timestamp(time: SystemTime) -> String {
+pub(super) fn timestamp(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }

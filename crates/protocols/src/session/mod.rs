@@ -120,6 +120,11 @@ impl ClientSession {
         self.presence.entry.as_ref().map(ClientEntry::session)
     }
 
+    /// The name of the client's line in the access list.
+    pub(crate) fn login_name(&self) -> Option<String> {
+        self.presence.admission.permit().permissions().name().map(ToString::to_string)
+    }
+
     pub(crate) fn queue(&self) -> &SessionQueue {
         &self.queue
     }
