@@ -5,6 +5,8 @@ import json
 import os
 import socket
 import subprocess
+import threading
+import time
 
 import nats
 import nats.micro
@@ -319,3 +321,24 @@ async def test_a_tracker_on_another_node_sees_a_client_come_and_go(mesh, connect
     assert (went["server"]["id"], went["client"]["id"]) == (came["server"]["id"], came["client"]["id"])
     assert (went["reason"], went["sent"]) == ("Client Closed", {"msgs": 1, "bytes": 6})
     assert wide.delivered == 0
+
+
+def test_a_steady_reader_on_another_node_gets_a_whole_burst(nodes):
+    first, second = nodes.mesh(2)
+    count, message = 12_000, b" s 1 10000\r\n" + b"x" * 10_000 + b"\r\n"
+    reader, writer = (socket.create_connection(("127.0.0.1", node.port("nats")), timeout=PATIENCE) for node in (second, first))
+    with reader, writer, reader.makefile("rb") as lines:
+        reader.sendall(b'CONNECT {"verbose":false}\r\nSUB s 1\r\nPING\r\n')
+        while lines.readline() != b"PONG\r\n":
+            pass
+        second.settle()
+        burst = b'CONNECT {"verbose":false}\r\n' + (b"PUB" + message.replace(b" s 1 ", b" s ")) * count
+        writer.settimeout(None)
+        threading.Thread(target=writer.sendall, args=[burst], daemon=True).start()
+        for number in range(count):
+            while (line := lines.readline()) == b"PING\r\n":
+                pass
+            assert line + lines.readline() == b"MSG" + message
+            if number % 100 == 0:
+                time.sleep(0.1)
+    assert first.metric("sinew_dropped_total") + second.metric("sinew_dropped_total") == 0

@@ -35,6 +35,10 @@ const MAX_DEADLINE: Duration = Duration::from_secs(600);
 /// The blocked runs of one node may use at most `1 / BLOCKED_SHARE` of the queue memory.
 const BLOCKED_SHARE: u64 = 4;
 
+/// A publisher's subscribers are checked once per this many bytes, and reported from this percentage of their queue on.
+const CHECK_BYTES: u64 = 256 << 10;
+const BEHIND_PERCENT: u8 = 6;
+
 /// How many publishers an eviction examines to find an idle one.
 const IDLE_SEARCH: usize = 64;
 
@@ -77,6 +81,9 @@ struct RemotePublisher {
     pending: u64,
     blocked: bool,
     held: bool,
+    /// Entry bytes since its subscribers were last checked, and whether one was behind then.
+    unchecked: u64,
+    was_behind: bool,
 }
 
 impl PubSub {
@@ -146,7 +153,7 @@ impl Inbound {
         let source = self.origins.get_or_insert_mut_ref(&origin, || {
             let sender = Sender::Node(Arc::clone(remote));
             let publisher = Publisher::new(Arc::clone(hub), Arc::new(origin.clone()), sender, Arc::clone(woken));
-            RemotePublisher { publisher, pending: 0, blocked: false, held: false }
+            RemotePublisher { publisher, pending: 0, blocked: false, held: false, unchecked: 0, was_behind: false }
         });
         let block = Block {
             bytes: entries,
@@ -184,6 +191,14 @@ impl Inbound {
         };
         source.publisher.submit_to(submission, audience, header.ack, now);
         self.searched |= source.publisher.has_searched();
+        source.unchecked += bytes;
+        if source.unchecked >= CHECK_BYTES {
+            source.unchecked = 0;
+            let percent = (source.publisher.fullest_queue_here(now) * 100.0) as u8;
+            if std::mem::replace(&mut source.was_behind, percent >= BEHIND_PERCENT) || source.was_behind {
+                remote.report_behind(&origin, percent);
+            }
+        }
         source.pending += bytes;
         self.pending += bytes;
         self.update_publisher(&origin);
@@ -217,6 +232,11 @@ impl Inbound {
                 self.count(0, now);
                 let pattern = Pattern::parse(&pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
                 self.missed_by(&pattern, group.as_deref(), messages, known);
+                Ok(())
+            }
+            MeshControl::Behind { publisher, instance, percent } => {
+                self.count(0, now);
+                self.remote.set_behind(Origin { peer: publisher, instance }, percent, now);
                 Ok(())
             }
             MeshControl::Every { patterns } => {

@@ -1,5 +1,6 @@
 //! Another node as a subscriber: queueing runs for it, and writing them to its link.
 
+mod behind;
 mod control;
 mod intervals;
 mod links;
@@ -75,6 +76,8 @@ struct State {
     missed: MissedCounts,
     requested: Requested,
     held: HashMap<Origin, OnHold>,
+    /// What the node has reported for a publisher: how full its queues are in percent, and until when that holds.
+    behind: HashMap<Origin, (u8, Instant)>,
     /// Sent runs that await a result. Tokens start at a random value, so that a late result meant for an earlier
     /// `Remote` of the same node matches nothing.
     pending_acks: PendingAcks<Box<Forwarded>>,
@@ -112,6 +115,7 @@ impl Remote {
             missed: MissedCounts::default(),
             requested: Requested::default(),
             held: HashMap::new(),
+            behind: HashMap::new(),
             pending_acks: PendingAcks::after(last_token),
             forwarded: 0,
             dropped: 0,

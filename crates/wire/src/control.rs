@@ -371,6 +371,9 @@ impl Features {
     /// A node that knows [`crate::forward::ForwardHeader::hops`].
     pub const HOPS: Self = Self(1 << 20);
 
+    /// A node that knows [`crate::MeshControl::Behind`].
+    pub const BEHIND: Self = Self(1 << 24);
+
     /// All features of this version.
     pub const OURS: Self = Self::LZ4
         .with(Self::LIMITS)
@@ -382,6 +385,7 @@ impl Features {
         .with(Self::STREAMS)
         .with(Self::LARGE_HEADERS)
         .with(Self::LARGE_PAYLOADS)
+        .with(Self::BEHIND)
         .with(Self::PASSED_ON)
         .with(Self::MISSED_BY)
         .with(Self::CHANNELS)

@@ -100,6 +100,16 @@ pub enum MeshControl {
         /// Patterns and their intervals in milliseconds: 0 for every message, `u32::MAX` for a pause.
         patterns: Vec<(String, u32)>,
     },
+    /// Tells a node with [`Features::BEHIND`] that a subscriber here is behind one of its publishers, so that it can
+    /// slow that publisher down. It holds for a second.
+    Behind {
+        /// The publishing client.
+        publisher: PeerId,
+        /// Its [instance](crate::Hello::instance).
+        instance: u64,
+        /// How full the subscriber's queue is.
+        percent: u8,
+    },
 }
 
 impl MeshControl {

@@ -15,8 +15,14 @@ const STOPPED: Duration = Duration::from_secs(3);
 const STOPPED_FILL: f64 = 0.25;
 
 impl Publisher {
-    /// The used fraction of the fullest session queue that the last run went to. Takes the lock of each.
+    /// The used fraction of the fullest session queue that the last run went to, on any node. Takes the lock of each.
     pub fn fullest_queue(&self, now: Instant) -> f64 {
+        let nodes = self.last_route.iter().flat_map(|route| &route.remotes);
+        nodes.map(|node| node.remote.fullest_queue(self.origin(), now)).fold(self.fullest_queue_here(now), f64::max)
+    }
+
+    /// As [`Self::fullest_queue`], on this node.
+    pub(crate) fn fullest_queue_here(&self, now: Instant) -> f64 {
         let Some(route) = &self.last_route else { return 0.0 };
         let members = route.groups.iter().flat_map(|group| group.members.iter());
         let queues = route.direct.iter().chain(members).filter_map(|subscription| subscription.client.queue.as_ref());

@@ -15,6 +15,7 @@ const fn mesh_place(control: &MeshControl) -> usize {
         MeshControl::Missed { .. } => 6,
         MeshControl::MissedBy { .. } => 7,
         MeshControl::Every { .. } => 8,
+        MeshControl::Behind { .. } => 9,
     }
 }
 
@@ -52,6 +53,10 @@ fn mesh_frames() {
             MeshControl::Every { patterns: vec![("a".into(), 500)] },
             "19000000 05 08000000 0100000000000000 0100000000000000 61 f4010000",
         ),
+        (
+            MeshControl::Behind { publisher: crate::PeerId::from_public_key([1; 32]), instance: 2, percent: 50 },
+            "2d000000 05 09000000 0101010101010101010101010101010101010101010101010101010101010101 0200000000000000 32",
+        ),
     ];
     for (place, (control, golden)) in golden.into_iter().enumerate() {
         assert_eq!(mesh_place(&control), place);
@@ -60,5 +65,5 @@ fn mesh_frames() {
         assert_eq!(hex(&frame), hex(&unhex(golden)), "{control:?}");
         assert_eq!(MeshControl::decode(&frame[HEADER_LEN..]), Ok(control));
     }
-    assert!(MeshControl::decode(&[9, 0, 0, 0]).is_err(), "a variant has no golden bytes");
+    assert!(MeshControl::decode(&[10, 0, 0, 0]).is_err(), "a variant has no golden bytes");
 }

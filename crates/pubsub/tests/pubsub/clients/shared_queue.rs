@@ -116,3 +116,26 @@ async fn older_peers_miss_only_the_messages_with_large_headers() {
     assert_eq!(received(&behind_old_link), ["missed 1", "1", "3"]);
     assert_eq!(mesh.nodes[0].service.dropped(DropReason::HeadersTooLarge), 2);
 }
+
+#[tokio::test]
+async fn a_publisher_learns_how_far_a_reader_on_another_node_is_behind() {
+    let mut mesh = Mesh::new(2);
+    let (queue, reader) = session(&mesh.nodes[1].service, 1_000);
+    reader.subscribe(1, "a");
+    mesh.join();
+    let (mut publisher, mut other) = (mesh.nodes[0].service.client(1), mesh.nodes[0].service.client(2));
+    let quarter = "x".repeat(256 << 10);
+    let mut publish = |mesh: &mut Mesh, count| {
+        for _ in 0..count {
+            publisher.publish("a", &[&quarter]);
+            mesh.flow();
+        }
+        let now = Instant::now();
+        [now, now + Duration::from_secs(2)].map(|at| publisher.publisher.fullest_queue(at))
+    };
+    assert_eq!(publish(&mut mesh, 1), [0.25, 0.0], "a report holds only for a while");
+    assert_eq!(drain(&queue).len(), 1);
+    assert_eq!(publish(&mut mesh, 3), [0.75, 0.0]);
+    other.publish("a", &["small"]);
+    assert_eq!(other.publisher.fullest_queue(Instant::now()), 0.0);
+}
