@@ -99,7 +99,7 @@ pub(crate) struct State {
     pub(crate) writer: Option<Arc<InPlaceTask>>,
     pub(crate) window: SendWindow,
     pub(crate) limits: EntryLimits,
-    /// Largest frame that the node may send, in bytes.
+    /// Largest frame that the node may send, in bytes, unless it holds one large message.
     pub(crate) max_frame: usize,
     /// The features of the current link.
     pub(crate) features: Features,

@@ -87,9 +87,12 @@ fn the_configuration_reference_is_the_table_of_keys() -> Result<()> {
     compare("configuration.md", &made)
 }
 
-/// As the program has them, at a home that is shown as `~`.
+/// As the program has them, at a home that is shown as `~`, and on a host with 4 GiB or more.
 fn defaults() -> Config {
-    Config { data_dir: Some(PathBuf::from("/HOME/.local/share/sinew")), ..Config::default() }
+    let mut config = Config { data_dir: Some(PathBuf::from("/HOME/.local/share/sinew")), ..Config::default() };
+    config.limits.retained_values = config.limits.retained_values.max(2_000_000);
+    config.limits.retained_bytes = config.limits.retained_bytes.max(512 << 20);
+    config
 }
 
 fn default(key: &Key) -> String {
