@@ -42,6 +42,14 @@ class Client:
         flags, self.reason, _ = self.answer()
         self.session_present = flags.session_present
 
+    def move(self, node):
+        """Drops the connection and connects to another node. Returns whether the session is present."""
+        self.crash()
+        self.paho.loop_stop()
+        self.paho.connect("127.0.0.1", node.port("mqtt"))
+        self.paho.loop_start()
+        return self.answer()[0].session_present
+
     def answer(self):
         return self.answers.get(timeout=PATIENCE)
 

@@ -84,7 +84,7 @@ def test_resuming_cancels_a_delayed_will(mesh, mqtt, name, watcher):
     assert watcher.payloads(1) == ["delayed"] and time.monotonic() - start >= 1
 
 
-def test_a_session_is_kept_on_its_node_and_ends_when_the_client_moves(mesh, mqtt, name):
+def test_a_session_is_kept_on_its_node_and_follows_its_client(mesh, mqtt, name):
     first = mqtt(mesh[1], V3, name, clean=False)
     first.subscribe(name, 1)
     first.disconnect()
@@ -95,7 +95,8 @@ def test_a_session_is_kept_on_its_node_and_ends_when_the_client_moves(mesh, mqtt
     second = mqtt(mesh[1], V3, name, clean=False)
     publisher.publish(name, 200)
     assert second.session_present and second.payloads(201) == [str(number) for number in range(201)]
-    assert not mqtt(mesh[2], V3, name, clean=False).session_present
+    assert mqtt(mesh[2], V3, name, clean=False).session_present
+    mqtt(mesh[0], V3, name, clean=True).disconnect()
     assert not mqtt(mesh[1], V3, name, clean=False).session_present
 
 

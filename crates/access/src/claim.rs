@@ -23,6 +23,8 @@ pub(crate) enum Claim {
     },
     /// A secret, password or nkey that the client has proven to hold, and its id.
     Proven(PeerId, Box<Credential>),
+    /// The id of such a credential, which has no line so far.
+    Saved(PeerId),
     /// A user and password that match no line so far.
     Unmatched(Box<str>, Box<str>),
 }
@@ -38,12 +40,18 @@ impl Claim {
             Login::Secret { name, secret } => Self::Unmatched(name.into(), secret.into()),
             Login::Nkey { nkey, nonce, signature } => verify_nkey(nkey, nonce, signature)
                 .map_or(Self::Invalid, |key| Self::Proven(key, Box::new(Credential::Nkey(key)))),
+            Login::Proven(id) => Self::Saved(id),
             Login::Anonymous => Self::Anonymous,
         }
     }
 
-    /// Replaces a user and password by the credential of their line, if they match it.
+    /// Replaces a user and password, or a saved id, by the credential of their line, if they match it.
     pub(crate) fn resolve(&mut self, list: &List) {
+        if let Self::Saved(id) = *self
+            && let Some((_, Entry::Client(_, client))) = list.by_key(id)
+        {
+            *self = Self::Proven(id, Box::new(client.credential));
+        }
         if let Self::Unmatched(user, secret) = self
             && let Some(Entry::Client(name, client)) = list.by_user(user)
             && client.credential.matches(secret)
@@ -61,6 +69,8 @@ impl Claim {
     pub(crate) fn credential(&self) -> Option<(PeerId, Credential)> {
         match self {
             Self::Proven(id, credential) => Some((*id, **credential)),
+            // Only a revocation can match it.
+            Self::Saved(id) => Some((*id, Credential::Nkey(*id))),
             // A revoked secret has no line, but is still recognized by its id.
             Self::Unmatched(user, secret) => {
                 let credential = Credential::of_secret(secret);

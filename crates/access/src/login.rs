@@ -52,11 +52,24 @@ pub enum Login<'a> {
         /// The client's signature of the nonce, in base64 or base64url.
         signature: &'a str,
     },
+    /// The id of a password, secret or nkey that a client has proven **to a node of the realm**, for a saved session.
+    Proven(PeerId),
     /// A client of another protocol that sent no login.
     Anonymous,
 }
 
+/// The origins by their number in a saved login.
+pub(crate) const ORIGINS: [Origin; 4] = [Origin::Plaintext, Origin::Encrypted, Origin::Loopback, Origin::Owner];
+
 impl<'a> Login<'a> {
+    /// Reads what [`Permissions::saved_login`](crate::Permissions::saved_login) wrote.
+    pub fn from_saved(saved: &[u8]) -> Option<(Self, Origin)> {
+        let (origin, id) = saved.split_first()?;
+        let login =
+            if id.is_empty() { Self::Anonymous } else { Self::Proven(PeerId::from_public_key(id.try_into().ok()?)) };
+        Some((login, *ORIGINS.get(usize::from(*origin))?))
+    }
+
     /// The login for a token of the form `name.secret`.
     pub fn token(token: &'a str) -> Self {
         let (name, secret) = token.split_once('.').unwrap_or(("", token));
@@ -78,6 +91,7 @@ impl fmt::Debug for Login<'_> {
             Self::Key(key, _) => write!(f, "Key({key})"),
             Self::Secret { .. } => f.write_str("Secret(..)"),
             Self::Nkey { .. } => f.write_str("Nkey(..)"),
+            Self::Proven(id) => write!(f, "Proven({id})"),
             Self::Anonymous => f.write_str("Anonymous"),
         }
     }

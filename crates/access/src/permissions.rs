@@ -6,7 +6,7 @@ use sinew_topic::{Pattern, covers, overlaps, validate_topic};
 use sinew_wire::PeerId;
 
 use crate::claim::Claim;
-use crate::login::Origin;
+use crate::login::{ORIGINS, Origin};
 use crate::refusal::Refusal;
 use crate::rules::{Effect, Rule, Verb};
 use crate::text::{Name, Timestamp};
@@ -164,6 +164,13 @@ impl Permissions {
     /// The id to publish under. `None` for a client of another protocol without a valid login.
     pub fn id(&self) -> Option<PeerId> {
         self.id
+    }
+
+    /// What a node needs to admit a client of another protocol again while it is away: its origin and its id. It holds
+    /// no secret, so a password that matches no line is saved as no login.
+    pub fn saved_login(&self) -> Vec<u8> {
+        let origin = ORIGINS.iter().position(|origin| *origin == self.origin).unwrap_or(0) as u8;
+        std::iter::once(origin).chain(self.id.iter().flat_map(|id| *id.public_key())).collect()
     }
 
     /// When the certificate, its invite or the open period ends, whichever is first.

@@ -1,5 +1,7 @@
 //! The state of one MQTT session, and the dispatch of its packets.
 
+mod saved;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +11,7 @@ use sinew_core::session::{Codec, Item, Messages, Session};
 use sinew_wire::Refusal;
 use sinew_wire::entry::{Entries, EntryLimits};
 
+pub use self::saved::Progress;
 use crate::connect::{Connect, Will, reason_string};
 use crate::error::{Reason, Violation};
 use crate::headers::Fields;
@@ -71,10 +74,14 @@ pub struct MqttCodec {
 impl MqttCodec {
     /// Creates an empty session. Call [`MqttCodec::accept`] next.
     pub fn new(connect: &Connect, config: &MqttConfig, now: Instant) -> Self {
+        Self::empty(connect.version, config, now)
+    }
+
+    fn empty(version: Version, config: &MqttConfig, now: Instant) -> Self {
         let EntryLimits { payload, headers } = config.message;
         Self {
-            inbound: Inbound::new(connect.version, payload),
-            outbound: Outbound::new(connect, Arc::clone(&config.budget), config.offline),
+            inbound: Inbound::new(version, payload),
+            outbound: Outbound::new(version, Arc::clone(&config.budget), config.offline),
             subscriptions: Subscriptions::new(config.suback_reasons),
             max_packet: payload.saturating_add(headers + PACKET_OVERHEAD).min(write::MAX_VARINT),
             is_resumed: false,
@@ -155,6 +162,11 @@ impl MqttCodec {
     /// How long after the end of the connection the will is due, if there is one.
     pub fn will_delay(&self) -> Option<Duration> {
         self.will.as_ref().map(|will| will.delay.min(self.session_expiry))
+    }
+
+    /// The Sinew name of the will's topic, if there is a will.
+    pub fn will_topic(&self) -> Option<&str> {
+        self.will.as_ref().map(|will| will.name.as_str())
     }
 
     /// Forgets the will.

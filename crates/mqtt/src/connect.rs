@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
-use sinew_core::session::Publish;
-use sinew_wire::Refusal;
+use bytes::{Buf, BufMut, BytesMut};
+use sinew_core::session::{Publish, PublishOptions};
+use sinew_wire::{Headers, Refusal};
 
 use crate::error::{Reason, Violation};
 use crate::headers::Envelope;
@@ -13,6 +13,7 @@ use crate::names;
 use crate::packet::properties::{self, Properties};
 use crate::packet::read::{self, Packet, Reader};
 use crate::packet::{self, Version, write};
+use crate::saved::fields::{Malformed, get_bytes, get_flag, get_text, put_bytes};
 
 /// The largest CONNECT. It is buffered before the login is checked.
 const MAX_CONNECT: usize = 128 << 10;
@@ -204,5 +205,24 @@ impl Will {
 
     pub(crate) fn message(&self) -> Publish<'_> {
         self.envelope.message(&self.name, &self.payload)
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        let Publish { topic, reply, headers, payload, options } = self.message();
+        for field in [topic, reply.unwrap_or_default().as_bytes(), headers, payload] {
+            put_bytes(field, out);
+        }
+        out.put_u8(options.retain.into());
+        out.put_u32(options.ttl_ms);
+        out.put_u32(self.delay.as_secs() as u32);
+    }
+
+    pub(crate) fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
+        let (name, reply) = (get_text(input)?.to_owned(), Some(get_text(input)?));
+        let headers = Headers::decode(get_bytes(input)?).map_err(|_| Malformed)?.as_bytes();
+        let payload = get_bytes(input)?.to_vec();
+        let options = PublishOptions { report: false, retain: get_flag(input)?, ttl_ms: input.try_get_u32()? };
+        let envelope = Envelope::of(&Publish { reply, headers, options, ..Publish::default() });
+        Ok(Self { name, delay: Duration::from_secs(input.try_get_u32()?.into()), envelope, payload })
     }
 }

@@ -38,6 +38,12 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
+    /// The envelope of a message that [`Self::message`] has returned earlier.
+    pub(crate) fn of(message: &Publish<'_>) -> Self {
+        let reply = message.reply.unwrap_or_default().to_owned();
+        Self { headers: message.headers.into(), reply, options: message.options, plain: None }
+    }
+
     #[inline]
     pub(crate) fn set(&mut self, qos: Qos, retain: bool, properties: &Properties<'_>) -> Result<(), Refusal> {
         let plain = properties.is_empty().then_some((qos, retain));

@@ -31,7 +31,7 @@ pub(crate) struct Inbound {
     /// Acknowledgements must leave in the order of their messages, but results arrive in any order.
     pending: VecDeque<PendingAck>,
     /// The identifiers of QoS 2 messages that are published and await their PUBREL.
-    unreleased: BTreeSet<u16>,
+    pub(crate) unreleased: BTreeSet<u16>,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -17,9 +17,10 @@ mod message;
 pub mod names;
 mod outbound;
 mod packet;
+pub mod saved;
 mod subscriptions;
 
-pub use codec::{MqttCodec, MqttConfig};
+pub use codec::{MqttCodec, MqttConfig, Progress};
 pub use connect::{Connect, Will};
 pub use error::{Reason, Violation};
 pub use outbound::OfflineLimits;

@@ -4,18 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use sinew_core::session::MISSED;
 use sinew_core::{Budget, Reservation};
 
 use crate::connect::Connect;
 use crate::headers::put_user_property;
-use crate::packet::{self, Qos, Version, properties, write};
+use crate::packet::{self, Qos, Version, properties, read, write};
+use crate::saved::fields::{Clock, Malformed, get_bytes, get_flag, get_list, get_text, put_bytes, put_len};
 
 /// How many topics of a connection get an alias, if the client allows that many.
 const MAX_ALIASES: usize = 64;
 /// The bytes of the Topic Alias property, plus one for each of the two lengths that it may extend.
 const ALIAS_BYTES: usize = 5;
+/// The user property that tells a client that an unknown number of messages is missing before this one.
+const GAP: &str = "Sinew-Gap";
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Message<'a> {
@@ -30,7 +33,33 @@ pub(crate) struct Message<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// A persistent session's copy of a message.
+impl Message<'_> {
+    pub(crate) fn put(&self, clock: Clock, out: &mut BytesMut) {
+        put_bytes(self.topic.as_bytes(), out);
+        out.put_slice(&[self.qos as u8, self.retain.into()]);
+        clock.put(self.expires, out);
+        put_len(self.subscription_ids.len(), out);
+        self.subscription_ids.iter().for_each(|id| out.put_u32(*id));
+        put_bytes(self.properties, out);
+        put_bytes(self.payload, out);
+    }
+
+    /// Reads what [`Self::put`] wrote, and passes it to `copy`.
+    pub(crate) fn get<T>(
+        input: &mut &[u8],
+        clock: Clock,
+        copy: impl FnOnce(&Message<'_>) -> T,
+    ) -> Result<T, Malformed> {
+        let topic = Some(get_text(input)?).filter(|topic| topic.len() <= u16::MAX.into()).ok_or(Malformed)?;
+        let qos = read::qos(input.try_get_u8()?).map_err(|_| Malformed)?;
+        let (retain, expires) = (get_flag(input)?, clock.get(input)?);
+        let subscription_ids = &get_list(input, |input| Ok(input.try_get_u32()? & write::MAX_VARINT as u32))?;
+        let (properties, payload) = (get_bytes(input)?, get_bytes(input)?);
+        Ok(copy(&Message { topic, qos, retain, expires, subscription_ids, properties, payload }))
+    }
+}
+
+/// A persistent session's copy of a message. The session shares it with its saved record.
 #[derive(Debug)]
 pub(crate) struct Stored {
     topic: Box<str>,
@@ -45,10 +74,10 @@ pub(crate) struct Stored {
 
 impl Stored {
     /// Returns `None` if the node's queue memory is exhausted.
-    pub(crate) fn new(message: &Message<'_>, budget: &Arc<Budget>) -> Option<Box<Self>> {
+    pub(crate) fn new(message: &Message<'_>, budget: &Arc<Budget>) -> Option<Arc<Self>> {
         let Message { topic, qos, retain, expires, subscription_ids, properties, payload } = *message;
         let bytes = size_of::<Self>() + topic.len() + size_of_val(subscription_ids) + properties.len() + payload.len();
-        Some(Box::new(Self {
+        Some(Arc::new(Self {
             memory: budget.try_reserve(bytes)?,
             topic: topic.into(),
             qos,
@@ -86,6 +115,8 @@ pub(crate) struct Encoder {
     pub(crate) max_packet: usize,
     /// Dropped messages that the next packet reports.
     pub(crate) missed: u64,
+    /// Whether the next packet reports that a failure may have lost messages.
+    pub(crate) has_gap: bool,
     max_aliases: usize,
     aliases: BTreeMap<Box<str>, u16>,
     /// The properties that the server adds to the current packet.
@@ -93,10 +124,18 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    pub(crate) fn new(connect: &Connect, missed: u64) -> Self {
+    /// Call [`Self::start`] before the first write.
+    pub(crate) fn new(version: Version) -> Self {
+        let (aliases, added) = (BTreeMap::new(), BytesMut::new());
+        Self { version, max_packet: 0, missed: 0, has_gap: false, max_aliases: 0, aliases, added }
+    }
+
+    /// Begins a connection. What was not reported on the last one is still due.
+    pub(crate) fn start(&mut self, connect: &Connect) {
         let Connect { version, max_packet, max_aliases, .. } = *connect;
-        let max_aliases = max_aliases.min(MAX_ALIASES);
-        Self { version, max_packet, missed, max_aliases, aliases: BTreeMap::new(), added: BytesMut::new() }
+        (self.version, self.max_packet, self.max_aliases) = (version, max_packet, max_aliases.min(MAX_ALIASES));
+        self.aliases.clear();
+        self.added.clear();
     }
 
     /// Writes a PUBLISH up to its payload. Returns `false`, and writes nothing, if the packet would be too large for the client.
@@ -157,12 +196,17 @@ impl Encoder {
             self.added.put_u8(properties::SUBSCRIPTION_ID);
             write::varint(id as usize, &mut self.added);
         }
-        if self.missed > 0 {
+        if self.missed > 0 || self.has_gap {
             let without = self.added.len();
-            put_user_property(MISSED, self.missed.to_string().as_bytes(), &mut self.added);
+            if self.missed > 0 {
+                put_user_property(MISSED, self.missed.to_string().as_bytes(), &mut self.added);
+            }
+            if self.has_gap {
+                put_user_property(GAP, b"unknown", &mut self.added);
+            }
             // The report must not cost the client another message, so it waits for one that has room.
             match self.fits(self.body_len(message, message.topic)) {
-                true => self.missed = 0,
+                true => (self.missed, self.has_gap) = (0, false),
                 false => self.added.truncate(without),
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, BytesMut};
 use sinew_core::session::{Session, Subscribe};
 use sinew_wire::Refusal;
 
@@ -12,6 +12,7 @@ use crate::names::Filter;
 use crate::packet::properties::{self, Properties};
 use crate::packet::read::{self, Reader};
 use crate::packet::{self, Qos, Version, write};
+use crate::saved::fields::{Malformed, get_list, get_text, put_bytes, put_len};
 
 /// How many replaced subscriptions keep their options, for the messages that are still queued for them.
 const MAX_REPLACED: usize = 1024;
@@ -57,6 +58,8 @@ pub(crate) struct Subscriptions {
     options: BTreeMap<u32, Options>,
     replaced: VecDeque<u32>,
     last_number: u32,
+    /// Counts the changes of `numbers`.
+    pub(crate) changes: u64,
     matched: Matched,
     paused: Option<Progress>,
     gives_reasons: bool,
@@ -170,6 +173,7 @@ impl Subscriptions {
             }
         }
         self.options.insert(number, Options { is_wide: filter.pattern.starts_with(['*', '>']), ..options });
+        self.changes += 1;
         // The replaced subscription ends last, so that no message falls between the two.
         if let Some(replaced) = self.numbers.insert(text.into(), number) {
             end(replaced, session, now);
@@ -199,12 +203,38 @@ impl Subscriptions {
             if let Some(number) = ended {
                 end(number, session, now);
                 self.options.remove(&number);
+                self.changes += 1;
             }
             codes.push(if ended.is_some() { Reason::Success } else { Reason::NoSubscriptionExisted } as u8);
         }
         let codes = if version == Version::V5 { &codes[..] } else { &[] };
         write::packet(packet::UNSUBACK, version, [&packet_id.to_be_bytes(), &[], codes], out);
         Ok(())
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        put_len(self.numbers.len(), out);
+        for (filter, number) in &self.numbers {
+            let Options { flags, id, .. } = self.options[number];
+            put_bytes(filter.as_bytes(), out);
+            out.put_u8(flags);
+            out.put_u32(id.unwrap_or(0));
+        }
+    }
+
+    /// Starts the subscriptions that [`Self::put`] wrote, without retained values. Returns the first refusal, if any.
+    pub(crate) fn restore(
+        &mut self,
+        input: &mut &[u8],
+        session: &mut impl Session,
+        now: Instant,
+    ) -> Result<Option<Refusal>, Malformed> {
+        let filters = get_list(input, |input| {
+            let (filter, flags, id) = (get_text(input)?, input.try_get_u8()?, input.try_get_u32()?);
+            let (qos, id) = (read::qos(flags).map_err(|_| Malformed)?, Some(id).filter(|id| *id > 0));
+            Ok((filter, Options { qos, flags: flags | NO_RETAINED, id, is_wide: false }))
+        })?;
+        Ok(filters.into_iter().try_for_each(|(filter, options)| self.add(filter, options, session, now)).err())
     }
 
     /// Whether this is the main subscription of a current filter.

@@ -94,6 +94,7 @@ impl Components {
         let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
         usage.export(registry);
         let access = access.start(config, identity, &gateway, (health, readings)).await;
+        let protocols = protocols.open(config, &gateway, &realm, &budget).await?;
         let log_guard = replicated_log::start(&log, &streams, &realm, health, readings);
         for listener in listeners {
             tasks.serve(health, &gateway, listener);

@@ -50,6 +50,14 @@ pub enum StorageError {
         /// The cause.
         r#source: io::Error,
     },
+    /// The saved MQTT sessions can't be read.
+    #[error("MQTT sessions in {}: {source}; move the file away to start without them", path.display())]
+    Sessions {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        r#source: io::Error,
+    },
     /// The join file is missing or unusable.
     #[error("{0}")]
     Access(io::Error),

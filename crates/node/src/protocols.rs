@@ -3,14 +3,19 @@
 use std::io;
 use std::sync::Arc;
 
+use sinew_core::Budget;
 use sinew_link::ServerTls;
 use sinew_observe::{Readings, Route};
-use sinew_protocols::{ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, TlsConfig};
+use sinew_peers::Gateway;
+use sinew_protocols::{
+    ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, TlsConfig,
+};
 use tracing::warn;
 
 use crate::handles::Handles;
 use crate::health::Tasks;
-use crate::{Settings, StartError, component_config};
+use crate::realm::Realm;
+use crate::{Settings, StartError, StorageError, component_config};
 
 /// Bound listeners that do not accept yet.
 #[derive(Debug)]
@@ -41,7 +46,12 @@ impl ProtocolListeners {
                 Err(error) => warn!(%address, %error, "starting without HTTP; set http.local_port to a free port"),
             }
         }
-        let config = ServerConfig { name: settings.node_name(), advertise, origins: settings.http_origins.clone() };
+        let config = ServerConfig {
+            name: settings.node_name(),
+            advertise,
+            origins: settings.http_origins.clone(),
+            expected_peers: 0,
+        };
         let offline = OfflineLimits {
             messages: settings.mqtt_offline_messages,
             bytes: component_config::bytes(settings.mqtt_offline_bytes),
@@ -50,6 +60,39 @@ impl ProtocolListeners {
         Ok(Self { listeners, config, offline, mqtt_payload, suback_reasons: settings.mqtt_suback_reasons })
     }
 
+    /// Restores the saved MQTT sessions. Call it before any client can publish.
+    pub(crate) async fn open(
+        self,
+        settings: &Settings,
+        gateway: &Gateway,
+        realm: &Realm,
+        budget: &Arc<Budget>,
+    ) -> Result<Protocols, StorageError> {
+        let Self { listeners, config, offline, mqtt_payload, suback_reasons } = self;
+        if listeners.is_empty() {
+            return Ok(Protocols { listeners, server: None });
+        }
+        let mut message = gateway.config().message;
+        message.payload = mqtt_payload;
+        let mqtt = MqttConfig { message, offline, budget: Arc::clone(budget), suback_reasons };
+        let expected_peers = realm.others.as_ref().map_or(0, |others| others.expected);
+        let server = Server::new(gateway, ServerConfig { expected_peers, ..config }, mqtt);
+        if let Some(data_dir) = settings.data_dir.clone() {
+            let opened = server.open_sessions(data_dir).await;
+            opened.map_err(|SessionFileError { path, source }| StorageError::Sessions { path, source })?;
+        }
+        Ok(Protocols { listeners, server: Some(server) })
+    }
+}
+
+/// Bound listeners and their server, which a node without such listeners lacks.
+#[derive(Debug)]
+pub(crate) struct Protocols {
+    listeners: Vec<Listener>,
+    server: Option<Server>,
+}
+
+impl Protocols {
     /// Starts accepting. Returns the addresses, with the real ports, and the routes for the admin server.
     pub(crate) fn serve(
         self,
@@ -58,19 +101,12 @@ impl ProtocolListeners {
         tasks: &mut Tasks,
     ) -> (Vec<ListenAddress>, Vec<Route>) {
         let addresses: Vec<_> = self.listeners.iter().map(|listener| listener.address().clone()).collect();
-        let mut routes = Vec::new();
-        if !addresses.is_empty() {
-            let (mut message, budget) = (handles.gateway.config().message, Arc::clone(&handles.budget));
-            message.payload = self.mqtt_payload;
-            let mqtt = MqttConfig { message, offline: self.offline, budget, suback_reasons: self.suback_reasons };
-            let server = Server::new(&handles.gateway, self.config, mqtt);
-            server.export(readings);
-            routes = server.admin_routes();
-            for (listener, address) in self.listeners.into_iter().zip(&addresses) {
-                tasks.add_listener(&handles.health, address, server.serve(listener));
-            }
+        let Some(server) = self.server else { return (addresses, Vec::new()) };
+        server.export(readings);
+        for (listener, address) in self.listeners.into_iter().zip(&addresses) {
+            tasks.add_listener(&handles.health, address, server.serve(listener));
         }
-        (addresses, routes)
+        (addresses, server.admin_routes())
     }
 }
 

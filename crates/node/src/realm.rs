@@ -35,6 +35,8 @@ pub(crate) struct Realm {
 pub(crate) struct Others {
     pub(crate) overlay: Overlay,
     pub(crate) mesh: Mesh,
+    /// How many other nodes this one remembers, or 1 if it only has bootstrap addresses.
+    pub(crate) expected: usize,
     /// The task that remembers members in the data directory.
     remembering: Option<Arc<AbortOnDropHandle<()>>>,
 }
@@ -64,6 +66,7 @@ impl Realm {
             None => None,
         };
         let members = remembered.as_ref().map(Remembered::members).unwrap_or_default();
+        let expected = members.len().max((!config.mesh.bootstrap.is_empty()).into());
         let Started { overlay, events, asks } = start_overlay(config, identity, access, members).await?;
         let (discovery, changes) =
             Discovery::start(discovery, peer, Some(overlay.clone()), Some(asks), metrics.clone());
@@ -96,7 +99,7 @@ impl Realm {
         });
         let remembering =
             remembered.map(|file| Arc::new(AbortOnDropHandle::new(tokio::spawn(file.follow(mesh.clone())))));
-        Ok(Self { discovery, calls, others: Some(Others { overlay, mesh, remembering }) })
+        Ok(Self { discovery, calls, others: Some(Others { overlay, mesh, expected, remembering }) })
     }
 
     /// Refuses new calls and waits up to `timeout` for open ones to finish.
@@ -112,7 +115,7 @@ impl Realm {
 
     /// Announces the node's departure, flushes the queues to other nodes and closes all links.
     pub(crate) async fn leave(&self, timeout: Duration) {
-        if let Some(Others { overlay, mesh, remembering }) = &self.others {
+        if let Some(Others { overlay, mesh, remembering, .. }) = &self.others {
             if let Some(task) = remembering {
                 task.abort();
             }

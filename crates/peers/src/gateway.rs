@@ -2,15 +2,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_access::Login;
+use sinew_access::{Login, Refusal};
 use sinew_link::Listener;
 use sinew_observe::{Metrics, Pulse};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::accept;
+use crate::access::admission::Admission;
 use crate::access::control::origin_of_socket;
-use crate::access::denials::now;
+use crate::access::denials::{Source, now};
 use crate::client::config::GatewayConfig;
 use crate::client::context::{Context, Services};
 use crate::client::entry::{ClientEntry, LoginError, NewClient};
@@ -44,6 +45,14 @@ impl Gateway {
         let access = &self.0.config.access;
         self.0.draining.run_until_cancelled(access.started.cancelled()).await;
         access.shared.load().token_login(token)
+    }
+
+    /// Admits a saved MQTT session, without a place in the client table. `saved` comes from
+    /// [`sinew_access::Permissions::saved_login`].
+    pub fn readmit(&self, client_id: &str, saved: &[u8]) -> Result<Admission, Refusal> {
+        let (login, origin) = Login::from_saved(saved).ok_or(Refusal::WrongLogin)?;
+        let source = Source { protocol: "mqtt", address: "a saved session".to_owned() };
+        self.0.config.access.clients.admit(&login, Some(client_id), origin, source)
     }
 
     /// Whether logins are checked against an access list.

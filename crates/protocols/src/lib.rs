@@ -29,5 +29,6 @@ mod websocket;
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use http::origin::check_origin_entry;
 pub use listener::{Listener, TlsConfig};
+pub use mqtt::SessionFileError;
 pub use server::{Server, ServerConfig};
 pub use sinew_mqtt::{MqttConfig, OfflineLimits};

@@ -1,5 +1,6 @@
 //! Passes each listener's connections to the code for its protocol.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use sinew_mqtt::MqttConfig;
@@ -11,7 +12,7 @@ use crate::address::{ListenAddress, Protocol};
 use crate::context::Context;
 use crate::http::HttpServer;
 use crate::listener::{Accepted, Listener};
-use crate::mqtt::MqttServer;
+use crate::mqtt::{MqttServer, SessionFileError};
 use crate::nats::NatsServer;
 
 /// The settings of a [`Server`]. Limits and timeouts are those of the [`Gateway`].
@@ -23,6 +24,8 @@ pub struct ServerConfig {
     pub advertise: Vec<ListenAddress>,
     /// The web origins and host names that HTTP accepts.
     pub origins: Vec<String>,
+    /// How many other nodes this one expects. After its start, MQTT clients wait a few seconds for it to find them.
+    pub expected_peers: usize,
 }
 
 /// Serves the NATS, MQTT and HTTP clients of a node, until its [`Gateway`] drains. Clones share one server.
@@ -39,7 +42,7 @@ impl Server {
     pub fn new(gateway: &Gateway, config: ServerConfig, mqtt: MqttConfig) -> Self {
         let context = Arc::new(Context::new(gateway, &mqtt));
         let nats = NatsServer::new(&context, config.name, &config.advertise);
-        let mqtt = MqttServer::new(&context, mqtt);
+        let mqtt = MqttServer::new(&context, mqtt, config.expected_peers);
         let (tasks, nats_server, mqtt_server) = (context.tasks.clone(), Arc::clone(&nats), Arc::clone(&mqtt));
         let upgraded = move |protocol, connection| {
             if protocol == Protocol::Nats {
@@ -50,6 +53,12 @@ impl Server {
         };
         let http = HttpServer::new(&context, &config.origins, Box::new(upgraded));
         Self { context, nats, mqtt, http }
+    }
+
+    /// Restores the MQTT sessions of a data directory, and saves them there from now on. Call it before any client can
+    /// publish.
+    pub async fn open_sessions(&self, data_dir: PathBuf) -> Result<(), SessionFileError> {
+        self.mqtt.open(data_dir).await
     }
 
     /// Accepts the clients of a listener. Returns the accept task and its heartbeat, for health checks.

@@ -1,6 +1,7 @@
 //! Messages to the client: flow control, resending, and storage while the client is offline.
 
 mod confirmations;
+mod saved;
 mod window;
 
 use std::collections::VecDeque;
@@ -16,7 +17,7 @@ use self::window::{InFlight, Window};
 use crate::connect::Connect;
 use crate::error::Reason;
 use crate::message::{Encoder, Message, Stored};
-use crate::packet::{self, Qos, write};
+use crate::packet::{self, Qos, Version, write};
 
 /// The most messages in flight, whatever Receive Maximum the client states.
 const MAX_IN_FLIGHT: usize = 1024;
@@ -44,16 +45,18 @@ pub(crate) struct Outbound {
     /// Messages that were in flight on an earlier connection. They go first, with their old identifiers.
     to_resend: VecDeque<InFlight>,
     /// Messages that arrived while the client was offline, with their confirmation tokens.
-    backlog: VecDeque<(Box<Stored>, Option<u64>)>,
+    backlog: VecDeque<(Arc<Stored>, Option<u64>)>,
+    /// The number of the oldest of them. It counts all that have left the backlog.
+    first: u64,
     backlog_bytes: usize,
     confirmations: Confirmations,
 }
 
 impl Outbound {
     /// Starts offline.
-    pub(crate) fn new(connect: &Connect, budget: Arc<Budget>, limits: OfflineLimits) -> Self {
+    pub(crate) fn new(version: Version, budget: Arc<Budget>, limits: OfflineLimits) -> Self {
         Self {
-            encoder: Encoder::new(connect, 0),
+            encoder: Encoder::new(version),
             budget,
             limits,
             is_online: false,
@@ -62,13 +65,14 @@ impl Outbound {
             window: Window::default(),
             to_resend: VecDeque::new(),
             backlog: VecDeque::new(),
+            first: 0,
             backlog_bytes: 0,
             confirmations: Confirmations::default(),
         }
     }
 
     pub(crate) fn go_online(&mut self, connect: &Connect) {
-        self.encoder = Encoder::new(connect, self.encoder.missed);
+        self.encoder.start(connect);
         self.is_online = true;
         self.is_persistent = !connect.session_expiry.is_zero();
         self.receive_maximum = connect.receive_maximum.min(MAX_IN_FLIGHT);
@@ -79,6 +83,11 @@ impl Outbound {
         let mut sent = self.window.take_all();
         sent.append(&mut self.to_resend);
         self.to_resend = sent;
+    }
+
+    /// Returns the limits that applied so far.
+    pub(crate) const fn set_limits(&mut self, limits: OfflineLimits) -> OfflineLimits {
+        std::mem::replace(&mut self.limits, limits)
     }
 
     /// The messages that were never sent.
@@ -138,7 +147,9 @@ impl Outbound {
         let Some(copy) = is_kept.then(|| Stored::new(message, &self.budget)).flatten() else {
             return self.drop_one(confirm, session);
         };
-        while (self.backlog.len() >= self.limits.messages || self.backlog_bytes + copy.bytes() > max_bytes)
+        // A session that has moved brings all that was queued for it, which may be more than the limit.
+        let max_messages = self.limits.messages.max(self.backlog.len());
+        while (self.backlog.len() >= max_messages || self.backlog_bytes + copy.bytes() > max_bytes)
             && let Some((_, confirm)) = self.pop_backlog()
         {
             self.drop_one(confirm, session);
@@ -147,8 +158,11 @@ impl Outbound {
         self.backlog.push_back((copy, confirm));
     }
 
-    fn pop_backlog(&mut self) -> Option<(Box<Stored>, Option<u64>)> {
-        self.backlog.pop_front().inspect(|(copy, _)| self.backlog_bytes -= copy.bytes())
+    fn pop_backlog(&mut self) -> Option<(Arc<Stored>, Option<u64>)> {
+        let (copy, confirm) = self.backlog.pop_front()?;
+        self.first += 1;
+        self.backlog_bytes -= copy.bytes();
+        Some((copy, confirm))
     }
 
     fn drop_one(&mut self, confirm: Option<u64>, session: &mut impl Session) {

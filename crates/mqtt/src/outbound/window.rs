@@ -1,6 +1,7 @@
 //! The messages of QoS 1 and 2 that the client has not fully acknowledged.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use crate::message::Stored;
 
@@ -11,7 +12,7 @@ pub(super) struct InFlight {
     pub(super) awaits: u8,
     pub(super) confirm: Option<u64>,
     /// Only in a persistent session, and only until the PUBREC.
-    pub(super) copy: Option<Box<Stored>>,
+    pub(super) copy: Option<Arc<Stored>>,
 }
 
 impl InFlight {
@@ -31,6 +32,18 @@ pub(super) struct Window {
 }
 
 impl Window {
+    /// An empty window that continues after `last_id`, and will get these messages back.
+    pub(super) fn after(last_id: u16, to_resend: &VecDeque<InFlight>) -> Self {
+        let mut skipped: Vec<_> = to_resend.iter().map(|message| message.id).filter(|id| *id > last_id).collect();
+        skipped.sort_unstable_by(|a, b| b.cmp(a));
+        skipped.dedup();
+        Self { last_id, skipped, ..Self::default() }
+    }
+
+    pub(super) const fn last_id(&self) -> u16 {
+        self.last_id
+    }
+
     pub(super) fn len(&self) -> usize {
         self.messages.len()
     }

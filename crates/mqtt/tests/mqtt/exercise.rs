@@ -6,6 +6,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use sinew_core::Budget;
 use sinew_core::session::{Codec, Item, Messages, Publish, Session, Subscribe};
+use sinew_mqtt::saved::{Clock, Follower, Record, Status, Table};
 use sinew_mqtt::{Connect, MqttCodec, MqttConfig, OfflineLimits};
 use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::{Headers, Refusal};
@@ -53,6 +54,11 @@ impl Session for Recorder {
     }
 }
 
+pub(crate) fn config() -> MqttConfig {
+    let (message, offline) = (EntryLimits { payload: 1000, headers: 1000 }, OfflineLimits { messages: 2, bytes: 4096 });
+    MqttConfig { message, offline, budget: Arc::new(Budget::new(1 << 20)), suback_reasons: true }
+}
+
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) codec: MqttCodec,
@@ -67,10 +73,7 @@ impl Server {
     pub(crate) fn start(input: &[u8]) -> Option<(Self, usize)> {
         let (mut output, now) = (BytesMut::new(), Instant::now());
         let (connect, len) = Connect::read(input, &mut output).ok()??;
-        let (message, offline) =
-            (EntryLimits { payload: 1000, headers: 1000 }, OfflineLimits { messages: 2, bytes: 4096 });
-        let config = MqttConfig { message, offline, budget: Arc::new(Budget::new(1 << 20)), suback_reasons: true };
-        let codec = MqttCodec::new(&connect, &config, now);
+        let codec = MqttCodec::new(&connect, &config(), now);
         let mut server = Self { codec, session: Recorder::default(), output, now };
         server.resume(input);
         Some((server, len))
@@ -83,6 +86,29 @@ impl Server {
 
     pub(crate) fn read(&mut self, input: &[u8]) -> Result<usize, Refusal> {
         self.codec.read(input, &mut self.session, &mut self.output, self.now)
+    }
+
+    pub(crate) const fn clock(&self) -> Clock {
+        Clock { now: self.now, unix_ms: 1_800_000_000_000 }
+    }
+
+    /// Encodes the offline session, as for the file or another node.
+    pub(crate) fn saved(&self) -> BytesMut {
+        let (mut record, mut table) =
+            (Record::new(Status::default(), self.codec.state(false, self.clock())), Table::default());
+        self.codec.save_messages(&mut record);
+        table.insert("key".into(), record);
+        Follower::new(&table).changes(&table, usize::MAX, self.clock())
+    }
+
+    /// The first session in `changes`, if they are well-formed.
+    pub(crate) fn restored(changes: &[u8], clock: Clock) -> Option<Self> {
+        let (config, mut table, mut session) = (config(), Table::default(), Recorder::default());
+        table.apply(changes, &config.budget, clock).ok()?;
+        let (_, record) = table.iter().next()?;
+        let mut codec = MqttCodec::resubscribe(record, &config, &mut session, clock).ok()?;
+        codec.restore(record, clock).ok()?;
+        Some(Self { codec, session, output: BytesMut::new(), now: clock.now })
     }
 
     /// Delivers one message to all subscriptions.
@@ -107,8 +133,24 @@ pub(crate) fn exercise(input: &[u8]) {
         }
     }
     server.codec.go_offline();
+    let saved = server.saved();
+    let mut moved = Server::restored(&saved, server.clock()).expect("a saved session can be restored");
+    // The input also serves as damage to the saved session.
+    let mut damaged = saved.to_vec();
+    damaged.iter_mut().rev().zip(&input[start..]).for_each(|(byte, flip)| *byte ^= flip);
+    for changes in [&damaged, &input[start..]] {
+        if let Some(mut other) = Server::restored(changes, server.clock()) {
+            other.codec.publish_will(&mut other.session, other.now);
+            other.resume(input);
+        }
+    }
     server.codec.publish_will(&mut server.session, server.now);
+    let before = server.output.len();
     server.resume(input);
+    if !moved.codec.session_expiry().is_zero() {
+        moved.resume(input);
+        assert_eq!(moved.output, server.output[before..], "a restored session sends what the original sends");
+    }
     let mut rest = &server.output[..];
     while let Some(packet) = rest.get(1..) {
         let (digits, body) = packet.split_at(packet.iter().position(|digit| digit & 0x80 == 0).expect("a length") + 1);

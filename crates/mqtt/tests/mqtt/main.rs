@@ -5,4 +5,5 @@ mod delivering;
 mod exercise;
 mod naming;
 mod publishing;
+mod saving;
 mod support;

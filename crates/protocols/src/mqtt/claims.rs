@@ -1,26 +1,27 @@
-//! Takes a client identifier over from the other nodes.
+//! Asks the other nodes about a client identifier.
 //!
 //! A node publishes a token, a kind and the key on `$mqtt.claim`. Every other node that serves MQTT returns the token
-//! on `$mqtt.released.NODE`. For a takeover it first ends its session with that key and publishes its will. For a
-//! query it appends one byte if that client is connected.
+//! and its answer on `$mqtt.released.NODE`. A claim that asks for the session is a takeover with a header, so that a node
+//! which cannot send sessions ends its own.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Buf;
+use bytes::{Buf, BytesMut};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use sinew_pubsub::{Announcer, Heard, PubSub, Tap};
+use sinew_pubsub::{Announcer, Heard, PubSub};
 use sinew_topic::{Pattern, Topic};
-use sinew_wire::PeerId;
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use sinew_wire::{Headers, PeerId, encode_header};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::registry::{Key, Registry};
+use super::key::Key;
+use super::members::Members;
+use super::registry::Released;
 
 const CLAIM: &str = "$mqtt.claim";
 /// Claims, and answers, that may wait for this node. Beyond that the oldest are dropped, and their claims time out.
@@ -31,112 +32,198 @@ const RECOUNT: Duration = Duration::from_millis(50);
 // The kinds of claims.
 const TAKEOVER: u8 = 0;
 const QUERY: u8 = 1;
+/// The header of a takeover that asks for the session.
+const SESSION: &str = "session";
+
+// What follows the token in an answer. Nothing follows if the node has no such session.
+const CONNECTED: u8 = 1;
+const COMING: u8 = 2;
+const BACKUP: u8 = 3;
 
 type Token = [u8; 8];
 
-#[derive(Debug)]
-pub(super) struct Claims {
-    shared: Arc<Shared>,
-    pubsub: PubSub,
-    topic: Topic,
-    _listener: JoinSet<()>,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// Is the client connected?
+    Query,
+    /// End the session.
+    End,
+    /// Send the session.
+    Move,
+    /// Send the session, or its backup.
+    Recover,
 }
 
 #[derive(Debug)]
-struct Shared {
+pub(super) enum Answer {
+    Absent,
+    /// Absent, once the session has ended.
+    After(Released),
+    Connected,
+    Coming,
+    /// This node has only a backup of the session of that node.
+    Backup(PeerId),
+}
+
+/// What the other nodes have answered.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Answers {
+    /// Whether all have answered, or one has an answer that decides.
+    pub(super) is_complete: bool,
+    pub(super) from: Vec<PeerId>,
+    pub(super) is_connected: bool,
+    pub(super) is_coming: bool,
+    /// The nodes whose session another node has a backup of.
+    pub(super) backups_of: Vec<PeerId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Claims {
     node: PeerId,
+    pubsub: PubSub,
+    members: Arc<Members>,
+    topic: Topic,
     announcer: Mutex<Announcer>,
-    /// The open claims, at most one per client. Each answer adds a permit, and "connected" closes the semaphore.
-    answers: Mutex<HashMap<Token, Arc<Semaphore>>>,
+    /// The open claims, at most one per session.
+    open: Mutex<HashMap<Token, watch::Sender<Answers>>>,
+}
+
+/// Removes an open claim when it is dropped.
+struct Open<'a>(&'a Claims, Token);
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        self.0.open.lock().remove(&self.1);
+    }
 }
 
 impl Claims {
-    pub(super) fn start(node: PeerId, pubsub: &PubSub, registry: Arc<Registry>) -> Self {
-        let shared =
-            Arc::new(Shared { node, announcer: Mutex::new(pubsub.announcer(node)), answers: Mutex::default() });
-        let tap = |name| pubsub.tap(Pattern::parse(name).expect("a topic is a pattern"), MAX_QUEUED, Instant::now());
-        let (mut listener, released) = (JoinSet::new(), released_topic(node));
-        listener.spawn(Arc::clone(&shared).listen(tap(released.as_str()), tap(CLAIM), registry));
-        Self { shared, pubsub: pubsub.clone(), topic: Topic::parse(CLAIM).expect("a valid topic"), _listener: listener }
+    pub(super) fn new(node: PeerId, pubsub: &PubSub, members: &Arc<Members>) -> Self {
+        let (topic, announcer) = (Topic::parse(CLAIM).expect("a valid topic"), Mutex::new(pubsub.announcer(node)));
+        Self { node, pubsub: pubsub.clone(), members: Arc::clone(members), topic, announcer, open: Mutex::default() }
     }
 
-    /// Returns whether all other nodes have released the key within `limit`. Not cancel safe.
-    pub(super) async fn claim(&self, key: &Key, limit: Duration) -> bool {
-        self.ask(TAKEOVER, key, limit).await.is_some()
-    }
-
-    /// Whether this client is connected to another node. `None` if answers are missing after `limit`. Not cancel safe.
-    pub(super) async fn is_connected_elsewhere(&self, key: &Key, limit: Duration) -> Option<bool> {
-        self.ask(QUERY, key, limit).await
-    }
-
-    /// Returns whether a node has answered "connected", or `None` if answers are missing.
-    async fn ask(&self, kind: u8, key: &Key, limit: Duration) -> Option<bool> {
-        let mut nodes = self.pubsub.interested_nodes(&self.topic);
-        if nodes == 0 {
-            return Some(false);
-        }
-        let (token, answers) = (rand::random::<Token>(), Arc::new(Semaphore::new(0)));
-        self.shared.answers.lock().insert(token, Arc::clone(&answers));
-        self.shared.publish(&self.topic, &[&token[..], &[kind], &key.0].concat());
-        let answered = async {
+    /// Collects the answers of the other nodes for at most `limit`. Cancel safe.
+    pub(super) async fn ask(&self, claim: Claim, key: &Key, limit: Duration) -> Answers {
+        let (sender, mut answers) = watch::channel(Answers::default());
+        let asking = async {
+            self.knows_all_members().await;
+            let mut nodes = self.pubsub.interested_nodes(&self.topic);
+            if nodes == 0 {
+                return;
+            }
+            let open = Open(self, rand::random());
+            self.open.lock().insert(open.1, sender);
+            self.publish_claim(open.1, claim, key);
             // A node that leaves meanwhile never answers.
-            while timeout(RECOUNT, answers.acquire_many(nodes as u32)).await.is_err() {
+            loop {
+                let decides = |so_far: &Answers| so_far.from.len() >= nodes || so_far.is_connected || so_far.is_coming;
+                if timeout(RECOUNT, answers.wait_for(decides)).await.is_ok() {
+                    return;
+                }
                 nodes = nodes.min(self.pubsub.interested_nodes(&self.topic));
             }
         };
-        let is_answered = timeout(limit, answered).await.is_ok();
-        self.shared.answers.lock().remove(&token);
-        is_answered.then(|| answers.is_closed())
+        let is_complete = timeout(limit, asking).await.is_ok();
+        Answers { is_complete, ..answers.borrow().clone() }
     }
-}
 
-impl Shared {
-    async fn listen(self: Arc<Self>, mut answers: Tap, mut claims: Tap, registry: Arc<Registry>) {
-        // At most one for each session of this node.
-        let mut ending = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                () = answers.ready() => {}
-                () = claims.ready() => {}
-                Some(()) = ending.next() => continue,
+    /// Waits until this node has all that the other nodes had forwarded to it before the call: their answers take the
+    /// same way. Returns whether all have answered within `limit`. Cancel safe.
+    pub(super) async fn flush(&self, limit: Duration) -> bool {
+        self.ask(Claim::Query, &Key::new(None, ""), limit).await.is_complete
+    }
+
+    /// Waits until the subscriptions of all members are known. They arrive after a new member's record.
+    pub(super) async fn knows_all_members(&self) {
+        while self.pubsub.interested_nodes(&self.topic) < self.members.count() {
+            sleep(RECOUNT / 5).await;
+        }
+    }
+
+    fn publish_claim(&self, token: Token, claim: Claim, key: &Key) {
+        let (kind, session) = match claim {
+            Claim::Query => (QUERY, None),
+            Claim::End => (TAKEOVER, None),
+            Claim::Move => (TAKEOVER, Some("move")),
+            Claim::Recover => (TAKEOVER, Some("recover")),
+        };
+        let mut headers = BytesMut::new();
+        if let Some(value) = session {
+            encode_header(SESSION, value.as_bytes(), &mut headers).expect("a short header");
+        }
+        self.publish(&self.topic, &headers, &[&token[..], &[kind], &key.0].concat());
+    }
+
+    /// Subscribes to claims and answers. The future answers claims with `answer`, and never returns.
+    pub(super) fn listen<F: Fn(PeerId, Claim, &Key) -> Answer>(
+        self: Arc<Self>,
+        answer: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let tap = |name| self.pubsub.tap(Pattern::parse(name).expect("a valid topic"), MAX_QUEUED, Instant::now());
+        let (mut answers, mut claims) = (tap(released_topic(self.node).as_str()), tap(CLAIM));
+        async move {
+            // At most one for each session of this node.
+            let mut ending = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    () = answers.ready() => {}
+                    () = claims.ready() => {}
+                    Some((to, token)) = ending.next() => self.answer(to, token, &[]),
+                }
+                let now = Instant::now();
+                claims.take(now, |heard| {
+                    let from = heard.from;
+                    let Some((token, claim, key)) = read_claim(heard).filter(|_| from != self.node) else { return };
+                    match answer(from, claim, &key) {
+                        Answer::Absent => self.answer(from, token, &[]),
+                        Answer::After(released) => ending.push(released.map(move |_| (from, token))),
+                        Answer::Connected => self.answer(from, token, &[CONNECTED]),
+                        Answer::Coming => self.answer(from, token, &[COMING]),
+                        Answer::Backup(of) => self.answer(from, token, &[&[BACKUP], &of.public_key()[..]].concat()),
+                    }
+                });
+                answers.take(now, |answer| self.count_answer(answer.from, &answer.payload));
+                tokio::task::yield_now().await;
             }
-            let now = Instant::now();
-            answers.take(now, |answer| self.count_answer(&answer.payload));
-            claims.take(now, |Heard { from, mut payload, .. }| {
-                if from == self.node || payload.len() <= size_of::<Token>() {
-                    return;
-                }
-                let (token, shared) = (payload.split_to(size_of::<Token>()), &self);
-                let (kind, key) = (payload.get_u8(), Key(payload));
-                if kind != TAKEOVER {
-                    let connected: &[u8] = if registry.is_connected(&key) { &[1] } else { &[] };
-                    return self.publish(&released_topic(from), &[&token[..], connected].concat());
-                }
-                let answer = move || shared.publish(&released_topic(from), &token);
-                match registry.end(&key) {
-                    Some(released) => ending.push(released.map(move |_| answer())),
-                    None => answer(),
-                }
-            });
-            tokio::task::yield_now().await;
         }
     }
 
-    fn count_answer(&self, answer: &[u8]) {
-        let Some((token, connected)) = answer.split_at_checked(size_of::<Token>()) else { return };
-        match self.answers.lock().get(token) {
-            Some(open) if connected.is_empty() => open.add_permits(1),
-            Some(open) => open.close(),
-            None => {}
-        }
+    fn answer(&self, to: PeerId, token: Token, answer: &[u8]) {
+        self.publish(&released_topic(to), &[], &[&token, answer].concat());
     }
 
-    fn publish(&self, topic: &Topic, payload: &[u8]) {
-        if let Err(reason) = self.announcer.lock().publish(topic, payload, Instant::now()) {
+    fn count_answer(&self, from: PeerId, answer: &[u8]) {
+        let Some((token, answer)) = answer.split_first_chunk::<8>() else { return };
+        let open = self.open.lock();
+        let Some(answers) = open.get(token).filter(|answers| !answers.borrow().from.contains(&from)) else { return };
+        answers.send_modify(|answers| {
+            answers.from.push(from);
+            match answer {
+                [CONNECTED] => answers.is_connected = true,
+                [COMING] => answers.is_coming = true,
+                [BACKUP, of @ ..] => answers.backups_of.extend(of.try_into().map(PeerId::from_public_key)),
+                _ => {}
+            }
+        });
+    }
+
+    fn publish(&self, topic: &Topic, headers: &[u8], payload: &[u8]) {
+        if let Err(reason) = self.announcer.lock().publish_with(topic, headers, payload, Instant::now()) {
             debug!(%topic, %reason, "could not publish a message for an MQTT takeover");
         }
     }
+}
+
+fn read_claim(Heard { mut payload, headers, .. }: Heard) -> Option<(Token, Claim, Key)> {
+    let (token, kind) = (payload.try_get_u64().ok()?.to_be_bytes(), payload.try_get_u8().ok()?);
+    let claim = match (kind, Headers::decode(&headers).unwrap_or_default().get(SESSION)) {
+        (TAKEOVER, None) => Claim::End,
+        (TAKEOVER, Some(b"recover")) => Claim::Recover,
+        (TAKEOVER, Some(_)) => Claim::Move,
+        _ => Claim::Query,
+    };
+    Some((token, claim, Key(payload)))
 }
 
 fn released_topic(node: PeerId) -> Topic {

@@ -1,30 +1,122 @@
 //! An MQTT session while it has no connection: its will, its stored messages and its expiry.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use sinew_connection::sleep_until;
 use sinew_core::session::Session;
-use sinew_mqtt::MqttCodec;
+use sinew_mqtt::saved::{Link, Malformed, Rank, Record};
+use sinew_mqtt::{MqttCodec, MqttConfig};
+use sinew_observe::wall_clock_ms;
 use sinew_wire::Refusal;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
-use crate::session::ClientSession;
+use super::key::Key;
+use super::records::{Records, clock};
+use super::saver::Saver;
+use crate::context::Context;
+use crate::session::{ClientSession, Taken};
 
 /// The longest wait for a will to reach the queues of its subscribers.
 const WILL_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// After a node has failed, its clients have this long to connect again before their wills are published.
+const WILL_GRACE: Duration = Duration::from_secs(5);
 
 /// All that belongs to a session. A resumed session moves to the task of its new connection.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) session: ClientSession,
     pub(super) codec: MqttCodec,
+    pub(super) saver: Saver,
+    offline_since: Instant,
+    /// The will is not published before this time.
+    grace_until: Instant,
+}
+
+/// What an offline session has waited for.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Due {
+    Will,
+    End,
 }
 
 impl Client {
+    pub(super) fn new(session: ClientSession, codec: MqttCodec, saver: Saver) -> Box<Self> {
+        let now = Instant::now();
+        Box::new(Self { session, codec, saver, offline_since: now, grace_until: now })
+    }
+
+    /// Starts the subscriptions of a saved session. Their messages stay queued until [`Self::restore`].
+    ///
+    /// Fails if the access list or a limit no longer allows the login or one of the subscriptions.
+    pub(super) fn resubscribe(
+        context: &Arc<Context>,
+        config: &MqttConfig,
+        records: &Arc<Records>,
+        key: &Key,
+        record: &Record,
+    ) -> Result<Box<Self>, Refusal> {
+        let mut session = ClientSession::reopen(context, &key.client_id(), &record.status.login)?;
+        session.queue().filter_wide_patterns();
+        session.set_disconnected();
+        let codec = MqttCodec::resubscribe(record, config, &mut session, clock())?;
+        let saver = Saver::new(records, key.with_login(session.login()), record.status.clone());
+        Ok(Self::new(session, codec, saver))
+    }
+
+    /// Takes over the will and the messages of a saved session.
+    pub(super) fn restore(&mut self, record: &Record) -> Result<(), Malformed> {
+        let clock = clock();
+        self.codec.restore(record, clock)?;
+        self.session.will_topic = self.codec.will_topic().map(Into::into);
+        let status = &mut self.saver.status;
+        *status = record.status.clone();
+        if std::mem::take(&mut status.link) == Link::Connected {
+            status.offline_ms = clock.unix_ms;
+        }
+        let away = Duration::from_millis(clock.unix_ms.saturating_sub(status.offline_ms));
+        self.offline_since = clock.now.checked_sub(away).unwrap_or(clock.now);
+        Ok(())
+    }
+
+    /// Notes that the session's node has failed, or has stopped while other nodes went on.
+    pub(super) fn set_recovered(&mut self) {
+        self.codec.report_gap();
+        self.saver.status.recovered_ms = wall_clock_ms();
+        self.grace_until = Instant::now() + WILL_GRACE;
+    }
+
+    pub(super) const fn is_recovered(&self) -> bool {
+        self.saver.status.recovered_ms > 0
+    }
+
+    /// The key under the client's present login.
+    pub(super) fn key(&self) -> Key {
+        self.saver.key().with_login(self.session.login())
+    }
+
+    pub(super) fn rank(&self) -> Rank {
+        self.saver.status.rank()
+    }
+
+    /// Notes that the client has connected or disconnected, and saves the session.
+    pub(super) fn set_link(&mut self, link: Link) {
+        let (status, clock) = (&mut self.saver.status, clock());
+        // It must rank above all older copies, even if this node's clock is behind.
+        status.used_ms = clock.unix_ms.max(status.used_ms.saturating_add(1));
+        (status.link, status.offline_ms, status.recovered_ms) = (link, clock.unix_ms, 0);
+        (self.offline_since, self.grace_until) = (clock.now, clock.now);
+        self.save();
+    }
+
+    pub(super) fn save(&mut self) {
+        self.saver.save(&self.codec);
+    }
+
     /// Whether a later connection may resume the session.
     pub(super) fn is_persistent(&self) -> bool {
-        !self.codec.session_expiry().is_zero() && self.session.is_admitted() && !self.session.is_draining()
+        !self.codec.session_expiry().is_zero() && self.session.is_admitted()
     }
 
     /// Publishes the will, if there is one, and waits until it is queued. Otherwise its "offline" could overtake the
@@ -36,15 +128,14 @@ impl Client {
         let _ = timeout(WILL_TIMEOUT, self.store_while(|client| client.codec.is_will_pending())).await;
     }
 
-    /// Stores messages until the session expires or the node ends it. Publishes a delayed will on time. Cancel safe.
-    pub(super) async fn stay_offline(&mut self) {
-        let since = Instant::now();
-        if let Some(delay) = self.codec.will_delay() {
-            let Err(_due) = timeout(delay, self.store_while(Self::is_persistent)).await else { return };
-            self.publish_will().await;
-        }
-        let left = self.codec.session_expiry().saturating_sub(since.elapsed());
-        let _ = timeout(left, self.store_while(Self::is_persistent)).await;
+    /// Stores messages until the will is due, the session expires or the node ends it. Cancel safe.
+    pub(super) async fn stay_offline(&mut self) -> Due {
+        let (at, due) = match self.codec.will_delay() {
+            Some(delay) => (self.grace_until.max(self.offline_since + delay), Due::Will),
+            None => (self.offline_since + self.codec.session_expiry(), Due::End),
+        };
+        let stays = |client: &Self| client.session.is_admitted() && client.codec.needs_saving();
+        timeout_at(at.into(), self.store_while(stays)).await.map_or(due, |_| Due::End)
     }
 
     /// Passes the queue's items to the offline codec, which writes nothing.
@@ -52,7 +143,8 @@ impl Client {
         loop {
             let now = Instant::now();
             self.session.advance(now);
-            let has_more = self.session.deliver(&mut self.codec, &mut BytesMut::new(), now);
+            self.session.deliver(&mut self.codec, &mut BytesMut::new(), now);
+            self.saver.follow(&self.codec, now);
             if !condition(self) {
                 return Ok(());
             }
@@ -60,15 +152,44 @@ impl Client {
             tokio::select! {
                 changed = self.session.changed() => changed?,
                 () = sleep_until(deadline) => {}
-                () = tokio::task::yield_now(), if has_more => {}
             }
         }
+    }
+
+    /// Stores all that is queued, beyond the limits of an offline session. Returns which messages those were.
+    pub(super) fn store_rest(&mut self) -> Vec<Taken> {
+        let mut taken = Vec::new();
+        self.codec.without_limits(|codec| taken = self.session.deliver_rest(codec));
+        self.save();
+        taken
     }
 
     /// Ends the session. A will that was delayed is due now.
     pub(super) async fn finish(mut self: Box<Self>) {
         self.publish_will().await;
         self.session.count_dropped(self.codec.stored() as u64);
+        self.saver.remove();
+        self.session.finish().await;
+    }
+
+    /// Ends the session in favour of another with its key.
+    pub(super) async fn give_way(mut self: Box<Self>) {
+        // What a recovered session holds is a copy, or has been counted as missed by the nodes that published it.
+        if !self.is_recovered() {
+            self.session.count_dropped(self.codec.stored() as u64);
+        }
+        self.forget().await;
+    }
+
+    /// Removes a session that goes on elsewhere.
+    pub(super) async fn forget(mut self: Box<Self>) {
+        self.saver.remove();
+        self.close().await;
+    }
+
+    /// Ends the session in this process, and leaves its record.
+    pub(super) async fn close(mut self: Box<Self>) {
+        self.session.discard_queued();
         self.session.finish().await;
     }
 }

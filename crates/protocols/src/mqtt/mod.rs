@@ -1,9 +1,34 @@
-//! Serves MQTT clients: the login, the takeover of a client identifier, and sessions that outlive their connection.
+//! Serves MQTT clients: the login, the takeover of a client identifier, and sessions that outlive their connection and
+//! their node. `docs/mqtt-sessions.md` explains how.
+//!
+//! | files | job |
+//! |---|---|
+//! | `registry`, `takeover`, `claims` | one session per client identifier, on this node and in the realm |
+//! | `client`, `sessions` | a session without a connection |
+//! | `saver`, `records`, `file` | saving sessions |
+//! | `send`, `receive` | moving them to another node |
+//! | `backup`, `backups`, `compare` | recovering them when a node fails |
+//! | `realm`, `members`, `channel` | the other nodes |
 
+mod backup;
+mod backups;
+mod channel;
 mod claims;
 mod client;
+mod compare;
+mod file;
+mod key;
+mod members;
+mod realm;
+mod receive;
+mod records;
 mod registry;
+mod saver;
+mod send;
+mod sessions;
+mod takeover;
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -11,64 +36,94 @@ use bytes::Buf;
 use sinew_connection::End;
 use sinew_core::session::Codec;
 use sinew_mqtt::names::DOLLAR;
+use sinew_mqtt::saved::{Link, Status};
 use sinew_mqtt::{Connect, MqttCodec, MqttConfig};
 use sinew_observe::{Counter, Readings};
 use sinew_wire::Refusal;
+use tokio_util::sync::CancellationToken;
 
-use self::claims::Claims;
 use self::client::Client;
-use self::registry::{Hold, Key, Registry, Takeover};
+pub use self::file::SessionFileError;
+use self::key::Key;
+use self::registry::{Hold, Request};
+use self::saver::{Saver, Saving};
+use self::sessions::Sessions;
+use self::takeover::take_over;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::driver::drive;
 use crate::listener::Accepted;
 use crate::session::{ClientSession, Credentials, Hello};
 
-/// How long the CONNACK waits for the other nodes to release the identifier, if the client has a will or a persistent
-/// session.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Replaces [`CLAIM_TIMEOUT`] for all other clients. They leave no will or session on their previous node, so a failing
-/// node should not delay their connection.
-const SHORT_CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a will waits for the other nodes to say whether its client is connected there.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often a drain looks whether the last client has gone.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(crate) struct MqttServer {
     context: Arc<Context>,
-    config: MqttConfig,
-    registry: Arc<Registry>,
-    claims: OnceLock<Claims>,
-    evicted: Counter,
-    claims_timed_out: Counter,
+    sessions: Arc<Sessions>,
+    /// The other nodes that this one expects to find.
+    expected_peers: usize,
+    joined: OnceLock<CancellationToken>,
 }
 
 impl MqttServer {
-    pub(crate) fn new(context: &Arc<Context>, config: MqttConfig) -> Arc<Self> {
-        let (registry, claims, evicted, claims_timed_out) = Default::default();
-        Arc::new(Self { context: Arc::clone(context), config, registry, claims, evicted, claims_timed_out })
+    pub(crate) fn new(context: &Arc<Context>, config: MqttConfig, expected_peers: usize) -> Arc<Self> {
+        let sessions = Sessions::new(context, config);
+        context.tasks.spawn(close_at_drain(Arc::clone(&sessions)));
+        Arc::new(Self { context: Arc::clone(context), sessions, expected_peers, joined: OnceLock::new() })
+    }
+
+    /// Restores the sessions that a data directory holds, and saves all sessions there from now on.
+    pub(crate) async fn open(&self, data_dir: PathBuf) -> Result<(), SessionFileError> {
+        let Sessions { config, records, closed, counters, .. } = &*self.sessions;
+        let (directory, budget) = (data_dir.clone(), Arc::clone(&config.budget));
+        let (table, is_whole) = match tokio::task::spawn_blocking(move || file::read(&directory, &budget)).await {
+            Ok(read) => read?,
+            Err(failed) => return Err(SessionFileError { path: data_dir, source: failed.into() }),
+        };
+        for (key, record) in table.iter() {
+            let mut record = record.clone();
+            if !is_whole && record.status.link == Link::Stopped {
+                record.status.link = Link::Offline;
+            }
+            self.sessions.restore(&Key(key.clone()), &record);
+        }
+        if table.iter().len() > 0 {
+            self.join_realm();
+        }
+        let failures = counters.save_failures.clone();
+        self.context.tasks.spawn(file::write(data_dir, Arc::clone(records), closed.clone(), failures));
+        Ok(())
     }
 
     pub(crate) fn export(&self, readings: &Readings) {
-        let (registry, evicted, late) =
-            (Arc::clone(&self.registry), self.evicted.clone(), self.claims_timed_out.clone());
-        readings
-            .gauge("mqtt_offline_sessions", "MQTT sessions without a connection", move || registry.offline() as u64);
-        readings.counter("mqtt_sessions_evicted", "Offline MQTT sessions ended at the limit", move || evicted.get());
-        readings.counter("mqtt_takeover_timeouts", "MQTT clients accepted before all nodes had answered", move || {
-            late.get()
-        });
+        let (offline, backups) = (Arc::clone(&self.sessions.registry), Arc::clone(&self.sessions));
+        readings.gauge("mqtt_offline_sessions", "MQTT sessions without a connection", move || offline.offline() as u64);
+        let help = "MQTT sessions of other nodes that this node would recover";
+        readings.gauge("mqtt_backup_sessions", help, move || backups.backups.count() as u64);
+        let export = |name, help, counter: &Counter| {
+            let counter = counter.clone();
+            readings.counter(name, help, move || counter.get());
+        };
+        let all = &self.sessions.counters;
+        export("mqtt_sessions_evicted", "Offline MQTT sessions ended at the limit", &all.evicted);
+        export(
+            "mqtt_takeover_timeouts",
+            "MQTT clients for which not all nodes answered in time",
+            &all.claims_timed_out,
+        );
+        export("mqtt_sessions_moved", "MQTT sessions sent to another node", &all.moved);
+        export("mqtt_sessions_recovered", "MQTT sessions continued after a failure of their node", &all.recovered);
+        export("mqtt_sessions_not_restored", "Saved MQTT sessions that this node has refused", &all.not_restored);
+        export("mqtt_save_failures", "Failed writes of the file of MQTT sessions", &all.save_failures);
+        export("mqtt_backups_refused", "Backups of other nodes' MQTT sessions that were cut off", &all.backups_refused);
     }
 
-    /// Starts exchanging claims on client identifiers with the other nodes, so that takeovers work across the realm. On
-    /// a node without an MQTT listener, the exchange starts with the first MQTT client that connects over WebSocket.
-    pub(crate) fn join_realm(&self) {
-        self.claims();
-    }
-
-    fn claims(&self) -> &Claims {
-        let Context { limits, pubsub, .. } = &*self.context;
-        self.claims.get_or_init(|| Claims::start(limits.node, pubsub, Arc::clone(&self.registry)))
+    /// Starts exchanging client identifiers and sessions with the other nodes. A node without an MQTT listener starts
+    /// with its first session over WebSocket. The token is cancelled when clients can be served.
+    pub(crate) fn join_realm(&self) -> &CancellationToken {
+        self.joined.get_or_init(|| realm::join(&self.sessions, self.expected_peers))
     }
 
     pub(crate) async fn serve_tcp(self: Arc<Self>, accepted: Accepted) {
@@ -86,20 +141,26 @@ impl MqttServer {
                 return Box::pin(connection.close()).await;
             }
         };
-        let Client { codec, session } = &mut *client;
-        let (end, takeover) = tokio::select! {
+        let Client { codec, session, saver, .. } = &mut *client;
+        let codec = &mut Saving { codec, saver };
+        let (end, request) = tokio::select! {
             // Read the input first: it may hold the DISCONNECT of a client that has already reconnected.
             biased;
             end = drive(&mut connection, codec, session) => (end, None),
-            takeover = hold.taken_over() => {
-                codec.close(&Refusal::Replaced, &mut connection.output);
-                (End::Closed(Refusal::Replaced), Some(takeover))
+            request = hold.requested() => {
+                let reason = match request {
+                    // A client announces that it is online when it connects.
+                    Request::WillPublished => Refusal::Unavailable("the will was published: connect again".to_owned()),
+                    Request::Takeover(_) | Request::Move(_) => Refusal::Replaced,
+                };
+                codec.close(&reason, &mut connection.output);
+                (End::Closed(reason), Some(request))
             }
         };
         session.ended(&end);
         // Closing a dead connection is slow, and the client's next connection must not wait for that.
         self.context.tasks.spawn(connection.close());
-        Box::pin(self.disconnect(client, hold, takeover)).await;
+        Box::pin(Arc::clone(&self.sessions).disconnect(client, hold, request)).await;
     }
 
     /// Handles the CONNECT. Writes a CONNACK to the connection's output, even if the login fails.
@@ -117,7 +178,9 @@ impl MqttServer {
             self.log_in(hello, &connect).await.inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
         connection.end_handshake();
 
-        let (hold, mut resumed) = self.take_over(Key::new(session.login(), &id), &connect).await;
+        self.context.draining.run_until_cancelled(self.join_realm().cancelled()).await;
+        let taken = take_over(&self.sessions, Key::new(session.login(), &id), &connect).await;
+        let (hold, mut resumed) = taken.inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
         if let Some(foreign) = resumed.take_if(|client| !client.session.has_permissions_of(&session)) {
             foreign.finish().await;
         }
@@ -125,16 +188,27 @@ impl MqttServer {
         let mut client = match resumed {
             Some(mut client) => {
                 client.session.attach(session);
+                client.saver.set_key(&hold.key);
                 client
             }
-            None => Box::new(Client { session, codec: MqttCodec::new(&connect, &self.config, now) }),
+            None => {
+                let saver = Saver::new(&self.sessions.records, hold.key.clone(), Status::default());
+                Client::new(session, MqttCodec::new(&connect, &self.sessions.config, now), saver)
+            }
         };
         client.session.queue().block_reported(true);
         client.session.queue().filter_wide_patterns();
         client.session.settles = true;
+        client.session.outlives_drain = !connect.session_expiry.is_zero();
         client.session.will_topic = connect.will.as_ref().map(|will| will.name.as_str().into());
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);
-        hold.set_connected(client.session.permit());
+        if client.codec.needs_saving() {
+            client.saver.status.login = client.session.saved_login();
+        }
+        client.set_link(Link::Connected);
+        if let Some(late) = hold.set_connected(&client) {
+            self.context.tasks.spawn(late.give_way());
+        }
         Ok((client, hold))
     }
 
@@ -155,61 +229,19 @@ impl MqttServer {
             _ => Ok(session),
         }
     }
+}
 
-    /// Disconnects any other client with this key in the realm. If the new connection resumes a session that is stored
-    /// on this node, returns that session.
-    async fn take_over(&self, key: Key, connect: &Connect) -> (Hold, Option<Box<Client>>) {
-        let (claims, (hold, released)) = (self.claims(), self.registry.hold(key.clone(), !connect.clean_start));
-        let has_state = connect.will.is_some() || !connect.session_expiry.is_zero();
-        let limit = if has_state { CLAIM_TIMEOUT } else { SHORT_CLAIM_TIMEOUT };
-        if !connect.client_id.is_empty() && !claims.claim(&key, limit).await {
-            self.claims_timed_out.inc();
-        }
-        match released {
-            Some(released) => (hold, released.await.ok()),
-            None => (hold, None),
-        }
+/// Offline sessions store messages until the node's last client has gone. Then their records are written.
+async fn close_at_drain(sessions: Arc<Sessions>) {
+    let Sessions { context, records, quiet, closed, .. } = &*sessions;
+    context.draining.cancelled().await;
+    while context.gateway.client_count() > 0 && !context.abort.is_cancelled() {
+        tokio::time::sleep(DRAIN_POLL).await;
     }
-
-    /// Whether the client of a closed connection is connected to another node.
-    async fn has_moved(&self, key: &Key) -> bool {
-        match self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT).await {
-            Some(is_connected) => is_connected,
-            // The query timed out, but no other node has taken the identifier over.
-            None if self.registry.is_held(key) => false,
-            // A takeover has removed the identifier from `registry`, so the client has probably moved. Ask once more,
-            // and assume a move if that query times out too: a wrong will could overwrite the client's retained
-            // "online" status.
-            None => self.claims().is_connected_elsewhere(key, QUERY_TIMEOUT * 2).await.unwrap_or(true),
-        }
-    }
-
-    /// Runs from the end of the connection until the session ends or is resumed.
-    async fn disconnect(&self, mut client: Box<Client>, mut hold: Hold, mut takeover: Option<Takeover>) {
-        client.codec.go_offline();
-        client.session.queue().block_reported(false);
-        client.session.set_disconnected();
-        hold.set_disconnected();
-        // This node may have missed a takeover. Then the will would report a connected client as offline.
-        if client.codec.will_delay().is_some() && self.has_moved(&hold.key.with_login(client.session.login())).await {
-            client.codec.discard_will();
-        }
-        if client.codec.will_delay().is_some_and(|delay| delay.is_zero()) {
-            client.publish_will().await;
-        }
-        if takeover.is_none() && client.is_persistent() {
-            client.session.detach();
-            self.evicted.inc_by(hold.go_offline(self.context.limits.max_clients).into());
-            takeover = tokio::select! {
-                takeover = hold.taken_over() => Some(takeover),
-                _ = self.context.draining.run_until_cancelled(client.stay_offline()) => None,
-            };
-        }
-        match takeover {
-            Some(Takeover { resume: true, done }) if client.is_persistent() => _ = done.send(client),
-            _ => client.finish().await,
-        }
-    }
+    quiet.cancel();
+    records.writers.close();
+    records.writers.wait().await;
+    closed.cancel();
 }
 
 async fn read_connect(connection: &mut Connection) -> Result<Connect, Refusal> {

@@ -1,46 +1,56 @@
 //! The client identifiers that are in use on this node. The task that serves a session holds its identifier.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_wire::PeerId;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::client::Client;
+use super::key::Key;
 
-/// A client identifier within its login, so that one user cannot end or read the session of another.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Key(pub(super) Bytes);
-
-impl Key {
-    pub(super) fn new(login: Option<PeerId>, client_id: &str) -> Self {
-        Self::join(login, client_id.as_bytes())
-    }
-
-    /// The same client identifier within another login.
-    pub(super) fn with_login(&self, login: Option<PeerId>) -> Self {
-        Self::join(login, self.0.get(PeerId::LEN..).unwrap_or_default())
-    }
-
-    fn join(login: Option<PeerId>, client_id: &[u8]) -> Self {
-        let login = login.map_or([0; PeerId::LEN], |login| *login.public_key());
-        Self([&login, client_id].concat().into())
-    }
+/// What becomes of a session that is taken over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// A new connection continues it.
+    Resume,
+    /// It ends with its will.
+    End,
+    /// It ends without its will, because a better copy of it exists.
+    GiveWay,
 }
 
 /// Asks the holder of an identifier to give it up.
 #[derive(Debug)]
 pub(super) struct Takeover {
-    /// Whether the new connection wants to continue the session.
-    pub(super) resume: bool,
+    pub(super) fate: Fate,
     /// Gets the session if it continues. Otherwise it is dropped, once the will is published.
     pub(super) done: oneshot::Sender<Box<Client>>,
 }
 
 pub(super) type Released = oneshot::Receiver<Box<Client>>;
+
+/// What others ask of the holder of an identifier.
+#[derive(Debug)]
+pub(super) enum Request {
+    Takeover(Takeover),
+    /// The client is connecting to this other node.
+    Move(PeerId),
+    /// Another node has taken this one for dead, and has published the will.
+    WillPublished,
+}
+
+/// The answer to a node whose client wants to resume its session.
+#[derive(Debug)]
+pub(super) enum Whereabouts {
+    Absent,
+    /// The session is here or on its way. The node should wait for it, and ask again.
+    Coming,
+    /// A clean session has the identifier, and is ending.
+    Ending(Released),
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Registry(Mutex<State>);
@@ -50,6 +60,8 @@ struct State {
     holders: HashMap<Key, Holder>,
     /// The offline sessions by serial number, which is the order in which they went offline.
     offline: BTreeMap<u64, Key>,
+    /// The sessions that other nodes are sending.
+    arriving: HashSet<Key>,
     last_serial: u64,
 }
 
@@ -57,48 +69,169 @@ struct State {
 struct Holder {
     serial: u64,
     takeover: oneshot::Sender<Takeover>,
+    /// Notified when `request` or `Connecting::arrived` is set.
+    changed: Arc<Notify>,
+    request: Option<Request>,
+    /// Until the CONNACK.
+    connecting: Option<Connecting>,
     /// From the CONNACK to the end of the connection.
     is_connected: bool,
+    is_persistent: bool,
     /// That of the session, from the CONNACK on.
     permit: Option<Permit>,
 }
 
+#[derive(Debug, Default)]
+struct Connecting {
+    has_session: bool,
+    arrived: Option<Box<Client>>,
+    /// Another node has been told that the identifier is free.
+    is_contested: bool,
+}
+
 impl State {
-    /// Finds the holder of `key`, and the key under which it is stored.
+    /// Finds the key under which the holder of `key` is stored.
     ///
     /// A session that began before the access list knew its password is stored without a login. It belongs to a login
     /// as soon as that password matches the login's line.
-    fn find(&self, key: &Key) -> Option<(&Key, &Holder)> {
-        self.holders.get_key_value(key).or_else(|| {
-            let (stored, holder) = self.holders.get_key_value(&key.with_login(None))?;
-            let login = holder.permit.as_ref()?.permissions().id();
-            (key.with_login(login) == *key).then_some((stored, holder))
-        })
+    fn find(&self, key: &Key) -> Option<Key> {
+        if self.holders.contains_key(key) {
+            return Some(key.clone());
+        }
+        let (stored, holder) = self.holders.get_key_value(&key.with_login(None))?;
+        let login = holder.permit.as_ref()?.permissions().id();
+        (key.with_login(login) == *key).then(|| stored.clone())
     }
 
-    fn take_over(&mut self, key: &Key, resume: bool) -> Option<Released> {
-        let stored = self.find(key)?.0.clone();
-        let holder = self.holders.remove(&stored)?;
+    fn holder(&mut self, key: &Key) -> Option<&mut Holder> {
+        let stored = self.find(key)?;
+        self.holders.get_mut(&stored)
+    }
+
+    fn take_over(&mut self, key: &Key, fate: Fate) -> Option<Released> {
+        let holder = self.holders.remove(&self.find(key)?)?;
         self.offline.remove(&holder.serial);
         let (done, released) = oneshot::channel();
-        holder.takeover.send(Takeover { resume, done }).ok().map(|()| released)
+        // A session that has arrived for a connection stays with the identifier.
+        match holder.connecting.and_then(|connecting| connecting.arrived) {
+            Some(arrived) if fate == Fate::Resume => {
+                _ = holder.takeover.send(Takeover { fate: Fate::GiveWay, done: oneshot::channel().0 });
+                done.send(arrived).ok().map(|()| released)
+            }
+            arrived => {
+                arrived.into_iter().for_each(|mut client| client.saver.remove());
+                holder.takeover.send(Takeover { fate, done }).ok().map(|()| released)
+            }
+        }
+    }
+
+    fn hold(&mut self, registry: &Arc<Registry>, key: Key, connecting: Option<Connecting>) -> Hold {
+        self.last_serial += 1;
+        let (serial, (takeover, takeovers), changed) = (self.last_serial, oneshot::channel(), Arc::<Notify>::default());
+        let holder = Holder {
+            serial,
+            takeover,
+            changed: Arc::clone(&changed),
+            request: None,
+            connecting,
+            is_connected: false,
+            is_persistent: false,
+            permit: None,
+        };
+        self.holders.insert(key.clone(), holder);
+        Hold { registry: Arc::clone(registry), key, serial, takeovers, changed }
+    }
+}
+
+impl Holder {
+    fn ask(&mut self, request: Request) {
+        self.request = Some(request);
+        self.changed.notify_one();
     }
 }
 
 impl Registry {
-    /// Makes the caller the holder of `key`. It must wait until the previous holder, if any, has released it.
-    pub(super) fn hold(self: &Arc<Self>, key: Key, resume: bool) -> (Hold, Option<Released>) {
+    /// Makes a connecting client the holder of `key`. It must wait until the previous holder, if any, has released it.
+    pub(super) fn hold(self: &Arc<Self>, key: Key, fate: Fate) -> (Hold, Option<Released>) {
         let mut state = self.0.lock();
-        let released = state.take_over(&key, resume);
-        state.last_serial += 1;
-        let (serial, (takeover, requests)) = (state.last_serial, oneshot::channel());
-        state.holders.insert(key.clone(), Holder { serial, takeover, is_connected: false, permit: None });
-        (Hold { registry: Arc::clone(self), key, serial, requests }, released)
+        let released = state.take_over(&key, fate);
+        let connecting = Connecting { has_session: released.is_some(), ..Connecting::default() };
+        (state.hold(self, key, Some(connecting)), released)
+    }
+
+    /// Finds a place for a session that comes from the file or another node. Returns it with its hold, unless it has
+    /// gone to a client that is connecting. Fails if a better session has its key.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        mut client: Box<Client>,
+        is_better: bool,
+    ) -> Result<Option<(Box<Client>, Hold)>, Box<Client>> {
+        let (mut state, key) = (self.0.lock(), client.saver.key().clone());
+        match state.holder(&key) {
+            Some(Holder { connecting: Some(connecting), changed, .. }) => {
+                if connecting.arrived.as_ref().is_some_and(|arrived| arrived.rank() >= client.rank()) {
+                    return Err(client);
+                }
+                connecting.arrived = Some(client);
+                changed.notify_one();
+                return Ok(None);
+            }
+            Some(holder) if holder.is_connected || !is_better => return Err(client),
+            _ => drop(state.take_over(&key, Fate::GiveWay)),
+        }
+        client.save();
+        let hold = state.hold(self, key, None);
+        let holder = state.holders.get_mut(&hold.key).expect("it has just been inserted");
+        (holder.is_persistent, holder.permit) = (client.is_persistent(), Some(client.session.permit().clone()));
+        Ok(Some((client, hold)))
     }
 
     /// Ends the session with this key, if there is one.
     pub(super) fn end(&self, key: &Key) -> Option<Released> {
-        self.0.lock().take_over(key, false)
+        self.0.lock().take_over(key, Fate::End)
+    }
+
+    /// Ends a session of which another node has a better copy. A connecting client chooses between them itself.
+    pub(super) fn give_way(&self, key: &Key) {
+        let mut state = self.0.lock();
+        if state.holder(key).is_some_and(|holder| holder.connecting.is_none()) {
+            state.take_over(key, Fate::GiveWay);
+        }
+    }
+
+    pub(super) fn will_published(&self, key: &Key) {
+        if let Some(holder) = self.0.lock().holder(key).filter(|holder| holder.connecting.is_none()) {
+            holder.ask(Request::WillPublished);
+        }
+    }
+
+    /// Starts moving a persistent session to the node `to`. If a client is connecting to both nodes and there is no
+    /// session yet, the one that `goes_first` creates it.
+    pub(super) fn ask_to_move(&self, key: &Key, to: PeerId, goes_first: bool) -> Whereabouts {
+        let mut state = self.0.lock();
+        if state.arriving.contains(key) {
+            return Whereabouts::Coming;
+        }
+        match state.holder(key) {
+            None => Whereabouts::Absent,
+            Some(Holder { connecting: Some(connecting), .. }) => {
+                if goes_first || connecting.has_session || connecting.arrived.is_some() {
+                    return Whereabouts::Coming;
+                }
+                connecting.is_contested = true;
+                Whereabouts::Absent
+            }
+            Some(holder) if holder.is_persistent => {
+                holder.ask(Request::Move(to));
+                Whereabouts::Coming
+            }
+            Some(_) => state.take_over(key, Fate::End).map_or(Whereabouts::Absent, Whereabouts::Ending),
+        }
+    }
+
+    /// Lists a session as on its way until the result is dropped. `None` if it already is.
+    pub(super) fn expect(self: &Arc<Self>, key: &Key) -> Option<Arriving> {
+        self.0.lock().arriving.insert(key.clone()).then(|| Arriving(Arc::clone(self), key.clone()))
     }
 
     pub(super) fn is_held(&self, key: &Key) -> bool {
@@ -106,11 +239,21 @@ impl Registry {
     }
 
     pub(super) fn is_connected(&self, key: &Key) -> bool {
-        self.0.lock().find(key).is_some_and(|(_, holder)| holder.is_connected)
+        self.0.lock().holder(key).is_some_and(|holder| holder.is_connected)
     }
 
     pub(super) fn offline(&self) -> usize {
         self.0.lock().offline.len()
+    }
+}
+
+/// See [`Registry::expect`].
+#[derive(Debug)]
+pub(super) struct Arriving(Arc<Registry>, Key);
+
+impl Drop for Arriving {
+    fn drop(&mut self) {
+        self.0.0.lock().arriving.remove(&self.1);
     }
 }
 
@@ -120,28 +263,73 @@ pub(super) struct Hold {
     registry: Arc<Registry>,
     pub(super) key: Key,
     serial: u64,
-    requests: oneshot::Receiver<Takeover>,
+    takeovers: oneshot::Receiver<Takeover>,
+    changed: Arc<Notify>,
 }
 
 impl Hold {
-    pub(super) fn set_connected(&self, permit: &Permit) {
-        self.update(|holder| (holder.is_connected, holder.permit) = (true, Some(permit.clone())));
+    /// Returns `None` after a takeover.
+    fn update<T>(&self, change: impl FnOnce(&mut Holder) -> Option<T>) -> Option<T> {
+        self.registry.0.lock().holders.get_mut(&self.key).filter(|holder| holder.serial == self.serial).and_then(change)
     }
 
-    pub(super) fn set_disconnected(&self) {
-        self.update(|holder| holder.is_connected = false);
+    /// Whether a later connection has taken the identifier over.
+    pub(super) fn is_lost(&self) -> bool {
+        self.update(|_| Some(())).is_none()
     }
 
-    fn update(&self, change: impl FnOnce(&mut Holder)) {
-        let mut state = self.registry.0.lock();
-        if let Some(holder) = state.holders.get_mut(&self.key).filter(|holder| holder.serial == self.serial) {
-            change(holder);
+    /// Whether a connecting client must ask the other nodes again before it starts a new session.
+    pub(super) fn must_ask_again(&self) -> bool {
+        let is_arriving = self.registry.0.lock().arriving.contains(&self.key);
+        let was_contested = |holder: &mut Holder| Some(std::mem::take(&mut holder.connecting.as_mut()?.is_contested));
+        self.update(was_contested).unwrap_or(false) || is_arriving
+    }
+
+    /// The session that another node has sent for the connecting client, if any.
+    pub(super) fn take_arrived(&self) -> Option<Box<Client>> {
+        self.update(|holder| {
+            let connecting = holder.connecting.as_mut()?;
+            connecting.arrived.take().inspect(|_| connecting.has_session = true)
+        })
+    }
+
+    /// Waits for [`Self::take_arrived`]. Cancel safe.
+    pub(super) async fn arrived(&self) -> Box<Client> {
+        loop {
+            match self.take_arrived() {
+                Some(client) => return client,
+                None => self.changed.notified().await,
+            }
         }
     }
 
-    /// Cancel safe. Must not be called again after it has returned.
-    pub(super) async fn taken_over(&mut self) -> Takeover {
-        (&mut self.requests).await.expect("only a takeover or dropping the hold removes its sender")
+    /// Ends the time of connecting. Returns a session that has arrived too late.
+    pub(super) fn set_connected(&self, client: &Client) -> Option<Box<Client>> {
+        self.update(|holder| {
+            (holder.is_connected, holder.is_persistent) = (true, client.is_persistent());
+            holder.permit = Some(client.session.permit().clone());
+            holder.connecting.take()?.arrived
+        })
+    }
+
+    pub(super) fn set_disconnected(&self) {
+        self.update(|holder| Some(std::mem::take(&mut holder.is_connected)));
+    }
+
+    /// Cancel safe. Must not be called again after it has returned a takeover.
+    pub(super) async fn requested(&mut self) -> Request {
+        loop {
+            tokio::select! {
+                biased;
+                takeover = &mut self.takeovers => {
+                    return Request::Takeover(takeover.expect("only a takeover or dropping the hold removes its sender"));
+                }
+                () = self.changed.notified() => {}
+            }
+            if let Some(request) = self.update(|holder| holder.request.take()) {
+                return request;
+            }
+        }
     }
 
     /// Lists the session as offline. Beyond `max` of those, ends the one that is offline longest and returns `true`.
@@ -154,7 +342,7 @@ impl Hold {
         (holder.serial, self.serial) = (state.last_serial, state.last_serial);
         state.offline.insert(self.serial, self.key.clone());
         let oldest = state.offline.values().next().filter(|_| state.offline.len() > max).cloned();
-        oldest.is_some_and(|key| state.take_over(&key, false).is_some())
+        oldest.is_some_and(|key| state.take_over(&key, Fate::End).is_some())
     }
 }
 

@@ -90,6 +90,11 @@ impl ClientSession {
         output: &mut BytesMut,
         now: Instant,
     ) {
+        if let Some(overlap) = &mut self.overlap {
+            let Some(rest) = overlap.pass(slice) else { return };
+            slice = rest;
+            self.overlap.take_if(|overlap| overlap.is_over(now));
+        }
         self.payloads.offer(&slice);
         let (run, entries, count) = (slice.run(), slice.block(), slice.messages());
         let (topic, retained, expires) = (run.topic.as_str(), run.retained, run.expires);

@@ -3,6 +3,7 @@
 mod copies;
 mod deliver;
 mod login;
+mod overlap;
 mod pace;
 mod presence;
 mod requests;
@@ -26,12 +27,14 @@ use sinew_observe::{CloseReason, DropReason};
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_pubsub::{Origin, Queued, SessionQueue, Submission};
 use sinew_wire::entry::Entry;
-use sinew_wire::{Limit, Refusal};
+use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::Notify;
 
 use self::copies::Copies;
 use self::login::access_refused;
 pub(crate) use self::login::{Credentials, Hello};
+use self::overlap::Overlap;
+pub(crate) use self::overlap::Taken;
 use self::presence::Presence;
 use self::requests::Requests;
 pub(crate) use self::requests::{NO_RESPONDERS, find_header};
@@ -47,6 +50,9 @@ pub(crate) const QUEUE_LIMITS: Limits = Limits { messages: usize::MAX, bytes: 64
 
 /// A drain closes each client after its own delay in this range, so that they do not all reconnect at once.
 const DRAIN_DELAY_MS: std::ops::Range<u64> = 50..400;
+
+/// How long a drain delivers to a client whose subscriptions go on.
+const DRAIN_DELIVERY: Duration = Duration::from_secs(1);
 
 /// A session can outlive its connection. Dropping it ends its subscriptions and calls, and frees its slot.
 #[derive(Debug)]
@@ -69,6 +75,9 @@ pub(crate) struct ClientSession {
     pub(crate) settles: bool,
     /// The topic of an MQTT client's will.
     pub(crate) will_topic: Option<Box<str>>,
+    /// Whether a drain leaves the subscriptions in place, because the session goes on after its connection.
+    pub(crate) outlives_drain: bool,
+    overlap: Option<Box<Overlap>>,
     presence: Presence,
 }
 
@@ -79,6 +88,10 @@ enum Phase {
     LeavingAt(Instant),
     /// The subscriptions have ended, and the queue is being emptied.
     Flushing,
+    /// The subscriptions go on, so the queue may never be empty. It is delivered at most until this time.
+    FlushingUntil(Instant),
+    /// That time has come.
+    Leaving,
 }
 
 impl ClientSession {
@@ -87,17 +100,32 @@ impl ClientSession {
     pub(crate) async fn open(context: &Arc<Context>, hello: Hello) -> Result<Self, Refusal> {
         let warnings = Warnings::new(&hello.name);
         let entry = hello.log_in(&context.gateway).await?;
-        let queue = Arc::new(context.pubsub.session_queue(entry.permit().clone(), QUEUE_LIMITS));
-        let origin = Arc::new(Origin { peer: entry.peer(), instance: entry.instance() });
-        let publisher = context.pubsub.publisher(origin, Arc::clone(queue.client()));
+        let origin = Origin { peer: entry.peer(), instance: entry.instance() };
+        Ok(Self::new(context, origin, Presence::new(entry), warnings))
+    }
+
+    /// Creates an offline session for an MQTT client that has logged in earlier, from its [`Self::saved_login`].
+    pub(crate) fn reopen(context: &Arc<Context>, client_id: &str, login: &[u8]) -> Result<Self, Refusal> {
+        let admission = context.gateway.readmit(client_id, login).map_err(access_refused)?;
+        let peer = admission.permit().permissions().id().unwrap_or_else(|| PeerId::from_public_key(rand::random()));
+        let origin = Origin { peer, instance: rand::random() };
+        Ok(Self::new(context, origin, Presence::offline(admission), Warnings::new(client_id)))
+    }
+
+    fn new(context: &Arc<Context>, origin: Origin, presence: Presence, warnings: Warnings) -> Self {
+        let permit = presence.admission.permit();
+        let queue = Arc::new(context.pubsub.session_queue(permit.clone(), QUEUE_LIMITS));
+        let publisher = context.pubsub.publisher(Arc::new(origin), Arc::clone(queue.client()));
         let subscriptions = Subscriptions::new(Arc::clone(context));
-        entry.on_listing(subscriptions.listing(&queue));
-        Ok(Self {
+        if let Some(entry) = &presence.entry {
+            entry.on_listing(subscriptions.listing(&queue));
+        }
+        Self {
             context: Arc::clone(context),
             subscriptions,
             unblocked: publisher.woken(),
             runs: Runs::new(Arc::clone(context), publisher),
-            requests: Requests::new(Arc::clone(context), entry.permit().clone()),
+            requests: Requests::new(Arc::clone(context), permit.clone()),
             queue,
             copies: None,
             declined: 0,
@@ -107,8 +135,10 @@ impl ClientSession {
             statistics_due: None,
             settles: false,
             will_topic: None,
-            presence: Presence::new(entry),
-        })
+            outlives_drain: false,
+            overlap: None,
+            presence,
+        }
     }
 
     pub(crate) fn context(&self) -> &Context {
@@ -213,7 +243,7 @@ impl ClientSession {
 
     /// When to call [`ClientSession::advance`].
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let leaving = if let Phase::LeavingAt(at) = self.phase { Some(at) } else { None };
+        let leaving = if let Phase::LeavingAt(at) | Phase::FlushingUntil(at) = self.phase { Some(at) } else { None };
         [self.runs.publisher.deadline(), self.runs.pace.paused_until, leaving, self.statistics_due]
             .into_iter()
             .flatten()
@@ -227,9 +257,16 @@ impl ClientSession {
         }
         self.send_statistics(now);
         self.runs.pace.paused_until.take_if(|until| *until <= now);
-        if matches!(self.phase, Phase::LeavingAt(at) if at <= now) {
-            self.phase = Phase::Flushing;
-            self.subscriptions.end_all();
+        match self.phase {
+            Phase::LeavingAt(at) if at <= now && self.outlives_drain => {
+                self.phase = Phase::FlushingUntil(now + DRAIN_DELIVERY);
+            }
+            Phase::LeavingAt(at) if at <= now => {
+                self.phase = Phase::Flushing;
+                self.subscriptions.end_all();
+            }
+            Phase::FlushingUntil(at) if at <= now => self.phase = Phase::Leaving,
+            _ => {}
         }
     }
 
@@ -239,7 +276,13 @@ impl ClientSession {
 
     /// Whether a drain has delivered everything, so that the connection can be closed.
     pub(crate) fn is_drained(&self) -> bool {
-        self.phase == Phase::Flushing && self.copies.is_none() && self.queue.is_empty() && !self.runs.awaits_reports()
+        match self.phase {
+            Phase::Serving | Phase::LeavingAt(_) => false,
+            Phase::Flushing | Phase::FlushingUntil(_) => {
+                self.copies.is_none() && self.queue.is_empty() && !self.runs.awaits_reports()
+            }
+            Phase::Leaving => true,
+        }
     }
 
     /// Ends all subscriptions and calls, and discards their messages.

@@ -18,6 +18,10 @@ impl Presence {
         Self { admission: entry.admission(), entry: Some(entry), generation: None }
     }
 
+    pub(super) const fn offline(admission: Admission) -> Self {
+        Self { admission, entry: None, generation: Some(0) }
+    }
+
     pub(super) fn replace(&mut self, entry: Option<ClientEntry>) {
         self.entry = entry;
         // No permit has generation 0, so a change that the old entry has not reported is found.

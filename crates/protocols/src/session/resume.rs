@@ -1,11 +1,15 @@
-//! Moves a session from one connection to the next.
+//! Moves a session from one connection to the next, and from one node to another.
 
 use std::time::Instant;
 
+use bytes::{Bytes, BytesMut};
 use sinew_access::Permit;
+use sinew_core::session::Codec;
+use sinew_pubsub::Queued;
 use sinew_wire::PeerId;
 
 use super::ClientSession;
+use super::overlap::{Overlap, Taken};
 
 impl ClientSession {
     /// The session's permit, which follows the access list.
@@ -16,6 +20,11 @@ impl ClientSession {
     /// The id of the client's login, if it has one.
     pub(crate) fn login(&self) -> Option<PeerId> {
         self.permit().permissions().id()
+    }
+
+    /// What [`Self::reopen`] needs to admit the client again. It holds no secret.
+    pub(crate) fn saved_login(&self) -> Bytes {
+        self.permit().permissions().saved_login().into()
     }
 
     /// Whether the access list still admits the client.
@@ -39,6 +48,34 @@ impl ClientSession {
     pub(crate) fn detach(&mut self) {
         self.presence.replace(None);
         self.shrink();
+    }
+
+    /// Passes all that is queued to an offline codec, and returns which messages those were.
+    pub(crate) fn deliver_rest(&mut self, codec: &mut impl Codec) -> Vec<Taken> {
+        self.overlap.get_or_insert_default().taken = Some(Vec::new());
+        self.deliver(codec, &mut BytesMut::new(), Instant::now());
+        self.overlap.as_mut().and_then(|overlap| overlap.taken.take()).unwrap_or_default()
+    }
+
+    /// Leaves out the messages that the session's previous node has taken.
+    pub(crate) fn skip(&mut self, taken: Vec<Taken>) {
+        self.overlap = (!taken.is_empty()).then(|| Box::new(Overlap::skipping(taken, Instant::now())));
+    }
+
+    /// Ends the subscriptions, and discards what they have queued without counting it: another node has it too.
+    pub(crate) fn discard_queued(&mut self) {
+        self.subscriptions.end_all();
+        self.queue.skip_retained(|_| true);
+        let now = Instant::now();
+        while let Some(item) = self.queue.pop(usize::MAX, usize::MAX, now) {
+            // A share of a queue group has reached only this node.
+            if let Queued::Messages { slice, subscriptions, confirm } = item
+                && let Some(member) =
+                    subscriptions.first().and_then(|number| self.subscriptions.former_members.get(number))
+            {
+                self.queue.give_back(member, slice, confirm);
+            }
+        }
     }
 
     /// Continues with the slot of a new login.

@@ -1,0 +1,121 @@
+//! Connects this node's sessions to those of the other nodes.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use sinew_connection::Channel;
+use sinew_peers::Mesh;
+use sinew_wire::PeerId;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::backup::{keep_backup, send_backup};
+use super::channel::{self, Failure, Purpose};
+use super::claims::{Answer, Claim};
+use super::compare::{self, compare_with};
+use super::key::Key;
+use super::members::Members;
+use super::receive::receive_sessions;
+use super::registry::Whereabouts;
+use super::sessions::Sessions;
+
+/// How long clients wait for a node that has just started to find the others.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
+/// Channels that other nodes may have open. Further ones are closed, and their nodes try again.
+const MAX_CHANNELS: usize = 1_024;
+
+/// Starts the tasks. The token is cancelled once this node knows `expected` others, or has stopped waiting for them.
+///
+/// Until then it must not serve clients: it would find neither their sessions nor the subscribers of their messages.
+pub(super) fn join(sessions: &Arc<Sessions>, expected: usize) -> CancellationToken {
+    let (joined, closed) = (CancellationToken::new(), &sessions.closed);
+    let Some(mesh) = sessions.context.gateway.services().mesh else {
+        joined.cancel();
+        return joined;
+    };
+    let answering = Arc::clone(sessions);
+    let listening = Arc::clone(&sessions.claims).listen(move |from, claim, key| answer(&answering, from, claim, key));
+    tokio::spawn(closed.clone().run_until_cancelled_owned(listening));
+    accept_channels(Arc::downgrade(sessions), &mesh);
+    tokio::spawn(closed.clone().run_until_cancelled_owned(follow_members(Arc::clone(sessions), mesh.clone())));
+    sessions.context.tasks.spawn(send_backup(Arc::clone(sessions), mesh.clone()));
+    let (sessions, done) = (Arc::clone(sessions), joined.clone().drop_guard());
+    tokio::spawn(async move {
+        let _done = done;
+        let _late = timeout(JOIN_TIMEOUT, meet_others(&sessions, &mesh, expected)).await;
+    });
+    joined
+}
+
+async fn meet_others(sessions: &Sessions, mesh: &Mesh, expected: usize) {
+    let mut changes = mesh.members_changed();
+    while mesh.peer_count() < expected && changes.changed().await.is_ok() {}
+    if mesh.peer_count() > 0 {
+        mesh.settle(JOIN_TIMEOUT).await;
+        sessions.claims.knows_all_members().await;
+    }
+}
+
+async fn follow_members(sessions: Arc<Sessions>, mesh: Mesh) {
+    let (mut changes, mut takes_sessions) = (mesh.members_changed(), true);
+    Members::announce(&mesh, true);
+    loop {
+        compare_with(&sessions, &mesh, sessions.members.refresh(&mesh));
+        tokio::select! {
+            _the_mesh_is_held_here = changes.changed() => {}
+            () = sessions.context.draining.cancelled(), if takes_sessions => {
+                takes_sessions = false;
+                Members::announce(&mesh, false);
+            }
+        }
+    }
+}
+
+fn answer(sessions: &Arc<Sessions>, from: PeerId, claim: Claim, key: &Key) -> Answer {
+    let Sessions { registry, backups, context, .. } = &**sessions;
+    if claim == Claim::Query {
+        return if registry.is_connected(key) { Answer::Connected } else { Answer::Absent };
+    }
+    let backup_of = backups.owner(key).filter(|_| claim != Claim::End);
+    // The client is back, so a backup's will is void. A node that claims its own session updates the backup itself.
+    if (backup_of.is_none() || claim == Claim::Recover)
+        && let Some(record) = backups.remove(key, Some(from))
+        && backup_of.is_some()
+    {
+        sessions.restore(key, &record);
+    }
+    if claim == Claim::End {
+        return registry.end(key).map_or(Answer::Absent, Answer::After);
+    }
+    match registry.ask_to_move(key, from, context.limits.node < from) {
+        Whereabouts::Absent => backup_of.map_or(Answer::Absent, Answer::Backup),
+        Whereabouts::Coming => Answer::Coming,
+        Whereabouts::Ending(released) => Answer::After(released),
+    }
+}
+
+fn accept_channels(sessions: Weak<Sessions>, mesh: &Mesh) {
+    let (places, serving) = (Arc::new(Semaphore::new(MAX_CHANNELS)), mesh.clone());
+    mesh.on_channel(channel::NAME, move |channel| {
+        let (Some(sessions), Ok(place)) = (sessions.upgrade(), Arc::clone(&places).try_acquire_owned()) else { return };
+        let (mesh, peer) = (serving.clone(), channel.peer);
+        tokio::spawn(async move {
+            let (_place, serving) = (place, Box::pin(serve(&sessions, &mesh, channel)));
+            let serving = sessions.context.abort.run_until_cancelled(sessions.closed.run_until_cancelled(serving));
+            if let Some(Some(Err(error))) = serving.await {
+                debug!(peer = %peer.short(), %error, "a channel for MQTT sessions has ended");
+            }
+        });
+    });
+}
+
+async fn serve(sessions: &Arc<Sessions>, mesh: &Mesh, mut channel: Channel) -> Result<(), Failure> {
+    match channel::read_purpose(&mut channel).await? {
+        Purpose::Backup { incarnation } => keep_backup(sessions, mesh, channel, incarnation).await,
+        Purpose::Move => receive_sessions(sessions, mesh, channel).await?,
+        Purpose::Compare => compare::answer(sessions, channel).await?,
+    }
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! Takes the sessions that another node sends. The module `send` shows the steps.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use sinew_connection::Channel;
+use sinew_peers::Mesh;
+use sinew_wire::Refusal;
+use tracing::warn;
+
+use super::channel::{self, Failure};
+use super::key::Key;
+use super::send::{FLUSH_TIMEOUT, MAX_BATCH};
+use super::sessions::Sessions;
+use crate::session::Taken;
+
+/// Ends with an error when the other node closes the channel.
+pub(super) async fn receive_sessions(
+    sessions: &Arc<Sessions>,
+    mesh: &Mesh,
+    mut channel: Channel,
+) -> Result<(), Failure> {
+    loop {
+        receive_batch(sessions, mesh, &mut channel).await?;
+    }
+}
+
+async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Channel) -> Result<(), Failure> {
+    let budget = &sessions.config.budget;
+    let heads = channel::receive_table(channel, budget, MAX_BATCH).await?;
+    let expected: Vec<_> = heads.iter().map(|(key, _)| sessions.registry.expect(&Key(key.clone()))).collect();
+    // The other node may have delivered a message that is still on its way here.
+    sessions.claims.flush(FLUSH_TIMEOUT).await;
+
+    let (mut clients, mut refused) = (HashMap::new(), Vec::new());
+    for ((key, head), expected) in heads.iter().zip(expected) {
+        let key = Key(key.clone());
+        match (sessions.resubscribe(&key, head), expected) {
+            (Ok(client), Some(expected)) => _ = clients.insert(key.0, (client, expected, Vec::new())),
+            (Err(reason), _) if reason != Refusal::Draining => {
+                warn!(client = &*key.client_id(), %reason, "an MQTT session cannot move to this node");
+                refused.push(key.0.to_vec());
+            }
+            _ => refused.push(key.0.to_vec()),
+        }
+    }
+    let is_known = mesh.settle(FLUSH_TIMEOUT).await.missing == 0;
+    channel::send_list(channel, &refused).await?;
+
+    let records = channel::receive_table(channel, budget, MAX_BATCH).await?;
+    for (key, messages) in channel::receive_list::<(Vec<u8>, Taken)>(channel).await? {
+        clients.get_mut(&key[..]).ok_or("messages of an unknown session")?.2.push(messages);
+    }
+    for (key, (mut client, _expected, taken)) in clients {
+        client.restore(records.get(&key).ok_or("a session is missing")?.1)?;
+        client.session.skip(taken);
+        if !is_known {
+            client.codec.report_gap();
+        }
+        sessions.backups.remove(&Key(key), None);
+        sessions.admit(client);
+    }
+    channel::send_list::<()>(channel, &[]).await
+}
