@@ -7,6 +7,9 @@ use sinew_client::{Client, ConnectError, Event};
 use sinew_tests::{Node, PATIENCE, soon};
 use tokio::task::JoinSet;
 
+/// On a busy machine, 64 handshakes at once can take longer than the default allows.
+const PATIENT: [&str; 2] = ["--set", "limits.handshake_timeout=60s"];
+
 /// Connects so many clients, some at a time: the node bounds handshakes under way.
 async fn connect(server: &str, count: usize) -> Result<Vec<Client>> {
     const AT_ONCE: usize = 64;
@@ -28,7 +31,7 @@ async fn connect(server: &str, count: usize) -> Result<Vec<Client>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn client_10_001_is_refused_by_name_while_10_000_stay_served() -> Result<()> {
     rlimit::increase_nofile_limit(30_000)?;
-    let node = Node::start(&[]).await?;
+    let node = Node::start(&PATIENT).await?;
     let server = node.url("unix");
     let idle = node.resident()?;
     let clients = connect(&server, 10_000).await?;
@@ -56,14 +59,14 @@ async fn client_10_001_is_refused_by_name_while_10_000_stay_served() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_clients_come_back_with_their_subscriptions() -> Result<()> {
     rlimit::increase_nofile_limit(10_000)?;
-    let node = Node::start(&[]).await?;
+    let node = Node::start(&PATIENT).await?;
     let server = node.url("quic");
     let clients = connect(&server, 1_000).await?;
     let mut subscriptions = Vec::new();
     for (i, client) in clients.iter().enumerate() {
         subscriptions.push(client.subscribe(format!("mine.{i}")).await?);
     }
-    let node = node.kill_and_restart(&[]).await?;
+    let node = node.kill_and_restart(&PATIENT).await?;
     node.metric_becomes("sinew_subscriptions", |n| n >= 1_000.0).await?;
 
     let publisher = sinew_client::connect(&server).await?;

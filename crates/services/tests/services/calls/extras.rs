@@ -240,6 +240,10 @@ async fn hedging(nodes: u8) -> (World, Vec<usize>, usize) {
 async fn hedged(world: &mut World, providers: &[usize], caller: usize) -> [(usize, u64); 2] {
     world.ask(caller, Request { flags: Flags::HEDGE, body: b"h", ..request(100, "a") });
     let mut asked = Vec::new();
+    // On a busy machine the hedge is due at the first await, and the two requests could not be told apart.
+    for provider in providers {
+        asked.extend(world.got_now(*provider).iter().map(|frame| (*provider, frame.request().call)));
+    }
     let begun = Instant::now();
     while asked.len() < 2 {
         assert!(begun.elapsed() < TIMEOUT, "waited too long for a second request");

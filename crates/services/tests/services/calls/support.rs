@@ -379,6 +379,12 @@ impl World {
     /// The frames that a client has received once all are delivered.
     pub(crate) async fn got(&mut self, client: usize) -> Vec<Frame> {
         self.calm().await;
+        self.got_now(client)
+    }
+
+    /// The frames that a client has received before any task or timer runs.
+    pub(crate) fn got_now(&mut self, client: usize) -> Vec<Frame> {
+        self.pump();
         frames(&self.clients[client].queue)
     }
 
