@@ -342,3 +342,11 @@ def test_a_steady_reader_on_another_node_gets_a_whole_burst(nodes):
             if number % 100 == 0:
                 time.sleep(0.1)
     assert first.metric("sinew_dropped_total") + second.metric("sinew_dropped_total") == 0
+
+
+@pytest.mark.parametrize("subject", ["x" * 513, ".".join("x" * 33)], ids=["bytes", "tokens"])
+async def test_a_subject_beyond_the_limits_gives_an_error(mesh, connect, subject):
+    client = await connect(mesh[0])
+    await client.publish(subject, b"lost")
+    assert "permissions violation for publish" in str(await asyncio.wait_for(client.errors.get(), PATIENCE)).lower()
+    await flush(client)

@@ -37,6 +37,11 @@ pub(crate) fn escape(subject: &str, has_wildcards: bool) -> String {
     }
 }
 
+/// Whether a name is beyond Sinew's limits, although nats-server would deliver it.
+pub(crate) fn is_too_long(name: &[u8]) -> bool {
+    name.len() > sinew_topic::MAX_NAME_BYTES || memchr::memchr_iter(b'.', name).count() >= sinew_topic::MAX_TOKENS
+}
+
 /// The subject of a Sinew name.
 #[inline]
 pub(crate) fn to_nats(name: &str) -> Cow<'_, str> {
