@@ -5,11 +5,13 @@ import socket
 
 import pytest
 
+import nats_support
 from mqtt_client import V3
-from nats_support import connect, flush
+from nats_support import curl, curl_subscribe, flush, json_lines
 from nodes import PATIENCE, sinew, wait_until
 
 MIB = 2**20
+connect = nats_support.connect
 
 
 def raw_client(node, then):
@@ -112,3 +114,26 @@ def test_a_stream_refuses_a_large_message(nodes, mqtt, tmp_path):
     assert refused.returncode != 0 and b"too large" in refused.stderr
     mqtt(node).publish("orders/new", b"x" * (MIB + 1))
     wait_until(lambda: "a stream holds none above 1 MiB" in node.log.read_text(), "the refusal is logged")
+
+
+@pytest.mark.parametrize("memory, is_delivered", [("64MiB", True), ("8MiB", False)])
+def test_an_http_subscriber_gets_a_large_message_if_there_is_memory_for_its_copy(nodes, mqtt, memory, is_delivered):
+    node, payload = nodes.node("--set", f"limits.queue_memory={memory}"), "x" * 2 * MIB
+    subscriber, publisher = curl_subscribe(node, "/sub/a?count=1"), mqtt(node)
+    publisher.publish("a", payload, retain=True)
+    publisher.publish("a", "small")
+    lines = [line.get("payload") or line["missed"] for line in json_lines(subscriber)]
+    assert lines == ([payload] if is_delivered else [1, "small"])
+    assert curl(node, "/last/a").body == payload.encode()
+
+
+def test_an_offline_session_keeps_a_large_message_through_a_restart(nodes, mqtt):
+    node, payload = nodes.node(), os.urandom(16 * MIB)
+    client = mqtt(node, V3, "away", clean=False)
+    client.subscribe("a")
+    client.disconnect()
+    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == 1, "the session is offline")
+    mqtt(node).publish("a", payload)
+    node.stop()
+    node.start()
+    assert mqtt(node, V3, "away", clean=False, scheme="http").next().payload == payload

@@ -68,7 +68,7 @@ pub enum Next {
 pub struct WriteBatch {
     /// Handed to the link, in order.
     pub chunks: Vec<Bytes>,
-    /// Set by a source that has worked for long without anything to send. The writer then lets other tasks run.
+    /// Set by a source that has worked for long, perhaps without anything to send. The writer then lets other tasks run.
     pub must_yield: bool,
     scratch: BytesMut,
     /// Where the last deliver frame in `scratch` begins.

@@ -29,7 +29,7 @@ pub(crate) struct SharedQueue {
     pub(crate) load: Load,
     /// Notified when the queue is no longer empty.
     pub(crate) ready: Notify,
-    /// The last pop found nothing in a page of retained values. The reader lets other tasks run, and pops again.
+    /// The last pop came to the end of a page of retained values. The reader lets other tasks run, and pops again.
     is_searching: AtomicBool,
     shared: Arc<Shared>,
     state: Mutex<State>,

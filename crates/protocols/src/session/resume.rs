@@ -4,12 +4,16 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use sinew_access::Permit;
-use sinew_core::session::Codec;
+use sinew_core::session::{Codec, Session};
 use sinew_pubsub::Queued;
 use sinew_wire::PeerId;
 
 use super::ClientSession;
 use super::overlap::{Overlap, Taken};
+use super::warnings::Loss;
+
+/// A session that is saved takes along the unread retained values of this many pages, each of up to 1,024.
+const MAX_RETAINED_PAGES: usize = 64;
 
 impl ClientSession {
     /// The session's permit, which follows the access list.
@@ -53,7 +57,17 @@ impl ClientSession {
     /// Passes all that is queued to an offline codec, and returns which messages those were.
     pub(crate) fn deliver_rest(&mut self, codec: &mut impl Codec) -> Vec<Taken> {
         self.overlap.get_or_insert_default().taken = Some(Vec::new());
-        self.deliver(codec, &mut BytesMut::new(), Instant::now());
+        for pages in 1.. {
+            self.deliver(codec, &mut BytesMut::new(), Instant::now());
+            if !self.queue.is_searching() {
+                break;
+            }
+            if pages == MAX_RETAINED_PAGES {
+                self.queue.skip_retained(|_| true);
+                self.count_dropped(1);
+                self.warn_once(Loss::Delivery, None, "its session was saved before it had read all retained values");
+            }
+        }
         self.overlap.as_mut().and_then(|overlap| overlap.taken.take()).unwrap_or_default()
     }
 

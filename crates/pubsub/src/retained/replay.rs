@@ -22,6 +22,8 @@ pub(crate) struct Replay {
     last_serial: u64,
     is_visible: Box<dyn Fn(&Topic) -> bool + Send>,
     page: VecDeque<Slice>,
+    /// Whether to pause before the next page is read.
+    is_pause_due: bool,
 }
 
 impl Replay {
@@ -39,6 +41,7 @@ impl Replay {
             last_serial: values.last_serial(),
             is_visible: Box::new(is_visible),
             page: VecDeque::new(),
+            is_pause_due: false,
         }
     }
 
@@ -62,10 +65,11 @@ impl Replay {
         None
     }
 
-    /// The next value. It reads at most one page, so `None` is the end only if [`Self::is_done`].
+    /// The next value. Unless it [is done](Self::is_done), `None` is a pause after a page, in which other tasks can run.
     pub(crate) fn next(&mut self, budget: &Arc<Budget>, now: Instant) -> Option<Slice> {
-        if self.page.is_empty() {
+        if self.page.is_empty() && !std::mem::take(&mut self.is_pause_due) {
             self.page = self.read_page(budget, now);
+            self.is_pause_due = !self.page.is_empty();
         }
         self.page.pop_front()
     }

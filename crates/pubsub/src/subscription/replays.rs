@@ -23,7 +23,7 @@ impl Subscription {
         self.after_push(state);
     }
 
-    /// The next retained value. After a page without one, the connection's task lets others run.
+    /// The next retained value. After each page, the connection's task lets others run.
     #[cold]
     pub(super) fn next_retained(&self, state: &mut State, now: Instant, batch: &mut WriteBatch) -> Option<Slice> {
         let value = state.replays.last_mut()?.next(&self.shared.budget, now);

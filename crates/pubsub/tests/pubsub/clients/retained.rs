@@ -37,6 +37,15 @@ fn values(service: &Service) -> Vec<String> {
     values
 }
 
+async fn drain_pages(queue: &SessionQueue) -> Vec<String> {
+    let mut all = drain(queue);
+    while queue.is_searching() {
+        queue.ready().await;
+        all.extend(drain(queue));
+    }
+    all
+}
+
 #[tokio::test]
 async fn a_short_queue_gets_all_values_and_then_the_updates() {
     for persists in [false, true] {
@@ -62,7 +71,7 @@ async fn values_keep_their_place_in_a_shared_queue() {
     publisher.publish("other", &["after"]);
     let values = (0..MANY).map(|number| format!("{number}[2]"));
     let expected = ["before[1]".into()].into_iter().chain(values).chain(["barrier 7".into(), "after[1]".into()]);
-    assert_eq!(drain(&queue), expected.collect::<Vec<_>>());
+    assert_eq!(drain_pages(&queue).await, expected.collect::<Vec<_>>());
 }
 
 #[tokio::test]
@@ -71,12 +80,7 @@ async fn a_long_search_is_interrupted_and_finds_the_last_value() {
     let (queue, client) = session(&service, 10);
     client.subscribe_with(1, "*.4999", |spec| spec.last = true);
     assert_eq!(drain(&queue), NOTHING);
-    let mut found = Vec::new();
-    while queue.is_searching() {
-        queue.ready().await;
-        found.extend(drain(&queue));
-    }
-    assert_eq!(found, ["4999[1]"]);
+    assert_eq!(drain_pages(&queue).await, ["4999[1]"]);
 
     let reader = service.client(2);
     reader.subscribe_with(1, "*.4999", |spec| spec.last = true);
