@@ -69,3 +69,11 @@ copy_work_tree() {
   git -C "$repository" ls-files -z --cached --others --exclude-standard |
     tar -C "$repository" --create --null --ignore-failed-read --files-from=- | tar -C "$1" --extract --touch
 }
+
+# commit_work_tree DIR: makes a repository of that copy, so that installs from git test uncommitted changes too.
+commit_work_tree() {
+  copy_work_tree "$1"
+  git -C "$1" init --quiet
+  git -C "$1" add --all
+  git -C "$1" -c user.name=CI -c user.email=ci@localhost commit --quiet --no-gpg-sign --message 'Work tree'
+}

@@ -18,6 +18,7 @@ declare -A covers=(
     node/src/operator'
   ['install: packages']='.ci/install packaging docs/operating/systemd'
   ['install: crates and git']='.ci/from-source *Cargo.toml README.md LICENSE-*'
+  ['install: pip from source']='.ci/wheel packaging/wheel packaging/notices python/pyproject.toml *Cargo.toml'
 )
 covered_by_all='.ci/run .ci/lib Cargo.toml Cargo.lock'
 passes=$CARGO_TARGET_DIR/passed
