@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, Unpack, overload
 
 from . import _codec, _native, _node, _session
-from ._codec import Result
-from ._feeds import TURN, Demand, Feed, Subscription
+from ._codec import BYTES, Result
+from ._feeds import Demand, Feed, Subscription
 from ._node import Node
 from ._services import Announcement, Serving
 from ._session import Session, log
@@ -93,7 +93,6 @@ class Client(Closing):
         self._session, self._native, self._run = session, session.native, session.run
         self._try_publish = session.native.try_publish
         self._close_timeout, self._node = close_timeout, node
-        self._left = TURN
 
     def __repr__(self) -> str:
         return f"<sinew.Client {'closed' if self._session.is_closed else 'open'}>"
@@ -122,16 +121,16 @@ class Client(Closing):
 
     async def publish(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> None:
         """Queues a message, which each subscriber gets at most once. Waits while the node is behind or away."""
-        self._left = left = self._left - 1
-        if options or left <= 0 or not self._try_publish(topic, payload):
+        if options or not self._try_publish(topic, payload):
             await self._publish(topic, payload, options)
 
     async def _publish(self, topic: str, payload: object, options: PublishOptions) -> None:
         encoded = _codec.encode(payload)
-        if options or not self._try_publish(topic, encoded):
-            await self._run(_native.publish(self._native, topic, encoded, options, False, None))
-        if self._left <= 0:
-            self._left = 4 * TURN
+        if not options and not isinstance(payload, bytes | str) and self._try_publish(topic, encoded):
+            return
+        await self._run(_native.publish(self._native, topic, encoded, options, False, None))
+        if not options:
+            # The fast way refuses now and then, so that a loop of publishes does not starve the other tasks.
             await self._session.style.sleep(0)
 
     async def publish_reported(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> Report:
@@ -180,12 +179,7 @@ class Client(Closing):
         return Demand(self._session, await self._run(_native.follow_demand(self._native, topic)))
 
     async def call(
-        self,
-        name: str,
-        argument: object = b"",
-        *,
-        result: type[Result] = bytes,  # type: ignore[assignment]
-        **options: Unpack[CallOptions],
+        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Result:
         """Calls one provider, and reads its answer as `result`. An error says whether the call was `executed`."""
         if result is bytes:
@@ -193,12 +187,7 @@ class Client(Closing):
         return await self._call(name, argument, result, options, asks_subscribers=False)
 
     async def request(
-        self,
-        name: str,
-        argument: object = b"",
-        *,
-        result: type[Result] = bytes,  # type: ignore[assignment]
-        **options: Unpack[CallOptions],
+        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Result:
         """Like `call`, but without a provider it asks the topic's subscribers, such as NATS and MQTT responders."""
         return await self._call(name, argument, result, options, asks_subscribers=True)
@@ -214,12 +203,7 @@ class Client(Closing):
         return result  # type: ignore[no-any-return]
 
     async def call_stream(
-        self,
-        name: str,
-        argument: object = b"",
-        *,
-        result: type[Result] = bytes,  # type: ignore[assignment]
-        **options: Unpack[CallOptions],
+        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> AsyncGenerator[Result, None]:
         """Sends one argument, and yields the answers. Closing the generator cancels the call."""
         decode = _reader(result)
@@ -233,7 +217,7 @@ class Client(Closing):
         name: str,
         items: Iterable[object] | AsyncIterable[object],
         *,
-        result: type[Result] = bytes,  # type: ignore[assignment]
+        result: type[Result] = BYTES,
         **options: Unpack[CallOptions],
     ) -> AsyncGenerator[Result, None]:
         """Sends items and yields answers at the same time. An exception in `items` cancels the call."""
@@ -276,7 +260,7 @@ class Client(Closing):
         name: str,
         items: Iterable[object] | AsyncIterable[object],
         *,
-        result: type[Result] = bytes,  # type: ignore[assignment]
+        result: type[Result] = BYTES,
         **options: Unpack[CallOptions],
     ) -> Result:
         """Sends items, and returns the one result."""
@@ -291,7 +275,7 @@ class Client(Closing):
         name: str,
         argument: object = b"",
         *,
-        result: type[Result] = bytes,  # type: ignore[assignment]
+        result: type[Result] = BYTES,
         answers: int = 0,
         **options: Unpack[CallOptions],
     ) -> AsyncGenerator[Answer[Result], None]:

@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 else:
     T, Result = TypeVar("T"), TypeVar("Result")
 
+BYTES: Any = bytes
+"""The default of `result`, in a form that type checkers accept for any `Result`."""
+
 Json: TypeAlias = Annotated[T, "json"]
 """`Json[str]` is a string in JSON's quotes, as a typed handler in Rust has it. A plain `str` is bare text."""
 

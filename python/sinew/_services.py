@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import itertools
 import threading
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
@@ -96,9 +97,10 @@ class Serving(Announcement):
         announced.add_done_callback(self._on_announced)
 
     def _on_announced(self, announced: asyncio.Future[_native.Lease]) -> None:
+        error = None if announced.cancelled() else announced.exception()
         if announced.cancelled() or self not in self._session.offers:
             self._abandon()
-        elif error := announced.exception():
+        elif error:
             log.error("cannot serve %s: %s", self.name, error)
             self._abandon()
         else:
@@ -119,21 +121,17 @@ class Serving(Announcement):
         """Executes calls one after another in this task. The first that has to wait keeps the task for itself."""
         calls, execute = self._calls, self._handler.execute
         try:
-            while True:
-                for _ in range(TURN):
-                    call = calls.take() or await ASYNCIO.run(calls.next())
-                    if call is None:
-                        return
-                    steps, context = execute(call), contextvars.copy_context()
-                    try:
-                        awaited = context.run(steps.send, None)
-                    except (StopIteration, asyncio.CancelledError):
-                        continue
-                    break
-                else:
+            for count in itertools.count(1):
+                if not count % TURN:
                     await asyncio.sleep(0)
-                    continue
-                break
+                if (call := calls.take() or await ASYNCIO.run(calls.next())) is None:
+                    return
+                steps, context = execute(call), contextvars.copy_context()
+                try:
+                    awaited = context.run(steps.send, None)
+                    break
+                except (StopIteration, asyncio.CancelledError):
+                    pass
         except BaseException:
             # The event loop is ending, and callers should turn to other providers.
             self._abandon()

@@ -115,7 +115,7 @@ class _Asyncio:
         token = next(_tokens)
         try:
             while (result := operation.poll(port.port, token)) is operation:
-                woken = port.waiting[token] = loop.create_future()
+                woken = port.waiting[token] = asyncio.Future(loop=loop)
                 await woken
             return result  # type: ignore[return-value]
         except BaseException:

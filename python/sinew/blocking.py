@@ -6,14 +6,15 @@ Each class wraps its namesake in `sinew`, and has no logic of its own.
 from __future__ import annotations
 
 import functools
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
 from . import _client, _feeds, _services, _streams
+from ._codec import BYTES, Result
 from ._native import Message
 from ._node import Node
 from ._waiting import BLOCKING, Closing, finish
-from .options import ConnectOptions, NodeOptions, PublishOptions, ServeOptions, Time
+from .options import CallOptions, ConnectOptions, NodeOptions, PublishOptions, ServeOptions, Time
 from .records import Connection, Event
 
 __all__ = [
@@ -63,12 +64,6 @@ def _opens(
     method: Callable[Concatenate[Any, P], Awaitable[T]], wrap: Callable[[T], R]
 ) -> Callable[Concatenate[Any, P], R]:
     return _wraps(method, lambda work: wrap(_wait(work)))
-
-
-def _yields(
-    method: Callable[Concatenate[Any, P], AsyncIterator[T]],
-) -> Callable[Concatenate[Any, P], Generator[T, None, None]]:
-    return _wraps(method, _iterate)
 
 
 class _Wrapper(Generic[T]):
@@ -285,12 +280,6 @@ class Client(_Closing[_client.Client]):
     subscribe = _opens(_client.Client.subscribe, Subscription)
     settle = _blocks(_client.Client.settle)
     demand = _opens(_client.Client.demand, Demand)
-    call = _blocks(_client.Client.call)
-    request = _blocks(_client.Client.request)
-    call_stream = _yields(_client.Client.call_stream)
-    exchange = _yields(_client.Client.exchange)
-    upload = _blocks(_client.Client.upload)
-    gather = _yields(_client.Client.gather)
     announce = _opens(_client.Client.announce, Announcement)
     lookup = _blocks(_client.Client.lookup)
     services = _blocks(_client.Client.services)
@@ -301,6 +290,49 @@ class Client(_Closing[_client.Client]):
     queue = _wraps(_client.Client.queue, Queue)
     streams = _blocks(_client.Client.streams)
     wait_closed = _blocks(_client.Client.wait_closed)
+
+    # Spelled out, because a derived signature would lose the default of `Result`.
+    def call(
+        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+    ) -> Result:
+        """Like `sinew.Client.call`."""
+        return finish(self._inner.call(name, argument, result=result, **options))
+
+    def request(
+        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+    ) -> Result:
+        """Like `sinew.Client.request`."""
+        return finish(self._inner.request(name, argument, result=result, **options))
+
+    def upload(
+        self, name: str, items: Iterable[object], *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+    ) -> Result:
+        """Like `sinew.Client.upload`."""
+        return finish(self._inner.upload(name, items, result=result, **options))
+
+    def call_stream(
+        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+    ) -> Generator[Result, None, None]:
+        """Like `sinew.Client.call_stream`."""
+        return _iterate(self._inner.call_stream(name, argument, result=result, **options))
+
+    def exchange(
+        self, name: str, items: Iterable[object], *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+    ) -> Generator[Result, None, None]:
+        """Like `sinew.Client.exchange`."""
+        return _iterate(self._inner.exchange(name, items, result=result, **options))
+
+    def gather(
+        self,
+        name: str,
+        argument: object = b"",
+        *,
+        result: type[Result] = BYTES,
+        answers: int = 0,
+        **options: Unpack[CallOptions],
+    ) -> Generator[_client.Answer[Result], None, None]:
+        """Like `sinew.Client.gather`."""
+        return _iterate(self._inner.gather(name, argument, result=result, answers=answers, **options))
 
     @overload
     def serve(self, name: str, **options: Unpack[ServeOptions]) -> Callable[[F], F]: ...

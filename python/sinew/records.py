@@ -12,19 +12,19 @@ from ._codec import T
 from ._native import Message
 
 
-def _text(message: Message) -> str:
+def _text(self: Message) -> str:
     """The payload as text."""
-    return message.payload.decode()
+    return self.payload.decode()
 
 
-def _json(message: Message, kind: Any = Any) -> Any:
+def _json(self: Message, kind: Any = Any) -> Any:
     """The payload, parsed as JSON. Raises ValueError unless it is a `kind`."""
-    return _codec.parse(message.payload, kind)
+    return _codec.parse(self.payload, kind)
 
 
-def _headers(message: Message) -> dict[str, str]:
+def _headers(self: Message) -> dict[str, str]:
     """The first value of each header, as text. `raw_headers` has all, as bytes."""
-    return _codec.text_headers(message.raw_headers)
+    return _codec.text_headers(self.raw_headers)
 
 
 # Messages are made in Rust for speed, but Rust never calls Python code.

@@ -1,6 +1,6 @@
 //! The connection.
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use pyo3::prelude::*;
 use sinew::Destination;
 use sinew_client::{Builder, ConnectionEvent, FlushError, Reconnect};
@@ -89,10 +89,11 @@ fn flushed(client: &sinew_client::Client, result: Result<(), FlushError>) -> Out
 
 #[pymethods]
 impl Client {
-    /// Publishes bytes or text if that needs no waiting. `publish` reports why it failed.
+    /// Publishes bytes or text if that needs no waiting, and it is not time to let other tasks run. `publish` reports
+    /// any error.
     fn try_publish(&self, topic: &str, payload: &Bound<'_, PyAny>) -> PyResult<bool> {
         let Ok(payload) = data(payload) else { return Ok(false) };
-        Ok(self.sdk()?.message(topic).payload(payload).try_publish().is_ok())
+        Ok(self.sdk()?.publish(topic, payload).now_or_never() == Some(Ok(())))
     }
 
     fn id(&self) -> PyResult<String> {
@@ -130,7 +131,11 @@ impl Client {
 
     fn close(&self) -> PyResult<Operation> {
         let client = self.sdk()?.clone();
-        // The SDK's `close` is not cancel safe, so its task goes on if the wait for it is cancelled.
-        Operation::new(async { tokio::spawn(async move { flushed(&client, client.close().await) }).await? })
+        Operation::detached(async move {
+            match client.close().await {
+                Err(FlushError::Disconnected { unconfirmed: 0 }) => Ok(none()),
+                closed => flushed(&client, closed),
+            }
+        })
     }
 }

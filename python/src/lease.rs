@@ -69,7 +69,7 @@ impl Lease {
     fn stop(&self) -> PyResult<Operation> {
         let (offer, stopped) = self.0.get()?.clone();
         stopped.cancel();
-        Operation::new(async move {
+        Operation::spawned(async move {
             let offer = offer.write().await.take();
             match offer {
                 Some(Offer::Announced(announcement)) => announcement.withdraw().await?,

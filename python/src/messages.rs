@@ -173,14 +173,12 @@ impl Subscription {
 
     fn stop(&self) -> PyResult<Operation> {
         let slot = Arc::clone(self.0.get()?);
-        // The task goes on if the wait for it is cancelled, so that readers get the subscription back.
-        let stop = async move {
+        Operation::detached(async move {
             let Some(mut subscription) = slot.lend() else { return Ok(none()) };
             let stopped = subscription.stop().await;
             slot.give_back(subscription);
             Ok(stopped.map(|()| none())?)
-        };
-        Operation::new(async { tokio::spawn(stop).await? })
+        })
     }
 
     fn close(&self) {

@@ -76,13 +76,11 @@ impl Node {
         Ok(peers.iter().map(|peer| peer.info.peer.to_string()).collect())
     }
 
-    /// Drains the node. That goes on if the wait for it is cancelled.
     fn shutdown(&self) -> PyResult<Operation> {
-        let (node, _runtime) = self.0.enter()?;
-        let stopped = node.lock().take().map(|node| tokio::spawn(node.shutdown()));
-        Operation::new(async {
-            if let Some(stopped) = stopped {
-                stopped.await?;
+        let node = self.0.get()?.lock().take();
+        Operation::detached(async {
+            if let Some(node) = node {
+                node.shutdown().await;
             }
             Ok(none())
         })

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::arguments::time;
 use crate::failure::Failure;
-use crate::process::Owned;
+use crate::process::{Owned, spawn};
 use crate::value::Value;
 
 pub(crate) type Outcome = Result<Value, Failure>;
@@ -30,9 +30,16 @@ impl Operation {
         Ok(Self(Owned::new(Mutex::new(Some(work.boxed())))?))
     }
 
-    /// Runs in the runtime from the first poll on: for work that takes long, or must go on while Python is busy.
+    /// Runs in the runtime from now on: for work that takes long, or must go on while Python is busy.
     pub(crate) fn spawned(work: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Self> {
-        Self::new(async { AbortOnDropHandle::new(tokio::spawn(work)).await? })
+        let task = AbortOnDropHandle::new(spawn(work)?);
+        Self::new(async { task.await? })
+    }
+
+    /// Like [`Operation::spawned`], for work that is not cancel safe. It goes on if the wait for it is cancelled.
+    pub(crate) fn detached(work: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Self> {
+        let task = spawn(work)?;
+        Self::new(async { task.await? })
     }
 }
 

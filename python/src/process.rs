@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwapOption;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, EnterGuard, Runtime};
+use tokio::task::JoinHandle;
 
 use crate::failure::Failure;
 
@@ -32,6 +33,10 @@ impl Process {
         CURRENT.store(Some(Arc::clone(&process)));
         Ok(process)
     }
+}
+
+pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> PyResult<JoinHandle<T>> {
+    Ok(Process::current()?.runtime.spawn(work))
 }
 
 /// Called in a forked child: abandons the parent's runtime, so that the next use starts another.

@@ -37,6 +37,13 @@ async def test_many_messages_arrive_in_order_while_the_same_loop_publishes(clien
     await publishing
 
 
+@pytest.mark.parametrize("payload", ["text", {"json": 1}])
+async def test_a_loop_of_publishes_lets_other_tasks_run(client, payload):
+    other = asyncio.create_task(asyncio.sleep(0))
+    while not other.done():
+        await client.publish("a", payload)
+
+
 async def test_an_acked_message_is_confirmed_only_when_python_takes_it(client):
     messages = await client.subscribe("a")
     assert (await client.publish_acked("a", "1", timeout=timedelta(milliseconds=200))).delivered == 0

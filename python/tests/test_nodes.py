@@ -1,12 +1,13 @@
 """Embedded nodes, the command, and how a client finds its node."""
 
 import json
+import os
 import signal
 import subprocess
 import sys
 
 import pytest
-from conftest import command, output, program
+from conftest import command, output, program, wait_until
 
 import sinew
 
@@ -107,3 +108,18 @@ def test_an_identity_enters_a_secured_realm_and_is_held_to_its_permissions(start
         sinew.blocking.connect(url, realm="demo")
     node.send_signal(signal.SIGINT)
     assert node.wait() == 0
+
+
+def test_closing_without_a_node_fails_only_if_messages_may_be_lost(start, tmp_path):
+    url = f"unix://{tmp_path}/s"
+    node = start(*program(f"sinew.blocking.embedded(listen='{url}').wait_closed()"))
+    idle, busy = (sinew.blocking.connect(url, wait=True, close_timeout=0.1) for _ in range(2))
+    node.send_signal(signal.SIGSTOP)
+    os.waitpid(node.pid, os.WUNTRACED)
+    busy.publish("a")
+    node.kill()
+    wait_until(lambda: idle.connection is busy.connection is None)
+    idle.close()
+    with pytest.raises(sinew.Error) as raised:
+        busy.close()
+    assert raised.value.executed == "maybe"

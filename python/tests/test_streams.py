@@ -1,8 +1,11 @@
 import inspect
 import math
+import os
+import signal
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from conftest import program
 
 import sinew
 
@@ -108,3 +111,17 @@ def test_both_styles_have_the_same_members(name):
     blocking = getattr(sinew.blocking, name)
     assert public(getattr(sinew, name)) <= public(blocking)
     assert not inspect.getmembers(blocking, inspect.iscoroutinefunction)
+
+
+def test_an_unanswered_write_is_stored_once(start, tmp_path):
+    url = f"unix://{tmp_path}/s"
+    node = start(*program(f"sinew.blocking.embedded(data_dir='state', listen='{url}').wait_closed()"))
+    with sinew.blocking.connect(url, wait=True) as patient, sinew.blocking.connect(url, stream_timeout=0.3) as hasty:
+        patient.stream("a").create()
+        node.send_signal(signal.SIGSTOP)
+        os.waitpid(node.pid, os.WUNTRACED)
+        with pytest.raises(sinew.UnknownOutcome) as raised:
+            hasty.publish_durable("a.b")
+        node.send_signal(signal.SIGCONT)
+        assert raised.value.executed == "maybe"
+        assert hasty.outcome(raised.value).seq == 1 == patient.stream("a").info().messages
