@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::Serialize;
 use serde_json::{Value, json};
 use sinew_access::report::{NodeReport, NodeState};
-use sinew_access::{Head, List, Spread};
+use sinew_access::{Head, List, SignedList, Spread};
 use tokio::time::sleep;
 
 use super::history::{History, merging};
@@ -224,9 +224,12 @@ impl Operator {
         ensure!(!staying.is_empty(), "this would shut out every running node; nothing was changed");
         for node in staying {
             for field in sinew_access::FIELDS.iter().filter(|field| !node.fields.iter().any(|known| known == *field)) {
-                let list = next.access().signed().map(|signed| signed.list().to_string().replace(' ', ""));
-                let is_used = list.is_some_and(|text| text.contains(&format!("{field}=")));
-                ensure!(!is_used, "node {} does not know the field {field}: upgrade it first", node.name);
+                // An older node may have joined since. That must not block other changes, such as a revocation.
+                let uses = |signed: &SignedList| {
+                    signed.list().to_string().replace(' ', "").matches(&format!("{field}=")).count()
+                };
+                let is_added = next.access().signed().map_or(0, uses) > uses(self.session.signed());
+                ensure!(!is_added, "node {} does not know the field {field}: upgrade it first", node.name);
             }
         }
         Ok(())

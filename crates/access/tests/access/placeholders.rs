@@ -93,3 +93,13 @@ proptest! {
         prop_assert!(ids[0] == ids[1] || first.is_none() || first != second);
     }
 }
+
+#[test]
+fn a_stored_list_with_personal_rules_keeps_its_meaning() {
+    let realm = "plant 12D3KooWLj8xMNrd1Y7USDVLfNAcvnC3Jk2Scju46ocEqoeAgfVc".parse().unwrap();
+    let mut node = Spread::new(key(0), realm, Version::default());
+    assert!(node.offer(include_str!("stored/access.sig"), include_str!("stored/access.toml")).unwrap());
+    let may = |topic: &str| signed(&node).list().explain("john.doe", Publish, &topic.parse().unwrap()).0;
+    assert!(may("d.john//doe.plug.state") && !may("d.john//doe.plug.set") && !may("d.john_doe.plug.state"));
+    assert!(node.access().has_password("john.doe"));
+}
