@@ -49,6 +49,24 @@ async def test_a_new_connection_never_loses_its_first_reply(mesh, connect, name)
         await client.close()
 
 
+async def test_a_new_inbox_gets_messages_from_every_node(mesh, connect, name):
+    asker, responder, third = [await connect(node) for node in mesh]
+
+    async def answer(request):
+        await responder.publish(request.data.decode(), b"named")
+        if request.reply:
+            await request.respond(b"reply")
+
+    await responder.subscribe(name, cb=answer)
+    await settle(mesh[1], responder)
+    for number in range(20):
+        own, foreign = await asker.subscribe(asker.new_inbox()), await third.subscribe(third.new_inbox())
+        await flush(third)
+        await asker.publish(name, own.subject.encode(), reply=foreign.subject if number % 2 else "")
+        assert (await own.next_msg(PATIENCE)).data == b"named"
+        assert number % 2 == 0 or (await foreign.next_msg(PATIENCE)).data == b"reply"
+
+
 async def test_requests_without_responders_fail_at_once(mesh, connect, name):
     client = await connect(mesh[0], no_echo=True)
     await client.subscribe(name, cb=upper)

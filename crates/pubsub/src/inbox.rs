@@ -124,6 +124,11 @@ impl InboxOwners {
         }
     }
 
+    /// Whether the realm is known to have more than one subscription to the inbox.
+    pub(crate) fn is_shared(&self, inbox: &str) -> bool {
+        self.0.read().get(inbox).is_some_and(|all| all.iter().map(|claims| claims.count).sum::<usize>() > 1)
+    }
+
     /// Whether another node has a subscription to the inbox.
     pub(crate) fn is_elsewhere(&self, inbox: &str) -> bool {
         self.0.read().get(inbox).is_some_and(|all| all.iter().any(|claims| claims.place == Place::Elsewhere))

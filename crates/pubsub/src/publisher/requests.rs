@@ -29,14 +29,18 @@ impl Publisher {
         let remote = self.hub.nodes.read().get(&node).cloned();
         let is_addressed =
             |known: &Interested| remote.as_ref().is_some_and(|remote| Arc::ptr_eq(remote, &known.remote));
-        let mut others = self.matching(address);
-        if sinew_topic::is_inbox(address.as_str()) {
-            if let Some(all) = inbox::shared_with(others, is_addressed) {
+        let mut others = Matched::default();
+        if let Some(inbox) = sinew_topic::inbox(address.as_str()) {
+            if self.hub.inboxes.is_shared(inbox)
+                && let Some(all) = inbox::shared_with(self.matching(address), is_addressed)
+            {
                 return Some(Arc::new(Route::to_node(address.clone(), None, all, self.hub.workers.len())));
             }
-            others = Matched::default();
-        } else if others.remote.iter().any(|known| known.interest.direct > 0 && is_addressed(known)) {
-            return None;
+        } else {
+            others = self.matching(address);
+            if others.remote.iter().any(|known| known.interest.direct > 0 && is_addressed(known)) {
+                return None;
+            }
         }
         Some(Arc::new(Route::to_node(address.clone(), remote, others, self.hub.workers.len())))
     }
