@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-topic", "sinew-wire"],
     &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
     &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store"],
-    &["sinew-pubsub", "sinew-services", "sinew-client"],
+    &["sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
     &["sinew-replica"],
     &["sinew-peers"],
     &["sinew-protocols"],
@@ -60,6 +60,7 @@ const PURE: &[&str] = &[
     "sinew-stream",
     "sinew-nats",
     "sinew-mqtt",
+    "sinew-import",
 ];
 
 /// What a pure crate must not use. A name ending in `*` stands for all that

@@ -14,7 +14,7 @@ const EARLIER_NAMES: usize = 16;
 
 /// A Mosquitto password file: one `USER:HASH` per line. Parse errors quote no password.
 #[derive(Debug)]
-pub struct PasswordFile(BTreeMap<String, Credential>);
+pub struct PasswordFile(BTreeMap<String, (usize, Credential)>);
 
 /// A user of a [`PasswordFile`].
 #[derive(Debug)]
@@ -30,10 +30,15 @@ pub struct ImportedUser {
 }
 
 impl PasswordFile {
+    /// Each login with the number of its line and its password.
+    pub fn logins(&self) -> impl Iterator<Item = (&str, usize, Credential)> {
+        self.0.iter().map(|(login, &(line, password))| (login.as_str(), line, password))
+    }
+
     /// Chooses a name for each user. One who is already in `list` keeps its name.
     pub fn users(&self, list: &List) -> Vec<ImportedUser> {
         let (mut users, mut chosen) = (Vec::new(), BTreeSet::new());
-        for (login, &password) in &self.0 {
+        for (login, &(_, password)) in &self.0 {
             let line = match list.by_user(login) {
                 Some(Entry::Client(name, client)) => Some((name, client)),
                 _ => None,
@@ -82,7 +87,10 @@ impl FromStr for PasswordFile {
                 "line {number} has an unhashed password; hash the file with mosquitto_passwd -U"
             );
             let password = Credential::parse_password(hash).map_err(|error| error.at(number))?;
-            ensure!(passwords.insert(login.to_owned(), password).is_none(), "line {number} repeats the user {login:?}");
+            ensure!(
+                passwords.insert(login.to_owned(), (number, password)).is_none(),
+                "line {number} repeats the user {login:?}"
+            );
         }
         if passwords.is_empty() { Err(invalid!("it has no users")) } else { Ok(Self(passwords)) }
     }

@@ -10,6 +10,7 @@
 
 mod codec;
 mod connect;
+mod download;
 mod error;
 mod headers;
 mod inbound;
@@ -22,6 +23,7 @@ mod subscriptions;
 
 pub use codec::{MqttCodec, MqttConfig, Progress};
 pub use connect::{Connect, Will};
+pub use download::{Download, Downloaded};
 pub use error::{Reason, Violation};
 pub use outbound::OfflineLimits;
 pub use packet::Version;

@@ -25,4 +25,5 @@ pub use error::{Violation, write_goodbye};
 pub use fuzzing::fuzz;
 pub use handshake::{Connect, Info, VERSION};
 pub use headers::{SUBJECT, header_text};
+pub use subjects::escape as escape_subject;
 pub use traffic::{Traffic, TrafficMeter};

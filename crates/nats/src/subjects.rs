@@ -23,8 +23,8 @@ pub(crate) fn to_sinew(subject: &[u8], has_wildcards: bool) -> Cow<'_, [u8]> {
     std::str::from_utf8(subject).map_or_else(|_| subject.into(), |text| escape(text, has_wildcards).into_bytes().into())
 }
 
-/// As [`to_sinew`], for text.
-pub(crate) fn escape(subject: &str, has_wildcards: bool) -> String {
+/// The Sinew name or pattern of a subject that is given as text.
+pub fn escape(subject: &str, has_wildcards: bool) -> String {
     let tokens = subject.split('.').map(|token| match token {
         "*" | ">" if has_wildcards => token.to_owned(),
         _ => token.replace('*', STAR).replace('>', GREATER),

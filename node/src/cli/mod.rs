@@ -6,6 +6,7 @@ mod calls;
 mod common;
 mod context;
 mod find;
+mod import;
 mod messages;
 mod node;
 mod operate;
@@ -28,6 +29,7 @@ pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
 pub(crate) use self::common::{AdminFlags, Common, Token};
 pub(crate) use self::context::ContextCommand;
 pub(crate) use self::find::Find;
+pub(crate) use self::import::{Import, Server};
 pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
@@ -52,7 +54,7 @@ Commands:
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
   also:    req  invite  role  key  context  config  healthcheck  check  drain
-           bench  completions  man  version  help COMMAND
+           import  bench  completions  man  version  help COMMAND
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --timeout TIME  --quiet  --verbose  (as variables: SINEW_SERVER, ...)
@@ -137,6 +139,9 @@ pub(crate) enum Command {
     Store(Store),
     #[command(flatten)]
     Access(AccessCommand),
+    /// Take over the configuration, users and retained messages of Mosquitto or nats-server
+    #[command(after_help = import::IMPORT_HELP)]
+    Import(Import),
     /// Create and show identities
     #[command(subcommand)]
     Key(Key),

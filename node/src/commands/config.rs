@@ -33,7 +33,7 @@ pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) ->
 }
 
 /// Reads the files that a node would read at its start, and creates none.
-fn check_files(settings: &Settings, output: Output) -> anyhow::Result<()> {
+pub(crate) fn check_files(settings: &Settings, output: Output) -> anyhow::Result<()> {
     if let (Some(certificate), Some(key)) = (&settings.tls_certificate, &settings.tls_key) {
         ServerTls::load(certificate, key, settings.tls_client_ca.as_deref())?;
     }

@@ -56,6 +56,7 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         }
         Command::Doctor(_)
         | Command::Up(_)
+        | Command::Import(_)
         | Command::Config(_)
         | Command::Key(_)
         | Command::Context(_)

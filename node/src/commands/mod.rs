@@ -16,6 +16,7 @@ mod drain;
 mod find;
 mod healthcheck;
 mod hints;
+mod import;
 mod key;
 mod lines;
 mod local;
@@ -93,6 +94,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Clients(clients) => block_on(clients::run(clients, common, output)),
         Command::Context(command) => context::run(command, &common, output),
         Command::Access(command) => block_on(access::run(command, common, output)),
+        Command::Import(import) => block_on(import::run(&import, &common, output)),
         Command::Key(command) => key::run(&command, &common, output),
     }
 }

@@ -17,10 +17,10 @@ use crate::operator::{clock, files};
 pub(super) const ONE_DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The name of the file that `--dir` writes.
-pub(super) const JOIN_FILE: &str = "join";
+pub(crate) const JOIN_FILE: &str = "join";
 
 /// An invite whose text is not known yet, because that names the version of the list that adds it.
-pub(super) struct PendingInvite {
+pub(crate) struct PendingInvite {
     name: Name,
     secret: SecretKey,
     scope: InviteScope,
@@ -28,22 +28,22 @@ pub(super) struct PendingInvite {
 }
 
 impl PendingInvite {
-    pub(super) fn new(name: Option<Name>, scope: InviteScope, valid: Option<Duration>) -> Result<Self> {
+    pub(crate) fn new(name: Option<Name>, scope: InviteScope, valid: Option<Duration>) -> Result<Self> {
         // Random, so that the invites of two operators don't conflict.
         let name = name.map_or_else(|| format!("nodes-{:06x}", rand::random::<u32>() >> 8).parse(), Ok)?;
         Ok(Self { name, secret: SecretKey::from_seed(rand::random()), scope, until: valid.map(clock::after) })
     }
 
-    pub(super) fn add_to(&self, list: &List) -> Result<List> {
+    pub(crate) fn add_to(&self, list: &List) -> Result<List> {
         Ok(list.add_invite(&self.name, self.secret.public(), &self.scope, self.until)?)
     }
 
-    pub(super) fn finish(&self, realm: &Realm, signed: &SignedList, hosts: Vec<String>) -> Result<Invite> {
+    pub(crate) fn finish(&self, realm: &Realm, signed: &SignedList, hosts: Vec<String>) -> Result<Invite> {
         Ok(Invite::new(self.secret.clone(), realm.clone(), signed.head().version(), hosts)?)
     }
 }
 
-pub(super) fn write_join_file(path: &Path, invite: Invite, signed: &SignedList) -> Result<()> {
+pub(crate) fn write_join_file(path: &Path, invite: Invite, signed: &SignedList) -> Result<()> {
     let list = Some((signed.head().to_string(), signed.list().to_string()));
     files::replace(path, &JoinFile { invite, list }.reveal())
 }

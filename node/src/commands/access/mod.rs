@@ -6,7 +6,7 @@ mod edit;
 mod enforce;
 mod grant;
 mod inspect;
-mod invite;
+pub(super) mod invite;
 mod invocation;
 mod join;
 mod recover;

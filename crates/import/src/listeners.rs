@@ -1,0 +1,123 @@
+//! Turns the listeners of either server into settings. Sinew has one set of TLS files for all of them.
+
+use std::net::IpAddr;
+
+use crate::files::Files;
+use crate::place::{Error, Place};
+use crate::plan::Plan;
+
+/// A value and the line that gives it.
+pub(crate) type Given = (String, Place);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Mqtt,
+    Nats,
+    WebSocket,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Listener {
+    pub(crate) at: Place,
+    pub(crate) protocol: Protocol,
+    /// `None` for all addresses of IPv4 and IPv6.
+    pub(crate) host: Option<String>,
+    pub(crate) port: u16,
+    pub(crate) tls: Option<Tls>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Tls {
+    pub(crate) certificate: Given,
+    pub(crate) key: Given,
+    /// Set if clients need a certificate.
+    pub(crate) client_ca: Option<Given>,
+}
+
+impl Listener {
+    pub(crate) fn is_local(&self) -> bool {
+        self.host
+            .as_deref()
+            .is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
+    }
+
+    /// Whether logins cross the network unencrypted.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.tls.is_none() && !self.is_local()
+    }
+
+    /// `HOST:PORT` for a client on the same machine.
+    pub(crate) fn local_address(&self) -> String {
+        match self.host.as_deref() {
+            None | Some("0.0.0.0") => authority("127.0.0.1", self.port),
+            Some("::") => authority("::1", self.port),
+            Some(host) => authority(host, self.port),
+        }
+    }
+
+    pub(crate) const fn scheme(&self) -> &'static str {
+        match (self.protocol, self.tls.is_some()) {
+            (Protocol::Mqtt, false) => "mqtt",
+            (Protocol::Mqtt, true) => "mqtts",
+            (Protocol::Nats, false) => "nats",
+            (Protocol::Nats, true) => "nats+tls",
+            (Protocol::WebSocket, false) => "http",
+            (Protocol::WebSocket, true) => "https",
+        }
+    }
+}
+
+pub(crate) fn authority(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+pub(crate) fn parse_port(text: &str, at: &Place) -> Result<u16, Error> {
+    text.parse().map_err(|_| at.error("a port is a number up to 65535"))
+}
+
+pub(crate) fn parse_host(text: &str, at: &Place) -> Result<String, Error> {
+    let host = text.trim_start_matches('[').trim_end_matches(']');
+    let is_name = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let is_valid = is_name || host.parse::<IpAddr>().is_ok();
+    is_valid.then(|| host.to_owned()).ok_or_else(|| at.error("expected an IP address or a host name"))
+}
+
+/// Sets the listeners and the TLS files. `plan.logins` must be final.
+pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mut Plan) {
+    let any = if files.host.has_ipv6() { "::" } else { "0.0.0.0" };
+    let url = |listener: &Listener| {
+        format!("{}://{}", listener.scheme(), authority(listener.host.as_deref().unwrap_or(any), listener.port))
+    };
+    plan.require("protocols.listen", listeners.iter().map(url).collect::<Vec<_>>());
+    if plan.logins.is_none() && !listeners.iter().all(Listener::is_local) {
+        plan.require("open", true);
+    }
+
+    let secured: Vec<_> =
+        listeners.iter().filter_map(|listener| Some((&listener.at, listener.tls.as_ref()?))).collect();
+    let Some((_, first)) = secured.first() else { return };
+    let client_ca = secured.iter().find_map(|(_, tls)| tls.client_ca.as_ref());
+    let paths =
+        [("tls.certificate", Some(&first.certificate)), ("tls.key", Some(&first.key)), ("tls.client_ca", client_ca)];
+    for (key, (named, at)) in paths.into_iter().filter_map(|(key, given)| Some((key, given?))) {
+        let found = files.locate(named, at).map(|path| path.to_string_lossy().into_owned());
+        if found.is_none() {
+            plan.differs(at, format_args!("{named} does not exist here: correct {key} before you start the node"));
+        }
+        plan.require(key, found.as_deref().unwrap_or(named));
+    }
+    for (at, tls) in &secured {
+        if tls.certificate.0 != first.certificate.0 {
+            let used = &first.certificate.1;
+            plan.differs(&tls.certificate.1, format_args!("all TLS listeners use one certificate, that of {used}"));
+        }
+        if let Some((named, used)) = client_ca
+            && tls.client_ca.as_ref().is_none_or(|(own, _)| own != named)
+        {
+            plan.differs(
+                at,
+                format_args!("clients of all TLS listeners need a certificate from the authority of {used}"),
+            );
+        }
+    }
+}

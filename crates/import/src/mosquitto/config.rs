@@ -1,0 +1,284 @@
+//! Reads `mosquitto.conf` and its `include_dir`: the listeners, their security options, and the limits.
+
+use crate::files::{File, Files, check_encoding, first_word};
+use crate::listeners::{Given, Listener, Protocol, Tls, parse_host, parse_port};
+use crate::place::{Error, Place};
+use crate::plan::Impact::{Differs, Unneeded};
+use crate::plan::{Advice, Plan};
+
+const DEFAULT_PORT: u16 = 1883;
+
+const MAX_LISTENERS: usize = 256;
+
+/// The largest value of `mqtt.offline_messages`.
+const UNLIMITED_MESSAGES: i64 = 10_000_000;
+
+const ADVICE: &[Advice] = &[
+    (
+        "persistence persistence_file persistence_location autosave_*",
+        Unneeded,
+        "the node always saves to its data directory",
+    ),
+    ("log_* connection_messages websockets_log_level", Unneeded, "the node logs to standard error, as log.level says"),
+    ("pid_file user", Unneeded, "this is up to the service manager"),
+    (
+        "set_tcp_nodelay max_inflight_* sys_interval store_clean_interval retry_interval websockets_headers_size \
+         allow_duplicate_messages max_topic_alias* packet_buffer_size",
+        Unneeded,
+        "the node has its own value",
+    ),
+    ("tls_version ciphers* dhparamfile", Unneeded, "the node offers TLS 1.2 and 1.3 with current ciphers"),
+    (
+        "connection address addresses topic bridge_* remote_* local_* cleansession notification* start_type \
+         restart_timeout try_private round_robin keepalive_interval idle_timeout threshold clientid username password",
+        Differs,
+        "there is no outgoing bridge; let the other broker connect to Sinew",
+    ),
+    ("plugin* auth_plugin* auth_opt_* global_plugin", Differs, "plugins are not run; add their users with sinew grant"),
+    (
+        "use_identity_as_username use_subject_as_username",
+        Differs,
+        "a certificate is no login; its clients need a password",
+    ),
+    ("crlfile", Differs, "revoked certificates are accepted; revoke their logins with sinew revoke"),
+    ("psk_* mount_point bind_interface", Differs, "no equivalent, so the listener that uses it is left out"),
+    ("http_dir", Differs, "the node serves no files"),
+];
+
+/// The options that say who may connect. They belong to a listener with `per_listener_settings`, and otherwise to all.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Security {
+    pub(super) allow_anonymous: Option<(bool, Place)>,
+    pub(super) password_file: Option<Given>,
+    pub(super) acl_file: Option<Given>,
+    pub(super) has_plugin: bool,
+}
+
+/// A listener with its options.
+#[derive(Debug)]
+pub(super) struct Entrance {
+    pub(super) listener: Listener,
+    pub(super) security: Security,
+    /// `use_username_as_clientid`.
+    pub(super) id_is_user: bool,
+}
+
+/// The lines from one `listener` to the next.
+#[derive(Debug, Default)]
+struct Section {
+    /// The line that creates the listener.
+    at: Option<Place>,
+    port: Option<u16>,
+    host: Option<String>,
+    all_addresses: Option<&'static str>,
+    is_websocket: bool,
+    is_left_out: bool,
+    id_is_user: bool,
+    certificate: Option<Given>,
+    key: Option<Given>,
+    ca: Option<Given>,
+    require_certificate: Option<Place>,
+    max_connections: Option<(i64, Place)>,
+    security: Security,
+}
+
+#[derive(Debug, Default)]
+struct Config {
+    /// The options before the first `listener`, and `port` and `bind_address`.
+    default: Section,
+    sections: Vec<Section>,
+    per_listener: bool,
+    security: Security,
+}
+
+pub(super) fn read(main: &File, files: &mut Files<'_>, plan: &mut Plan) -> Result<Vec<Entrance>, Error> {
+    let mut config = Config::default();
+    for (at, key, value) in main.lines() {
+        if key != "include_dir" {
+            config.apply(key, value, &at, plan)?;
+            continue;
+        }
+        let dir = files.require(path(value, &at)?, &at)?;
+        let listed = files.host.list(&dir);
+        let mut paths = listed.map_err(|reason| at.error(format_args!("cannot read {}: {reason}", dir.display())))?;
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
+        paths.sort_by_cached_key(|path| (path.to_string_lossy().to_lowercase(), path.clone()));
+        for path in paths {
+            files.read(path, &at)?.lines().try_for_each(|(at, key, value)| config.apply(key, value, &at, plan))?;
+        }
+    }
+    config.finish(&main.whole(), plan)
+}
+
+impl Config {
+    fn section(&mut self) -> &mut Section {
+        self.sections.last_mut().unwrap_or(&mut self.default)
+    }
+
+    /// The current section, for an option that creates the default listener if it comes before any other.
+    fn listener(&mut self, at: &Place) -> &mut Section {
+        let section = self.section();
+        section.at.get_or_insert_with(|| at.clone());
+        section
+    }
+
+    fn security(&mut self) -> &mut Security {
+        if self.per_listener { &mut self.section().security } else { &mut self.security }
+    }
+
+    fn apply(&mut self, key: &str, value: &str, at: &Place, plan: &mut Plan) -> Result<(), Error> {
+        let (word, rest) = first_word(value);
+        let given = || path(value, at).map(|path| Some((path.to_owned(), at.clone())));
+        let number = || word.parse::<i64>().map_err(|_| at.error(format_args!("{key} takes a whole number")));
+        let flag = || match word {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(at.error(format_args!("{key} takes true or false"))),
+        };
+        match key {
+            "listener" => self.add_listener(word, first_word(rest).0, at, plan)?,
+            "port" => (self.default.port, self.default.at) = (Some(parse_port(word, at)?), Some(at.clone())),
+            "bind_address" => (self.default.host, self.default.at) = (Some(parse_host(word, at)?), Some(at.clone())),
+            "protocol" if word == "mqtt" => self.section().is_websocket = false,
+            "protocol" if word == "websockets" => self.listener(at).is_websocket = true,
+            "protocol" => return Err(at.error("protocol takes mqtt or websockets")),
+            "socket_domain" => self.section().all_addresses = Some(if word == "ipv6" { "::" } else { "0.0.0.0" }),
+            "certfile" => self.listener(at).certificate = given()?,
+            "keyfile" => self.section().key = given()?,
+            "cafile" => self.section().ca = given()?,
+            "require_certificate" => self.section().require_certificate = flag()?.then(|| at.clone()),
+            "max_connections" => {
+                self.section().max_connections = Some((number()?, at.clone())).filter(|(max, _)| *max > 0)
+            }
+            "per_listener_settings" => self.per_listener = flag()?,
+            "allow_anonymous" => self.security().allow_anonymous = Some((flag()?, at.clone())),
+            "password_file" => self.security().password_file = given()?,
+            "acl_file" => self.security().acl_file = given()?,
+            "message_size_limit" | "max_packet_size" | "max_queued_bytes" if number()? <= 0 => {
+                plan.remark(Unneeded, at, format_args!("{key}: the node has its own limit"));
+            }
+            "message_size_limit" | "max_packet_size" => {
+                plan.set("mqtt.max_message_bytes", format!("{}B", number()?), at)
+            }
+            "max_queued_bytes" => plan.set("mqtt.offline_bytes", format!("{}B", number()?), at),
+            "max_queued_messages" => {
+                plan.set(
+                    "mqtt.offline_messages",
+                    Some(number()?).filter(|max| *max > 0).unwrap_or(UNLIMITED_MESSAGES),
+                    at,
+                );
+            }
+            "include_dir" => plan.remark(Unneeded, at, "include_dir: Mosquitto ignores it in an included file too"),
+            // These values say what Sinew does anyway.
+            "use_identity_as_username"
+            | "use_subject_as_username"
+            | "use_username_as_clientid"
+            | "queue_qos0_messages"
+            | "upgrade_outgoing_qos"
+                if !flag()? => {}
+            "allow_zero_length_clientid" | "retain_available" | "check_retain_source" if flag()? => {}
+            _ if !key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.-".contains(c))
+                && !key.contains("_opt_") =>
+            {
+                return Err(at.error("expected the name of an option in lower case, a space and its value"));
+            }
+            _ => {
+                plan.leave_out(key, at, ADVICE);
+                match key {
+                    "use_username_as_clientid" => self.section().id_is_user = true,
+                    // Without these options the listener would admit or show more.
+                    "psk_hint" | "mount_point" | "bind_interface" => self.section().is_left_out = true,
+                    "plugin" | "auth_plugin" | "global_plugin" | "plugin_use" => self.security().has_plugin = true,
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_listener(&mut self, port: &str, host: &str, at: &Place, plan: &mut Plan) -> Result<(), Error> {
+        if self.sections.len() == MAX_LISTENERS {
+            return Err(at.error(format_args!("there may be {MAX_LISTENERS} listeners")));
+        }
+        let port = parse_port(port, at)?;
+        if port == 0 {
+            plan.differs(at, "listener: MQTT clients cannot use a Unix socket");
+        }
+        let has_host = port != 0 && !host.is_empty() && !host.starts_with('#');
+        let host = has_host.then(|| parse_host(host, at)).transpose()?;
+        self.sections.push(Section {
+            at: Some(at.clone()),
+            port: Some(port),
+            host,
+            is_left_out: port == 0,
+            ..Section::default()
+        });
+        Ok(())
+    }
+
+    fn finish(mut self, file: &Place, plan: &mut Plan) -> Result<Vec<Entrance>, Error> {
+        let port = self.default.port.unwrap_or(DEFAULT_PORT);
+        if self.default.at.is_none() && self.sections.is_empty() {
+            // Without any listener Mosquitto serves this host only, and needs no login.
+            self.security().allow_anonymous.get_or_insert_with(|| (true, file.clone()));
+            self.sections.push(Section { at: Some(file.clone()), host: Some("127.0.0.1".to_owned()), ..self.default });
+        } else if self.default.at.is_some() && self.sections.iter().all(|section| section.port != Some(port)) {
+            self.sections.insert(0, self.default);
+        } else {
+            let Section { certificate, security: Security { password_file, acl_file, allow_anonymous, .. }, .. } =
+                self.default;
+            let unused = [certificate, password_file, acl_file].into_iter().flatten().map(|(_, at)| at);
+            for at in unused.chain(allow_anonymous.map(|(_, at)| at)) {
+                plan.differs(&at, "this line comes before the first listener, so it applies to none");
+            }
+        }
+        self.sections.retain(|section| !section.is_left_out);
+        if self.sections.is_empty() {
+            return Err(file.error("it has no listener that Sinew can take over"));
+        }
+        let limits: Vec<_> = self.sections.iter().filter_map(|section| section.max_connections.as_ref()).collect();
+        for (_, at) in &limits {
+            if limits.len() == self.sections.len() {
+                plan.set("limits.max_clients", limits.iter().fold(0, |sum, (max, _)| max.saturating_add(sum)), at);
+            } else {
+                plan.differs(at, "max_connections: there is one limit for all listeners, limits.max_clients");
+            }
+        }
+        let shared = (!self.per_listener).then_some(&self.security);
+        self.sections.into_iter().map(|section| section.finish(shared, file)).collect()
+    }
+}
+
+impl Section {
+    fn finish(self, shared: Option<&Security>, file: &Place) -> Result<Entrance, Error> {
+        let tls = match (self.certificate, self.key) {
+            (Some(certificate), Some(key)) => {
+                let client_ca = self.require_certificate.map(|at| {
+                    self.ca.ok_or_else(|| {
+                        at.error("require_certificate needs a cafile; join the files of capath into one")
+                    })
+                });
+                Some(Tls { certificate, key, client_ca: client_ca.transpose()? })
+            }
+            (Some((_, at)), None) | (None, Some((_, at))) => {
+                return Err(at.error("TLS needs both certfile and keyfile"));
+            }
+            (None, None) => None,
+        };
+        let listener = Listener {
+            at: self.at.unwrap_or_else(|| file.clone()),
+            protocol: if self.is_websocket { Protocol::WebSocket } else { Protocol::Mqtt },
+            host: self.host.or_else(|| self.all_addresses.map(str::to_owned)),
+            port: self.port.unwrap_or(DEFAULT_PORT),
+            tls,
+        };
+        Ok(Entrance { listener, security: shared.cloned().unwrap_or(self.security), id_is_user: self.id_is_user })
+    }
+}
+
+/// A path is the rest of its line, without quotes and a comment.
+fn path<'a>(value: &'a str, at: &Place) -> Result<&'a str, Error> {
+    let path = value.split(" #").next().unwrap_or(value).trim().trim_matches(['"', '\'']);
+    check_encoding(path, at)?;
+    if path.is_empty() { Err(at.error("the path is missing")) } else { Ok(path) }
+}

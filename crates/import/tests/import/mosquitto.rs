@@ -1,0 +1,167 @@
+//! `mosquitto.conf`, with its password and ACL files.
+
+use sinew_access::{Login, Origin};
+use sinew_import::Impact::{Differs, Unneeded};
+
+use crate::support::*;
+
+const MAIN: &str = "\
+# Küche
+pid_file /run/mosquitto.pid
+persistence true
+include_dir /etc/server/conf.d
+max_queued_messages 5000
+";
+
+const LISTENERS: &str = "\
+listener 1883
+listener 8883 192.0.2.7   # the other site
+certfile /etc/server/certs/a.pem
+keyfile /etc/server/certs/a key.pem
+cafile /etc/server/certs/chain.pem
+
+listener 9001 localhost
+protocol websockets
+";
+
+const LOGINS: &str = "allow_anonymous true\npassword_file /etc/server/passwd\nacl_file acl\n";
+
+const ACL: &str = "\
+topic read public/#
+pattern write sensors/%u/#
+pattern read cmd/%c
+
+user john.doe
+topic read Living Room/+
+topic home/#
+topic deny home/safe/#
+topic read $SYS/#
+";
+
+pub(crate) fn files() -> Vec<(&'static str, String)> {
+    let passwd = format!("john.doe:{HASH}\njohn_doe:{HASH}\n");
+    let files = [
+        ("mosquitto.conf", MAIN),
+        ("conf.d/a.conf", LISTENERS),
+        ("conf.d/B.conf", LOGINS),
+        ("conf.d/README", "Any text."),
+        ("passwd", &passwd),
+        ("acl", ACL),
+        ("certs/a.pem", ""),
+        ("certs/a key.pem", ""),
+    ];
+    files.map(|(name, text)| (name, text.to_owned())).to_vec()
+}
+
+#[test]
+fn listeners_limits_users_and_rules_carry_over() {
+    let plan = plan(&files());
+    let expected = [
+        "mqtt.offline_messages = 5000",
+        r#"protocols.listen = ["mqtt://[::]:1883", "mqtts://192.0.2.7:8883", "http://localhost:9001"]"#,
+        r#"tls.certificate = "/etc/server/certs/a.pem""#,
+        r#"tls.key = "/etc/server/certs/a key.pem""#,
+        r#"http.origins = ["*"]"#,
+    ];
+    assert_eq!(settings(&plan), expected);
+    assert_eq!(plan.broker.as_deref(), Some("127.0.0.1:1883"));
+    assert_remarks(&plan, Differs, &[]);
+    assert_remarks(&plan, Unneeded, &["mosquitto.conf:2: pid_file", "mosquitto.conf:3: persistence"]);
+
+    let node = Node::new(&plan);
+    let topics = [
+        "public.a",
+        "sensors.john//doe.t",
+        "sensors.john_doe",
+        "cmd.plug",
+        "Living/20Room.a",
+        "home",
+        "home.safe",
+        "/24SYS.a",
+    ];
+    let rights_of = |user| rights(&node.user(user, "open sesame").unwrap(), topics);
+    assert_eq!(rights_of("john.doe"), ["", "w", "", "r", "r", "rw", "", "r"]);
+    assert_eq!(rights_of("john_doe"), ["", "", "w", "r", "", "", "", ""]);
+    assert_eq!(
+        rights(&node.admit(Login::Anonymous, Origin::Plaintext).unwrap(), topics),
+        ["r", "", "", "r", "", "", "", ""]
+    );
+    assert!(node.user("john.doe", "wrong").is_none());
+}
+
+#[test]
+fn only_a_broker_that_admits_everybody_gets_no_list() {
+    let local = plan(&[("mosquitto.conf", "")]);
+    assert_eq!(settings(&local), [r#"protocols.listen = ["mqtt://127.0.0.1:1883"]"#]);
+    let open = plan(&[("a.conf", "port 1884\nallow_anonymous true")]);
+    assert_eq!(settings(&open), [r#"protocols.listen = ["mqtt://[::]:1884"]"#, "open = true"]);
+    assert!(local.logins.is_none() && open.logins.is_none());
+    for closed in ["listener 1883", "allow_anonymous false", "listener 1883\nallow_anonymous true\nplugin /auth.so"] {
+        let plan = plan(&[("a.conf", closed)]);
+        assert!(Node::new(&plan).admit(Login::Anonymous, Origin::Loopback).is_none(), "{closed}");
+        assert!(plan.remarks[0].text.starts_with("no client can log in yet"), "{closed}");
+    }
+}
+
+#[test]
+fn an_anonymous_listener_does_not_open_one_that_asks_for_a_login() {
+    for (host, is_local, remark) in
+        [("127.0.0.1", true, "the role local"), ("10.0.0.1", false, "clients without a login are refused")]
+    {
+        let main = format!(
+            "per_listener_settings true\nlistener 1883 {host}\nallow_anonymous true\nlistener 1884\npassword_file passwd"
+        );
+        let plan = plan(&[("a.conf", main), ("passwd", format!("a:{HASH}"))]);
+        let node = Node::new(&plan);
+        assert!(node.admit(Login::Anonymous, Origin::Encrypted).is_none());
+        assert_eq!(node.admit(Login::Anonymous, Origin::Loopback).is_some(), is_local);
+        assert_eq!(rights(&node.user("a", "open sesame").unwrap(), ["x"]), ["rw"]);
+        assert!(plan.remarks.iter().any(|is| is.at.line == 3 && is.text.contains(remark)), "{:#?}", plan.remarks);
+    }
+}
+
+#[test]
+fn what_cannot_be_translated_allows_less_and_is_listed() {
+    let main = "listener 1883\npassword_file /mosquitto/config/passwd\nacl_file acl\nlistener 1884\nmount_point a/\n\
+                connection cloud\nremote_password hunter2";
+    let acl = "pattern read dev-%c/#\npattern deny a/x%u\nuser a\ntopic a/#\ntopic $kv/#\nuser gone\ntopic b";
+    let plan = plan(&[("a.conf", main), ("passwd", &format!("a:{HASH}\nb:{HASH}")), ("acl", acl)]);
+    assert_eq!(settings(&plan), [r#"protocols.listen = ["mqtt://[::]:1883"]"#]);
+    let expected = [
+        "a.conf:2: this path does not exist, so passwd is used",
+        "a.conf:5: mount_point",
+        "a.conf:6: connection",
+        "a.conf:7: remote_password: there is no outgoing bridge",
+        "acl:1: %u and %c must be a whole level, so this line allows nothing",
+        "acl:2: %u and %c must be a whole level, so this denies",
+        "acl:2: this deny also overrides topic lines, such as acl:4",
+        "acl:5: the access list cannot name",
+        "acl:6: the user \"gone\" has no password",
+        "passwd:2: the user \"b\" may do nothing",
+    ];
+    assert_remarks(&plan, Differs, &expected);
+    assert_eq!(rights(&Node::new(&plan).user("a", "open sesame").unwrap(), ["a.xa", "a.b.c", "$kv.a"]), ["", "rw", ""]);
+}
+
+#[test]
+fn an_error_names_the_file_and_line() {
+    for (main, other, expected) in [
+        ("\nlistener eighty", "", "a.conf:2: a port is a number"),
+        ("allow_anonymous yes", "", "a.conf:1: allow_anonymous takes true or false"),
+        ("listener 1\nACL_FILE other", "", "a.conf:2: expected the name of an option"),
+        ("listener 1\nacl_file missing", "", "a.conf:2: missing does not exist"),
+        ("listener 1\ncertfile other", "", "a.conf:2: TLS needs both"),
+        (
+            "listener 1\ncertfile a\nkeyfile b\nrequire_certificate true",
+            "",
+            "a.conf:4: require_certificate needs a cafile",
+        ),
+        ("acl_file other", "user a\ntopic raed a", "other:2: the access is read"),
+        ("acl_file other", "topic a/#/b", "other:1: "),
+        ("acl_file other", "topic deny {a}", "other:1: the access list cannot name"),
+        ("password_file other", "# users\na:hunter2", "other: line 2 has an unhashed password"),
+    ] {
+        let error = error(&[("a.conf", main), ("other", other)]);
+        assert!(error.starts_with(expected) && !error.contains("hunter2"), "{error}");
+    }
+}
