@@ -1,6 +1,6 @@
 """One end of a run of benches/python: SYSTEM ADDRESS COUNT IN_FLIGHT send|receive. Each library is used as its manual shows."""
 
-# mypy: ignore-missing-imports, disable-error-code="attr-defined"
+# mypy: disable-error-code="import-not-found"
 import asyncio
 import json
 import sys

@@ -61,7 +61,7 @@ class ClientOptions(TypedDict, total=False):
     max_call_bytes: int | None
     """Default 64 MiB."""
     max_message_bytes: int | None
-    """Default 1 MiB."""
+    """The largest payload to publish. Default: what the node allows."""
 
 
 class ConnectOptions(ClientOptions, total=False):
