@@ -54,7 +54,7 @@ fn mesh_frames() {
             "19000000 05 08000000 0100000000000000 0100000000000000 61 f4010000",
         ),
         (
-            MeshControl::Behind { publisher: crate::PeerId::from_public_key([1; 32]), instance: 2, percent: 50 },
+            MeshControl::Behind { publisher: PeerId::from_public_key([1; 32]), instance: 2, percent: 50 },
             "2d000000 05 09000000 0101010101010101010101010101010101010101010101010101010101010101 0200000000000000 32",
         ),
     ];
