@@ -2,6 +2,7 @@
 # See docs/cluster.md.
 #
 # Clients on the host connect to quic://127.0.0.1:4401 ... 4405 (or tls://), admin servers are on 127.0.0.1:4601 ... 4605.
+# The service `demo` prints the console's address and a login, which also works for NATS (4222), MQTT (1883) and HTTP (4700).
 # The first start creates the realm's key and access list. A client on the host needs an identity:
 #   (umask 077; docker compose run --rm -T operator grant me --everything --at 127.0.0.1:4401 --out - > me.id)
 #
@@ -17,6 +18,10 @@ x-node: &node
     - --listen=quic://0.0.0.0:4400
     - --listen=tls://0.0.0.0:4400
     - --listen=unix:///data/sinew.sock
+    - --listen=nats://0.0.0.0:4222
+    - --listen=mqtt://0.0.0.0:1883
+    - --listen=http://0.0.0.0:4700
+    - --set=protocols.advertise=http://127.0.0.1:${SINEW_HTTP_PORT:-4700}
     - --mesh=/ip4/0.0.0.0/udp/4500/quic-v1
     - --mesh=/ip4/0.0.0.0/tcp/4500
     - --admin=0.0.0.0:4600
@@ -58,6 +63,9 @@ services:
       - "127.0.0.1:4401:4400/udp"
       - "127.0.0.1:4401:4400/tcp"
       - "127.0.0.1:4601:4600/tcp"
+      - "127.0.0.1:${SINEW_NATS_PORT:-4222}:4222/tcp"
+      - "127.0.0.1:${SINEW_MQTT_PORT:-1883}:1883/tcp"
+      - "127.0.0.1:${SINEW_HTTP_PORT:-4700}:4700/tcp"
     volumes:
       - node1:/data
       - secrets:/secrets:ro
@@ -105,6 +113,28 @@ services:
     volumes:
       - node5:/data
       - secrets:/secrets:ro
+
+  # The login is plain, because the ports are published on loopback only and requests do not arrive from there.
+  demo:
+    image: ${SINEW_IMAGE:-sinew}
+    init: true
+    entrypoint: ["bash", "-ec"]
+    command:
+      - |
+        login=$$(sinew grant console --secret --plain --everything --yes)
+        printf 'The console is at http://127.0.0.1:${SINEW_HTTP_PORT:-4700}/\n%s\n' "$$login"
+        SINEW_IDENTITY=/data/default.key exec bash /demo quic://node{1,2,3,4,5}:4400
+    environment:
+      SINEW_REALM_KEY: /data/default.key
+    depends_on:
+      node1: { condition: service_healthy }
+      node2: { condition: service_healthy }
+      node3: { condition: service_healthy }
+      node4: { condition: service_healthy }
+      node5: { condition: service_healthy }
+    volumes:
+      - operator:/data
+      - ./examples/demo:/demo:ro
 
   # Additional nodes, for --scale. Each keeps its identity in an anonymous volume and publishes no port.
   more:

@@ -8,6 +8,8 @@ declare -A covers=(
     crates/overlay/src crates/membership/src crates/peers/src crates/client/src crates/store/src crates/replica/src'
   ['dashboard in a browser']='tests/browser examples/wall crates/observe crates/live/src crates/node/src/live
     crates/node/src/snapshots.rs'
+  ['console in a browser']='tests/browser crates/observe/dashboard crates/protocols/src/http crates/protocols/src/survey docs/web.md'
+  ['OpenAPI description']='.ci/http crates/protocols/src/http crates/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['soak']='benches/soak benches/soak.rs benches/suite crates/pubsub/src crates/services/src crates/peers/src'
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/link/src/memory.rs'

@@ -1,8 +1,4 @@
-// The checks, one after the other, on one mesh and one page: `node main.js SINEW`. With `--screenshots` the pictures of
-// the documentation instead, of a mesh whose names are harmless.
-
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+// The checks, one after the other, on one mesh and one page: `node main.js SINEW`.
 
 import { openBrowser, openPage } from './browser.js';
 import * as access from './checks/access.js';
@@ -14,25 +10,21 @@ import * as shows from './checks/shows.js';
 import { token } from './checks/token.js';
 import * as trouble from './checks/trouble.js';
 import { Mesh } from './mesh.js';
-import { screenshots } from './screenshots.js';
 import { traffic } from './traffic.js';
 
-const [sinew, ...options] = process.argv.slice(2);
-const pictures = options.includes('--screenshots');
-const images = join(dirname(fileURLToPath(import.meta.url)), '../../docs/images');
-const NAMES = pictures
-  ? { topic: 'chat.room.lobby', procedure: 'users.lookup', region: 'ap-south' }
-  : { topic: '<img/src=x/onerror=pwned=1//', procedure: '"<b/onload=pwned=1//', region: '<img src=x onerror=pwned=1>' };
+const [sinew] = process.argv.slice(2);
+const NAMES = { topic: '<img/src=x/onerror=pwned=1//', procedure: '"<b/onload=pwned=1//', region: '<img src=x onerror=pwned=1>' };
 const REGIONS = ['eu-west', 'eu-west', 'us-east', 'us-east', NAMES.region];
 
 let failed = 0;
 
-/** Runs a check, says how it went. */
-async function check(name, run, world) {
+/** Runs a check on a page of the view, says how it went. */
+async function check(name, run, world, on = 'overview') {
   const begin = performance.now();
   let outcome = 'ok';
   let more = '';
   try {
+    await world.page.click(`#pages a[href="#/${on}"]`);
     more = (await run(world)) ?? '';
   } catch (error) {
     failed += 1;
@@ -49,16 +41,16 @@ async function checks(world) {
   await check('the charts', shows.charts, world);
   await check('names, clients and unheard topics', shows.inventory, world);
   await check('search', features.search, world);
-  await check('protocols', features.protocols, world);
-  await check('thinned topics', features.thinned, world);
-  await check('a late subscriber', features.subscribedLater, world);
-  await check('streams', features.streams, world);
+  await check('protocols', features.protocols, world, 'clients');
+  await check('thinned topics', features.thinned, world, 'traffic');
+  await check('a late subscriber', features.subscribedLater, world, 'traffic');
+  await check('streams', features.streams, world, 'streams');
   await check('hostile names stay text', shows.hostile, world);
   await check('windows', shows.windows, world);
-  await check('sorting', shows.sorting, world);
-  await check('filter', events.filter, world);
-  await check('pause', events.pause, world);
-  await check('500 events and no more', events.bounded, world);
+  await check('sorting', shows.sorting, world, 'traffic');
+  await check('filter', events.filter, world, 'events');
+  await check('pause', events.pause, world, 'events');
+  await check('500 events and no more', events.bounded, world, 'events');
   await check('tab order and focus', access.keyboard, world);
   await check('keys', access.shortcuts, world);
   await check('themes and contrast', access.themes, world);
@@ -68,7 +60,7 @@ async function checks(world) {
   await check('the past on a new page', shows.history, world);
   await check('a slow subscriber', trouble.slowSubscriber, world);
   await check('a killed node', trouble.killed, world);
-  await check('a replica that is down', features.replicaDown, world);
+  await check('a replica that is down', features.replicaDown, world, 'nodes');
   await check('a node that leaves', trouble.leaving, world);
   await check('no slow subscriber', trouble.recovered, world);
   await check('console', quiet.console, world);
@@ -89,8 +81,7 @@ try {
   const origin = mesh.page(1);
   const opened = await openPage(browser, `${origin}/`);
   const world = { ...opened, browser, mesh, ids, stalled, origin, hostile: NAMES };
-  if (pictures) await check('screenshots', () => screenshots(world, images), world);
-  else await checks(world);
+  await checks(world);
   if (failed > 0) console.log(mesh.lastWords());
 } catch (error) {
   failed += 1;

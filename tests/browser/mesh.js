@@ -33,7 +33,7 @@ export class Mesh {
   }
 
   /** Starts node `i` and waits until it is ready; gives its identity. */
-  async start(i, region) {
+  async start(i, region, more = []) {
     const ip = this.ip(i);
     const bootstrap = [1, 2, 3].flatMap((seed) => ['--bootstrap', `/ip4/${this.ip(seed)}/tcp/4500`]);
     const child = this.#run(`node-${i}`, [
@@ -53,6 +53,7 @@ export class Mesh {
       `name=host-${i}`,
       '--set',
       `mesh.region=${region}`,
+      ...more,
     ]);
     const line = await this.#says(child, /ready: .*?(12D3KooW\w+)/);
     this.nodes.set(i, { child, id: line[1] });

@@ -115,7 +115,7 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     compose.run(&["start", "node4"])?;
 
     // Three more.
-    compose.run(&["up", "--detach", "--no-build", "--scale", "more=3"])?;
+    compose.run(&["up", "--detach", "--no-build", "--scale", "more=3", "--scale=demo=0"])?;
     ensure!(compose.containers("more")?.len() == 3);
     for &number in &all {
         Compose::sees(number, |peers| up(peers) == NODES - 1 + 3).await?;

@@ -75,6 +75,7 @@ impl Components {
         let listeners: Vec<_> = listeners.into_iter().map(|listener| listener.behind(config.proxies())).collect();
         let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
         let protocols = ProtocolListeners::bind(config).await?;
+        let console = protocols.console();
 
         let forward = component_config::forward(config);
         let pubsub =
@@ -106,6 +107,7 @@ impl Components {
             region: config.mesh.region.clone(),
             open: config.open,
             addresses,
+            console,
             epoch: wall_clock_ms(),
             started: Instant::now(),
             metrics: metrics.clone(),

@@ -20,6 +20,8 @@ pub(crate) struct Handles {
     pub(crate) region: String,
     pub(crate) open: bool,
     pub(crate) addresses: Vec<Address>,
+    /// The URL of the console, if the node serves HTTP.
+    pub(crate) console: Option<String>,
     /// When the node started: milliseconds since 1970.
     pub(crate) epoch: u64,
     pub(crate) started: Instant,

@@ -8,12 +8,13 @@ use sinew_link::ServerTls;
 use sinew_observe::{Readings, Route};
 use sinew_peers::Gateway;
 use sinew_protocols::{
-    ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, TlsConfig,
+    Console, Survey, ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, TlsConfig,
 };
 use tracing::warn;
 
 use crate::handles::Handles;
 use crate::health::Tasks;
+use crate::live::history_view;
 use crate::realm::Realm;
 use crate::{Settings, StartError, StorageError, component_config};
 
@@ -60,6 +61,12 @@ impl ProtocolListeners {
         Ok(Self { listeners, config, offline, mqtt_payload, suback_reasons: settings.mqtt_suback_reasons })
     }
 
+    /// Where a browser finds the console: at an advertised address, or else at a listener.
+    pub(crate) fn console(&self) -> Option<String> {
+        let all = self.config.advertise.iter().chain(self.listeners.iter().map(Listener::address));
+        all.filter(|address| address.scheme().starts_with("http")).map(ToString::to_string).next()
+    }
+
     /// Restores the saved MQTT sessions. Call it before any client can publish.
     pub(crate) async fn open(
         self,
@@ -96,15 +103,19 @@ impl Protocols {
     /// Starts accepting. Returns the addresses, with the real ports, and the routes for the admin server.
     pub(crate) fn serve(
         self,
-        handles: &Handles,
+        handles: &Arc<Handles>,
         readings: &Readings,
         tasks: &mut Tasks,
     ) -> (Vec<ListenAddress>, Vec<Route>) {
         let addresses: Vec<_> = self.listeners.iter().map(|listener| listener.address().clone()).collect();
+        // A node without these listeners answers the consoles of the others.
+        let survey = Survey::start(&handles.gateway, handles.node, handles.name.clone());
+        survey.export(readings);
         let Some(server) = self.server else { return (addresses, Vec::new()) };
         server.export(readings);
+        let console = Arc::new(Console { survey, viewers: handles.viewers.clone(), history: history_view(handles) });
         for (listener, address) in self.listeners.into_iter().zip(&addresses) {
-            tasks.add_listener(&handles.health, address, server.serve(listener));
+            tasks.add_listener(&handles.health, address, server.serve(listener, Arc::clone(&console)));
         }
         (addresses, server.admin_routes())
     }

@@ -12,7 +12,7 @@ use sinew_wire::ProviderHealth;
 use tokio::runtime::Handle;
 
 use crate::handles::Handles;
-use crate::live::collect_history;
+use crate::live::history_view;
 use crate::realm::Others;
 
 /// Maximum services in a response.
@@ -35,7 +35,7 @@ pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
         topics: view(topics),
         calls: view(calls),
         pool: view(pool),
-        history: view(|handles| Handle::current().block_on(collect_history(handles))),
+        history: history_view(handles),
         live: handles.viewers.clone(),
         routes,
     }
@@ -56,6 +56,7 @@ fn node(handles: &Handles) -> Value {
             "denied": handles.access.denied(),
         },
         "client": handles.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "console": handles.console,
         "mesh": handles.realm.others.as_ref().map(overlay),
         "uptime_seconds": handles.started.elapsed().as_secs(),
         "clients": handles.gateway.client_count(),

@@ -18,7 +18,7 @@ mod spans;
 mod usage;
 mod viewers;
 
-pub use admin::{Admin, AdminConfig, Query, Route, RouteError, View, Views};
+pub use admin::{Admin, AdminConfig, Query, Route, RouteError, View, Views, console_file};
 pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
 pub use health::{Check, CheckState, Failing, Health, Heartbeat, Report, Scope, StatusChange};
 pub use metrics::{

@@ -4,6 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use axum::body::Body;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use tokio::sync::watch;
@@ -49,7 +52,7 @@ pub struct ViewerStats {
 
 /// One viewer. Dropping it frees its slot.
 #[derive(Debug)]
-pub(crate) struct Viewer {
+struct Viewer {
     viewers: Viewers,
     frame: watch::Receiver<Frame>,
     last: u64,
@@ -97,8 +100,27 @@ impl Viewers {
         }
     }
 
-    /// Adds a viewer; `None` at the limit.
-    pub(crate) fn join(&self) -> Option<Viewer> {
+    /// Adds a viewer, and returns its frames as server-sent events; `None` at the limit. They end with `stopped`.
+    /// `shown` is called whenever the viewer takes one.
+    pub fn respond(
+        &self,
+        request: &HeaderMap,
+        stopped: impl Future<Output = ()> + Send + 'static,
+        shown: impl Fn() + Send + Sync + 'static,
+    ) -> Option<Response> {
+        let headers = [
+            (header::CONTENT_TYPE, "text/event-stream"),
+            (header::CACHE_CONTROL, "no-store"),
+            (header::VARY, "accept-encoding"),
+        ];
+        let accepted = request.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+        let encoding = Encoding::accepted(accepted.unwrap_or_default());
+        let gzip = matches!(encoding, Encoding::Gzip(_)).then_some([(header::CONTENT_ENCODING, "gzip")]);
+        let frames = self.join()?.stream(encoding, stopped, shown);
+        Some((headers, gzip, Body::from_stream(frames)).into_response())
+    }
+
+    fn join(&self) -> Option<Viewer> {
         let admitted = self.0.count.send_if_modified(|count| {
             let is_room = *count < self.0.max;
             *count += usize::from(is_room);
@@ -132,20 +154,20 @@ impl Viewer {
         Some(frame.event)
     }
 
-    /// The frames, until the server stops. `shown` is called whenever the viewer takes one.
-    pub(crate) fn stream(
+    fn stream(
         self,
         mut encoding: Encoding,
-        stopped: watch::Receiver<bool>,
+        stopped: impl Future<Output = ()> + Send + 'static,
         shown: impl Fn() + Send + Sync + 'static,
     ) -> Pin<Box<dyn Stream<Item = Result<Bytes, std::convert::Infallible>> + Send>> {
         // Confirms the connection at once, and makes the browser reconnect quickly after a node restart.
         let begin = encoding.begin(&Piece::new(Bytes::from_static(b"retry: 1000\n\n")));
-        let frames = stream::unfold(Some((self, encoding, stopped)), |state| async move {
+        let frames = stream::unfold(Some((self, encoding, Box::pin(stopped))), |state| async move {
             let (mut viewer, mut encoding, mut stopped) = state?;
             let event = tokio::select! {
+                biased;
+                () = &mut stopped => None,
                 event = viewer.next() => event,
-                _ = stopped.wait_for(|stop| *stop) => None,
             };
             match event {
                 Some(event) => Some((encoding.append(&event), Some((viewer, encoding, stopped)))),

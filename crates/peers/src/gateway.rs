@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_access::{Login, Refusal};
+use sinew_access::report::DeniedRow;
 use sinew_link::Listener;
 use sinew_observe::{Metrics, Pulse};
 use tokio_util::sync::CancellationToken;
@@ -11,7 +12,7 @@ use tokio_util::task::TaskTracker;
 use crate::accept;
 use crate::access::admission::Admission;
 use crate::access::control::origin_of_socket;
-use crate::access::denials::{Source, now};
+use crate::access::denials::{Line, Source, now};
 use crate::client::config::GatewayConfig;
 use crate::client::context::{Context, Services};
 use crate::client::entry::{ClientEntry, LoginError, NewClient};
@@ -126,6 +127,24 @@ impl Gateway {
     /// The connected clients, by session number.
     pub fn clients(&self) -> Vec<ClientInfo> {
         self.0.clients.list()
+    }
+
+    /// The name that the client of a session gave itself.
+    pub fn client_name(&self, session: u64) -> Option<String> {
+        self.0.clients.find(session).map(|client| client.name.clone())
+    }
+
+    /// Closes the connection of a client. Returns whether the session exists.
+    pub fn disconnect(&self, session: u64) -> bool {
+        let Some(client) = self.0.clients.find(session) else { return false };
+        client.dismissed.cancel();
+        self.0.monitor.wake_all();
+        true
+    }
+
+    /// What this node has refused, most recent first, each with the line of the access list that decided it.
+    pub fn denials(&self) -> Vec<(DeniedRow, Option<Line>)> {
+        self.0.config.access.denials.explained(&self.0.config.access.shared.load())
     }
 
     /// Stops accepting, and lets every session deliver its queued messages and send a goodbye. Returns how many

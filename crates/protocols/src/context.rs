@@ -86,6 +86,11 @@ impl Context {
         memory.ok_or_else(|| self.over_limit(Limit::QueueMemory, limit))
     }
 
+    pub(crate) fn check_headers(&self, encoded: &[u8]) -> Result<(), Refusal> {
+        let allowed = self.limits.message.headers;
+        if encoded.len() > allowed { Err(self.over_limit(Limit::HeaderBytes, allowed)) } else { Ok(()) }
+    }
+
     /// Runs a step of a handshake, until the handshake timeout or a drain.
     pub(crate) async fn handshake_step<T>(
         &self,

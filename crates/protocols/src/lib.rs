@@ -24,11 +24,18 @@ mod nats;
 mod server;
 mod session;
 mod shared_payload;
+mod shown;
+mod start;
+mod survey;
 mod websocket;
 
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
+pub use http::Console;
 pub use http::origin::check_origin_entry;
+pub use http::store::CLOSED_LETTERS;
 pub use listener::{Listener, TlsConfig};
 pub use mqtt::SessionFileError;
 pub use server::{Server, ServerConfig};
 pub use sinew_mqtt::{MqttConfig, OfflineLimits};
+pub use start::parse_start;
+pub use survey::Survey;

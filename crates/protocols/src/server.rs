@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::address::{ListenAddress, Protocol};
 use crate::context::Context;
-use crate::http::HttpServer;
+use crate::http::{Console, HttpServer};
 use crate::listener::{Accepted, Listener};
 use crate::mqtt::{MqttServer, SessionFileError};
 use crate::nats::NatsServer;
@@ -62,12 +62,12 @@ impl Server {
     }
 
     /// Accepts the clients of a listener. Returns the accept task and its heartbeat, for health checks.
-    pub fn serve(&self, listener: Listener) -> (JoinHandle<()>, Pulse) {
+    pub fn serve(&self, listener: Listener, console: Arc<Console>) -> (JoinHandle<()>, Pulse) {
         let (server, protocol, pulse) = (self.clone(), listener.address().scheme.protocol, Pulse::new());
         if protocol == Protocol::Mqtt {
             self.mqtt.join_realm();
         }
-        let serve = move |accepted| server.spawn(protocol, accepted);
+        let serve = move |accepted| server.spawn(protocol, accepted, Arc::clone(&console));
         (self.context.tasks.spawn(listener.accept(Arc::clone(&self.context), pulse.beats(), serve)), pulse)
     }
 
@@ -77,6 +77,7 @@ impl Server {
         let help = "Messages of NATS and MQTT clients that were refused for their topic, size or permissions";
         readings.counter("protocol_refused", help, move || refused.get());
         self.mqtt.export(readings);
+        self.http.export(readings);
     }
 
     /// The routes `/varz` and `/connz`, for the admin server.
@@ -84,7 +85,7 @@ impl Server {
         self.nats.admin_routes()
     }
 
-    fn spawn(&self, protocol: Protocol, accepted: Accepted) {
+    fn spawn(&self, protocol: Protocol, accepted: Accepted, console: Arc<Console>) {
         let server = self.clone();
         // A second task, so that each session has only the size of its own protocol.
         self.context.tasks.spawn(async move {
@@ -93,7 +94,7 @@ impl Server {
             match protocol {
                 Protocol::Nats => tasks.spawn(server.nats.serve_tcp(accepted)),
                 Protocol::Mqtt => tasks.spawn(server.mqtt.serve_tcp(accepted)),
-                Protocol::Http => tasks.spawn(server.http.serve(accepted)),
+                Protocol::Http => tasks.spawn(server.http.serve(accepted, console)),
             };
         });
     }

@@ -12,7 +12,7 @@ use crate::retained::values::Values;
 use crate::shard::Shard;
 
 /// The local and the persistent values of a shard.
-fn tables(shard: &Shard) -> [Values; 2] {
+pub(crate) fn tables(shard: &Shard) -> [Values; 2] {
     let state = shard.state.lock();
     [state.retained.values.clone(), state.persistent.values.clone()]
 }

@@ -29,6 +29,7 @@ use crate::route::Route;
 use crate::route_cache::RouteTotals;
 use crate::run::Origin;
 use crate::shard::{LockedRoute, Shard};
+use crate::sightings::Sightings;
 use crate::subscriber::Shared;
 use crate::subscription::Subscription;
 use crate::workers::{MAX_JOBS, Worker};
@@ -63,6 +64,7 @@ pub(crate) struct Hub {
     pub(crate) subscriptions: AtomicUsize,
     pub(crate) route_cache: CacheCounters,
     pub(crate) interest: InterestFeed,
+    pub(crate) sightings: Sightings,
     pub(crate) blocking_changed: Notify,
     pub(crate) suspended: Mutex<Suspended>,
     /// The local members of queue groups, by the address of their `ClientState` and their key.
@@ -156,6 +158,7 @@ impl PubSub {
             subscriptions: AtomicUsize::new(0),
             route_cache,
             interest: InterestFeed::default(),
+            sightings: Sightings::default(),
             blocking_changed: Notify::new(),
             suspended: Mutex::new(Suspended { subscriptions: LruCache::unbounded(), has_sweeper: false }),
             group_members: Mutex::default(),

@@ -23,6 +23,7 @@
 
 mod access;
 mod attention;
+mod browse;
 mod client;
 mod config;
 mod confirm;
@@ -51,6 +52,7 @@ mod run;
 mod session;
 mod shard;
 mod shared_queue;
+mod sightings;
 mod stored_topics;
 mod subscribe;
 mod subscriber;
@@ -62,6 +64,7 @@ mod trace;
 mod verdict;
 mod workers;
 
+pub use browse::Recording;
 pub use client::ClientState;
 pub use config::{ForwardConfig, PubSubConfig, RunLimits};
 pub use confirm::{Ack, Wants};
@@ -77,6 +80,7 @@ pub use reach::NodeInterest;
 pub use run::{Block, Origin, Run, Slice};
 pub use session::SessionQueue;
 pub use shared_queue::item::Queued;
+pub use sightings::LastMessage;
 pub use stored_topics::{StoredTopics, StoringNode};
 pub use subscribe::SubscribeError;
 pub use subscriber::Lagging;

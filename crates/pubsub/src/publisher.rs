@@ -331,6 +331,7 @@ impl Publisher {
             // The node's own messages are not counted.
             Sender::Client(_) if !self.is_node_itself => {
                 route.count_published(u64::from(messages), &self.origin);
+                self.hub.sightings.note(slices, now);
                 self.hub.shared.metrics.published.inc_by(u64::from(messages));
             }
             // Too many results are pending: deliver the run, but report its outcome as unknown.

@@ -10,11 +10,28 @@ const WCAG = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa'];
 const CONTRAST = ['color-contrast'];
 
 /** Tab reaches every control, and the focus is visible. */
-export async function keyboard({ page }) {
+export async function keyboard({ page, origin }) {
+  const stops = {
+    overview: ['theme', 'help-open'],
+    traffic: ['Topic'],
+    services: ['find', 'Service'],
+    events: ['filter', 'filter-kind', 'filter-outcome', 'pause'],
+  };
+  for (const [name, wanted] of Object.entries(stops)) {
+    await page.goto(`${origin}/#/${name}`);
+    const reached = await tabOrder(page);
+    for (const stop of wanted) assert.ok(reached.includes(stop), `Tab reaches ${stop}: ${reached}`);
+    assert.equal(reached[0], 'skip');
+    const inMesh = reached.filter((stop) => String(stop).startsWith('node'));
+    assert.equal(inMesh.length, name === 'overview' ? 1 : 0, 'the mesh is one stop');
+  }
+}
+
+async function tabOrder(page) {
   await page.reload({ waitUntil: 'domcontentloaded' });
   await page.waitForFunction(() => document.querySelectorAll('#by-topic tbody tr').length > 0);
   await page.evaluate(noteFocus);
-  for (let i = 0; i < 160; i += 1) await page.keyboard.press('Tab');
+  for (let i = 0; i < 70; i += 1) await page.keyboard.press('Tab');
   const noted = await page.evaluate(() => globalThis.focused);
   const again = noted.findIndex(({ name }, index) => index > 0 && name === 'skip');
   const once = again < 0 ? noted : noted.slice(0, again);
@@ -23,12 +40,7 @@ export async function keyboard({ page }) {
     [],
     'the focus shows',
   );
-  const reached = once.map(({ name }) => name);
-  for (const wanted of ['theme', 'help-open', 'find', 'filter', 'filter-kind', 'filter-outcome', 'pause', 'Topic', 'Service']) {
-    assert.ok(reached.includes(wanted), `Tab reaches ${wanted}: ${reached}`);
-  }
-  assert.equal(reached[0], 'skip');
-  assert.equal(reached.filter((name) => String(name).startsWith('node')).length, 1, 'the mesh is one stop');
+  return once.map(({ name }) => name);
 }
 
 /** Runs in the page: records each focused element and whether its focus is visible. */
@@ -70,10 +82,12 @@ export async function shortcuts({ page }) {
 
 /** Both themes, by the system and by the switch: without a violation of WCAG 2.1 A and AA that axe knows. */
 export async function themes({ page }) {
-  await page.emulateMedia({ colorScheme: 'light' });
-  await judge(page, 'light, by the system');
-  await page.emulateMedia({ colorScheme: 'dark' });
-  await judge(page, 'dark, by the system', CONTRAST);
+  await onEachPage(page, async (name) => {
+    await page.emulateMedia({ colorScheme: 'light' });
+    await judge(page, `${name}: light, by the system`);
+    await page.emulateMedia({ colorScheme: 'dark' });
+    await judge(page, `${name}: dark, by the system`, CONTRAST);
+  });
   await page.emulateMedia({ colorScheme: 'light' });
   await page.evaluate(() => document.activeElement.blur());
   const ground = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
@@ -90,7 +104,15 @@ export async function themes({ page }) {
   assert.equal(await page.textContent('#theme'), 'Theme: auto');
 }
 
-async function judge(page, how, runOnly = WCAG) {
+/** Ends on the overview. */
+async function onEachPage(page, look) {
+  for (const name of ['services', 'streams', 'clients', 'nodes', 'traffic', 'events', 'overview']) {
+    await page.click(`#pages a[href="#/${name}"]`);
+    await look(name);
+  }
+}
+
+export async function judge(page, how, runOnly = WCAG) {
   await page.evaluate(axe);
   const found = await page.evaluate((rules) => {
     // Some rows of the events stand for all.
@@ -110,10 +132,12 @@ async function judge(page, how, runOnly = WCAG) {
 /** 390 pixels: nothing sticks out, and the controls can be touched. */
 export async function phone({ page }) {
   await page.setViewportSize({ width: 390, height: 844 });
-  await page.waitForTimeout(700);
-  const wide = await page.evaluate(() => document.documentElement.scrollWidth);
-  assert.ok(wide <= 390, `the page is ${wide} pixels wide`);
-  await judge(page, '390 pixels', CONTRAST);
+  await onEachPage(page, async (name) => {
+    await page.waitForTimeout(700);
+    const wide = await page.evaluate(() => document.documentElement.scrollWidth);
+    assert.ok(wide <= 390, `${name} is ${wide} pixels wide`);
+    await judge(page, `${name}: 390 pixels`, CONTRAST);
+  });
   await page.setViewportSize({ width: 1440, height: 900 });
 }
 

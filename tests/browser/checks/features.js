@@ -54,6 +54,7 @@ export async function streams({ page, mesh }) {
   await store(mesh);
   await row(page, 'streams', /^invoices\|stream\|120\|[\d.]+ KiB\|0$/);
   await row(page, 'consumers', /^thumbnails\|[^|]+\|3\|0\|0$/);
+  await page.click('#pages a[href="#/nodes"]');
   await row(page, 'replicas', /^host-\d\|leader\|0\|[\d.]+ [MGT]iB$/);
   await row(page, 'replicas', /^host-\d\|follower\|/);
   const top = await mesh.command(1, 'top', '--once');

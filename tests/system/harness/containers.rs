@@ -40,7 +40,8 @@ impl Compose {
         image()?;
         let project = format!("sinew-test-{}", std::process::id());
         let mut compose = Self { program: program()?, project, starting: None };
-        let mut command = compose.command(&["up", "--detach", "--no-build"])?;
+        // The demo needs a shell, which this image lacks.
+        let mut command = compose.command(&["up", "--detach", "--no-build", "--scale=demo=0"])?;
         compose.starting = Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
         Ok(compose)
     }

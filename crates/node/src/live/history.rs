@@ -1,12 +1,14 @@
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use sinew_live::MAX_NODES;
 use sinew_live::history::RealmHistory;
-use sinew_observe::wall_clock_ms;
+use sinew_observe::{View, wall_clock_ms};
 use sinew_topic::Pattern;
 use sinew_wire::live::History;
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::handles::Handles;
@@ -14,8 +16,14 @@ use crate::handles::Handles;
 /// How long to wait for the other nodes. Those of older releases never answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The response of `/api/v1/history`. Subscribing to the history topic makes every node publish its history.
-pub(crate) async fn collect_history(handles: &Handles) -> Value {
+/// The response of `/api/v1/history`.
+pub(crate) fn history_view(handles: &Arc<Handles>) -> View {
+    let handles = Arc::clone(handles);
+    Arc::new(move || Handle::current().block_on(collect_history(&handles)))
+}
+
+/// Subscribing to the history topic makes every node publish its history.
+async fn collect_history(handles: &Handles) -> Value {
     let peers = handles.realm.others.iter().flat_map(|others| others.mesh.peers());
     let mut missing: HashSet<_> = peers.map(|peer| peer.info.peer).chain([handles.node]).collect();
     let (mut sum, wall_ms) = (RealmHistory::default(), wall_clock_ms());

@@ -1,10 +1,11 @@
 use std::cmp::Reverse;
 
 use sinew_peers::ClientInfo;
+use sinew_protocols::CLOSED_LETTERS;
 use sinew_pubsub::TopicInfo;
 use sinew_replica::ReplicaStatus;
 use sinew_wire::live::{Client, Consumer, Inventory, Replica, Storage, Stream, Thinned, Unheard};
-use sinew_wire::stream::{ConsumerInfo, StreamInfo};
+use sinew_wire::stream::{ConsumerInfo, DEAD_LETTERS, StreamInfo};
 
 use crate::handles::Handles;
 
@@ -28,7 +29,10 @@ impl Handles {
         for Stream { name, .. } in &streams {
             consumers.extend(stored.consumers(name).into_iter().map(|info| consumer(name, info)));
         }
-        streams.sort_by_key(|stream| Reverse(stream.bytes));
+        // Viewers count the open dead letters by these two.
+        streams.sort_by_key(|stream| {
+            Reverse(([DEAD_LETTERS, CLOSED_LETTERS].contains(&stream.name.as_str()), stream.bytes))
+        });
         streams.truncate(Inventory::MAX_ROWS);
         consumers.sort_by_key(|consumer| Reverse(consumer.lag));
         consumers.truncate(Inventory::MAX_ROWS);

@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::aggregator::ViewTask;
-pub(crate) use self::history::collect_history;
+pub(crate) use self::history::history_view;
 use self::report::ReportTask;
 use crate::handles::Handles;
 use crate::health::Tasks;

@@ -1,8 +1,8 @@
 // Derives alarms from frames and shows them, worst first.
 
-import { Keyed, byId, el, say } from './dom.js';
+import { Keyed, byId, el, say, set } from './dom.js';
 import { bytes, count, percent, processors, share } from './format.js';
-import { nameOf } from './names.js';
+import { nameOf, queueName } from './names.js';
 
 export const QUEUE_WARNING = 0.5;
 export const QUEUE_CRITICAL = 0.9;
@@ -66,7 +66,7 @@ function ofNode(node, rising) {
   for (const queue of node.queues ?? []) {
     const full = share(queue.depth, queue.capacity);
     const level = queueLevel(full);
-    const text = `Queue ${queue.queue} of ${name} is ${percent(full).replace(/\.\d+/, '')} full`;
+    const text = `Queue ${queueName(queue.queue)} of ${name} is ${percent(full).replace(/\.\d+/, '')} full`;
     if (level) alarms.push({ key: key(`queue ${queue.queue} ${level}`), level, text });
   }
   const dropped = Object.entries(node.dropped ?? {});
@@ -125,10 +125,11 @@ export function makeAlarmStrip() {
   const news = byId('alarm-news');
   const list = new Keyed(
     byId('alarms'),
-    () => el('li'),
+    () => el('li', {}, el('a')),
     (li, alarm) => {
       li.dataset.level = alarm.level;
-      say(li, alarm.text);
+      set(li.firstChild, 'href', alarm.level === 'none' ? null : (alarm.href ?? '#/nodes'));
+      say(li.firstChild, alarm.text);
     },
   );
   let known = new Set();

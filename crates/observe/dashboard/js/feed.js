@@ -1,6 +1,5 @@
 // Receives frames as server-sent events, and tracks the connection's state.
 
-const URL = '/api/v1/live';
 /** Frames come every half second. */
 const STALE_MS = 2500;
 /** Reconnect after this long without a frame. */
@@ -14,7 +13,7 @@ const UNSEEN_MS = 60_000;
  * Calls `onFrame(frame)` for each frame and `onState(state, detail)` for each change: `connecting`, `live`, `stale`,
  * `offline`, `full` (too many viewers), `token` (not allowed), `unseen`, `version`.
  */
-export function follow(onFrame, onState) {
+export function follow(onFrame, onState, locate) {
   let source = null;
   let heard = 0;
   let retry = FIRST_RETRY_MS;
@@ -40,18 +39,21 @@ export function follow(onFrame, onState) {
 
   const failed = async () => {
     close();
-    const status = await why();
+    const status = await why(locate);
     if (status === 401 || status === 403) enter('token');
     else if (status === 503) enter('full');
     else enter('offline');
     if (!document.hidden || state !== 'unseen') again();
   };
 
-  function open() {
+  async function open() {
     close();
     heard = performance.now();
     if (state === '' || state === 'unseen') enter('connecting');
-    source = new EventSource(URL);
+    const url = await locate().catch(() => null);
+    if (!url) return failed();
+    close();
+    source = new EventSource(url);
     source.onerror = failed;
     source.addEventListener('frame', (event) => {
       heard = performance.now();
@@ -82,13 +84,13 @@ export function follow(onFrame, onState) {
 }
 
 /** `EventSource` hides the HTTP status, so repeat the request to get it. Returns 0 without a response. */
-async function why() {
+async function why(locate) {
   const stop = new AbortController();
   const limit = setTimeout(() => stop.abort(), 3000);
   try {
-    return (await fetch(URL, { signal: stop.signal, headers: { accept: 'text/event-stream' } })).status;
-  } catch {
-    return 0;
+    return (await fetch(await locate(), { signal: stop.signal, headers: { accept: 'text/event-stream' } })).status;
+  } catch (error) {
+    return error.status ?? 0;
   } finally {
     clearTimeout(limit);
     stop.abort();

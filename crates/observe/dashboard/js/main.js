@@ -12,7 +12,10 @@ import { count } from './format.js';
 import { nameOf, updateNames } from './names.js';
 import { History, WINDOWS } from './history.js';
 import { makeKeys } from './keys.js';
+import { go, makePages } from './pages.js';
 import { makePanels } from './panels.js';
+import { watchProblems } from './problems.js';
+import * as site from './site.js';
 import { makeStorage } from './storage.js';
 import { makeTheme } from './theme.js';
 import { makeTopology } from './topology.js';
@@ -23,7 +26,7 @@ const STATES = {
   stale: 'Stale: no data from the node',
   offline: 'Offline: retrying',
   full: 'Too many viewers on this node: retrying',
-  token: 'Not allowed: reload the page to enter the token',
+  token: 'Not allowed: reload the page to log in',
   unseen: 'Paused: the tab was hidden',
   version: 'The node is newer than this page: reload it',
 };
@@ -36,6 +39,7 @@ const storage = makeStorage();
 const events = makeEvents();
 const detail = makeDetail();
 const alarmsOf = watchAlarms();
+const problemsOf = watchProblems();
 const alarmStrip = makeAlarmStrip();
 let frame = null;
 let alarms = [];
@@ -62,7 +66,10 @@ function draw() {
   storage(frame);
   alarmStrip(alarms);
   const critical = alarms.filter((alarm) => alarm.level === 'critical').length;
-  document.title = critical > 0 ? `(${critical}) Sinew live view` : 'Sinew live view';
+  document.title = critical > 0 ? `(${critical}) Sinew` : 'Sinew';
+  byId('alarm-count').hidden = alarms.length === 0;
+  byId('alarm-count').dataset.level = critical > 0 ? 'critical' : 'warning';
+  say(byId('alarm-count'), count(alarms.length));
   events.show();
 }
 
@@ -76,7 +83,8 @@ function take(next) {
   frame = next;
   updateNames(next.nodes ?? []);
   history.add(next);
-  alarms = alarmsOf(next);
+  const all = [...alarmsOf(next), ...problemsOf(next), ...site.alarms()];
+  alarms = ['critical', 'warning'].flatMap((level) => all.filter((alarm) => alarm.level === level));
   events.add(next.sample ?? []);
   repaint();
 }
@@ -92,7 +100,7 @@ function link(state) {
 async function loadHistory() {
   let note = '';
   try {
-    const past = await (await fetch('/api/v1/history')).json();
+    const past = await site.history();
     history.backfill(past);
     const missing = past.missing.length;
     if (missing > 0) note = `The history lacks ${missing === 1 ? nameOf(past.missing[0]) : `${missing} nodes`}.`;
@@ -115,7 +123,9 @@ makeKeys({
   ...Object.fromEntries(WINDOWS.map((secs, index) => [String(index + 1), () => choose(secs)])),
   p: events.toggle,
   t: nextTheme,
-  f: () => byId('find').focus(),
-  '/': () => byId('filter').focus(),
+  f: () => go('services', 'input[type=search]'),
+  '/': () => go('events', '#filter'),
 });
-follow(take, link);
+const { pages, isLive } = await site.enter();
+makePages(pages, isLive ? 'overview' : 'topics');
+if (isLive) follow(take, link, site.liveUrl);

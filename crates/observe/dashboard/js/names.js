@@ -21,3 +21,8 @@ export function abbreviate(name, max) {
   if (letters.length <= max) return name;
   return `${letters.slice(0, max - 7).join('')}…${letters.slice(-6).join('')}`;
 }
+
+const QUEUES = { live_intake: 'reports for this page', live_events: 'events for viewers' };
+
+/** What a node's queue holds, in words. */
+export const queueName = (name) => QUEUES[name] ?? name.replaceAll('_', ' ');

@@ -4,6 +4,7 @@ import { queueLevel } from './alarms.js';
 import { node, number, text, wide } from './columns.js';
 import { byId, el, say, set } from './dom.js';
 import { bytes, count, duration, interval, latency, processors, rate, share } from './format.js';
+import { queueName } from './names.js';
 import { Table } from './tables.js';
 
 const of = (nodes, field) => nodes.flatMap((one) => (one[field] ?? []).map((row) => ({ ...row, of: one })));
@@ -220,7 +221,7 @@ function slow() {
 
 function queues() {
   const columns = [
-    text('Queue', (row) => row.queue),
+    text('Queue', (row) => queueName(row.queue)),
     place('Node'),
     {
       label: 'Full',

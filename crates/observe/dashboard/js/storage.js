@@ -42,7 +42,9 @@ export function makeStorage() {
   const consumers = table('Consumers', { columns: CONSUMERS, sort: 2 });
   const replicas = table('Replicas', { columns: REPLICAS, descending: false });
   return ({ storage }) => {
-    for (const id of ['storage', 'storage-link']) byId(id).hidden = !storage;
+    byId('storage').classList.toggle('absent', !storage);
+    byId('no-storage').classList.toggle('absent', Boolean(storage));
+    byId('replica-card').hidden = !storage;
     if (!storage) return;
     streams.update(storage.streams.map((row) => ({ ...row, key: row.name })));
     consumers.update(storage.consumers.map((row) => ({ ...row, key: `${row.stream} ${row.name}` })));

@@ -13,8 +13,8 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
 /// Allows only same-origin resources, and no inline scripts or styles.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// The policy of the token form. No assets are served without a token, so its style is inline and allowed by hash.
 const TOKEN_POLICY: &str = "default-src 'none'; style-src 'sha256-adAVp6WaPWRfMVMXQ+DAWtzmygZzgiPzVXSI+mbQTXo='; \
@@ -49,6 +49,7 @@ macro_rules! files {
 static FILES: &[File] = &files![
     HTML "index.html",
     CSS "style.css",
+    CSS "console.css",
     CSS "topology.css",
     ICON "favicon.svg",
     SCRIPT "js/alarms.js",
@@ -72,6 +73,24 @@ static FILES: &[File] = &files![
     SCRIPT "js/tables.js",
     SCRIPT "js/theme.js",
     SCRIPT "js/topology.js",
+    SCRIPT "js/pages.js",
+    SCRIPT "js/problems.js",
+    SCRIPT "js/site.js",
+    SCRIPT "js/site-console.js",
+    SCRIPT "js/console/access.js",
+    SCRIPT "js/console/api.js",
+    SCRIPT "js/console/buckets.js",
+    SCRIPT "js/console/clients.js",
+    SCRIPT "js/console/dead.js",
+    SCRIPT "js/console/login.js",
+    SCRIPT "js/console/main.js",
+    SCRIPT "js/console/messages.js",
+    SCRIPT "js/console/payload.js",
+    SCRIPT "js/console/services.js",
+    SCRIPT "js/console/streams.js",
+    SCRIPT "js/console/topic.js",
+    SCRIPT "js/console/topics.js",
+    SCRIPT "js/console/ui.js",
     SCRIPT "vendor/uplot/uPlot.iife.min.js",
     CSS "vendor/uplot/uPlot.min.css",
 ];
@@ -85,6 +104,15 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
         "/dashboard/{*path}",
         get(|Path(path): Path<String>, headers: HeaderMap| async move { file(&path, &headers) }),
     )
+}
+
+/// The same page for the HTTP listener, where it is the console. `None` unless `path` is that of the page or an asset.
+pub fn console_file(path: &str, headers: &HeaderMap) -> Option<Response> {
+    match path {
+        "/" => Some(file("index.html", headers)),
+        "/dashboard/js/site.js" => Some(file("js/site-console.js", headers)),
+        _ => Some(file(path.strip_prefix("/dashboard/")?, headers)),
+    }
 }
 
 /// The form shown at `/` if the token is missing or wrong (`refused`). It submits to `/?token=T`.
@@ -184,8 +212,10 @@ mod tests {
         }
         assert!(named > 0);
         for file in FILES.iter().filter(|file| file.path.starts_with("js/")) {
-            for part in text(file.path).split(" from './").skip(1) {
-                let path = format!("js/{}", part.split('\'').next().expect("split gives one part at least"));
+            let directory = file.path.rsplit_once('/').expect("it is in js/").0;
+            for part in text(file.path).split(" from '.").skip(1) {
+                let name = part.split('\'').next().expect("split gives one part at least");
+                let path = name.strip_prefix('.').map_or_else(|| format!("{directory}{name}"), |up| format!("js{up}"));
                 assert_eq!(asked(&path, None).status(), StatusCode::OK, "{path}, imported by {}", file.path);
             }
         }

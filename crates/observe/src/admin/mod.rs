@@ -14,7 +14,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::from_fn_with_state;
@@ -31,9 +30,9 @@ use self::accept::accept;
 use self::access::Access;
 pub use self::config::AdminConfig;
 use self::connection::{Caller, Slots, limit_concurrency};
+pub use self::dashboard::console_file;
 use self::error::error;
 pub use self::route::{Query, Route, RouteError};
-use crate::gzip::Encoding;
 use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
 
@@ -246,22 +245,15 @@ async fn live(
     Extension(caller): Extension<Arc<Caller>>,
     request: HeaderMap,
 ) -> Response {
-    let viewers = &sources.views.live;
-    let Some(viewer) = viewers.join() else {
+    let (viewers, reader) = (&sources.views.live, Arc::clone(&caller));
+    let mut stopped = sources.stopped.clone();
+    let stopped = async move { _ = stopped.wait_for(|stop| *stop).await };
+    let Some(response) = viewers.respond(&request, stopped, move || reader.record_read()) else {
         let detail = json!({ "limit": "viewers", "max": viewers.max() });
         return error(StatusCode::SERVICE_UNAVAILABLE, "too many viewers", detail);
     };
     caller.become_viewer();
-    let headers = [
-        (header::CONTENT_TYPE, "text/event-stream"),
-        (header::CACHE_CONTROL, "no-store"),
-        (header::VARY, "accept-encoding"),
-    ];
-    let accepted = request.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-    let encoding = Encoding::accepted(accepted.unwrap_or_default());
-    let gzip = matches!(encoding, Encoding::Gzip(_)).then_some([(header::CONTENT_ENCODING, "gzip")]);
-    let frames = viewer.stream(encoding, sources.stopped.clone(), move || caller.record_read());
-    (headers, gzip, Body::from_stream(frames)).into_response()
+    response
 }
 
 /// Builds a response on a blocking thread, so that a large snapshot does not delay messages.

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use lru::LruCache;
 use parking_lot::Mutex;
 use sinew_access::report::DeniedRow;
-use sinew_access::{Access, Decision, DenialSink, Permissions, Timestamp, Verb};
+use sinew_access::{Access, Decision, DenialSink, Permissions, Reason, Timestamp, Verb};
 use sinew_observe::wall_clock_ms;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
@@ -137,6 +137,24 @@ impl Denials {
         self.0.lock().rows.iter().map(|(_, row)| row.shown.clone()).collect()
     }
 
+    /// The rows with their lines. Reasons and numbers are those of the current list, in which lines may have moved.
+    pub(crate) fn explained(&self, access: &Access) -> Vec<(DeniedRow, Option<Line>)> {
+        let rows: Vec<_> =
+            self.0.lock().rows.iter().map(|(_, row)| (row.shown.clone(), row.permissions.clone())).collect();
+        let list = access.signed().filter(|_| !rows.is_empty()).map(|signed| signed.list().to_string());
+        let lines: Vec<&str> = list.iter().flat_map(|list| list.lines()).collect();
+        let explain = |(mut row, before): (DeniedRow, Option<Arc<Permissions>>)| {
+            let current = before.filter(|_| row.action != CONNECT).map(|before| access.readmit(&before, now()));
+            let reason = current.as_ref().and_then(|current| reason(current, &row.action, &row.subject));
+            let Some(reason @ (Reason::Denied(number, _) | Reason::NotAllowed(number))) = reason else {
+                return (row, None);
+            };
+            row.reason = reason.to_string();
+            (row, lines.get(number.wrapping_sub(1)).map(|text| Line { number, text: without_secrets(text) }))
+        };
+        rows.into_iter().map(explain).collect()
+    }
+
     pub(crate) fn evicted(&self) -> u64 {
         self.0.lock().evicted
     }
@@ -150,12 +168,48 @@ impl Denials {
     }
 }
 
+/// `None` for the actions that are no verbs.
+fn reason<'a>(permissions: &'a Permissions, action: &str, subject: &str) -> Option<Reason<'a>> {
+    Some(match (action.parse().ok()?, Pattern::parse(subject)) {
+        (Verb::Subscribe, Ok(pattern)) => permissions.check_subscription(&pattern, false).reason,
+        (verb, _) => permissions.check(verb, subject).reason,
+    })
+}
+
 fn allows(permissions: &Permissions, action: &str, subject: &str) -> bool {
-    match (action.parse(), Pattern::parse(subject)) {
-        (Ok(Verb::Subscribe), Ok(pattern)) => !permissions.check_subscription(&pattern, false).reason.is_refusal(),
-        (Ok(verb), _) => !permissions.check(verb, subject).reason.is_refusal(),
-        (Err(_), _) => permissions.tolerated().is_none(),
+    reason(permissions, action, subject).map_or_else(|| permissions.tolerated().is_none(), |why| !why.is_refusal())
+}
+
+/// A line of the access list.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct Line {
+    /// From 1.
+    pub number: usize,
+    /// Without the hash of a password, which would help to guess it.
+    pub text: String,
+}
+
+/// Replaces the string after each `secret` or `password`, however it is spaced and quoted.
+fn without_secrets(line: &str) -> String {
+    const QUOTES: [char; 2] = ['"', '\''];
+    let mut parts = line.split('=').peekable();
+    let mut shown = String::new();
+    while let Some(mut part) = parts.next() {
+        let key = shown.trim_end_matches(['=', ' ', '\t', '"', '\'']);
+        if (key.ends_with("secret") || key.ends_with("password")) && part.trim_start().starts_with(QUOTES) {
+            // Base64 may contain `=`.
+            part = part.trim_start().trim_start_matches(QUOTES);
+            while !part.contains(QUOTES)
+                && let Some(next) = parts.next()
+            {
+                part = next;
+            }
+            shown.push_str(" \"...\"");
+            part = part.split_once(QUOTES).map_or("", |(_, rest)| rest.trim_start_matches(QUOTES));
+        }
+        shown.extend([part, if parts.peek().is_some() { "=" } else { "" }]);
     }
+    shown
 }
 
 /// Enters one client's refusals into the table.
@@ -179,6 +233,15 @@ impl DenialSink for ClientSink {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shown_line_has_no_hash() {
+        for hash in [r#" "$7$a==$b==""#, "'abc'", r#" """abc""""#] {
+            let line = format!(r#"clients.a = {{ password ={hash}, "secret" ={hash}, publish = ["a=b"] }}"#);
+            let shown = r#"clients.a = { password = "...", "secret" = "...", publish = ["a=b"] }"#;
+            assert_eq!(without_secrets(&line), shown);
+        }
+    }
 
     #[test]
     fn repeats_share_a_row_and_a_full_table_counts_what_it_drops() {

@@ -7,6 +7,7 @@ use sinew_access::{Login, Permit, Refusal};
 use sinew_observe::CloseReason;
 use sinew_wire::{Limit, MAX_NAME, PeerId};
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{debug, info};
 
@@ -60,6 +61,8 @@ pub enum ClientEvent {
     Drain,
     /// The drain has timed out. Close at once.
     Abort,
+    /// An operator has disconnected the client. Close at once, with the reason [`dismissal`](crate::dismissal).
+    Dismissed,
 }
 
 /// A connected client of another protocol. It counts against `max_clients`, and a drain waits until it is dropped.
@@ -114,6 +117,11 @@ impl ClientEntry {
         self.slot.client.admission.clone()
     }
 
+    /// A token that is cancelled at [`ClientEvent::Dismissed`].
+    pub fn dismissed(&self) -> CancellationToken {
+        self.slot.client.dismissed.clone()
+    }
+
     /// Waits for the next event. Cancel safe.
     pub async fn changed(&mut self) -> ClientEvent {
         let admission = &self.slot.client.admission;
@@ -123,6 +131,7 @@ impl ClientEntry {
                 self.generation = admission.permit().generation();
                 admission.refusal().map_or(ClientEvent::Permissions, ClientEvent::Refused)
             }
+            () = self.slot.client.dismissed.cancelled() => ClientEvent::Dismissed,
             () = self.context.abort.cancelled(), if self.draining => ClientEvent::Abort,
             () = self.context.draining.cancelled(), if !self.draining => {
                 self.draining = true;

@@ -27,7 +27,7 @@ use crate::client::monitor::{Findings, Registration};
 use crate::client::provider::{ProviderCheck, Trigger, Verdict};
 use crate::client::requests::Requests;
 use crate::client::subscriptions::Subscriptions;
-use crate::client::table::{Client, ClientSlot};
+use crate::client::table::{Client, ClientSlot, dismissal};
 
 /// A client that pauses this long between frames is idle, and its buffers are freed after each read.
 const IDLE: Duration = Duration::from_secs(1);
@@ -302,6 +302,9 @@ impl Session {
     fn check_monitor(&mut self) -> Result<(), End> {
         if self.context.abort.is_cancelled() {
             return Err(Refusal::Draining.into());
+        }
+        if self.client.dismissed.is_cancelled() {
+            return Err(dismissal().into());
         }
         let generation = self.client.permit().generation();
         if std::mem::replace(&mut self.permit_generation, generation) != generation {

@@ -10,9 +10,10 @@ use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_pubsub::{Lagging, Subscription};
 use sinew_topic::Pattern;
-use sinew_wire::PeerId;
+use sinew_wire::{PeerId, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::access::admission::Admission;
 
@@ -38,6 +39,11 @@ type Stripe = Mutex<BTreeMap<(u64, u64), Arc<Client>>>;
 /// Most clients that wait for a slot. Further ones are refused at once.
 const MAX_WAITING: usize = 64;
 
+/// What a client is told when an operator disconnects it. It may connect again.
+pub fn dismissal() -> Refusal {
+    Refusal::Unavailable("an operator has disconnected this client".to_owned())
+}
+
 /// The state of a session that other tasks can read.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -52,6 +58,8 @@ pub(crate) struct Client {
     pub(crate) subscriptions: Mutex<HashMap<u32, Arc<Subscription>>>,
     pub(crate) admission: Admission,
     pub(crate) listing: Listing,
+    /// Cancelled when an operator disconnects the client.
+    pub(crate) dismissed: CancellationToken,
 }
 
 /// How a client is connected.
@@ -84,7 +92,8 @@ impl Client {
         admission: Admission,
     ) -> Arc<Self> {
         let (since, subscriptions, listing) = (Instant::now(), Mutex::default(), Listing::default());
-        Arc::new(Self { session, peer, instance, name, endpoint, since, subscriptions, admission, listing })
+        let dismissed = CancellationToken::new();
+        Arc::new(Self { session, peer, instance, name, endpoint, since, subscriptions, admission, listing, dismissed })
     }
 
     pub(crate) fn permit(&self) -> &Permit {
@@ -121,6 +130,8 @@ pub struct ClientInfo {
     pub slow: Vec<SlowSubscription>,
     /// The pattern that has matched the most messages, and their number.
     pub busiest: Option<(Pattern, u64)>,
+    /// The patterns and queue groups of its subscriptions. At most [`ClientInfo::MAX_PATTERNS`].
+    pub patterns: Vec<(Pattern, Option<Arc<str>>)>,
 }
 
 /// A subscription that does not keep up: its queue is at least half full, or it missed a message in the last 10 s.
@@ -142,6 +153,9 @@ const RECENT: Duration = Duration::from_secs(10);
 impl ClientInfo {
     /// Most subscriptions in [`ClientInfo::slow`].
     pub const MAX_SLOW: usize = 10;
+
+    /// Most subscriptions in [`ClientInfo::patterns`].
+    pub const MAX_PATTERNS: usize = 100;
 
     fn of(client: &Client, now: Instant) -> Self {
         // Copied, so that the session is not locked out while each subscription is read.
@@ -169,6 +183,7 @@ impl ClientInfo {
             missed,
             slow,
             busiest: busiest(&subscriptions),
+            patterns: patterns(&subscriptions),
         };
         if let Some(complete) = &*client.listing.0.lock() {
             complete(&mut info);
@@ -179,7 +194,7 @@ impl ClientInfo {
     /// Fills in the figures of a client whose subscriptions share one queue. The busiest one stands for the queue.
     pub fn set_shared_queue(&mut self, subscriptions: &[Arc<Subscription>], queue: Lagging) {
         (self.subscriptions, self.queued, self.missed) = (subscriptions.len(), queue.queued, queue.missed);
-        self.busiest = busiest(subscriptions);
+        (self.busiest, self.patterns) = (busiest(subscriptions), patterns(subscriptions));
         self.slow.extend(
             self.busiest.as_ref().and_then(|(pattern, _)| SlowSubscription::of(pattern, queue, Instant::now())),
         );
@@ -188,6 +203,11 @@ impl ClientInfo {
 
 fn busiest(subscriptions: &[Arc<Subscription>]) -> Option<(Pattern, u64)> {
     subscriptions.iter().max_by_key(|one| one.matched()).map(|one| (one.pattern().clone(), one.matched()))
+}
+
+fn patterns(subscriptions: &[Arc<Subscription>]) -> Vec<(Pattern, Option<Arc<str>>)> {
+    let listed = subscriptions.iter().take(ClientInfo::MAX_PATTERNS);
+    listed.map(|one| (one.pattern().clone(), one.group().cloned())).collect()
 }
 
 impl SlowSubscription {
@@ -266,6 +286,10 @@ impl ClientTable {
         let stripe = self.stripe(of.instance).lock();
         let sessions = stripe.range((of.instance, 0)..=(of.instance, u64::MAX)).map(|(_, client)| client);
         sessions.filter(|client| client.peer == of.peer && client.session != of.session).cloned().collect()
+    }
+
+    pub(crate) fn find(&self, session: u64) -> Option<Arc<Client>> {
+        self.stripes.iter().find_map(|stripe| stripe.lock().values().find(|client| client.session == session).cloned())
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -1,15 +1,19 @@
 //! The client of one HTTP connection. Its requests share a session, so a password is checked only once.
 
 use std::sync::Arc;
+use std::task::Poll;
 
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Fuse};
 use parking_lot::Mutex;
 use sinew_connection::End;
 use sinew_peers::Queued;
 use sinew_wire::Refusal;
 
+use super::console::Console;
 use super::error::HttpError;
 use crate::connection::Remote;
 use crate::context::Context;
@@ -17,6 +21,7 @@ use crate::session::{ClientSession, Credentials, Hello};
 
 pub(super) struct HttpClient {
     pub(super) context: Arc<Context>,
+    pub(super) console: Arc<Console>,
     pub(super) remote: Remote,
     /// Bounds the connections that have not logged in.
     pub(super) pending: Mutex<Option<Queued>>,
@@ -25,18 +30,18 @@ pub(super) struct HttpClient {
 }
 
 pub(super) struct Login {
-    credentials: Credentials,
+    pub(super) credentials: Credentials,
     pub(super) session: ClientSession,
+    dismissed: Fuse<BoxFuture<'static, ()>>,
 }
 
 impl HttpClient {
-    pub(super) fn new(context: Arc<Context>, remote: Remote, pending: Queued) -> Self {
-        Self { context, remote, pending: Mutex::new(Some(pending)), idle: Mutex::default() }
+    pub(super) fn new(context: Arc<Context>, console: Arc<Console>, remote: Remote, pending: Queued) -> Self {
+        Self { context, console, remote, pending: Mutex::new(Some(pending)), idle: Mutex::default() }
     }
 
     /// Takes the session of the previous request if its login is the same and still valid, or opens a new one.
-    pub(super) async fn log_in(&self, headers: &HeaderMap) -> Result<Box<Login>, HttpError> {
-        let credentials = credentials(headers)?;
+    pub(super) async fn log_in(&self, credentials: Credentials, headers: &HeaderMap) -> Result<Box<Login>, HttpError> {
         let idle = self.idle.lock().take();
         if let Some(login) = idle.filter(|login| login.credentials == credentials && login.session.is_admitted()) {
             return Ok(login);
@@ -51,7 +56,14 @@ impl HttpClient {
         // HTTP has no goodbye.
         session.ended(&End::Goodbye(Refusal::Closed));
         self.pending.lock().take();
-        Ok(Box::new(Login { credentials, session }))
+        let dismissed = session.dismissed().cancelled_owned().boxed().fuse();
+        Ok(Box::new(Login { credentials, session, dismissed }))
+    }
+
+    /// Whether a request has no login, and the access list admits nobody without one.
+    pub(super) fn lacks_login(&self, headers: &HeaderMap) -> bool {
+        !headers.contains_key(header::AUTHORIZATION)
+            && self.context.gateway.login_required(self.remote.address, self.remote.tls)
     }
 
     /// Keeps the session for the next request.
@@ -60,13 +72,18 @@ impl HttpClient {
         *self.idle.lock() = Some(login);
     }
 
+    /// Ready once if an operator disconnects the client between two requests.
+    pub(super) fn poll_dismissed(&self, cx: &mut std::task::Context<'_>) -> Poll<()> {
+        self.idle.lock().as_mut().map_or(Poll::Pending, |login| login.dismissed.poll_unpin(cx))
+    }
+
     /// Whether the connection counts against a limit, and so may stay open after its current response.
     pub(super) fn may_stay(&self) -> bool {
         self.idle.lock().is_some() || self.pending.lock().is_some()
     }
 }
 
-fn credentials(headers: &HeaderMap) -> Result<Credentials, HttpError> {
+pub(super) fn credentials(headers: &HeaderMap) -> Result<Credentials, HttpError> {
     let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(Credentials::Anonymous) };
     value.to_str().ok().and_then(parse_authorization).ok_or_else(|| {
         let text = "the Authorization header must be `Basic` with a user and password, or `Bearer NAME.SECRET`";

@@ -3,6 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
+use sinew_wire::stream::Rejection;
 use sinew_wire::{Limit, Refusal};
 
 #[derive(Debug)]
@@ -11,6 +12,30 @@ pub(super) struct HttpError(pub(super) StatusCode, pub(super) String);
 impl HttpError {
     pub(super) fn bad_request(text: impl Into<String>) -> Self {
         Self(StatusCode::BAD_REQUEST, text.into())
+    }
+
+    pub(super) fn draining() -> Self {
+        Refusal::Draining.into()
+    }
+}
+
+impl From<Rejection> for HttpError {
+    fn from(rejection: Rejection) -> Self {
+        let status = match &rejection {
+            Rejection::NoLog
+            | Rejection::NoStreamFor(_)
+            | Rejection::NoSuchStream(_)
+            | Rejection::NoSuchConsumer(_) => StatusCode::NOT_FOUND,
+            Rejection::Conflict(_) => StatusCode::CONFLICT,
+            Rejection::Invalid(_) => StatusCode::BAD_REQUEST,
+            Rejection::WrongRevision { .. } => StatusCode::PRECONDITION_FAILED,
+            Rejection::Full(_) | Rejection::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+            Rejection::Limit { .. } => StatusCode::TOO_MANY_REQUESTS,
+            Rejection::Denied(_) => StatusCode::FORBIDDEN,
+            Rejection::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self(status, rejection.to_string())
     }
 }
 
@@ -46,4 +71,12 @@ impl IntoResponse for HttpError {
 /// Ends with a line break, for the terminal.
 pub(super) fn json_response(status: StatusCode, value: &Value) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], format!("{value}\n")).into_response()
+}
+
+pub(super) fn ok(value: &Value) -> Response {
+    json_response(StatusCode::OK, value)
+}
+
+pub(super) fn done() -> Response {
+    StatusCode::NO_CONTENT.into_response()
 }

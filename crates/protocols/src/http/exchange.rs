@@ -1,8 +1,7 @@
 //! The paths with a single response: `POST /pub`, `POST /req` and `GET /last`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::json;
@@ -11,29 +10,25 @@ use sinew_core::session::{Publish, PublishOptions, STATUS, Session, Subscribe};
 use sinew_pubsub::{Queued, Slice, Wants};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::{Headers, MAX_ID, PublishResult, RefusedRun};
+use sinew_wire::{Headers, PublishResult, RefusedRun};
 
+use super::asked::Asked;
 use super::error::{HttpError, json_response};
-use super::message;
 use super::parameters::Parameters;
+use super::{message, store};
 use crate::session::{ClientSession, NO_RESPONDERS, find_header};
 
-/// How long a request waits for its reply, and a publish for its result.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-
-pub(super) async fn publish(session: &mut ClientSession, topic: &str, request: Request) -> Result<Response, HttpError> {
-    let known = ["retain", "clear", "ttl", "id", "level", "require-subscribers", "header", "timeout"];
-    let parameters = Parameters::parse(request.uri(), &known)?;
-    let level = parameters.get("level", |level| match level {
-        "fire" => Ok(Wants::Queued),
-        "acked" => Ok(Wants::Confirmed),
-        _ => Err("write fire or acked"),
-    })?;
-    let id = parameters.text("id").unwrap_or_default().as_bytes();
-    if id.len() > MAX_ID {
-        return Err(HttpError::bad_request(format!("parameter id is longer than {MAX_ID} bytes")));
+pub(super) async fn publish(session: &mut ClientSession, asked: Asked) -> Result<Response, HttpError> {
+    let levels = [("fire", Some(Wants::Queued)), ("acked", Some(Wants::Confirmed)), ("durable", None)];
+    let level = asked.parameters.choice("level", &levels)?;
+    let is_retained = asked.parameters.switch("retain")? || asked.parameters.switch("clear")?;
+    // A report of no subscribers would pass for success.
+    if level == Some(None) || store::is_store_topic(&asked.name) && !is_retained {
+        return Box::pin(store::publish(session, asked)).await;
     }
-    let (required, deadline) = (parameters.switch("require-subscribers")?, timeout(&parameters, session)?);
+    let (Asked { name: topic, parameters, request, .. }, level) = (asked, level.flatten());
+    let (topic, id) = (topic.as_str(), parameters.id()?);
+    let (required, deadline) = (parameters.switch("require-subscribers")?, parameters.timeout(session.context())?);
     let (headers, payload) = message::read(request, &parameters, session.context()).await?;
     let (options, entry) = (options(&parameters, &payload)?, Entry { id, headers: &headers, payload: &payload });
     session.publish_now(topic, options, entry, |submission| {
@@ -58,10 +53,6 @@ fn options(parameters: &Parameters, payload: &[u8]) -> Result<PublishOptions, Ht
     let ttl_ms = u32::try_from(parameters.duration("ttl")?.unwrap_or_default().as_millis());
     let ttl_ms = ttl_ms.map_err(|_| HttpError::bad_request("parameter ttl is longer than 49 days"))?;
     Ok(PublishOptions { report: true, retain: retain || clear, ttl_ms })
-}
-
-fn timeout(parameters: &Parameters, session: &ClientSession) -> Result<Duration, HttpError> {
-    Ok(parameters.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT).min(session.context().limits.max_deadline))
 }
 
 fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Response, HttpError> {
@@ -90,9 +81,9 @@ fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Resp
     Ok(json_response(status, &body))
 }
 
-pub(super) async fn request(session: &mut ClientSession, name: &str, request: Request) -> Result<Response, HttpError> {
-    let parameters = Parameters::parse(request.uri(), &["timeout", "header"])?;
-    let limit = timeout(&parameters, session)?;
+pub(super) async fn request(session: &mut ClientSession, asked: Asked) -> Result<Response, HttpError> {
+    let Asked { name, parameters, request, .. } = asked;
+    let (name, limit) = (name.as_str(), parameters.timeout(session.context())?);
     let (headers, payload) = message::read(request, &parameters, session.context()).await?;
     let (inbox, now) = (format!("_INBOX.{:032x}", rand::random::<u128>()), Instant::now());
     session.requests().report_no_responders = true;
@@ -129,8 +120,7 @@ async fn next_message(session: &mut ClientSession) -> Result<Slice, HttpError> {
     }
 }
 
-pub(super) fn last(session: &mut ClientSession, topic: &str, request: &Request) -> Result<Response, HttpError> {
-    Parameters::parse(request.uri(), &[])?;
+pub(super) fn last(session: &mut ClientSession, topic: &str) -> Result<Response, HttpError> {
     validate_topic(topic).map_err(|error| HttpError::bad_request(error.to_string()))?;
     let now = Instant::now();
     session.subscribe(Subscribe { pattern: topic, last: true, ..Subscribe::default() }, now)?;

@@ -58,7 +58,7 @@ pub(super) async fn read(
     Ok((headers, payload))
 }
 
-async fn read_body(body: Body, context: &Context) -> Result<Bytes, HttpError> {
+pub(super) async fn read_body(body: Body, context: &Context) -> Result<Bytes, HttpError> {
     let limit = context.limits.message.payload;
     let too_large = || context.over_limit(Limit::MessageBytes, limit).into();
     if body.size_hint().lower() > limit as u64 {

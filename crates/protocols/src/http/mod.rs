@@ -1,12 +1,25 @@
-//! HTTP/1.1: publish, request and subscribe by URL, and the upgrade to WebSocket. `docs/web.md` describes the paths.
+//! HTTP/1.1: the API, the files of the console, and the upgrade to WebSocket. `routes` lists the paths, and `docs/web.md`
+//! describes them.
 
+mod admin;
+mod api;
+mod asked;
 mod client;
+mod console;
 mod error;
+mod events;
 mod exchange;
+mod login;
 mod message;
+mod openapi;
 pub(crate) mod origin;
 mod parameters;
+mod routes;
+mod services;
+pub(crate) mod store;
 mod subscribe;
+mod tickets;
+mod topics;
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -22,13 +35,15 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use percent_encoding::percent_decode_str;
+use sinew_observe::{Readings, console_file};
 use socket2::{SockRef, TcpKeepalive};
 use tracing::{debug, info};
 use tungstenite::handshake::derive_accept_key;
 
+use self::api::Api;
+pub use self::console::Console;
 use self::client::HttpClient;
-use self::error::HttpError;
+use self::error::{HttpError, ok};
 use self::origin::{Origins, cors_headers};
 use crate::address::Protocol;
 use crate::connection::{ByteStream, Connection, Remote};
@@ -39,30 +54,38 @@ use crate::websocket::WebSocketStream;
 /// The most bytes of a request's line and headers, and of a response that waits to be written.
 const MAX_BUFFER: usize = 64 << 10;
 
-const USAGE: &str = "use POST /pub/TOPIC, GET /sub/PATTERN, POST /req/NAME or GET /last/TOPIC";
-
 /// Serves the NATS or MQTT client of a WebSocket.
 type Upgraded = Box<dyn Fn(Protocol, Connection) + Send + Sync>;
 
 pub(crate) struct HttpServer {
     context: Arc<Context>,
     origins: Origins,
+    api: Api,
     upgraded: Upgraded,
 }
 
 impl HttpServer {
     pub(crate) fn new(context: &Arc<Context>, origins: &[String], upgraded: Upgraded) -> Arc<Self> {
-        Arc::new(Self { context: Arc::clone(context), origins: Origins::new(origins), upgraded })
+        Arc::new(Self {
+            context: Arc::clone(context),
+            origins: Origins::new(origins),
+            api: Api::default(),
+            upgraded,
+        })
     }
 
-    pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted) {
+    pub(crate) fn export(&self, readings: &Readings) {
+        self.api.export(readings);
+    }
+
+    pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted, console: Arc<Console>) {
         let (context, remote) = (&self.context, accepted.remote);
         // A subscriber sends nothing, so only TCP can find out that its host is gone.
         let probes = TcpKeepalive::new().with_time(context.limits.idle_timeout);
         let _optional = SockRef::from(&accepted.stream).set_tcp_keepalive(&probes);
         let Ok(Ok(1)) = context.handshake_step(remote.address, accepted.stream.peek(&mut [0])).await else { return };
         let Some((stream, pending)) = accepted.into_stream(context).await else { return };
-        let client = Arc::new(HttpClient::new(Arc::clone(context), remote, pending));
+        let client = Arc::new(HttpClient::new(Arc::clone(context), console, remote, pending));
         if let Some(Err(error)) = context.abort.run_until_cancelled(self.serve_requests(stream, client)).await {
             debug!(protocol = "http", remote = %remote.address, %error, "connection failed");
         }
@@ -74,7 +97,7 @@ impl HttpServer {
         stream: Box<dyn ByteStream>,
         client: Arc<HttpClient>,
     ) -> BoxFuture<'static, hyper::Result<()>> {
-        let server = Arc::clone(self);
+        let (server, watched) = (Arc::clone(self), Arc::clone(&client));
         let service = service_fn(move |request: Request<Incoming>| {
             let (server, client) = (Arc::clone(&server), Arc::clone(&client));
             async move { Ok::<_, Infallible>(server.respond(&client, request.map(Body::new)).await) }.boxed()
@@ -87,14 +110,22 @@ impl HttpServer {
             if draining.poll_unpin(cx).is_ready() {
                 connection.as_mut().graceful_shutdown();
             }
-            connection.poll_unpin(cx)
+            let result = connection.poll_unpin(cx);
+            // Polled last, because a request that has just ended leaves its session idle.
+            if result.is_pending() && watched.poll_dismissed(cx).is_ready() {
+                connection.as_mut().graceful_shutdown();
+                return connection.poll_unpin(cx);
+            }
+            result
         }))
     }
 
     async fn respond(self: Arc<Self>, client: &HttpClient, request: Request) -> Response {
-        let mut response = match self.origins.check(request.headers()) {
-            Ok(()) => (cors_headers(request.headers()), self.route(client, request).await).into_response(),
-            Err(reason) => {
+        let file = file(&request);
+        let mut response = match (self.origins.check(request.headers(), file.is_some()), file) {
+            (Ok(()), Some(file)) => (cors_headers(request.headers()), file).into_response(),
+            (Ok(()), None) => (cors_headers(request.headers()), self.route(client, request).await).into_response(),
+            (Err(reason), _) => {
                 // A browser hides this response from the page, so the log is where a developer finds the cause.
                 info!(protocol = "http", remote = %client.remote.address, reason, "request refused");
                 self.context.metrics.handshakes_failed.inc();
@@ -102,8 +133,10 @@ impl HttpServer {
             }
         };
         let must_close = !client.may_stay() && response.status() != StatusCode::SWITCHING_PROTOCOLS;
-        let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
-        // A publisher chooses the payload and its media type, so a browser must never run it.
+        let mut set =
+            |name, value| _ = response.headers_mut().entry(name).or_insert_with(|| HeaderValue::from_static(value));
+        // A publisher chooses the payload and its media type, so a browser must never run it. Only the console's files
+        // come with a policy of their own.
         set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
         set(header::CONTENT_SECURITY_POLICY, "sandbox");
         set(header::CACHE_CONTROL, "no-store");
@@ -114,27 +147,13 @@ impl HttpServer {
     }
 
     async fn route(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
-        if request.headers().get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket")) {
+        if is_upgrade(&request) {
             return self.upgrade(client, request);
         }
         if request.method() == Method::OPTIONS {
             return Ok(StatusCode::NO_CONTENT.into_response());
         }
-        let (action, name) = Action::parse(request.uri().path())?;
-        let is_head = request.method() == Method::HEAD && matches!(action, Action::Last);
-        if request.method() != action.method() && !is_head {
-            let error = HttpError(StatusCode::METHOD_NOT_ALLOWED, format!("this path needs {}", action.method()));
-            return Ok(([(header::ALLOW, action.method())], error).into_response());
-        }
-        let mut login = client.log_in(request.headers()).await?;
-        let response = match action {
-            Action::Subscribe => return subscribe::subscribe(login.session, &name, &request),
-            Action::Publish => exchange::publish(&mut login.session, &name, request).await,
-            Action::Request => exchange::request(&mut login.session, &name, request).await,
-            Action::Last => exchange::last(&mut login.session, &name, &request),
-        };
-        client.keep(login);
-        response
+        self.api.respond(client, request).await
     }
 
     /// MQTT clients name their subprotocol, and NATS clients name none. The path does not matter.
@@ -165,38 +184,21 @@ impl HttpServer {
     }
 }
 
+fn is_upgrade(request: &Request) -> bool {
+    request.headers().get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// What is the same on every node, and needs no login.
+fn file(request: &Request) -> Option<Response> {
+    match request.uri().path() {
+        _ if !matches!(*request.method(), Method::GET | Method::HEAD) || is_upgrade(request) => None,
+        "/openapi.json" => Some(ok(&openapi::DESCRIPTION)),
+        path => console_file(path, request.headers()),
+    }
+}
+
 impl std::fmt::Debug for HttpServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("HttpServer").field("origins", &self.origins).finish_non_exhaustive()
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-enum Action {
-    Publish,
-    Subscribe,
-    Request,
-    Last,
-}
-
-impl Action {
-    /// Returns the action and the name that follows it in the path.
-    fn parse(path: &str) -> Result<(Self, String), HttpError> {
-        let (action, name) = match path.trim_start_matches('/').split_once('/') {
-            Some(("pub", name)) => (Self::Publish, name),
-            Some(("sub", name)) => (Self::Subscribe, name),
-            Some(("req", name)) => (Self::Request, name),
-            Some(("last", name)) => (Self::Last, name),
-            _ => return Err(HttpError(StatusCode::NOT_FOUND, format!("unknown path: {USAGE}"))),
-        };
-        let name = percent_decode_str(name).decode_utf8();
-        Ok((action, name.map_err(|_| HttpError::bad_request("the name in the path is not UTF-8"))?.into_owned()))
-    }
-
-    const fn method(self) -> &'static str {
-        match self {
-            Self::Publish | Self::Request => "POST",
-            Self::Subscribe | Self::Last => "GET",
-        }
     }
 }

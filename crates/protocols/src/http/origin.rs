@@ -46,8 +46,8 @@ impl Origins {
         Self(entries.iter().map(|entry| normalize(entry)).collect())
     }
 
-    /// The error says why the request is refused.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), String> {
+    /// The error says why the request is refused. Any site may link to what `is_public`: it holds no data.
+    pub(super) fn check(&self, headers: &HeaderMap, is_public: bool) -> Result<(), String> {
         if self.0.iter().any(|entry| entry == "*") {
             return Ok(());
         }
@@ -69,6 +69,7 @@ impl Origins {
                 Err(format!("the origin {origin} is not allowed: add it to the node's setting http.origins"))
             }
             (None, None | Some("same-origin" | "none")) => Ok(()),
+            (None, Some(_)) if is_public => Ok(()),
             // An image or a link has no Origin, and could consume the messages of a queue group.
             (None, Some(_)) => Err("a request from another site needs an Origin header".to_owned()),
         }
@@ -87,9 +88,14 @@ pub(super) fn cors_headers(request: &HeaderMap) -> HeaderMap {
     let Some(origin) = request.get(header::ORIGIN) else { return headers };
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
     headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
-    if let Some(wanted) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
-        headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+    for (asked, allowed) in [
+        (header::ACCESS_CONTROL_REQUEST_HEADERS, header::ACCESS_CONTROL_ALLOW_HEADERS),
+        (header::ACCESS_CONTROL_REQUEST_METHOD, header::ACCESS_CONTROL_ALLOW_METHODS),
+    ] {
+        if let Some(wanted) = request.get(asked) {
+            headers.insert(allowed, wanted.clone());
+            headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+        }
     }
     headers
 }
@@ -116,7 +122,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert("host", HeaderValue::from_static(host));
             headers.insert(name, HeaderValue::from_static(value));
-            assert_eq!(origins.check(&headers).is_ok(), passes, "{headers:?}");
+            assert_eq!(origins.check(&headers, false).is_ok(), passes, "{headers:?}");
         }
         assert!(check_origin_entry("https://app.example/page").is_err());
     }

@@ -5,23 +5,35 @@ use std::time::Duration;
 
 use axum::extract::Query;
 use axum::http::Uri;
+use sinew_wire::MAX_ID;
+use sinew_wire::stream::Start;
 
 use super::error::HttpError;
+use crate::context::Context;
+use crate::start::parse_start;
 
-#[derive(Debug)]
+/// How long a request waits for its reply, and a publish for its result.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Rows in a page.
+const DEFAULT_LIMIT: usize = 100;
+const MAX_LIMIT: usize = 1_000;
+
+/// Has no `Debug`, because one may be a ticket.
 pub(super) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
-    /// In names, `_` may stand for `-`.
-    pub(super) fn parse(uri: &Uri, known: &[&str]) -> Result<Self, HttpError> {
+    /// `known` are separated by spaces. In names, `_` may stand for `-`.
+    pub(super) fn parse(uri: &Uri, known: &str) -> Result<Self, HttpError> {
         let Query(mut pairs): Query<Vec<(String, String)>> =
             Query::try_from_uri(uri).map_err(|error| HttpError::bad_request(error.body_text()))?;
+        let known: Vec<_> = known.split_whitespace().collect();
         // jQuery adds it to defeat caches.
         pairs.retain(|(name, _)| name != "_");
         for (name, _) in &mut pairs {
             let typed = std::mem::take(name);
             *name = typed.replace('_', "-");
-            if !known.contains(&name.as_str()) {
+            if !known.contains(&name.as_str()) && name != "ticket" {
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
                 return Err(HttpError::bad_request(format!("unknown parameter {typed:?}: this path takes {known}")));
             }
@@ -57,10 +69,66 @@ impl Parameters {
         Ok(value.unwrap_or_else(|| self.all(name).next().is_some()))
     }
 
-    pub(super) fn duration(&self, name: &'static str) -> Result<Option<Duration>, HttpError> {
+    pub(super) fn choice<T: Copy>(&self, name: &'static str, choices: &[(&str, T)]) -> Result<Option<T>, HttpError> {
         self.get(name, |text| {
-            let duration = humantime::parse_duration(text).ok().filter(|duration| duration.as_millis() > 0);
-            duration.ok_or("write a duration of at least 1ms, like 250ms, 5s or 2m")
+            let chosen = choices.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
+            let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
+            chosen.ok_or_else(|| format!("write {}", words.join(" or ")))
         })
     }
+
+    pub(super) fn duration(&self, name: &'static str) -> Result<Option<Duration>, HttpError> {
+        self.get(name, parse_duration)
+    }
+
+    /// 0 if it is absent.
+    pub(super) fn millis(&self, name: &'static str) -> Result<u64, HttpError> {
+        Ok(self.duration(name)?.map_or(0, |duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+    }
+
+    pub(super) fn positive(&self, name: &'static str) -> Result<Option<u64>, HttpError> {
+        self.get(name, parse_positive)
+    }
+
+    /// Fails if one of these is given, although it would have no effect.
+    pub(super) fn refuse(&self, names: &[&'static str], reason: &str) -> Result<(), HttpError> {
+        let given = names.iter().find(|name| self.all(name).next().is_some());
+        given.map_or(Ok(()), |name| Err(HttpError::bad_request(format!("parameter {name}: {reason}"))))
+    }
+
+    pub(super) fn timeout(&self, context: &Context) -> Result<Duration, HttpError> {
+        Ok(self.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT).min(context.limits.max_deadline))
+    }
+
+    pub(super) fn id(&self) -> Result<&[u8], HttpError> {
+        let id = Some(self.text("id").unwrap_or_default().as_bytes()).filter(|id| id.len() <= MAX_ID);
+        id.ok_or_else(|| HttpError::bad_request(format!("parameter id is longer than {MAX_ID} bytes")))
+    }
+
+    pub(super) fn limit(&self) -> Result<usize, HttpError> {
+        let in_range = |text: &str| text.parse().ok().filter(|limit| (1..=MAX_LIMIT).contains(limit));
+        let limit = self.get("limit", |text| in_range(text).ok_or_else(|| format!("write 1 to {MAX_LIMIT}")))?;
+        Ok(limit.unwrap_or(DEFAULT_LIMIT))
+    }
+
+    pub(super) fn preview(&self) -> Result<Option<usize>, HttpError> {
+        self.get("preview", |text| text.parse().map_err(|_| "write a number of bytes"))
+    }
+
+    pub(super) fn start(&self) -> Result<Option<Start>, HttpError> {
+        // In a URL, the `+` before a time's offset arrives as a space.
+        self.get("from", |text| {
+            let with_plus = text.rsplit_once(' ').map(|(time, offset)| format!("{time}+{offset}"));
+            parse_start(text).or_else(|error| with_plus.map_or(Err(error), |text| parse_start(&text)))
+        })
+    }
+}
+
+pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let duration = humantime::parse_duration(text).ok().filter(|duration| duration.as_millis() > 0);
+    duration.ok_or("write a duration of at least 1ms, like 250ms, 5s or 2m")
+}
+
+pub(super) fn parse_positive(text: &str) -> Result<u64, &'static str> {
+    text.parse().ok().filter(|number| *number > 0).ok_or("write a number above 0")
 }

@@ -10,6 +10,7 @@ mod requests;
 mod resume;
 mod runs;
 mod settle;
+mod single;
 mod statistics;
 mod subscriptions;
 mod warnings;
@@ -237,6 +238,7 @@ impl ClientSession {
                 self.phase = Phase::LeavingAt(Instant::now() + delay);
             }
             ClientEvent::Abort => return Err(Refusal::Draining),
+            ClientEvent::Dismissed => return Err(sinew_peers::dismissal()),
         }
         Ok(())
     }

@@ -9,6 +9,7 @@
 //! reads on any replica. No node repeats a client's request: after a failure it says so, and the SDK sends it again.
 
 mod authorize;
+mod caller;
 mod capture;
 mod errand;
 mod execute;
@@ -24,6 +25,7 @@ mod session;
 mod streams;
 mod topics;
 
+pub use caller::Caller;
 pub use capture::Settle;
 pub use session::StreamSession;
 pub use streams::Streams;

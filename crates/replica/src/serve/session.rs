@@ -27,7 +27,7 @@ use super::route::Router;
 const WINDOW_BYTES: usize = 16 << 20;
 
 /// Bytes of memory charged for each request in addition to its size.
-const REQUEST_OVERHEAD: usize = 2 << 10;
+pub(super) const REQUEST_OVERHEAD: usize = 2 << 10;
 
 const MAX_OPEN: usize = WINDOW_BYTES / REQUEST_OVERHEAD;
 
@@ -35,7 +35,7 @@ const MAX_OPEN: usize = WINDOW_BYTES / REQUEST_OVERHEAD;
 const MAX_WORKERS: usize = 4_096;
 
 /// How long a session tries to finish its work after its connection has ended.
-const CLEANUP_TIME: Duration = Duration::from_secs(10);
+pub(super) const CLEANUP_TIME: Duration = Duration::from_secs(10);
 
 /// What the sessions of a node share.
 #[derive(Debug)]

@@ -9,11 +9,13 @@ use sinew_core::Budget;
 use sinew_observe::Readings;
 use sinew_pubsub::{Origin, PubSub};
 use sinew_stream::{ClientId, Location, State};
+use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::stream::{ConsumerInfo, StreamInfo};
 use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::caller::Caller;
 use super::capture::Settle;
 use super::execute::Executor;
 use super::local::Local;
@@ -62,6 +64,11 @@ impl Streams {
     ) -> StreamSession {
         let client = ClientId { peer: origin.peer, instance: origin.instance };
         StreamSession::start(&self.context, client, permit, outgoing, limits)
+    }
+
+    /// Serves a client that makes single requests. Its messages are stored under the id `peer`.
+    pub fn caller(&self, peer: PeerId, permit: Permit) -> Caller {
+        Caller { context: Arc::clone(&self.context), peer, permit }
     }
 
     /// The streams in this node's replica, sorted by name. Empty without a replica.

@@ -11,11 +11,12 @@ use sinew_wire::{PeerId, ProviderHealth, live};
 use crate::calls::entry::{Caching, CallEntry, FailedAttempt, ReplyTo, Stage};
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::link::{CallLink, PeerKind};
+use crate::calls::procedure::Procedure;
 use crate::calls::replies::TOO_LATE;
 use crate::calls::router::Router;
 use crate::calls::service_time::TimeSample;
 use crate::calls::table::{Step, Stepped};
-use crate::choice::Outcome;
+use crate::choice::{Outcome, Pick};
 
 /// Replies up to this size are sent even if the call queue and its backlog are full.
 const SMALL: usize = 1 << 10;
@@ -44,6 +45,14 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
+    /// Enters the end of an attempt into its provider's statistics.
+    fn record(self, procedure: &Procedure, pick: &Pick, reply: &Reply<'_>, took: Duration, now: Instant) {
+        if matches!((self, reply.status), (Self::Replied, Status::Application)) {
+            procedure.count_error(pick);
+        }
+        procedure.finished(pick, self.outcome(reply, took), took, now);
+    }
+
     /// The outcome to record for the provider.
     fn outcome(self, reply: &Reply<'_>, took: Duration) -> Outcome {
         match self {
@@ -150,7 +159,7 @@ impl Router {
         self.release(attempt, stage, Ending { dispatching, cause, sample: TimeSample::Unknown }, now);
         let attempt = attempt.call.attempt(attempt.index.wrapping_add(1));
         if let Some(pick) = pick {
-            procedure.finished(&pick, cause.outcome(reply, took), took, now);
+            cause.record(&procedure, &pick, reply, took, now);
         }
         if procedure.may_retry(reply.status, now) {
             self.counts.retried.inc();
@@ -202,7 +211,7 @@ impl Router {
         if let Some(route) = &mut entry.route
             && let Some(pick) = route.pick.take()
         {
-            route.procedure.finished(&pick, cause.outcome(reply, took), took, now);
+            cause.record(&route.procedure, &pick, reply, took, now);
         }
         let reply = &entry.end(reply);
         match &entry.reply_to {

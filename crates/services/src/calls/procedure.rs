@@ -191,6 +191,10 @@ impl Procedure {
         state.balancer.finished(pick, outcome, now);
     }
 
+    pub(crate) fn count_error(&self, pick: &Pick) {
+        self.state.lock().balancer.count_error(pick);
+    }
+
     /// Reports that a link to `node` is up again.
     pub(crate) fn reached(&self, node: &PeerId) {
         self.state.lock().balancer.reached(node);

@@ -124,6 +124,11 @@ impl Balancer {
         }
     }
 
+    /// Counts an error of the application, for viewers. It has no effect on the choice.
+    pub fn count_error(&mut self, pick: &Pick) {
+        self.pool.change_picked(pick, |instance| instance.errors += 1);
+    }
+
     /// Reports that `node` is reachable again. The next calls probe its instances that have open breakers.
     pub fn reached(&mut self, node: &PeerId) {
         self.pool.wake_those(|id| id.node == *node);

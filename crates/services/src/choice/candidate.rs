@@ -129,4 +129,6 @@ pub struct InstanceView {
     pub started: u64,
     /// How many of those failed, timed out or were lost.
     pub failed: u64,
+    /// How many others it answered with an error of the application.
+    pub errors: u64,
 }

@@ -61,6 +61,7 @@ pub(crate) struct InstanceStats {
     turn: u64,
     started: u64,
     failed: u64,
+    pub(crate) errors: u64,
     pub(crate) position: Position,
 }
 
@@ -105,6 +106,7 @@ impl InstanceStats {
             turn: 0,
             started: 0,
             failed: 0,
+            errors: 0,
             position: Position::Nowhere,
         }
     }
@@ -219,6 +221,7 @@ impl InstanceStats {
             foreign: self.load(now).saturating_sub(self.in_flight),
             started: self.started,
             failed: self.failed,
+            errors: self.errors,
         }
     }
 }

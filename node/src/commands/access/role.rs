@@ -50,7 +50,7 @@ fn everything(flags: &RuleFlags, verb: Verb) -> &'static [&'static str] {
         _ if flags.deny.iter().any(|(denied, pattern)| *denied == verb && pattern == ">") => &[">"],
         Verb::Publish => &[">", "$kv.>", "$queue.>", "$SRV.>"],
         Verb::Subscribe => &[">", "$kv.>", "$queue.>", "$dead.>", "$SRV.>"],
-        Verb::Manage => &[">", "$store"],
+        Verb::Manage => &[">", "$store", "$admin"],
         Verb::Call | Verb::Serve => &[">"],
     }
 }

@@ -1,0 +1,69 @@
+// Requests to the node's HTTP API. The login is kept for this tab only, and never in a cookie.
+
+const KEY = 'sinew-login';
+
+/** The answer of `/whoami`. */
+export const me = { name: null, admin: false, access_list: false, allowed: null };
+
+let authorization = null;
+try {
+  authorization = sessionStorage.getItem(KEY);
+} catch {
+  // Without storage the login lasts until the page is loaded again.
+}
+
+export const hasLogin = () => authorization !== null;
+
+/** @param {string | null} header */
+export function setLogin(header) {
+  authorization = header;
+  try {
+    if (header === null) sessionStorage.removeItem(KEY);
+    else sessionStorage.setItem(KEY, header);
+  } catch {
+    // As above.
+  }
+}
+
+export class Failure extends Error {
+  /** @param {number} status 0 without a response @param {string} text */
+  constructor(status, text) {
+    super(text);
+    this.status = status;
+  }
+}
+
+/** @param {...(string | number)} names */
+export const path = (...names) => `/${names.map(encodeURIComponent).join('/')}`;
+
+/**
+ * Fails unless the status is a success, or one of `also`.
+ * @param {string} method
+ * @param {string} url
+ * @param {{ query?: object, body?: BodyInit, headers?: object, also?: number[], signal?: AbortSignal }} options
+ */
+export async function send(method, url, { query = {}, body, headers = {}, also = [], signal } = {}) {
+  const pairs = Object.entries(query).flatMap(([name, values]) => [values].flat().map((value) => [name, value]));
+  const search = new URLSearchParams(pairs.filter(([, value]) => ![undefined, null, '', false].includes(value)));
+  const all = { ...headers, ...(authorization && { authorization }) };
+  // With credentials, the browser would answer a 401 with a dialog of its own.
+  const request = fetch(search.size ? `${url}?${search}` : url, { method, body, headers: all, signal, credentials: 'omit' });
+  const response = await request.catch(() => Promise.reject(new Failure(0, 'the node does not answer')));
+  if (response.ok || also.includes(response.status)) return response;
+  const { error } = await response.json().catch(() => ({}));
+  throw new Failure(response.status, error ?? `the node answered with status ${response.status}`);
+}
+
+/** @param {string} url @param {object} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */
+export const get = async (url, query, signal) => (await send('GET', url, { query, signal })).json();
+
+/** @param {string} pattern @param {string} topic */
+export function matches(pattern, topic) {
+  const [wanted, tokens] = [pattern.split('.'), topic.split('.')];
+  if (topic.startsWith('$') && !pattern.startsWith('$')) return false;
+  const fits = wanted.every((token, at) => at < tokens.length && ['*', '>', tokens[at]].includes(token));
+  return fits && (wanted.at(-1) === '>' || wanted.length === tokens.length);
+}
+
+/** Whether to offer an action. The node decides whether it is allowed. @param {string} verb @param {string} name */
+export const may = (verb, name) => !me.allowed || me.allowed[verb].some((pattern) => matches(pattern, name));

@@ -1,0 +1,67 @@
+// The clients of all nodes, with their subscriptions.
+
+import { count, duration } from '../format.js';
+import { address } from '../pages.js';
+import { counted } from '../problems.js';
+import { get, path, send } from './api.js';
+import { bar, button, card, detail, facts, fill, h, lacking, link, poll, report, search, split, status, table } from './ui.js';
+
+const keyOf = (client) => `${client.node} ${client.session}`;
+const nameOf = (client) => client.name || `Client ${client.session}`;
+
+/** @type {import('../pages.js').Page} */
+export function clients(host, signal) {
+  const [outcome, filter] = [status(), search('Search names, logins, addresses and subscriptions', () => refresh())];
+  const list = table(
+    'Clients',
+    [
+      ['Client', (row) => link(nameOf(row), address('clients', row.node, row.session))],
+      ['Login', (row) => row.access_name ?? '–', 'wide'],
+      ['Node', (row) => row.node_name],
+      ['Protocol', (row) => row.protocol, 'extra'],
+      ['Subscriptions', (row) => h('code', {}, row.patterns.slice(0, 5).map((one) => one.pattern).join(' ')), 'fill'],
+      ['Connected', (row) => duration(row.connected_seconds), 'num extra'],
+      ['Queued', (row) => count(row.queued), 'num extra'],
+      ['Missed', (row) => count(row.missed), 'num extra'],
+    ],
+    keyOf,
+  );
+  let [rows, redraw] = [null, () => {}];
+  const refresh = poll(signal, 2000, outcome, async () => {
+    const answer = await get('/clients', { q: filter.value.trim(), limit: 200 }, signal);
+    list.show((rows = answer.clients));
+    redraw();
+    const more = answer.total > rows.length ? `, of which these ${rows.length} are furthest behind` : '';
+    return `${counted(answer.total, 'client')}${more}.${lacking(answer.missing)}`;
+  });
+
+  const open = (pane, [node, session]) => {
+    const [figures, done] = [h('div'), status()];
+    const patterns = table(
+      'Subscriptions',
+      [
+        ['Subscription', (row) => h('code', {}, row.pattern), 'wrap'],
+        ['Queue group', (row) => row.queue ?? '–'],
+      ],
+      (row) => `${row.pattern} ${row.queue}`,
+    );
+    const disconnect = () => send('DELETE', path('clients', node, session)).then(refresh).then(() => 'Disconnected. It may connect again, unless you revoke its login.');
+    const action = button('Disconnect', () => confirm('Disconnect this client?') && report(done, disconnect), 'danger');
+    const box = detail('Client', address('clients'), figures, patterns.element, bar(action), done);
+    redraw = () => {
+      const client = rows?.find((row) => keyOf(row) === `${node} ${session}`);
+      action.hidden = !client;
+      patterns.show(client?.patterns ?? []);
+      if (!client) return fill(figures, rows && 'It is gone, or not in this list.');
+      fill(box.querySelector('h2'), nameOf(client));
+      const { access_name: Login, node_name: Node, remote: Address } = client;
+      const counts = { Subscriptions: count(client.subscriptions), Queued: count(client.queued), Missed: count(client.missed) };
+      const Protocol = `${client.protocol} over ${client.transport}`;
+      fill(figures, facts({ Login, Node, Address, Protocol, Connected: duration(client.connected_seconds), ...counts }));
+    };
+    pane.append(box);
+    redraw();
+  };
+  const navigate = split(host, signal, card(bar(filter), list.element, outcome), open, 'even');
+  return (names) => (list.choose(names.join(' ')), navigate(names));
+}

@@ -1,0 +1,62 @@
+// Dead letters: read one, and requeue or drop it.
+
+import { address } from '../pages.js';
+import { get, path, send } from './api.js';
+import { bytesOf, preview, viewer } from './payload.js';
+import { bar, button, card, detail, facts, link, note, pager, poll, report, search, split, status, table, when } from './ui.js';
+
+/** @type {import('../pages.js').Page} */
+export function dead(host, signal) {
+  const [outcome, done, pages] = [status(), status(), pager(() => refresh(), ['Newer', 'Older'])];
+  const stream = search('Only this queue or stream', () => pages.reset());
+  const origin = (row) => row.topic.split('.').slice(1);
+  const list = table(
+    'Dead letters',
+    [
+      ['Letter', (row) => link(`Number ${row.seq}`, address('dead', origin(row)[0], row.seq))],
+      ['From', (row) => origin(row)[0]],
+      ['Consumer', (row) => origin(row)[1], 'extra'],
+      ['Payload', preview, 'fill'],
+      ['Given up', (row) => when(row.time), 'num wide'],
+    ],
+    (row) => row.seq,
+  );
+  const refresh = poll(signal, 3000, outcome, async () => {
+    const page = await get('/dead', { stream: stream.value.trim(), before: pages.start(), limit: 50, preview: 120 }, signal);
+    list.show(page.messages);
+    pages.show(page.next);
+    if (page.messages.length > 0) return;
+    return page.next ? 'These were all dealt with. There are older ones.' : 'No dead letters. A job or message that fails too often ends up here.';
+  });
+
+  const open = (pane, [name, seq], ending) => {
+    const [payload, problem] = [viewer(), status()];
+    const box = detail(`Dead letter ${seq}`, address('dead'), problem);
+    const close = (method, url, text) =>
+      report(problem, async () => {
+        await send(method, url);
+        await report(done, async () => text);
+        location.hash = address('dead');
+        await refresh();
+      });
+    pane.append(box);
+    report(problem, async () => {
+      const [letter] = (await get('/dead', { before: Number(seq) + 1, limit: 1 }, ending)).messages;
+      if (letter?.seq !== Number(seq)) return 'It was requeued or dropped, or has expired.';
+      payload.show(bytesOf(letter), letter.headers);
+      const isJob = letter.source_topic.startsWith('$queue.');
+      const requeue = button('Requeue', () => close('POST', path('dead', seq, 'requeue'), `Dead letter ${seq} is back in ${name}.`), 'primary');
+      const drop = () => confirm(`Drop dead letter ${seq}?`) && close('DELETE', path('dead', seq), `Dead letter ${seq} is dropped.`);
+      const from = link(name, address(isJob ? 'queues' : 'streams', name));
+      const figures = { From: from, Topic: !isJob && letter.source_topic, 'Number there': String(letter.source_seq), 'Given up': when(letter.time) };
+      problem.before(facts(figures), payload.element, bar(requeue, button('Drop', drop, 'danger')));
+      if (!isJob) problem.before(note('Requeuing stores it again on its topic, so every consumer and subscriber gets it once more.'));
+    });
+  };
+  const navigate = split(host, signal, card(bar(stream), done, list.element, pages.element, outcome), open, 'even');
+  return (names) => {
+    if (names.length === 1) [stream.value] = names;
+    list.choose(Number(names[1]));
+    navigate(names.length > 1 ? names : []);
+  };
+}

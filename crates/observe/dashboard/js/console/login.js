@@ -1,0 +1,46 @@
+// Asks for a login of the access list, if the node wants one.
+
+import { byId, say } from '../dom.js';
+import { get, hasLogin, me, setLogin } from './api.js';
+import { card, field, form, h, note } from './ui.js';
+
+/** Returns once the node accepts this browser. */
+export async function logIn() {
+  const isAsked = location.hash === '#/login';
+  if (isAsked) history.replaceState(null, '', '/');
+  Object.assign(me, isAsked ? await ask() : await get('/whoami').catch(ask));
+  const button = byId('account');
+  button.hidden = !me.access_list;
+  say(button, hasLogin() ? `Log out ${me.name ?? ''}` : 'Log in');
+  button.addEventListener('click', () => {
+    if (!hasLogin()) history.replaceState(null, '', '#/login');
+    setLogin(null);
+    location.reload();
+  });
+  return me;
+}
+
+function ask() {
+  const user = h('input', { name: 'user', autocomplete: 'username', autocapitalize: 'none', required: '' });
+  const password = h('input', { name: 'password', type: 'password', autocomplete: 'current-password', required: '' });
+  const others = [...document.querySelectorAll('[data-pages], #pages, .about, .title')];
+  for (const part of others) part.classList.add('absent');
+  return new Promise((loggedIn) => {
+    const submit = async () => {
+      const bytes = new TextEncoder().encode(`${user.value.trim()}:${password.value}`);
+      setLogin(`Basic ${btoa(String.fromCharCode(...bytes))}`);
+      const answer = await get('/whoami').catch((error) => {
+        setLogin(null);
+        throw error;
+      });
+      for (const part of others) part.classList.remove('absent');
+      loggedIn(answer);
+    };
+    const hint = note('An operator creates a login with ', h('code', {}, 'sinew grant NAME --secret'), '.');
+    const box = card(h('h1', {}, 'Log in'), form('Log in', submit, [field('User', user), field('Password', password)]), hint);
+    box.classList.add('login');
+    byId('page').replaceChildren(box);
+    byId('page').hidden = false;
+    user.focus();
+  });
+}

@@ -1,0 +1,80 @@
+// Services: a search, the providers of one, and a form to call it.
+
+import { count, latency, short } from '../format.js';
+import { address } from '../pages.js';
+import { get, path, send } from './api.js';
+import { editor, headersOf, viewer } from './payload.js';
+import { badge, bar, card, detail, form, h, lacking, link, note, pager, poll, search, split, status, table } from './ui.js';
+
+/** A provider's state follows from its calls in about this time. */
+const RECENT_MS = 30_000;
+
+/** @type {import('../pages.js').Page} */
+export function services(host, signal) {
+  const [outcome, pages] = [status(), pager(() => refresh())];
+  const words = search('Find by words: print a label', () => pages.reset());
+  const name = (row) => [link(row.name, address('services', row.name)), row.about && note(row.about)];
+  const list = table(
+    'Services',
+    [
+      ['Service', name, 'wrap'],
+      ['Providers', (row) => count(row.instances), 'num'],
+      ['Nodes', (row) => count(row.nodes), 'num extra'],
+    ],
+    (row) => row.name,
+  );
+  const refresh = poll(signal, 5000, outcome, async () => {
+    const q = words.value.trim();
+    const { services: rows, next } = await get('/services', { q, after: !q && pages.start() }, signal);
+    list.show(rows);
+    pages.show(next);
+    if (rows.length === 0) return q ? 'No service fits these words. Try others.' : 'There is no service that you may call.';
+  });
+  const navigate = split(host, signal, card(bar(words), list.element, pages.element, outcome), service);
+  return (names) => (list.choose(names[0]), navigate(names));
+}
+
+/** @param {HTMLElement} pane @param {string[]} names @param {AbortSignal} signal */
+function service(pane, [name], signal) {
+  const [about, outcome, earlier] = [note(), status(), []];
+  const keyOf = (row) => `${row.node} ${row.instance}`;
+  const state = (row) => {
+    const before = earlier[0]?.rows.find((one) => keyOf(one) === keyOf(row) && one.calls < row.calls) ?? { calls: 0, failed: 0 };
+    const [calls, failed] = [row.calls - before.calls, row.failed - before.failed];
+    if (row.avoided || (calls > 0 && failed >= calls / 2)) return badge('failing', 'critical');
+    return failed > 0 ? badge('some calls fail', 'warning') : calls > 0 ? badge('ok', 'good') : badge('no calls yet', 'none');
+  };
+  const providers = table(
+    'Providers',
+    [
+      ['Node', (row) => row.node_name ?? short(row.node)],
+      ['State', state],
+      ['Client', (row) => row.client ?? '–', 'wide'],
+      ['Region', (row) => row.region || '–', 'wide'],
+      ['Calls', (row) => count(row.calls), 'num'],
+      ['Failed', (row) => count(row.failed), 'num'],
+      ['Latency', (row) => latency(row.latency_us), 'num'],
+    ],
+    keyOf,
+  );
+  poll(signal, 2000, outcome, async () => {
+    const found = await get(path('services', name), {}, signal).catch((error) => (providers.show([]), Promise.reject(error)));
+    about.textContent = found.about;
+    providers.show(found.providers.toSorted((a, b) => b.failed - a.failed || keyOf(a).localeCompare(keyOf(b))));
+    earlier.push({ at: performance.now(), rows: found.providers });
+    if (performance.now() - earlier[0].at > RECENT_MS) earlier.shift();
+    return lacking(found.missing);
+  });
+
+  const [message, reply] = [editor('Request'), viewer()];
+  const call = async () => {
+    const started = performance.now();
+    reply.show(null);
+    const response = await send('POST', path('req', name), { ...message.request(), also: [502] });
+    reply.show(new Uint8Array(await response.arrayBuffer()), headersOf(response));
+    const took = latency((performance.now() - started) * 1000);
+    if (!response.ok) throw new Error(`The service failed after ${took}.`);
+    return `Answered in ${took}.`;
+  };
+  pane.append(detail(name, address('services'), about, providers.element, outcome), card(h('h2', {}, 'Call it'), form('Call', call, message.fields), reply.element));
+}

@@ -1,0 +1,99 @@
+// The lists of streams, buckets and queues, and the details of a stream or a queue.
+
+import { bytes, count, duration } from '../format.js';
+import { address } from '../pages.js';
+import { CLOSED_LETTERS } from '../problems.js';
+import { get, may, path, send } from './api.js';
+import { messages } from './messages.js';
+import { editor } from './payload.js';
+import { bar, button, card, detail, facts, field, fill, folded, form, h, link, poll, report, search, split, status, table } from './ui.js';
+
+const MAX_ROWS = 500;
+
+/** @typedef {(pane: HTMLElement, names: string[], signal: AbortSignal) => void} Open */
+
+/** @param {'stream' | 'bucket' | 'queue'} kind @param {Open} open @returns {import('../pages.js').Page} */
+export const listing = (kind, open) => (host, signal) => {
+  const [outcome, filter] = [status(), search(`Filter the ${kind}s`, () => refresh())];
+  const list = table(
+    `${kind}s`,
+    [
+      ['Name', (row) => link(row.name, address(`${kind}s`, row.name))],
+      ['Topics', (row) => h('code', {}, row.topics.join(' ')), 'extra'],
+      ['Keeps', limits, 'extra'],
+      [{ stream: 'Messages', bucket: 'Values', queue: 'Jobs' }[kind], (row) => count(row.messages), 'num'],
+      ['Size', (row) => bytes(row.bytes), 'num extra'],
+    ],
+    (row) => row.name,
+  );
+  const refresh = poll(signal, 3000, outcome, async () => {
+    const rows = [];
+    for (let after = ''; after !== null && rows.length <= MAX_ROWS; ) {
+      const page = await get('/streams', { after }, signal);
+      const isOwn = (row) => row.kind === kind && !['dead-letters', CLOSED_LETTERS].includes(row.name);
+      rows.push(...page.streams.filter((row) => isOwn(row) && row.name.includes(filter.value.trim())));
+      after = page.next;
+    }
+    list.show(rows.slice(0, MAX_ROWS));
+    return rows.length > MAX_ROWS ? `These are the first ${MAX_ROWS}.` : rows.length === 0 && `There is no ${kind} here that you may use.`;
+  });
+  const [name, topics] = [h('input', { required: '' }), h('input', { placeholder: 'NAME.>' })];
+  const create = async () => {
+    const query = { kind, topics: topics.value.split(/\s+/), 'keep-last': kind === 'bucket' && 10 };
+    await send('PUT', path('streams', name.value.trim()), { query });
+    location.hash = address(`${kind}s`, name.value.trim());
+  };
+  const creation = folded(`Create a ${kind}`, form('Create', create, [field('Name', name), kind === 'stream' && field('Topics', topics)]));
+  const navigate = split(host, signal, card(bar(filter), list.element, outcome, creation), open);
+  return (names) => (list.choose(names[0]), navigate(names), void refresh());
+};
+
+/** @param {any} stream */
+function limits({ keep_ms: ms, keep_count: most, keep_bytes: size, keep_last: last, kind }) {
+  const all = [ms && duration(ms / 1000), most && `${count(most)} messages`, size && bytes(size), last && `the last ${last} of each`];
+  return all.filter(Boolean).join(', ') || (kind === 'queue' ? 'until done' : 'everything');
+}
+
+/** The card with a stream's figures. @param {string} page @param {string} name @param {AbortSignal} signal @param {...Node} more */
+export function summary(page, name, signal, ...more) {
+  const [figures, outcome, removed] = [h('div', { class: 'grow' }), status(), status()];
+  poll(signal, 2000, outcome, async () => {
+    const one = await get(path('streams', name), {}, signal);
+    const topics = one.kind === 'stream' && one.topics.join(' ');
+    fill(figures, facts({ Stored: count(one.messages), Size: bytes(one.bytes), Keeps: limits(one), Topics: topics }));
+  });
+  const remove = () => send('DELETE', path('streams', name)).then(() => void (location.hash = address(page)));
+  const asked = () => confirm(`Remove ${name} with all that it stores?`) && report(removed, remove);
+  return detail(name, address(page), bar(figures, may('manage', name) && button('Remove', asked, 'danger')), outcome, removed, ...more);
+}
+
+/** @param {string} page @returns {Open} */
+const stream = (page) => (pane, [name], signal) => {
+  const outcome = status();
+  const consumers = table(
+    'Consumers',
+    [
+      ['Consumer', (row) => row.name],
+      ['Lag', (row) => count(row.pending), 'num'],
+      ['In progress', (row) => count(row.in_progress), 'num wide'],
+      ['Retrying', (row) => count(row.retrying), 'num'],
+      ['Missed', (row) => count(row.missed), 'num wide'],
+      ['Dead so far', (row) => (row.dead ? link(count(row.dead), address('dead', name)) : '0'), 'num'],
+    ],
+    (row) => row.name,
+  );
+  poll(signal, 2000, outcome, async () => consumers.show((await get(path('streams', name, 'consumers'), {}, signal)).consumers));
+  const stored = messages(name, page === 'queues', signal);
+  pane.append(summary(page, name, signal, consumers.element, outcome), stored.element);
+  if (page !== 'queues' || !may('publish', `$queue.${name}.5`)) return;
+  const job = editor('Job');
+  const push = async () => {
+    const { seq } = await (await send('POST', path('push', name), job.request())).json();
+    stored.refresh();
+    return `Stored as job ${seq}.`;
+  };
+  pane.append(card(folded('Add a job', form('Add', push, job.fields))));
+};
+
+export const streams = listing('stream', stream('streams'));
+export const queues = listing('queue', stream('queues'));

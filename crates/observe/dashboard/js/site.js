@@ -1,0 +1,39 @@
+// The page as the admin server shows it: figures only. The HTTP listener serves `site-console.js` under this name.
+
+import { byId } from './dom.js';
+
+const POLL_MS = 5000;
+const DENIED_MS = 60_000;
+
+let [denied, deniedAt] = [Infinity, -Infinity];
+
+export const liveUrl = async () => '/api/v1/live';
+
+export const history = async () => (await fetch('/api/v1/history')).json();
+
+/** @returns {import('./problems.js').Alarm[]} */
+export function alarms() {
+  const href = byId('to-console').hidden ? '#/clients' : `${byId('console-link').getAttribute('href')}#/access`;
+  const text = 'The access list denies clients of this node';
+  return performance.now() - deniedAt < DENIED_MS ? [{ key: 'denied', level: 'warning', text, href }] : [];
+}
+
+async function readNode() {
+  const node = await (await fetch('/api/v1/node')).json();
+  if (node.access.denied > denied) deniedAt = performance.now();
+  denied = node.access.denied;
+  if (!node.console) return;
+  const url = new URL(node.console);
+  if (['0.0.0.0', '[::]'].includes(url.hostname)) url.hostname = location.hostname;
+  byId('console-link').setAttribute('href', url.href);
+  byId('to-console').hidden = false;
+}
+
+export async function enter() {
+  const read = () => readNode().catch(() => {});
+  read();
+  setInterval(() => byId('link').dataset.state === 'live' && read(), POLL_MS);
+  // The alarm about dead letters links to a page that only the console has.
+  addEventListener('hashchange', () => location.hash === '#/dead' && location.replace('#/streams'));
+  return { pages: {}, isLive: true };
+}

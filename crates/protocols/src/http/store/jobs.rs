@@ -1,0 +1,131 @@
+//! Jobs: push, take and acknowledge. Each take is a worker of its own, which the job's receipt names.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use sinew_wire::stream::{
+    Append, ConsumerInfo, ConsumerRef, Operation, Pull, QUEUE_CONSUMER, Rejection, Request, Start, StreamConfig,
+    StreamInfo, StreamKind, Verdict, check_name,
+};
+
+use super::append::{receipt, store};
+use super::log::Log;
+use super::stored::Stored;
+use crate::http::asked::Asked;
+use crate::http::error::{HttpError, done, ok};
+
+/// How long a take waits. The usual proxy waits 30 s or more. Even a job that is ready needs a write to the log.
+const WAIT: Duration = Duration::from_secs(20);
+const MIN_WAIT: Duration = Duration::from_secs(1);
+
+pub(super) async fn push(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    let queue = asked.name.clone();
+    check_name(&queue)?;
+    // The last token is reserved for priorities.
+    let append =
+        Append { topic: format!("$queue.{queue}.5"), delay_ms: asked.parameters.millis("delay")?, ..Append::default() };
+    Ok(ok(&receipt("queue", &queue, store(log, append, Some(StreamConfig::queue(&queue)), asked).await?)))
+}
+
+fn reference(info: StreamInfo, name: &str, known: Option<&ConsumerInfo>) -> ConsumerRef {
+    let filter = known.map(|consumer| consumer.config.filter.clone()).filter(|filter| !filter.is_empty());
+    let topics = filter.unwrap_or(info.config.topics);
+    ConsumerRef { stream: info.config.name, stream_id: info.id, name: name.to_owned(), topics }
+}
+
+pub(super) async fn take(log: &Log, Asked { name: stream, parameters, .. }: Asked) -> Result<Response, HttpError> {
+    let wait = parameters.get("wait", humantime::parse_duration)?.unwrap_or(WAIT);
+    let (ack_wait, start) = (parameters.duration("ack-wait")?, parameters.start()?.unwrap_or(Start::First));
+    let max_deliveries = parameters.positive("max-deliveries")?.map(|n| u32::try_from(n).unwrap_or(u32::MAX));
+    let (named, name) = (parameters.text("consumer").is_some(), parameters.text("consumer").unwrap_or(QUEUE_CONSUMER));
+    let (info, consumers) = match log.consumers(&stream).await {
+        Err(Rejection::NoLog | Rejection::NoSuchStream(_)) if !named => {
+            log.ensure(StreamConfig::queue(&stream)).await?;
+            log.consumers(&stream).await?
+        }
+        found => found?,
+    };
+    if !named && info.config.kind != StreamKind::Queue {
+        return Err(HttpError::bad_request(format!(
+            "{stream} is a {}: add the parameter consumer=NAME",
+            info.config.kind
+        )));
+    }
+    let known = consumers.iter().find(|consumer| consumer.config.name == name);
+    let consumer = reference(info, name, known);
+    let is_as_asked = known.is_some_and(|ConsumerInfo { config, .. }| {
+        ack_wait.is_none_or(|wait| wait == config.ack_wait) && max_deliveries.is_none_or(|n| n == config.max_deliveries)
+    });
+    if !is_as_asked {
+        log.execute(Operation::Consume {
+            consumer: consumer.clone(),
+            filtered: false,
+            start,
+            ack_wait,
+            max_deliveries,
+        })
+        .await?;
+    }
+    let mut worker = Worker { log, consumer, id: rand::random(), is_pulling: true };
+    let Ok(taken) = tokio::time::timeout(wait.min(log.context.limits.max_deadline).max(MIN_WAIT), worker.pull()).await
+    else {
+        return Ok(done());
+    };
+    worker.is_pulling = !matches!(taken, Ok(_) | Err(Rejection::Denied(_)));
+    let (job, ConsumerRef { stream, stream_id, name, .. }) = (taken?, &worker.consumer);
+    let mut shown = job.as_message(None);
+    shown["receipt"] = format!("{stream}.{name}.{stream_id}.{}.{}", job.seq, worker.id).into();
+    Ok(ok(&shown))
+}
+
+/// If the client leaves or the wait ends, a job that the pull gets all the same goes back to the queue.
+struct Worker<'a> {
+    log: &'a Log,
+    consumer: ConsumerRef,
+    id: u64,
+    is_pulling: bool,
+}
+
+impl Worker<'_> {
+    async fn pull(&self) -> Result<Stored, Rejection> {
+        let mut pull = Pull { consumer: self.consumer.clone(), worker: self.id, number: 0, max: 1 };
+        loop {
+            pull.number += 1;
+            if let Some(job) = self.log.read(Request::Pull(pull.clone())).await?.0.pop() {
+                return Ok(job);
+            }
+        }
+    }
+}
+
+impl Drop for Worker<'_> {
+    fn drop(&mut self) {
+        if self.is_pulling {
+            self.log.caller.release(self.consumer.clone(), self.id);
+        }
+    }
+}
+
+pub(super) async fn acknowledge(
+    log: &Log,
+    Asked { name: receipt, parameters, .. }: Asked,
+) -> Result<Response, HttpError> {
+    let parts: Vec<_> = receipt.split('.').collect();
+    let numbers: Option<Vec<u64>> = parts.iter().skip(2).map(|part| part.parse().ok()).collect();
+    let ([stream, name, ..], Some(&[stream_id, seq, worker])) = (&parts[..], numbers.as_deref()) else {
+        return Err(HttpError::bad_request("this is not the receipt of a job"));
+    };
+    let delay = parameters.get("delay", humantime::parse_duration)?;
+    let retry = Verdict::Retry(delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)));
+    let verdicts =
+        [("done", Verdict::Done), ("retry", retry), ("progress", Verdict::Progress), ("dead", Verdict::Dead)];
+    let verdict = parameters.choice("as", &verdicts)?.unwrap_or(Verdict::Done);
+    if verdict != retry {
+        parameters.refuse(&["delay"], "it needs as=retry")?;
+    }
+    let (info, consumers) = log.consumers(stream).await?;
+    let known = consumers.iter().find(|consumer| consumer.config.name == *name);
+    let consumer = ConsumerRef { stream_id, ..reference(info, name, known) };
+    log.execute(Operation::Ack { consumer, worker, verdict, ranges: vec![(seq, seq)] }).await?;
+    Ok(done())
+}

@@ -1,0 +1,173 @@
+//! Pages of a stream's messages, forwards or backwards.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use axum::response::Response;
+use serde_json::{Value, json};
+use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamInfo};
+use tokio::time::{Instant, timeout_at};
+
+use super::log::Log;
+use super::stored::Stored;
+use crate::http::asked::{Asked, pattern};
+use crate::http::error::{HttpError, ok};
+use crate::http::parameters::Parameters;
+
+/// A page is full at this many bytes of payloads and headers, even below its limit of messages.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// A page ends after looking this long for the few messages that match. The client goes on with the next.
+pub(super) const SEARCH_TIME: Duration = Duration::from_millis(500);
+
+/// How many messages a page has, and how they are shown.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) limit: usize,
+    preview: Option<usize>,
+    show: fn(&Stored, Option<usize>) -> Value,
+}
+
+impl Shape {
+    pub(super) fn new(parameters: &Parameters, show: fn(&Stored, Option<usize>) -> Value) -> Result<Self, HttpError> {
+        Ok(Self { limit: parameters.limit()?, preview: parameters.preview()?, show })
+    }
+
+    fn row(&self, message: &Stored) -> Row {
+        let entry = message.entry();
+        let bytes = entry.headers.len() + entry.payload.len().min(self.preview.unwrap_or(usize::MAX));
+        Row { seq: message.seq, bytes, shown: (self.show)(message, self.preview) }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Row {
+    pub(super) seq: u64,
+    bytes: usize,
+    pub(super) shown: Value,
+}
+
+/// The rows of a page, and the sequence number for the request of the next one.
+pub(super) type Rows = (Vec<Row>, Option<u64>);
+
+pub(super) fn shown(rows: Vec<Row>) -> Value {
+    rows.into_iter().map(|row| row.shown).collect()
+}
+
+/// A reader's first request. It reads the topics of `filter`, or else all.
+pub(super) fn fetch(info: &StreamInfo, filter: Option<String>, start: Start) -> Fetch {
+    let (from, since_ms) = match start {
+        Start::First => (info.first_seq, 0),
+        Start::Seq(seq) => (seq, 0),
+        Start::TimeMs(time) => (info.first_seq, time),
+        _ => (info.last_seq.saturating_add(1), 0),
+    };
+    Fetch {
+        stream: info.config.name.clone(),
+        stream_id: info.id,
+        filtered: filter.is_some(),
+        topics: filter.map_or_else(|| info.config.topics.clone(), |filter| vec![filter]),
+        from,
+        since_ms,
+        live_after: info.last_seq,
+        current_only: false,
+        wait: false,
+    }
+}
+
+pub(super) async fn messages(log: &Log, Asked { name, parameters, .. }: Asked) -> Result<Response, HttpError> {
+    let (shape, filter) = (Shape::new(&parameters, Stored::as_message)?, parameters.text("match").map(pattern));
+    let (start, before) = (parameters.start()?, parameters.positive("before")?);
+    if start.is_some() {
+        parameters.refuse(&["before"], "it does not go with from")?;
+    }
+    let fetch = fetch(&log.find(&name).await?, filter, start.unwrap_or(Start::First));
+    let (rows, next) = match start {
+        Some(_) => forwards(log, fetch, shape, |_| true).await?,
+        None => backwards(log, &fetch, before.unwrap_or(u64::MAX), shape).await?,
+    };
+    Ok(ok(&json!({ "messages": shown(rows), "next": next })))
+}
+
+/// The oldest messages from the start of `fetch` on.
+pub(super) async fn forwards(
+    log: &Log,
+    mut fetch: Fetch,
+    shape: Shape,
+    keep: fn(&Stored) -> bool,
+) -> Result<Rows, Rejection> {
+    let (mut rows, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + SEARCH_TIME);
+    loop {
+        let (messages, page) = log.read(Request::Fetch(fetch.clone())).await?;
+        for message in messages.iter().filter(|message| keep(message)) {
+            if rows.len() >= shape.limit || bytes >= PAGE_BYTES {
+                return Ok((rows, Some(message.seq)));
+            }
+            rows.push(shape.row(message));
+            bytes += rows[rows.len() - 1].bytes;
+        }
+        // The replica that answers may be behind the one that reported the stream's end.
+        let is_behind = page.next <= fetch.live_after;
+        if page.at_end && !is_behind {
+            return Ok((rows, None));
+        } else if Instant::now() >= deadline && (!rows.is_empty() || !page.at_end) {
+            return Ok((rows, Some(page.next)));
+        }
+        (fetch.from, fetch.wait) = (page.next, page.at_end);
+    }
+}
+
+/// The newest messages before a sequence number, newest first. The log reads only forwards, so this reads stretches
+/// that lie further and further back.
+pub(super) async fn backwards(log: &Log, fetch: &Fetch, before: u64, shape: Shape) -> Result<Rows, Rejection> {
+    let (first, deadline) = (fetch.from, Instant::now() + SEARCH_TIME);
+    let (mut rows, mut end, mut length) =
+        (Vec::new(), before.min(fetch.live_after.saturating_add(1)), shape.limit as u64);
+    let mut is_first = true;
+    loop {
+        let (start, room) = (end.saturating_sub(length).max(first).min(end), shape.limit - rows.len());
+        let bytes = PAGE_BYTES.saturating_sub(rows.iter().map(|row: &Row| row.bytes).sum());
+        let reading = stretch(log, Fetch { from: start, ..fetch.clone() }, end, (room, bytes), shape);
+        let (found, is_cut) = match std::mem::take(&mut is_first) {
+            true => reading.await?,
+            false => match timeout_at(deadline, reading).await {
+                Ok(read) => read?,
+                Err(_) => return Ok((rows, Some(end))),
+            },
+        };
+        end = found.front().filter(|_| is_cut).map_or(start, |oldest| oldest.seq);
+        rows.extend(found.into_iter().rev());
+        if end <= first || is_cut || rows.len() >= shape.limit {
+            return Ok((rows, (end > first).then_some(end)));
+        }
+        length = length.saturating_mul(4);
+    }
+}
+
+/// The last messages before `end` that fit the room, and whether earlier ones did not.
+async fn stretch(
+    log: &Log,
+    mut fetch: Fetch,
+    end: u64,
+    (room, room_bytes): (usize, usize),
+    shape: Shape,
+) -> Result<(VecDeque<Row>, bool), Rejection> {
+    let (mut rows, mut bytes, mut is_cut) = (VecDeque::new(), 0, false);
+    loop {
+        let (mut messages, page) = log.read(Request::Fetch(fetch.clone())).await?;
+        messages.retain(|message| message.seq < end);
+        is_cut |= messages.len() > room;
+        for message in &messages[messages.len().saturating_sub(room)..] {
+            let row = shape.row(message);
+            bytes += row.bytes;
+            rows.push_back(row);
+            while rows.len() > room || rows.len() > 1 && bytes > room_bytes {
+                (bytes, is_cut) = (bytes - rows.pop_front().map_or(0, |row| row.bytes), true);
+            }
+        }
+        if page.next >= end {
+            return Ok((rows, is_cut));
+        }
+        (fetch.from, fetch.wait) = (page.next, page.at_end);
+    }
+}

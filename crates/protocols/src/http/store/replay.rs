@@ -1,0 +1,164 @@
+//! Follows a stream from a position: `GET /sub` with `from`, and `GET /watch`. An event's id is its sequence number.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+use sinew_connection::End;
+use sinew_wire::stream::{Fetch, List, Page, Rejection, Request, Start, StreamConfig, StreamInfo};
+
+use super::log::Log;
+use super::pages::fetch;
+use super::stored::Stored;
+use crate::http::asked::{Asked, pattern};
+use crate::http::error::HttpError;
+use crate::http::events::{Events, Feed, respond};
+use crate::session::ClientSession;
+
+type Read = Result<(Vec<Stored>, Page), Rejection>;
+
+pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
+    asked.parameters.refuse(&["queue", "last", "every"], "it does not go with from")?;
+    let (log, filter, start) = (Log::of(&session)?, pattern(&asked.name), asked.parameters.start()?);
+    let (streams, _) = log.list(List { pattern: Some(filter.clone()), ..List::default() }).await?;
+    let info = match &streams[..] {
+        [] => return Err(Rejection::NoStreamFor(filter).into()),
+        [info] => info,
+        [first, second, ..] => {
+            let (first, second) = (&first.config.name, &second.config.name);
+            let text = format!("{filter} covers the streams {first} and {second}: replay one at a time");
+            return Err(HttpError::bad_request(text));
+        }
+    };
+    let fetch = fetch(info, Some(filter), resumed(&asked, info)?.or(start).unwrap_or(Start::First));
+    follow(session, log, fetch, Stored::as_message, asked).await
+}
+
+pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
+    let (log, start) = (Log::of(&session)?, asked.parameters.start()?);
+    let info = log.ensure(StreamConfig::bucket(&asked.name)).await?;
+    let (keys, start) = (format!("$kv.{}.{}", asked.name, pattern(&asked.second)), resumed(&asked, &info)?.or(start));
+    let fetch = Fetch { current_only: start.is_none(), ..fetch(&info, Some(keys), start.unwrap_or(Start::First)) };
+    follow(session, log, fetch, Stored::as_key, asked).await
+}
+
+fn resumed(asked: &Asked, info: &StreamInfo) -> Result<Option<Start>, HttpError> {
+    let Some(id) = asked.request.headers().get("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
+    match id.to_str().ok().and_then(|id| id.parse::<u64>().ok()) {
+        None => Err(HttpError::bad_request("Last-Event-ID must be a sequence number")),
+        Some(seq) if seq <= info.last_seq => Ok(Some(Start::Seq(seq + 1))),
+        Some(seq) => {
+            let (name, end) = (&info.config.name, info.last_seq);
+            Err(HttpError(
+                StatusCode::CONFLICT,
+                format!("{name} ends at {end}, before {seq}: it may have been created anew"),
+            ))
+        }
+    }
+}
+
+async fn follow(
+    session: ClientSession,
+    log: Log,
+    fetch: Fetch,
+    show: fn(&Stored, Option<usize>) -> Value,
+    asked: Asked,
+) -> Result<Response, HttpError> {
+    let follows = asked.parameters.all("follow").next().is_none() || asked.parameters.switch("follow")?;
+    let events = Events::new(&asked)?;
+    // The first page decides the status.
+    let (messages, page) = log.read(Request::Fetch(fetch.clone())).await?;
+    let reading = futures::future::pending().boxed();
+    let mut replay = Replay { session, log, fetch, show, follows, is_caught_up: false, events, reading };
+    if replay.events.is_sse() {
+        let start = if replay.fetch.since_ms > 0 {
+            messages.first().map_or(page.next, |first| first.seq)
+        } else {
+            replay.fetch.from
+        };
+        replay.events.position(start.saturating_sub(1).min(replay.fetch.live_after));
+    }
+    replay.put(messages, &page);
+    Ok(respond(replay))
+}
+
+struct Replay {
+    session: ClientSession,
+    log: Log,
+    fetch: Fetch,
+    show: fn(&Stored, Option<usize>) -> Value,
+    follows: bool,
+    is_caught_up: bool,
+    events: Events,
+    /// The next page.
+    reading: BoxFuture<'static, Read>,
+}
+
+impl Replay {
+    fn put(&mut self, messages: Vec<Stored>, page: &Page) {
+        let end = self.fetch.live_after;
+        if page.missed > 0 {
+            self.events.event(&json!({ "event": "lagged", "missed": page.missed }));
+        }
+        let mut position = self.fetch.from.saturating_sub(1);
+        for message in messages {
+            if message.seq > end {
+                self.catch_up();
+            }
+            if self.events.left == 0 {
+                return;
+            }
+            // Nobody misses a key that was deleted before the watch began.
+            if !(self.fetch.current_only && message.run.label.deleted && message.seq <= end) {
+                self.events.message(Some(message.seq), &(self.show)(&message, None));
+                position = message.seq;
+            }
+        }
+        // Without it a reconnect would report the same loss again.
+        if page.missed > 0 && position < page.next.saturating_sub(1) && self.events.left > 0 {
+            self.events.position(page.next - 1);
+        }
+        if page.next > end {
+            self.catch_up();
+        }
+        (self.fetch.from, self.fetch.wait) = (page.next, page.at_end);
+        let (log, request) = (self.log.clone(), Request::Fetch(self.fetch.clone()));
+        self.reading = async move { log.read(request).await }.boxed();
+    }
+
+    fn catch_up(&mut self) {
+        if !std::mem::replace(&mut self.is_caught_up, true) && self.events.is_sse() && self.events.left > 0 {
+            self.events.event(&json!({ "event": "caught-up" }));
+        }
+        if !self.follows {
+            self.events.left = 0;
+        }
+    }
+}
+
+impl Feed for Replay {
+    async fn next_chunk(&mut self) -> Option<Bytes> {
+        let mut heartbeat = std::pin::pin!(tokio::time::sleep(self.events.heartbeat));
+        while self.events.is_waiting() {
+            tokio::select! {
+                biased;
+                reason = self.session.closed() => {
+                    self.events.close(&reason.to_string());
+                    self.session.ended(&End::Closed(reason));
+                }
+                () = &mut heartbeat => self.events.beat(),
+                read = &mut self.reading => match read {
+                    Ok((messages, page)) => self.put(messages, &page),
+                    Err(rejection) => self.events.close(&rejection.to_string()),
+                },
+            }
+        }
+        self.events.take(self.session.context())
+    }
+
+    fn events(&self) -> &Events {
+        &self.events
+    }
+}

@@ -1,0 +1,138 @@
+//! Lists, creates, changes and removes streams, buckets and queues.
+
+use std::time::Duration;
+
+use axum::body::HttpBody;
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde_json::{Value, json};
+use sinew_wire::stream::{ConsumerInfo, List, Operation, Rejection, StreamConfig, StreamInfo, WhenFull, check_name};
+
+use super::log::Log;
+use crate::http::asked::{Asked, pattern};
+use crate::http::error::{HttpError, done, json_response, ok};
+use crate::http::parameters::{Parameters, parse_duration, parse_positive};
+
+pub(super) async fn list(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    let after = asked.parameters.text("after").unwrap_or_default().to_owned();
+    let (streams, next) = log.list(List { after, ..List::default() }).await?;
+    Ok(ok(&json!({ "streams": streams.iter().map(stream).collect::<Value>(), "next": next })))
+}
+
+pub(super) async fn show(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    Ok(ok(&stream(&log.find(&asked.name).await?)))
+}
+
+pub(super) async fn create(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    let name = &asked.name;
+    check_name(name)?;
+    let defaults = asked.parameters.get("kind", |kind| match kind {
+        "stream" => Ok(None),
+        "bucket" => Ok(Some(StreamConfig::bucket(name))),
+        "queue" => Ok(Some(StreamConfig::queue(name))),
+        _ => Err("write stream, bucket or queue"),
+    })?;
+    let defaults = defaults.flatten().unwrap_or_else(|| StreamConfig::new(name, [format!("{name}.>")]));
+    let (config, replicas) = settings(defaults, &asked)?;
+    log.prepare(name, replicas).await?;
+    let is_new = matches!(log.find(name).await, Err(Rejection::NoSuchStream(_)));
+    log.execute(Operation::Create(config)).await?;
+    Ok(json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &stream(&log.find(name).await?)))
+}
+
+pub(super) async fn change(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    asked.parameters.refuse(&["kind"], "it cannot be changed")?;
+    let name = asked.name.clone();
+    let (config, replicas) = settings(log.find(&name).await?.config, &asked)?;
+    log.prepare(&name, replicas).await?;
+    log.execute(Operation::Update(config)).await?;
+    Ok(ok(&stream(&log.find(&name).await?)))
+}
+
+pub(super) async fn remove(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    log.execute(Operation::Remove(asked.name)).await?;
+    Ok(done())
+}
+
+pub(super) async fn consumers(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    let (_, consumers) = log.consumers(&asked.name).await?;
+    Ok(ok(&json!({ "consumers": consumers.iter().map(consumer).collect::<Value>() })))
+}
+
+pub(super) async fn remove_consumer(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+    log.execute(Operation::RemoveConsumer { stream: asked.name, name: asked.second }).await?;
+    Ok(done())
+}
+
+/// Also returns the number of replicas, or 0.
+fn settings(
+    mut config: StreamConfig,
+    Asked { parameters, request, .. }: &Asked,
+) -> Result<(StreamConfig, u8), HttpError> {
+    if !request.body().is_end_stream() {
+        return Err(HttpError::bad_request(
+            "the settings are parameters, not a body: write ?topics=orders.**&keep=30d",
+        ));
+    }
+    let topics: Vec<_> = parameters.all("topics").filter(|topic| !topic.is_empty()).map(pattern).collect();
+    if !topics.is_empty() {
+        config.topics = topics;
+    }
+    keep(parameters, "keep", parse_duration, &mut config.keep)?;
+    keep(parameters, "keep-count", parse_positive, &mut config.keep_count)?;
+    keep(parameters, "keep-bytes", parse_positive, &mut config.keep_bytes)?;
+    keep(parameters, "keep-last", parse_positive, &mut config.keep_last)?;
+    let full = parameters.choice("full", &[("drop-oldest", WhenFull::DropOldest), ("refuse", WhenFull::Refuse)])?;
+    (config.full, config.dedup) = (full.unwrap_or(config.full), parameters.duration("dedup")?.unwrap_or(config.dedup));
+    Ok((config, parameters.choice("replicas", &[("1", 1), ("3", 3), ("5", 5)])?.unwrap_or(0)))
+}
+
+fn keep<T>(
+    parameters: &Parameters,
+    name: &'static str,
+    parse: fn(&str) -> Result<T, &'static str>,
+    limit: &mut Option<T>,
+) -> Result<(), HttpError> {
+    if let Some(value) = parameters.get(name, |text| (text != "unlimited").then(|| parse(text)).transpose())? {
+        *limit = value;
+    }
+    Ok(())
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn stream(info: &StreamInfo) -> Value {
+    let config = &info.config;
+    json!({
+        "name": config.name,
+        "kind": config.kind,
+        "topics": config.topics,
+        "keep_ms": config.keep.map(millis),
+        "keep_count": config.keep_count,
+        "keep_bytes": config.keep_bytes,
+        "keep_last": config.keep_last,
+        "full": config.full,
+        "dedup_ms": millis(config.dedup),
+        "messages": info.messages,
+        "bytes": info.bytes,
+        "first_seq": info.first_seq,
+        "last_seq": info.last_seq,
+        "consumers": info.consumers,
+    })
+}
+
+fn consumer(info: &ConsumerInfo) -> Value {
+    json!({
+        "name": info.config.name,
+        "filter": info.config.filter,
+        "ack_wait_ms": millis(info.config.ack_wait),
+        "max_deliveries": info.config.max_deliveries,
+        "pending": info.pending,
+        "in_progress": info.in_progress,
+        "retrying": info.retrying,
+        "dead": info.dead,
+        "missed": info.missed,
+    })
+}

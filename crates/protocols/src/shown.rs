@@ -1,0 +1,51 @@
+//! Messages in the JSON of the HTTP API.
+
+use std::time::{Duration, SystemTime};
+
+use serde::Serialize;
+use serde_json::Value;
+use sinew_nats::header_text;
+use sinew_pubsub::LastMessage;
+use sinew_wire::Headers;
+use sinew_wire::entry::{Entries, Entry};
+
+use crate::json;
+
+pub(crate) fn message<'a>(topic: &'a str, entry: Entry<'a>, publisher: &'a str, seq: u64) -> json::Message<'a> {
+    let headers = Headers::decode(entry.headers).unwrap_or_default().iter();
+    json::Message {
+        topic,
+        payload: json::Payload::of(entry.payload),
+        headers: json::headers(headers.filter_map(|(key, value)| Some((key, header_text(key, value)?)))),
+        publisher,
+        seq,
+        id: (!entry.id.is_empty()).then(|| String::from_utf8_lossy(entry.id)),
+        retained: false,
+    }
+}
+
+/// The first `preview` bytes of a payload. Text stays text.
+pub(crate) fn start_of(payload: &[u8], preview: Option<usize>) -> &[u8] {
+    let Some(start) = preview.and_then(|length| payload.get(..length)) else { return payload };
+    std::str::from_utf8(payload)
+        .map_or(start, |text| (0..=start.len()).rev().find_map(|end| text.get(..end)).unwrap_or_default().as_bytes())
+}
+
+pub(crate) fn last(topic: &str, last: &LastMessage, retained: bool, preview: Option<usize>) -> Option<Value> {
+    #[derive(Serialize)]
+    struct Last<'a> {
+        #[serde(flatten)]
+        message: json::Message<'a>,
+        size: usize,
+    }
+    let ((_, entry), publisher) = (Entries::new(&last.entry).next()?, last.publisher.to_string());
+    let message = message(topic, Entry { payload: start_of(entry.payload, preview), ..entry }, &publisher, last.seq);
+    serde_json::to_value(Last { message: json::Message { retained, ..message }, size: entry.payload.len() }).ok()
+}
+
+/// RFC 3339.
+pub(crate) fn time(unix_ms: u64) -> String {
+    const END_OF_9999_MS: u64 = 253_402_300_799_999;
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms.min(END_OF_9999_MS));
+    humantime::format_rfc3339_millis(time).to_string()
+}

@@ -1,0 +1,95 @@
+//! Asks all nodes what only each of them knows: its topics and their last messages, its clients, its denials, and its
+//! calls to the providers of a service. The node that asks checks the client's permissions.
+
+mod answer;
+pub(crate) mod index;
+mod links;
+pub(crate) mod question;
+mod topics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::de::DeserializeOwned;
+use sinew_observe::Readings;
+use sinew_peers::Gateway;
+use sinew_wire::PeerId;
+
+use self::answer::Answerer;
+use self::links::Links;
+pub(crate) use self::links::Member;
+use self::question::Question;
+use self::topics::Topics;
+
+/// How often the node frees what nobody has asked for in a while.
+const TIDY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a node has for an answer that a client waits for.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A node's part in the surveys of its realm, until its [`Gateway`] drains. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Survey {
+    links: Arc<Links>,
+    pub(crate) topics: Arc<Topics>,
+}
+
+/// The answers to one question.
+#[derive(Debug)]
+pub(crate) struct Answers<T> {
+    pub(crate) given: Vec<(Member, T)>,
+    /// The names of the nodes that are silent, or of an older release.
+    pub(crate) missing: Vec<String>,
+}
+
+impl Survey {
+    /// Starts answering other nodes. `name` is this node's. Needs a tokio runtime.
+    pub fn start(gateway: &Gateway, node: PeerId, name: String) -> Self {
+        let answerer = Arc::new(Answerer::new(gateway.clone()));
+        let links = Arc::new(Links::new(Member { id: node, name }, gateway.services().mesh, Arc::clone(&answerer)));
+        let topics = Arc::new(Topics::new(Arc::clone(&links), gateway.services().pubsub));
+        let survey = Self { links, topics };
+        let this = survey.clone();
+        tokio::spawn(gateway.draining().run_until_cancelled_owned(async move {
+            let tidy = async {
+                loop {
+                    tokio::time::sleep(TIDY_INTERVAL).await;
+                    answerer.tidy().await;
+                    this.links.tidy();
+                    this.topics.tidy().await;
+                }
+            };
+            tokio::join!(this.links.serve(), tidy);
+        }));
+        survey
+    }
+
+    /// Registers the metrics.
+    pub fn export(&self, readings: &Readings) {
+        let topics = Arc::clone(&self.topics);
+        let help = "Times that a topic was left out of the full listing of topics";
+        readings.counter("topics_unlisted", help, move || topics.unlisted());
+    }
+
+    /// This node first.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        self.links.members()
+    }
+
+    pub(crate) async fn ask<T: DeserializeOwned + Send + 'static>(
+        &self,
+        members: Vec<Member>,
+        question: &Question,
+    ) -> Answers<T> {
+        let results = join_all(members.iter().map(|member| self.links.ask(member.id, question, PATIENCE))).await;
+        let mut answers = Answers { given: Vec::new(), missing: Vec::new() };
+        for (member, result) in members.into_iter().zip(results) {
+            match result {
+                Some(answer) => answers.given.push((member, answer)),
+                None => answers.missing.push(member.name),
+            }
+        }
+        answers
+    }
+}

@@ -1,0 +1,74 @@
+//! What nodes ask each other, and their answers. Both are JSON, so that later versions can add fields.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "ask", rename_all = "snake_case")]
+pub(crate) enum Question {
+    /// Answered by [`Changes`]. The first one starts the node's recording.
+    Topics { since: Option<Mark> },
+    /// Answered by a list of [`Last`].
+    Values { topics: Vec<String>, preview: Option<usize> },
+    /// Answered by [`Rows`]: the clients whose name, login, address or patterns contain `text`.
+    Clients { text: String, limit: usize },
+    /// Answered by whether the session existed.
+    Disconnect { session: u64 },
+    /// Answered by [`Rows`].
+    Denials { limit: usize },
+    /// Answered by [`Calls`].
+    Calls { service: String },
+}
+
+/// A moment in a node's recording.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    /// A random number.
+    pub(crate) recording: u64,
+    pub(crate) micros: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    /// What to send with the next question.
+    pub(crate) mark: Mark,
+    /// The topics with new messages, each with the number of all its messages on this node.
+    pub(crate) topics: Vec<(String, u64)>,
+    pub(crate) is_full: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Last {
+    pub(crate) topic: String,
+    pub(crate) age_ms: u64,
+    /// As the client gets it.
+    pub(crate) message: Value,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Rows {
+    /// As the client gets them.
+    pub(crate) rows: Vec<Value>,
+    /// With those beyond the limit.
+    pub(crate) total: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Calls {
+    /// The calls that this node has sent, by provider.
+    pub(crate) sent: Vec<Sent>,
+    /// The instances on this node, and the names of their clients.
+    pub(crate) clients: Vec<(u64, String)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Sent {
+    pub(crate) node: String,
+    pub(crate) instance: u64,
+    pub(crate) calls: u64,
+    /// With the errors of the application.
+    pub(crate) failed: u64,
+    pub(crate) latency_us: Option<u64>,
+    /// The node's circuit breaker keeps calls from it.
+    pub(crate) is_avoided: bool,
+}

@@ -1,0 +1,176 @@
+// The console of a secured mesh of three, used by clicks and typing alone.
+
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+
+import { openPage } from '../browser.js';
+import { judge } from './access.js';
+
+export const PAGES = 'overview topics services streams buckets queues dead clients access nodes traffic events'.split(' ');
+
+const click = (page, name) => page.getByRole('link', { name, exact: true }).first().click();
+const press = (page, name) => page.getByRole('button', { name, exact: true }).click();
+const see = (page, text) => page.getByText(text).locator('visible=true').first().waitFor();
+const open = (page, name) => page.locator('#pages a', { hasText: name }).click();
+
+export async function logIn(page, user, password) {
+  await page.getByLabel('User').fill(user);
+  await page.getByLabel('Password').fill(password);
+  await page.locator('#page').getByRole('button', { name: 'Log in' }).click();
+}
+
+export async function login({ page, context, realm }) {
+  await page.goto(`${realm.admin}/`);
+  await click(page, 'Open the console');
+  await logIn(page, 'ops', 'wrong');
+  await page.locator('.problem').waitFor();
+  await logIn(page, 'ops', realm.passwords.ops);
+  await see(page, /^Live$/);
+  assert.deepEqual(await context.cookies(), []);
+}
+
+export async function unheard({ page, realm }) {
+  await open(page, 'Topics');
+  await page.locator('tr', { hasText: 'smoke' }).getByText('none').waitFor();
+  await click(page, 'smoke');
+  await see(page, 'Nobody listens to this topic.');
+  await see(page, /subscribes to alarm\.>, which does not quite match/);
+  await see(page, /siren asked for alarms\.>, but was denied: line \d+ does not allow it/);
+  await page.locator('.pane .plot canvas').waitFor();
+  const report = JSON.parse(await realm.sinew(1, 'pub', 'alarms.smoke', '0', '--json'));
+  assert.equal(report.matched, 0, 'the console is no listener');
+  await click(page, 'denied');
+  await see(page, /clients\.siren = .*secret = "\.\.\."/);
+}
+
+export async function payloads({ page }) {
+  await open(page, 'Topics');
+  await click(page, 'door');
+  await page.waitForFunction(() => document.querySelector('.payload img')?.naturalWidth === 1);
+  await press(page, 'Hex');
+  await see(page, '89 50 4e 47');
+  await press(page, 'Clear the retained value');
+  await page.getByRole('button', { name: 'Clear the retained value' }).waitFor({ state: 'hidden' });
+  await page.locator('.pane').getByRole('textbox', { name: 'Payload' }).fill('{"id":12345678901234567891,"html":"<b onclick=1>"}');
+  await page.locator('.pane').getByRole('button', { name: 'Publish' }).click();
+  await press(page, 'JSON');
+  await see(page, '"id": 12345678901234567891');
+  assert.equal(await page.locator('b').count(), 0);
+}
+
+export async function failingProvider({ page }) {
+  await open(page, 'Overview');
+  await page.getByRole('link', { name: /Service labels\.print fails/ }).click();
+  await page.locator('.pane tr', { hasText: 'host-3' }).getByText('failing').waitFor();
+  await page.locator('.pane tr', { hasText: 'host-2' }).getByText('ok', { exact: true }).waitFor();
+}
+
+export async function call({ page }) {
+  await page.getByLabel('Find by words').fill('capital letters');
+  await see(page, 'Writes capital letters');
+  await click(page, 'text.upper');
+  await page.getByLabel('Request').fill('hello');
+  await press(page, 'Call');
+  await see(page, 'HELLO');
+}
+
+export async function deadLetters({ page, realm }) {
+  await open(page, 'Overview');
+  await click(page, '2 dead letters to requeue or drop');
+  await click(page, 'Number 1');
+  await page.locator('.pane pre', { hasText: 'a.png' }).waitFor();
+  await press(page, 'Requeue');
+  await see(page, 'Dead letter 1 is back in thumbnails.');
+  assert.match(await realm.sinew(2, 'queue', 'work', 'thumbnails', '--exec', 'cat', '--count', '1'), /a\.png/);
+  await click(page, 'Number 2');
+  await press(page, 'Drop');
+  await see(page, 'No dead letters.');
+  await open(page, 'Overview');
+  await page.getByRole('link', { name: /dead letters? to/ }).waitFor({ state: 'detached' });
+}
+
+export async function key({ page, realm }) {
+  await open(page, 'Buckets');
+  await click(page, 'settings');
+  await click(page, 'currency');
+  const value = page.getByRole('textbox', { name: 'Value' }).first();
+  await page.getByRole('button', { name: 'Save' }).waitFor();
+  await value.fill('CHF');
+  await press(page, 'Save');
+  await see(page, 'Saved as revision 2.');
+  assert.equal((await realm.sinew(3, 'kv', 'get', 'settings/currency')).trim(), 'CHF');
+  await page.getByRole('region', { name: 'History' }).getByText('EUR').waitFor();
+  await realm.sinew(3, 'kv', 'put', 'settings/currency', 'SEK');
+  await press(page, 'Save');
+  await see(page, 'Somebody has changed this key meanwhile');
+}
+
+export async function stream({ page }) {
+  await open(page, 'Overview');
+  await page.getByRole('link', { name: /Consumer billing of orders falls behind/ }).click();
+  await press(page, 'Next');
+  await press(page, '270');
+  await page.locator('.payload pre', { hasText: '"id": 270' }).waitFor();
+}
+
+export async function disconnect({ page }) {
+  await open(page, 'Clients');
+  await page.getByLabel('Search names').fill('alarm.>');
+  await see(page, '1 client.');
+  await page.getByRole('region', { name: 'Clients' }).getByRole('link').click();
+  await press(page, 'Disconnect');
+  await see(page, 'It is gone');
+}
+
+export async function withoutPermission({ browser, realm }) {
+  const { page, context } = await openPage(browser, `${realm.http(1)}/`);
+  await logIn(page, 'siren', realm.passwords.siren);
+  await see(page, 'No topic that you may read');
+  for (const name of PAGES) {
+    await page.goto(`${realm.http(1)}/#/${name}`);
+    await page.locator('#page :is(.note, .problem)').first().waitFor({ state: 'attached' });
+    assert.doesNotMatch(await page.textContent('main'), /alarms\.smoke|labels|settings|thumbnails|host-\d/, name);
+  }
+  await page.goto(`${realm.http(1)}/#/buckets/settings/currency`);
+  await see(page, /siren may not subscribe to \$kv\.settings\.currency/);
+  assert.equal(await page.getByRole('button', { name: 'Save' }).count(), 0);
+  await context.close();
+}
+
+export async function everyPage({ page, requests, console: said, realm }) {
+  await page.setViewportSize({ width: 390, height: 844 });
+  for (const [at, name] of ['topics/alarms.smoke', 'services/labels.print', 'streams/orders', 'buckets/settings/currency', 'clients', 'access'].entries()) {
+    await page.emulateMedia({ colorScheme: at % 2 ? 'dark' : 'light' });
+    await page.goto(`${realm.http(1)}/#/${name}`);
+    await page.locator('#page tbody tr').first().waitFor();
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= 390), `${name} is too wide`);
+    await judge(page, name);
+  }
+  const own = [realm.admin, realm.http(1)];
+  assert.deepEqual(requests.filter((url) => !own.includes(new URL(url).origin)), []);
+  assert.deepEqual(said.filter((line) => !/status of (401|412)/.test(line)), []);
+}
+
+/** The manual's snippet misses nothing when its stream is cut and a proxy then answers with 502. */
+export async function snippet({ browser, realm }) {
+  const manual = readFileSync(new URL('../../../docs/web.md', import.meta.url), 'utf8');
+  const code = manual.split('```').find((block) => block.includes('function follow')).slice('js'.length);
+  const { page, context } = await openPage(browser, `${realm.http(1)}/`);
+  await realm.sinew(1, 'stream', 'create', 'news');
+  const publish = (text) => realm.sinew(2, 'pub', 'news.a', text, '--level', 'durable');
+  const start = `follow('${realm.http(1)}', 'news.**', 'Bearer ops.${realm.passwords.ops}', (message) => seen.push(message.payload))`;
+  await publish('1');
+  await page.evaluate(`globalThis.seen = []; ${code}; void ${start}`);
+  await page.waitForFunction(() => globalThis.seen.length === 1);
+  let refused;
+  const wasRefused = new Promise((done) => (refused = done));
+  await page.route(/\/sub\//, (route) => route.fulfill({ status: 502 }).then(refused), { times: 1 });
+  const { clients } = await (await realm.api('GET', '/clients?q=mozilla')).json();
+  for (const { node, session } of clients) await realm.api('DELETE', `/clients/${node}/${session}`);
+  await wasRefused;
+  await publish('2');
+  await publish('3');
+  await page.waitForFunction(() => globalThis.seen.at(-1) === '3');
+  assert.deepEqual(await page.evaluate(() => globalThis.seen), ['1', '2', '3']);
+  await context.close();
+}

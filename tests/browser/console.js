@@ -1,0 +1,26 @@
+// The console's checks, one after the other: `node console.js SINEW`.
+
+import { openBrowser, openPage } from './browser.js';
+import * as checks from './checks/console.js';
+import { Mesh } from './mesh.js';
+import { securedRealm } from './realm.js';
+
+const ORDER = ['login', 'unheard', 'payloads', 'failingProvider', 'call', 'deadLetters', 'key', 'stream', 'disconnect', 'withoutPermission', 'everyPage', 'snippet'];
+
+const mesh = new Mesh(process.argv[2]);
+const browser = await openBrowser();
+let failed = false;
+try {
+  const realm = await securedRealm(mesh);
+  const world = { ...(await openPage(browser, 'about:blank')), browser, realm };
+  world.page.on('dialog', (dialog) => dialog.accept());
+  for (const name of ORDER) {
+    const error = await checks[name](world).catch((thrown) => thrown);
+    console.log(error ? `FAILED  ${name}: ${error.stack}` : `ok      ${name}`);
+    failed ||= Boolean(error);
+  }
+} finally {
+  await browser.close();
+  await mesh.end();
+}
+process.exit(failed ? 1 : 0);
