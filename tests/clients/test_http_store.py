@@ -158,7 +158,7 @@ def test_a_login_sees_and_changes_only_what_it_may(secured):
 
 
 def test_other_sites_may_link_to_the_console_but_not_to_data(mesh):
-    elsewhere = ("-H", "Sec-Fetch-Site: cross-site")
+    elsewhere = ("-H", "Sec-Fetch-Site: cross-site", "-H", "Accept: text/html")
     page = curl(mesh[0], "/", *elsewhere)
     assert page.status == 200 and "default-src 'none'" in page.headers["Content-Security-Policy"]
     assert curl(mesh[0], "/clients", *elsewhere).status == 403

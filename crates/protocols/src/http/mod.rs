@@ -190,8 +190,11 @@ fn is_upgrade(request: &Request) -> bool {
 
 /// What is the same on every node, and needs no login.
 fn file(request: &Request) -> Option<Response> {
+    let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     match request.uri().path() {
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) || is_upgrade(request) => None,
+        // For curl, the list of paths is more useful than the page.
+        "/" if !accept.is_some_and(|accept| accept.contains("text/html")) => None,
         "/openapi.json" => Some(ok(&openapi::DESCRIPTION)),
         path => console_file(path, request.headers()),
     }

@@ -7,9 +7,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use sinew_connection::End;
-use sinew_wire::stream::{Fetch, List, Page, Rejection, Request, Start, StreamConfig, StreamInfo};
+use sinew_wire::stream::{Fetch, List, Page, Rejection, Request, Start, StreamInfo, StreamKind};
 
-use super::log::Log;
+use super::log::{Log, of_kind};
 use super::pages::fetch;
 use super::stored::Stored;
 use crate::http::asked::{Asked, pattern};
@@ -38,7 +38,7 @@ pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Res
 
 pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
     let (log, start) = (Log::of(&session)?, asked.parameters.start()?);
-    let info = log.ensure(StreamConfig::bucket(&asked.name)).await?;
+    let info = of_kind(log.find(&asked.name).await?, StreamKind::Bucket)?;
     let (keys, start) = (format!("$kv.{}.{}", asked.name, pattern(&asked.second)), resumed(&asked, &info)?.or(start));
     let fetch = Fetch { current_only: start.is_none(), ..fetch(&info, Some(keys), start.unwrap_or(Start::First)) };
     follow(session, log, fetch, Stored::as_key, asked).await
