@@ -8,7 +8,8 @@ use sinew_link::ServerTls;
 use sinew_observe::{Readings, Route};
 use sinew_peers::Gateway;
 use sinew_protocols::{
-    Console, Survey, ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, TlsConfig,
+    Console, ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, Survey,
+    TlsConfig,
 };
 use tracing::warn;
 

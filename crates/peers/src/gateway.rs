@@ -2,8 +2,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_access::{Login, Refusal};
 use sinew_access::report::DeniedRow;
+use sinew_access::{Login, Refusal};
 use sinew_link::Listener;
 use sinew_observe::{Metrics, Pulse};
 use tokio_util::sync::CancellationToken;

@@ -19,4 +19,3 @@ impl std::fmt::Debug for Console {
         f.debug_struct("Console").finish_non_exhaustive()
     }
 }
-

@@ -41,8 +41,8 @@ use tracing::{debug, info};
 use tungstenite::handshake::derive_accept_key;
 
 use self::api::Api;
-pub use self::console::Console;
 use self::client::HttpClient;
+pub use self::console::Console;
 use self::error::{HttpError, ok};
 use self::origin::{Origins, cors_headers};
 use crate::address::Protocol;
@@ -66,12 +66,7 @@ pub(crate) struct HttpServer {
 
 impl HttpServer {
     pub(crate) fn new(context: &Arc<Context>, origins: &[String], upgraded: Upgraded) -> Arc<Self> {
-        Arc::new(Self {
-            context: Arc::clone(context),
-            origins: Origins::new(origins),
-            api: Api::default(),
-            upgraded,
-        })
+        Arc::new(Self { context: Arc::clone(context), origins: Origins::new(origins), api: Api::default(), upgraded })
     }
 
     pub(crate) fn export(&self, readings: &Readings) {
