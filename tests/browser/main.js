@@ -1,4 +1,4 @@
-// The checks, one after the other, on one mesh and one page: `node main.js SINEW`.
+// The checks of the admin server's view, one after the other, on one mesh and in one tab: `node main.js SINEW`.
 
 import { openBrowser, openPage } from './browser.js';
 import * as access from './checks/access.js';

@@ -39,6 +39,7 @@ const browser = await openBrowser();
 try {
   await mesh.start(1, 'a');
   await mesh.start(2, 'a', ['--listen', `nats://${mesh.ip(2)}:4222`]);
+  await mesh.start(3, 'a');
   const { page, context } = await openPage(browser, 'about:blank');
   const opening = async (name, selector) => {
     await page.goto('about:blank');

@@ -7,7 +7,12 @@ import { get, path, send } from './api.js';
 import { bar, button, card, detail, facts, fill, h, lacking, link, poll, report, search, split, status, table } from './ui.js';
 
 const keyOf = (client) => `${client.node} ${client.session}`;
-const nameOf = (client) => client.name || `Client ${client.session}`;
+const isBrowser = (client) => client.protocol === 'http' && client.name === 'Mozilla/5.0';
+const nameOf = (client) => (isBrowser(client) ? 'A browser' : client.name || `Client ${client.session}`);
+
+/** Those that are behind come first, and the idle connections of browsers, such as this one, last. */
+const rank = (client) => (client.missed > 0 ? 0 : client.subscriptions > 0 ? 1 : isBrowser(client) ? 3 : 2);
+const inOrder = (a, b) => rank(a) - rank(b) || b.missed - a.missed || nameOf(a).localeCompare(nameOf(b)) || a.session - b.session;
 
 /** @type {import('../pages.js').Page} */
 export function clients(host, signal) {
@@ -29,7 +34,7 @@ export function clients(host, signal) {
   let [rows, redraw] = [null, () => {}];
   const refresh = poll(signal, 2000, outcome, async () => {
     const answer = await get('/clients', { q: filter.value.trim(), limit: 200 }, signal);
-    list.show((rows = answer.clients));
+    list.show((rows = answer.clients.toSorted(inOrder)));
     redraw();
     const more = answer.total > rows.length ? `, of which these ${rows.length} are furthest behind` : '';
     return `${counted(answer.total, 'client')}${more}.${lacking(answer.missing)}`;

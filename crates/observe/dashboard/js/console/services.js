@@ -41,7 +41,7 @@ function service(pane, [name], signal) {
   const state = (row) => {
     const before = earlier[0]?.rows.find((one) => keyOf(one) === keyOf(row) && one.calls < row.calls) ?? { calls: 0, failed: 0 };
     const [calls, failed] = [row.calls - before.calls, row.failed - before.failed];
-    if (row.avoided || (calls > 0 && failed >= calls / 2)) return badge('failing', 'critical');
+    if (row.avoided || (failed >= calls / 2 && row.failed >= Math.max(1, Math.min(3, row.calls)))) return badge('failing', 'critical');
     return failed > 0 ? badge('some calls fail', 'warning') : calls > 0 ? badge('ok', 'good') : badge('no calls yet', 'none');
   };
   const providers = table(
