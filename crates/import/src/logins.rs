@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
-use sinew_access::{Client, Credential, List, MAX_LINE_BYTES, MAX_LINES, Name, Rules, names_for};
+use sinew_access::{Client, Credential, List, MAX_LINE_BYTES, Name, Rules, names_for};
 
 use crate::place::{Error, Place};
-use crate::plan::Plan;
 
 /// Who may connect, and what they may do.
 #[derive(Debug)]
@@ -61,36 +60,6 @@ impl Logins {
     /// The number of users.
     pub fn users(&self) -> usize {
         self.users.len()
-    }
-
-    /// Adds the role `anonymous` or `local`.
-    pub(crate) fn admit_without_login(&mut self, role: &str, rules: Rules, plain: bool, at: &Place, plan: &mut Plan) {
-        if rules.allows_any() {
-            self.roles.push(Role { at: at.clone(), name: name(role), rules, plain });
-        } else {
-            plan.differs(at, "clients without a login may do nothing, so they are refused when they connect");
-        }
-    }
-
-    /// Makes these the logins of the plan.
-    pub(crate) fn finish(self, plan: &mut Plan) -> Result<(), Error> {
-        if self.users.len() > MAX_LINES {
-            return Err(self.at.error(format_args!("an access list holds at most {MAX_LINES} users")));
-        }
-        let may_act = |role: &Name| self.roles.iter().any(|known| known.name == *role && known.rules.allows_any());
-        for (login, user) in &self.users {
-            if !user.rules.allows_any() && !user.role.as_ref().is_some_and(may_act) {
-                plan.differs(
-                    &user.at,
-                    format_args!("the user {login:?} may do nothing, so it is refused when it connects"),
-                );
-            }
-        }
-        if self.users.is_empty() && !self.roles.iter().any(|role| matches!(role.name.as_str(), "anonymous" | "local")) {
-            plan.differs(&self.at, "no client can log in yet: add them with sinew grant");
-        }
-        plan.logins = Some(self);
-        Ok(())
     }
 
     /// Returns `list` with the roles and users. `seed` gives 32 random bytes for each password that is not hashed yet.
