@@ -21,6 +21,8 @@ function judge(name, value, aim, unit) {
 async function publish(host) {
   const socket = connect(4222, host).on('data', (data) => data.includes('PING') && socket.write('PONG\r\n'));
   await once(socket, 'connect');
+  // The nodes are killed after a failure, which this must not hide.
+  socket.on('error', () => {});
   socket.write('CONNECT {"verbose":false}\r\n');
   const started = performance.now();
   let sent = 0;
@@ -55,7 +57,8 @@ try {
   const stop = await publish(mesh.ip(2));
   await pause((1000 * topics) / rate + 1000);
   judge(`the first screen of ${topics} topics`, await opening('topics', '#page tbody tr'), 2000, 'ms');
-  await page.getByText(`${topics.toLocaleString('en')} topics.`).waitFor({ timeout: 60_000 });
+  // With the stream's topic.
+  await page.getByText(`${(topics + 1).toLocaleString('en')} topics.`).waitFor({ timeout: 60_000 });
   for (const name of ['plant', 'plant.line0']) await page.getByLabel(`Topics below ${name}`, { exact: true }).click();
   await page.locator('#page td .mono').first().waitFor();
   const network = await context.newCDPSession(page);

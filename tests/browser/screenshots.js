@@ -27,6 +27,7 @@ try {
   const take = async (path, name, waitMs) => {
     await page.goto(`http://${mesh.ip(1)}:4700/#/${name}`);
     await page.waitForTimeout(waitMs);
+    if (demo.exitCode !== null) throw new Error('the demo has ended');
     await page.screenshot({ path });
   };
   if (everything) {
