@@ -297,6 +297,15 @@ impl Access {
         earlier(until, open_period(signed.list(), now).flatten())
     }
 
+    /// When clients begin to refuse a node that has no line of its own, because its invite expires.
+    pub fn node_unconfirmed_until(&self, key: PeerId, certificate: &Certificate) -> Option<Timestamp> {
+        let list = self.signed().map(SignedList::list).filter(|list| list.by_key(key).is_none())?;
+        match list.by_key(certificate.issuer)? {
+            (_, Entry::Invite(_, _, InviteScope::Nodes, until)) => *until,
+            _ => None,
+        }
+    }
+
     /// Whether there is a list and it is open.
     pub fn is_open(&self, clock: Timestamp) -> bool {
         self.signed().is_some_and(|signed| open_period(signed.list(), signed.head().time(clock)).is_some())

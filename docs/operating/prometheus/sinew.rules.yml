@@ -333,6 +333,14 @@ groups:
           summary: "{{ $labels.instance }}: the disk of its replica has {{ $value | humanize1024 }}B left"
           runbook: docs/operating/runbooks/store.md
 
+      - alert: SinewStreamTableFilling
+        expr: sinew_stream_table_entries / sinew_stream_table_limit >= 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: the streams use {{ $value | humanizePercentage }} of the realm's limit on {{ $labels.table }}"
+          runbook: docs/operating/runbooks/store.md
+
       - alert: SinewPublishesNotStored
         expr: increase(sinew_not_stored_total[5m]) > 0
         labels: { severity: warning }

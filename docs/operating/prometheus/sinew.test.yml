@@ -429,7 +429,18 @@ tests:
       - { series: 'sinew_replicas_behind{job="sinew", instance="b"}', values: '0+0x60' }
       - { series: 'sinew_not_stored_total{job="sinew", instance="a", reason="no_leader"}', values: '0+0x4 0+3x60' }
       - { series: 'sinew_not_stored_total{job="sinew", instance="b", reason="no_leader"}', values: '0+0x60' }
+      - { series: 'sinew_stream_table_entries{job="sinew", instance="a", table="keys"}', values: '850000+0x60' }
+      - { series: 'sinew_stream_table_entries{job="sinew", instance="a", table="ids"}', values: '750000+0x60' }
+      - { series: 'sinew_stream_table_limit{job="sinew", instance="a", table="keys"}', values: '1000000+0x60' }
+      - { series: 'sinew_stream_table_limit{job="sinew", instance="a", table="ids"}', values: '1000000+0x60' }
     alert_rule_test:
+      - alertname: SinewStreamTableFilling
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a, table: keys }
+            exp_annotations:
+              summary: "a: the streams use 85% of the realm's limit on keys"
+              runbook: docs/operating/runbooks/store.md
       - alertname: SinewStoreNotWritable
         eval_time: 3m
         exp_alerts:

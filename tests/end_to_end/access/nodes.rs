@@ -58,6 +58,20 @@ async fn a_running_mesh_gets_a_list_from_what_its_clients_do() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_node_that_joined_with_an_expiring_invite_warns_until_it_is_confirmed() -> Result<()> {
+    const UNCONFIRMED: &str = "sinew_access_unconfirmed_until";
+    let plant = Plant::start(1).await?;
+    let (user, invite) = (&plant.operator, text(&plant.operator.json("sinew invite").await?["invite"])?);
+    user.ok(&format!("sinew realm join {invite} --data-dir new")).await?;
+    let join_file = format!("join_file={}", user.path("new/join").display());
+    let node = Site::loopback(1)[0].launch(&[], &["--set", &join_file])?.start().await?;
+    node.metric_becomes(UNCONFIRMED, |until| until > 0.0).await?;
+    user.expect(&format!("sinew check --server {}", node.url("unix")), 1, "sinew realm confirm").await?;
+    user.ok("sinew realm confirm").await?;
+    node.metric_becomes(UNCONFIRMED, |until| until == 0.0).await.map(drop)
+}
+
+#[tokio::test]
 async fn a_realm_is_not_closed_on_a_failed_node_that_has_not_joined() -> Result<()> {
     let (sites, user) = (Site::loopback(2), User::at(&Place::Host)?);
     let mut cluster = Cluster::at(&sites, &[]).await?;

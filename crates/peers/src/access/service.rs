@@ -131,6 +131,8 @@ impl AccessStatus {
         gauge("access_enforced", "1 if the node has a list that is not open", |status| {
             (status.mode() == "enforced").into()
         });
+        let help = "Unix time at which the invite of a node without a line expires, or 0";
+        gauge("access_unconfirmed_until", help, |status| status.0.unconfirmed_until().unwrap_or(0));
         gauge("access_carried", "Known revocations that the list lacks", |status| {
             status.0.access().carried().len() as u64
         });

@@ -194,6 +194,9 @@ impl State {
             let reason = if is_expelled { expulsion(access, self.node).to_owned() } else { refusal.to_string() };
             warn!(reason, "the access list does not admit this node");
         }
+        if let Some(until) = access.node_unconfirmed_until(self.node, &joined.certificate) {
+            warn!(%until, "clients refuse this node once its invite expires, unless the operator runs: sinew realm confirm");
+        }
         *self.control.proof.lock() = proof;
         self.control.shared.replace(if is_expelled { access.clone().expelled() } else { access.clone() });
         self.set_tag(REALM_TAG, joined.realm.root().to_string());
@@ -254,6 +257,11 @@ impl State {
             }
             _ => problems.save.clone(),
         }
+    }
+
+    /// The Unix time from which clients refuse this node, unless it gets a line of its own.
+    pub(super) fn unconfirmed_until(&self) -> Option<u64> {
+        Some(self.access().node_unconfirmed_until(self.node, &self.joined().ok()?.certificate)?.unix())
     }
 
     /// The live members that enforce a list.

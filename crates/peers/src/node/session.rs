@@ -97,7 +97,7 @@ fn closed(context: &Context, reason: Closed) -> End {
         Closed::Idle => Refusal::Idle(context.config.pool.idle.as_millis() as u64),
         Closed::Evicted => Refusal::Limit { limit: Limit::Peers, allowed: context.config.pool.max as u64 },
         Closed::Replaced => Refusal::Replaced,
-        Closed::Gone => Refusal::Denied("not a member of the realm any more".to_owned()),
+        Closed::Gone => Refusal::Unavailable("the node has left the realm, failed or restarted".to_owned()),
         _ => Refusal::Draining,
     })
 }

@@ -51,7 +51,15 @@ pub(super) fn consumer_lag(state: &State) -> Vec<([String; 2], u64)> {
 }
 
 pub(super) fn table_sizes(state: &State) -> Vec<([String; 1], u64)> {
+    by_table(|limit| state.used(limit))
+}
+
+pub(super) fn table_limits() -> Vec<([String; 1], u64)> {
+    by_table(StreamLimit::allowed)
+}
+
+fn by_table(value: impl Fn(StreamLimit) -> usize) -> Vec<([String; 1], u64)> {
     use StreamLimit::{Clients, Ids, Keys, Runs, Streams};
     let tables = [("streams", Streams), ("keys", Keys), ("ids", Ids), ("clients", Clients), ("runs", Runs)];
-    tables.map(|(name, limit)| ([name.to_owned()], state.used(limit) as u64)).into()
+    tables.map(|(name, limit)| ([name.to_owned()], value(limit) as u64)).into()
 }

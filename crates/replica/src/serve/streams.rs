@@ -19,7 +19,7 @@ use super::caller::Caller;
 use super::capture::Settle;
 use super::execute::Executor;
 use super::local::Local;
-use super::metrics::{consumer_lag, table_sizes};
+use super::metrics::{consumer_lag, table_limits, table_sizes};
 use super::route::Router;
 use super::session::{Context, StreamSession};
 use super::topics::TopicTracker;
@@ -97,6 +97,7 @@ impl Streams {
             ["table"],
             self.reading(all_table_sizes),
         );
+        readings.gauges_by("stream_table_limit", "The most entries in these tables", ["table"], table_limits);
     }
 
     fn reading<T: 'static>(&self, read: fn(&Local) -> Vec<T>) -> impl Fn() -> Vec<T> + Send + Sync + use<T> {

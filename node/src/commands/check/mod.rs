@@ -3,6 +3,8 @@
 mod report;
 mod samples;
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -55,6 +57,8 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
         drops(check, (&before, &after), seconds),
     ];
     findings.extend(store(&readiness["store"]));
+    findings.extend(tables(&after));
+    findings.extend(invite(&after, SystemTime::now()));
     findings.extend(links(check, &pool));
     findings.extend(blocked(&after));
     findings.extend(away(check, (&before, &after), seconds));
@@ -128,6 +132,31 @@ fn store(fact: &Value) -> Option<Finding> {
     let behind = fact["replicas_behind"].as_f64()?;
     let figure = Figure::at_most("replicas_behind", behind, "", 0.0, None);
     Some(Finding::measured("store", format!("{behind} replicas are down or behind"), vec![figure]))
+}
+
+/// The fullest table of the streams, once it is worth a warning. A full one makes all streams refuse what needs it.
+fn tables(samples: &Samples<'_>) -> Option<Finding> {
+    let share = |(table, limit)| {
+        let (_, entries) = samples.rows("sinew_stream_table_entries", "table").find(|(name, _)| *name == table)?;
+        Some((table, 100.0 * entries / limit))
+    };
+    let shares = samples.rows("sinew_stream_table_limit", "table").filter_map(share);
+    let (table, percent) = shares.max_by(|a, b| a.1.total_cmp(&b.1)).filter(|(_, percent)| *percent >= 80.0)?;
+    let state = if percent >= 100.0 { State::Critical } else { State::Warning };
+    Some(Finding::new(
+        "tables",
+        state,
+        format!("the streams use {:.0} % of the realm's limit on {table}", percent.floor()),
+    ))
+}
+
+fn invite(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
+    let until = samples.value("sinew_access_unconfirmed_until").filter(|until| *until > 0.0)?;
+    let (state, what) = match now.duration_since(UNIX_EPOCH).is_ok_and(|now| now.as_secs_f64() >= until) {
+        true => (State::Critical, "clients refuse this node, because its invite has expired"),
+        false => (State::Warning, "clients will refuse this node when its invite expires"),
+    };
+    Some(Finding::new("invite", state, format!("{what}: run `sinew realm confirm`")))
 }
 
 fn peers(check: &Check, samples: &Samples<'_>) -> Finding {
@@ -234,6 +263,30 @@ mod tests {
         assert_eq!(state(json!({ "writable": true, "replicas_behind": 1 })), Some(State::Warning));
         assert_eq!(state(json!({ "writable": false, "replicas_behind": 2 })), Some(State::Critical));
         assert_eq!(state(json!({ "writable": true, "replicas_differing": 1 })), Some(State::Critical));
+    }
+
+    #[test]
+    fn a_table_of_the_streams_warns_long_before_it_is_full() {
+        let finding = |keys: u32| {
+            let limits = "sinew_stream_table_limit{table=\"ids\"} 10\nsinew_stream_table_limit{table=\"keys\"} 1000";
+            let entries = "sinew_stream_table_entries{table=\"ids\"} 1\nsinew_stream_table_entries{table=\"keys\"}";
+            tables(&Samples::parse(&format!("{limits}\n{entries} {keys}"))).map(|found| (found.state, found.detail))
+        };
+        assert_eq!(finding(799), None);
+        assert_eq!(
+            finding(999),
+            Some((State::Warning, "the streams use 99 % of the realm's limit on keys".to_owned()))
+        );
+        assert_eq!(finding(1000).map(|found| found.0), Some(State::Critical));
+    }
+
+    #[test]
+    fn a_node_without_a_line_warns_until_its_invite_expires() {
+        let now = UNIX_EPOCH + std::time::Duration::from_secs(100);
+        let state = |until| {
+            invite(&Samples::parse(&format!("sinew_access_unconfirmed_until {until}")), now).map(|found| found.state)
+        };
+        assert_eq!([state(0), state(101), state(100)], [None, Some(State::Warning), Some(State::Critical)]);
     }
 
     #[test]
