@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 import threading
 import time
 
@@ -300,3 +301,36 @@ def test_a_delayed_will_moves_with_its_session(nodes, mqtt):
     start = time.monotonic()
     leaving.stop()
     assert watcher.payloads(1) == ["offline"] and time.monotonic() - start >= 2.9
+
+
+def test_mosquitto_sub_carries_on_after_a_restart(nodes, mqtt):
+    node = nodes.node(listen=("mqtt://127.0.0.1:1891",))
+    command = ["mosquitto_sub", "-p", "1891", "-V", "5", "-i", "device", "-c", "-q", "1", "-t", "t", "-C", "1", "-W", "30"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as subscriber:
+        wait_until(lambda: node.metric("sinew_subscriptions") == 1, "it has subscribed")
+        node.stop()
+        node.start()
+        mqtt(node).publish("t", "after")
+        assert subscriber.stdout.read() == b"after\n"
+
+
+def test_sessions_survive_when_all_nodes_stop_at_once(nodes, mqtt):
+    mesh = nodes.mesh(3)
+    for index, node in enumerate(mesh):
+        client = mqtt(node, id=f"device{index}", SessionExpiryInterval=600)
+        client.subscribe("t")
+        client.disconnect()
+        node.settle()
+    mqtt(mesh[0]).publish("t", "before")
+    wait_until(lambda: all((node.directory / "members").exists() for node in mesh), "the nodes remember each other")
+    for node in mesh:
+        node.process.terminate()
+    for node in mesh:
+        node.stop()
+    mesh[0].start()
+    for node in mesh[1:]:
+        node.start("--bootstrap", mesh[0].ready["mesh"][0])
+    for index in range(3):
+        client = mqtt(mesh[index - 1], id=f"device{index}", clean=False)
+        messages = client.received()
+        assert ([message.payload for message in messages], gaps(messages)) == ([b"before"], [True])

@@ -170,6 +170,6 @@ def test_a_drain_disconnects_clients_and_publishes_their_wills(nodes, mqtt):
     mqtt(leaving, V3, "offline", clean=False).disconnect()
     clients = [mqtt(leaving, will={"topic": "wills", "payload": number}) for number in range(20)]
     leaving.stop()
-    assert {client.closed() for client in clients} == {0x8B}
+    assert {client.closed() for client in clients} == {0x80}, "the connections end without a DISCONNECT"
     assert sorted(map(int, watcher.payloads(20))) == list(range(20))
     assert "the drain timed out" not in leaving.log.read_text()

@@ -345,7 +345,10 @@ impl Codec for MqttCodec {
     }
 
     fn close(&mut self, reason: &Refusal, output: &mut BytesMut) {
-        self.write_disconnect(Reason::of_close(reason), reason, output);
+        // After a DISCONNECT, libmosquitto 2.0 does not connect again. So a client that should come back gets none.
+        if !matches!(reason, Refusal::Draining | Refusal::Unavailable(_)) {
+            self.write_disconnect(Reason::of_close(reason), reason, output);
+        }
     }
 }
 

@@ -16,7 +16,6 @@ pub enum Reason {
     ClientIdentifierNotValid = 0x85,
     NotAuthorized = 0x87,
     ServerUnavailable = 0x88,
-    ServerShuttingDown = 0x8b,
     BadAuthenticationMethod = 0x8c,
     KeepAliveTimeout = 0x8d,
     SessionTakenOver = 0x8e,
@@ -51,7 +50,6 @@ impl Reason {
     /// The code in the DISCONNECT when the node closes a connection.
     pub(crate) const fn of_close(cause: &Refusal) -> Self {
         match cause {
-            Refusal::Draining => Self::ServerShuttingDown,
             Refusal::Replaced => Self::SessionTakenOver,
             Refusal::Idle(_) => Self::KeepAliveTimeout,
             other => Self::of_refusal(other),

@@ -174,9 +174,10 @@ impl Inbound {
         }
     }
 
-    /// Handles a PUBREL.
+    /// Handles a PUBREL. An unknown identifier is one that the client repeats after a reconnect. MQTT 5 has a code for
+    /// that, but MQTT.js then reports the publish as failed.
     pub(crate) fn release(&mut self, id: u16, out: &mut BytesMut) {
-        let reason = if self.unreleased.remove(&id) { Reason::Success } else { Reason::PacketIdentifierNotFound };
-        write::ack(packet::PUBCOMP, self.version, id, reason, out);
+        self.unreleased.remove(&id);
+        write::ack(packet::PUBCOMP, self.version, id, Reason::Success, out);
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct Context {
     pub(crate) started: Instant,
     /// A drain waits for these tasks.
     pub(crate) tasks: TaskTracker,
+    /// Cancelled when the node has found the others, so that clients can be served.
+    pub(crate) joined: CancellationToken,
     /// Cancelled when the drain starts.
     pub(crate) draining: CancellationToken,
     /// Cancelled when the drain times out.
@@ -52,7 +54,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(gateway: &Gateway, mqtt: &MqttConfig) -> Self {
+    pub(crate) fn new(gateway: &Gateway, mqtt: &MqttConfig, expected_peers: usize) -> Self {
         let services = gateway.services();
         Self {
             gateway: gateway.clone(),
@@ -68,6 +70,7 @@ impl Context {
             slow: HandshakeLimiter::new(gateway.config().max_pending_handshakes / 4),
             started: Instant::now(),
             tasks: gateway.tasks(),
+            joined: crate::joining::join(services.mesh, expected_peers),
             draining: gateway.draining(),
             abort: gateway.abort(),
         }

@@ -17,6 +17,7 @@ mod connection;
 mod context;
 mod driver;
 mod http;
+mod joining;
 pub mod json;
 mod listener;
 mod mqtt;

@@ -24,7 +24,7 @@ pub struct ServerConfig {
     pub advertise: Vec<ListenAddress>,
     /// The web origins and host names that HTTP accepts.
     pub origins: Vec<String>,
-    /// How many other nodes this one expects. After its start, MQTT clients wait a few seconds for it to find them.
+    /// How many other nodes this one expects. After its start, clients wait a few seconds for it to find them.
     pub expected_peers: usize,
 }
 
@@ -40,9 +40,9 @@ pub struct Server {
 impl Server {
     /// Creates a server without listeners. Needs a tokio runtime.
     pub fn new(gateway: &Gateway, config: ServerConfig, mqtt: MqttConfig) -> Self {
-        let context = Arc::new(Context::new(gateway, &mqtt));
+        let context = Arc::new(Context::new(gateway, &mqtt, config.expected_peers));
         let nats = NatsServer::new(&context, config.name, &config.advertise);
-        let mqtt = MqttServer::new(&context, mqtt, config.expected_peers);
+        let mqtt = MqttServer::new(&context, mqtt, config.expected_peers > 0);
         let (tasks, nats_server, mqtt_server) = (context.tasks.clone(), Arc::clone(&nats), Arc::clone(&mqtt));
         let upgraded = move |protocol, connection| {
             if protocol == Protocol::Nats {

@@ -43,6 +43,11 @@ impl Members {
         members.iter().find(|peer| **peer > node).or_else(|| members.first()).copied()
     }
 
+    /// Waits until a node takes no sessions. Cancel safe.
+    pub(super) async fn gone(&self, node: PeerId) {
+        let _the_sender_is_here = self.0.subscribe().wait_for(|members| !members.contains(&node)).await.map(drop);
+    }
+
     /// Waits until [`Self::after`] is no longer `known`. Cancel safe.
     pub(super) async fn after_changed(&self, node: PeerId, known: Option<PeerId>) {
         let mut changes = self.0.subscribe();

@@ -57,21 +57,23 @@ use crate::session::{ClientSession, Credentials, Hello};
 
 /// How often a drain looks whether the last client has gone.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// The time in which a draining node learns whether the others are stopping with it, and cannot take its sessions.
+const OTHER_DRAINS: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 pub(crate) struct MqttServer {
     context: Arc<Context>,
     sessions: Arc<Sessions>,
-    /// The other nodes that this one expects to find.
-    expected_peers: usize,
+    /// Whether this node expects to find others.
+    has_peers: bool,
     joined: OnceLock<CancellationToken>,
 }
 
 impl MqttServer {
-    pub(crate) fn new(context: &Arc<Context>, config: MqttConfig, expected_peers: usize) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, config: MqttConfig, has_peers: bool) -> Arc<Self> {
         let sessions = Sessions::new(context, config);
         context.tasks.spawn(close_at_drain(Arc::clone(&sessions)));
-        Arc::new(Self { context: Arc::clone(context), sessions, expected_peers, joined: OnceLock::new() })
+        Arc::new(Self { context: Arc::clone(context), sessions, has_peers, joined: OnceLock::new() })
     }
 
     /// Restores the sessions that a data directory holds, and saves all sessions there from now on.
@@ -84,7 +86,8 @@ impl MqttServer {
         };
         for (key, record) in table.iter() {
             let mut record = record.clone();
-            if !is_whole && record.status.link == Link::Stopped {
+            // Other nodes may have started before this one.
+            if (self.has_peers || !is_whole) && record.status.link == Link::Stopped {
                 record.status.link = Link::Offline;
             }
             self.sessions.restore(&Key(key.clone()), &record);
@@ -123,7 +126,7 @@ impl MqttServer {
     /// Starts exchanging client identifiers and sessions with the other nodes. A node without an MQTT listener starts
     /// with its first session over WebSocket. The token is cancelled when clients can be served.
     pub(crate) fn join_realm(&self) -> &CancellationToken {
-        self.joined.get_or_init(|| realm::join(&self.sessions, self.expected_peers))
+        self.joined.get_or_init(|| realm::join(&self.sessions))
     }
 
     pub(crate) async fn serve_tcp(self: Arc<Self>, accepted: Accepted) {
@@ -233,8 +236,12 @@ impl MqttServer {
 
 /// Offline sessions store messages until the node's last client has gone. Then their records are written.
 async fn close_at_drain(sessions: Arc<Sessions>) {
-    let Sessions { context, records, quiet, closed, .. } = &*sessions;
+    let Sessions { context, records, members, leaving, quiet, closed, .. } = &*sessions;
     context.draining.cancelled().await;
+    if members.count() > 0 && !records.writers.is_empty() {
+        context.abort.run_until_cancelled(tokio::time::sleep(OTHER_DRAINS)).await;
+    }
+    leaving.cancel();
     while context.gateway.client_count() > 0 && !context.abort.is_cancelled() {
         tokio::time::sleep(DRAIN_POLL).await;
     }

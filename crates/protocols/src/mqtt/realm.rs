@@ -1,7 +1,6 @@
 //! Connects this node's sessions to those of the other nodes.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use sinew_connection::Channel;
 use sinew_peers::Mesh;
@@ -20,16 +19,13 @@ use super::members::Members;
 use super::receive::receive_sessions;
 use super::registry::Whereabouts;
 use super::sessions::Sessions;
+use crate::joining::JOIN_TIMEOUT;
 
-/// How long clients wait for a node that has just started to find the others.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// Channels that other nodes may have open. Further ones are closed, and their nodes try again.
 const MAX_CHANNELS: usize = 1_024;
 
-/// Starts the tasks. The token is cancelled once this node knows `expected` others, or has stopped waiting for them.
-///
-/// Until then it must not serve clients: it would find neither their sessions nor the subscribers of their messages.
-pub(super) fn join(sessions: &Arc<Sessions>, expected: usize) -> CancellationToken {
+/// Starts the tasks. The token is cancelled once this node and the others get each other's claims.
+pub(super) fn join(sessions: &Arc<Sessions>) -> CancellationToken {
     let (joined, closed) = (CancellationToken::new(), &sessions.closed);
     let Some(mesh) = sessions.context.gateway.services().mesh else {
         joined.cancel();
@@ -44,14 +40,13 @@ pub(super) fn join(sessions: &Arc<Sessions>, expected: usize) -> CancellationTok
     let (sessions, done) = (Arc::clone(sessions), joined.clone().drop_guard());
     tokio::spawn(async move {
         let _done = done;
-        let _late = timeout(JOIN_TIMEOUT, meet_others(&sessions, &mesh, expected)).await;
+        let _late = timeout(JOIN_TIMEOUT, meet_others(&sessions, &mesh)).await;
     });
     joined
 }
 
-async fn meet_others(sessions: &Sessions, mesh: &Mesh, expected: usize) {
-    let mut changes = mesh.members_changed();
-    while mesh.peer_count() < expected && changes.changed().await.is_ok() {}
+async fn meet_others(sessions: &Sessions, mesh: &Mesh) {
+    sessions.context.joined.cancelled().await;
     if mesh.peer_count() > 0 {
         mesh.settle(JOIN_TIMEOUT).await;
         sessions.claims.knows_all_members().await;

@@ -29,6 +29,7 @@ use tracing::debug;
 use super::channel::{self, Failure, Purpose};
 use super::claims::Claims;
 use super::client::Client;
+use super::members::Members;
 
 /// The most sessions that move together.
 pub(super) const MAX_BATCH: usize = 256;
@@ -44,6 +45,7 @@ type Parcel = (Box<Client>, oneshot::Sender<(Box<Client>, bool)>);
 pub(super) struct Sender {
     pub(super) mesh: Mesh,
     pub(super) claims: Arc<Claims>,
+    pub(super) members: Arc<Members>,
     pub(super) abort: CancellationToken,
     pub(super) moved: Counter,
     /// The queue for each node that sessions are moving to.
@@ -105,7 +107,11 @@ impl Sender {
     ) -> Result<Vec<Vec<u8>>, Failure> {
         let mut channel = match idle.take() {
             Some(channel) => channel,
-            None => channel::open(&self.mesh, to, Purpose::Move).await?,
+            // A node that has begun to drain accepts no link, and the dial would wait for its timeout.
+            None => tokio::select! {
+                opened = channel::open(&self.mesh, to, Purpose::Move) => opened?,
+                () = self.members.gone(to) => return Err("the node takes no sessions".into()),
+            },
         };
         let mut table = Table::default();
         for (client, _) in batch.iter() {

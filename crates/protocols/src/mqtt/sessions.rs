@@ -52,6 +52,8 @@ pub(super) struct Sessions {
     /// The newest `max_clients` wills that this node has published for a failed node, with their sessions' `used_ms`.
     pub(super) recovered_wills: Mutex<VecDeque<(Key, u64)>>,
     pub(super) counters: Counters,
+    /// Cancelled soon after a drain has begun, when the sessions should move away.
+    pub(super) leaving: CancellationToken,
     /// Cancelled during a drain, when no client is left that could publish.
     pub(super) quiet: CancellationToken,
     /// Cancelled after that, when no record can change any more.
@@ -64,7 +66,7 @@ impl Sessions {
         let claims = Arc::new(Claims::new(context.limits.node, &context.pubsub, &members));
         let sender = context.gateway.services().mesh.map(|mesh| {
             let (claims, abort, moved) = (Arc::clone(&claims), context.abort.clone(), counters.moved.clone());
-            Arc::new(Sender { mesh, claims, abort, moved, queues: Mutex::default() })
+            Arc::new(Sender { mesh, claims, members: Arc::clone(&members), abort, moved, queues: Mutex::default() })
         });
         Arc::new(Self {
             context: Arc::clone(context),
@@ -77,6 +79,7 @@ impl Sessions {
             sender,
             recovered_wills: Mutex::default(),
             counters,
+            leaving: CancellationToken::new(),
             quiet: CancellationToken::new(),
             closed: CancellationToken::new(),
         })
@@ -174,7 +177,7 @@ impl Sessions {
                 tokio::select! {
                     biased;
                     next = hold.requested() => request = Some(next),
-                    () = self.context.draining.cancelled(), if asked.is_some() => {
+                    () = self.leaving.cancelled(), if asked.is_some() => {
                         request = self.next_heir(&mut asked).filter(|_| client.is_persistent()).map(Request::Move);
                     }
                     () = self.quiet.cancelled(), if asked.is_none() => return self.stop(client).await,

@@ -100,6 +100,7 @@ impl ClientSession {
     /// `Draining` or `Unavailable` if the client should try another node.
     pub(crate) async fn open(context: &Arc<Context>, hello: Hello) -> Result<Self, Refusal> {
         let warnings = Warnings::new(&hello.name);
+        context.draining.run_until_cancelled(context.joined.cancelled()).await;
         let entry = hello.log_in(&context.gateway).await?;
         let origin = Origin { peer: entry.peer(), instance: entry.instance() };
         Ok(Self::new(context, origin, Presence::new(entry), warnings))
