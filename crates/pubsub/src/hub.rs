@@ -176,9 +176,9 @@ impl PubSub {
         self.0.find(topic).route.matched() > 0
     }
 
-    /// The number of other nodes with a subscriber for a topic.
-    pub fn interested_nodes(&self, topic: &Topic) -> usize {
-        self.0.find(topic).route.remotes.len()
+    /// The other nodes with a subscriber for a topic.
+    pub fn interested_nodes(&self, topic: &Topic) -> Vec<sinew_wire::PeerId> {
+        self.0.find(topic).route.remotes.iter().map(|to| to.remote.node()).collect()
     }
 
     /// Topics that clients have recently published on, with their subscription counts.

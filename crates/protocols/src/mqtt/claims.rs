@@ -109,7 +109,7 @@ impl Claims {
         let asking = async {
             self.knows_all_members().await;
             let mut nodes = self.pubsub.interested_nodes(&self.topic);
-            if nodes == 0 {
+            if nodes.is_empty() {
                 return;
             }
             let open = Open(self, rand::random());
@@ -117,11 +117,16 @@ impl Claims {
             self.publish_claim(open.1, claim, key);
             // A node that leaves meanwhile never answers.
             loop {
-                let decides = |so_far: &Answers| so_far.from.len() >= nodes || so_far.is_connected || so_far.is_coming;
+                let decides = |so_far: &Answers| {
+                    let have_all =
+                        so_far.from.len() >= nodes.len() && nodes.iter().all(|node| so_far.from.contains(node));
+                    have_all || so_far.is_connected || so_far.is_coming
+                };
                 if timeout(RECOUNT, answers.wait_for(decides)).await.is_ok() {
                     return;
                 }
-                nodes = nodes.min(self.pubsub.interested_nodes(&self.topic));
+                let still_there = self.pubsub.interested_nodes(&self.topic);
+                nodes.retain(|node| still_there.contains(node));
             }
         };
         let is_complete = timeout(limit, asking).await.is_ok();
@@ -136,7 +141,7 @@ impl Claims {
 
     /// Waits until the subscriptions of all members are known. They arrive after a new member's record.
     pub(super) async fn knows_all_members(&self) {
-        while self.pubsub.interested_nodes(&self.topic) < self.members.count() {
+        while self.pubsub.interested_nodes(&self.topic).len() < self.members.count() {
             sleep(RECOUNT / 5).await;
         }
     }

@@ -303,6 +303,13 @@ impl Hold {
         }
     }
 
+    /// Gives the identifier up. Returns a session that has arrived for it.
+    pub(super) fn release(&self) -> Option<Box<Client>> {
+        let holders = &mut self.registry.0.lock().holders;
+        holders.get(&self.key).filter(|holder| holder.serial == self.serial)?;
+        holders.remove(&self.key)?.connecting?.arrived
+    }
+
     /// Ends the time of connecting. Returns a session that has arrived too late.
     pub(super) fn set_connected(&self, client: &Client) -> Option<Box<Client>> {
         self.update(|holder| {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use sinew_mqtt::Connect;
 use sinew_wire::Refusal;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::claims::Claim;
 use super::client::Client;
@@ -18,7 +18,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Replaces [`CLAIM_TIMEOUT`] for all other clients. They leave no will or session on their previous node, so a failing
 /// node should not delay their connection.
 const SHORT_CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
-/// How often the nodes are asked again while a session is on its way.
+/// The first pause before the nodes are asked again, while a session is on its way.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// A client whose session has not arrived by then is refused, so that it tries again and does not lose the session.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -55,49 +55,32 @@ async fn end_elsewhere(sessions: &Sessions, key: &Key, connect: &Connect) -> Opt
     None
 }
 
-/// Returns the best of `here` and the session that another node has.
+/// Returns the best of `here` and the session that another node has. A new session would replace that one, so this
+/// returns `None` only when every node has said that it has none, or has failed.
 async fn fetch(
     sessions: &Arc<Sessions>,
     hold: &Hold,
     here: Option<Box<Client>>,
 ) -> Result<Option<Box<Client>>, Refusal> {
-    let (node, started, mut claim) = (sessions.context.limits.node, Instant::now(), Claim::Move);
-    let arrived = loop {
-        let mut answers = tokio::select! {
-            client = hold.arrived() => break Some(client),
-            answers = sessions.claims.ask(claim, &hold.key, CLAIM_TIMEOUT) => answers,
-        };
-        // A backup is older than the session, and counts only if the session's node does not answer.
-        let is_silent = |owner: &_| *owner != node && !answers.from.contains(owner);
-        let may_recover = here.is_none() && claim == Claim::Move && !answers.is_coming;
-        if may_recover
-            && sessions.backups.owner(&hold.key).filter(is_silent).is_some()
-            && let Some(record) = sessions.backups.remove(&hold.key, None)
-        {
-            sessions.restore(&hold.key, &record);
-            break hold.take_arrived();
-        }
-        if may_recover && answers.backups_of.iter().any(is_silent) {
-            claim = Claim::Recover;
-            continue;
-        }
-        answers.is_coming |= hold.must_ask_again();
-        if !answers.is_coming {
-            sessions.counters.claims_timed_out.inc_by((!answers.is_complete).into());
-            break hold.take_arrived();
-        }
-        if let Ok(client) = timeout(ASK_AGAIN, hold.arrived()).await {
-            break Some(client);
-        }
-        match &here {
-            Some(_) if started.elapsed() > CLAIM_TIMEOUT || hold.is_lost() => break None,
-            None if hold.is_lost() => return Err(Refusal::Replaced),
-            None if started.elapsed() > MOVE_TIMEOUT || sessions.context.abort.is_cancelled() => {
+    // Only a recovered session is likely to have a better copy.
+    let limit = if here.as_ref().is_some_and(|client| !client.is_recovered()) { CLAIM_TIMEOUT } else { MOVE_TIMEOUT };
+    let search = timeout(limit, search(sessions, hold, here.is_none()));
+    let outcome = tokio::select! {
+        client = hold.arrived() => Ok(Some(client)),
+        searched = sessions.context.abort.run_until_cancelled(search) => match searched {
+            Some(Ok(result)) => result.map(|()| None),
+            _ => {
                 sessions.counters.claims_timed_out.inc();
-                return Err(Refusal::Unavailable("the session has not arrived from another node".to_owned()));
+                Err(Refusal::Unavailable("the node that may have the session has not answered".to_owned()))
             }
-            _ => {}
+        },
+    };
+    let arrived = match outcome {
+        Err(reason) if here.is_none() => {
+            hold.release().into_iter().for_each(|late| sessions.admit(late));
+            return Err(reason);
         }
+        outcome => outcome.unwrap_or_default().or_else(|| hold.take_arrived()),
     };
     let mut found: Vec<_> = arrived.into_iter().chain(here).collect();
     found.sort_by_key(|client| client.rank());
@@ -106,4 +89,34 @@ async fn fetch(
         worse.give_way().await;
     }
     Ok(best)
+}
+
+/// Asks until no other node has the session. One that has it sends it to `hold`.
+async fn search(sessions: &Arc<Sessions>, hold: &Hold, may_recover: bool) -> Result<(), Refusal> {
+    let (node, mut claim, mut pause, mut was_absent) = (sessions.context.limits.node, Claim::Move, ASK_AGAIN, false);
+    while !hold.is_lost() {
+        let started = Instant::now();
+        let answers = sessions.claims.ask(claim, &hold.key, MOVE_TIMEOUT).await;
+        if answers.is_coming || !answers.is_complete || hold.must_ask_again() {
+            was_absent = false;
+            sleep(pause).await;
+            pause = CLAIM_TIMEOUT.min(pause * 2);
+            continue;
+        }
+        // A backup is older than the session, and counts only if the session's node is gone.
+        let is_gone = |owner: &_| may_recover && *owner != node && !answers.from.contains(owner);
+        if sessions.backups.owner(&hold.key).filter(is_gone).is_some()
+            && let Some(record) = sessions.backups.remove(&hold.key, None)
+        {
+            sessions.restore(&hold.key, &record);
+            return Ok(());
+        }
+        if claim == Claim::Move && answers.backups_of.iter().any(is_gone) {
+            claim = Claim::Recover;
+        } else if started.elapsed() < ASK_AGAIN || std::mem::replace(&mut was_absent, true) {
+            // During a slow round the session may have moved from a node that answered late to one that answered early.
+            return Ok(());
+        }
+    }
+    Err(Refusal::Replaced)
 }
