@@ -6,7 +6,7 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
 export CARGO_TARGET_DIR=${SINEW_CI_TARGET:-${HOME:-/root}/.cache/sinew-ci/target}
-export CARGO_INCREMENTAL=0 CARGO_TERM_COLOR=never GIT_TERMINAL_PROMPT=0
+export CARGO_TERM_COLOR=never GIT_TERMINAL_PROMPT=0
 # CI checks that a release installs and works, not how fast it is, so it is built without optimisation.
 export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=0
