@@ -216,6 +216,18 @@ def test_a_rolling_restart_loses_nothing_that_was_acknowledged(nodes):
     assert not any("the drain timed out" in node.log.read_text() for node in mesh)
 
 
+def test_a_drain_that_times_out_loses_no_session(nodes):
+    mesh = nodes.mesh(3, "--set", "drain_timeout=600ms")
+    fleet = Fleet(mesh, DEVICES)
+    wait_until(lambda: count(mesh, "backup_sessions") == DEVICES + 2, "all sessions have a backup")
+    stop = threading.Thread(target=mesh[0].stop)
+    stop.start()
+    fleet.run_until(lambda: not stop.is_alive(), "the node has stopped")
+    fleet.step()
+    fleet.run_until_connected()
+    assert [device.name for device in fleet.devices if not all(device.presents[1:])] == []
+
+
 def test_the_sessions_of_a_killed_node_go_on_and_the_wills_of_absent_clients_arrive(nodes):
     mesh = nodes.mesh(3)
     fleet = Fleet(mesh, DEVICES)

@@ -57,6 +57,11 @@ impl Backups {
         backups.remove(&of).map(|backup| backup.table)
     }
 
+    pub(super) fn keys(&self, of: PeerId) -> Vec<Key> {
+        let backups = self.0.lock();
+        backups.get(&of).iter().flat_map(|backup| backup.table.iter()).map(|(key, _)| Key(key.clone())).collect()
+    }
+
     /// The node whose persistent session with this key has a backup here.
     pub(super) fn owner(&self, key: &Key) -> Option<PeerId> {
         let has = |backup: &Backup| backup.table.get(&key.0).is_some_and(|(_, record)| record.is_persistent());

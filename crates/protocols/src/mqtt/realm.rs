@@ -69,7 +69,7 @@ async fn follow_members(sessions: Arc<Sessions>, mesh: Mesh) {
 }
 
 fn answer(sessions: &Arc<Sessions>, from: PeerId, claim: Claim, key: &Key) -> Answer {
-    let Sessions { registry, backups, context, .. } = &**sessions;
+    let Sessions { registry, records, backups, context, .. } = &**sessions;
     if claim == Claim::Query {
         return if registry.is_connected(key) { Answer::Connected } else { Answer::Absent };
     }
@@ -85,6 +85,8 @@ fn answer(sessions: &Arc<Sessions>, from: PeerId, claim: Claim, key: &Key) -> An
         return registry.end(key).map_or(Answer::Absent, Answer::After);
     }
     match registry.ask_to_move(key, from, context.limits.node < from) {
+        // A session that a draining node has left to its backup counts as here until the node is gone.
+        Whereabouts::Absent if context.draining.is_cancelled() && records.rank(key).is_some() => Answer::Coming,
         Whereabouts::Absent => backup_of.map_or(Answer::Absent, Answer::Backup),
         Whereabouts::Coming => Answer::Coming,
         Whereabouts::Ending(released) => Answer::After(released),

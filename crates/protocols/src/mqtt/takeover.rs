@@ -97,17 +97,17 @@ async fn search(sessions: &Arc<Sessions>, hold: &Hold, may_recover: bool) -> Res
     while !hold.is_lost() {
         let started = Instant::now();
         let answers = sessions.claims.ask(claim, &hold.key, MOVE_TIMEOUT).await;
+        // A backup is older than the session, and counts only if the session's node is gone.
+        let is_gone = |owner: &_| may_recover && *owner != node && !answers.from.contains(owner);
+        let has_backup = sessions.backups.owner(&hold.key).filter(is_gone).is_some();
         if answers.is_coming || !answers.is_complete || hold.must_ask_again() {
             was_absent = false;
             sleep(pause).await;
             pause = CLAIM_TIMEOUT.min(pause * 2);
             continue;
         }
-        // A backup is older than the session, and counts only if the session's node is gone.
-        let is_gone = |owner: &_| may_recover && *owner != node && !answers.from.contains(owner);
-        if sessions.backups.owner(&hold.key).filter(is_gone).is_some()
-            && let Some(record) = sessions.backups.remove(&hold.key, None)
-        {
+        if has_backup {
+            let Some(record) = sessions.backups.remove(&hold.key, None) else { continue };
             sessions.restore(&hold.key, &record);
             return Ok(());
         }
