@@ -154,7 +154,10 @@ impl Config {
             "allow_anonymous" => self.security().allow_anonymous = Some((flag()?, at.clone())),
             "password_file" => self.security().password_file = given()?,
             "acl_file" => self.security().acl_file = given()?,
-            "message_size_limit" | "max_packet_size" | "max_queued_bytes" if number()? <= 0 => {
+            "message_size_limit" | "max_packet_size" if number()? <= 0 => {
+                plan.remark(Differs, at, format_args!("{key}: messages have a limit, mqtt.max_message_bytes"));
+            }
+            "max_queued_bytes" if number()? <= 0 => {
                 plan.remark(Unneeded, at, format_args!("{key}: the node has its own limit"));
             }
             "message_size_limit" | "max_packet_size" => {
