@@ -17,7 +17,7 @@ async fn connect(server: &str, count: usize) -> Result<Vec<Client>> {
     let mut connecting = JoinSet::new();
     for started in 0..count {
         let server = server.to_owned();
-        connecting.spawn(async move { sinew_client::connect(server).await });
+        connecting.spawn(async move { Client::builder().servers([server]).connect_timeout(PATIENCE).connect().await });
         if started >= AT_ONCE {
             clients.push(connecting.join_next().await.context("some are under way")???);
         }

@@ -20,7 +20,8 @@ async fn what_a_stopped_member_has_no_room_for_goes_to_another_node() -> Result<
     let cluster = Cluster::joined(2, &[]).await?;
     let (near, far) = (&cluster.nodes[0], &cluster.nodes[1]);
     let mut stopped = member(&near.server()).await?;
-    let other = Listener::start(far, "jobs", &["--queue", "w"]).await?;
+    // On a busy machine it falls behind too, and must not drop its jobs.
+    let other = Listener::start(far, "jobs", &["--queue", "w", "--policy", "block"]).await?;
     signal(stopped.pid(), Signal::STOP)?;
     let (count, payload) = (JOBS.to_string(), "x".repeat(1_000));
     sinew(&["pub", "--server", &near.server(), "--count", &count, "jobs", &payload]).await?.ok()?;

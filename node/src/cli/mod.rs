@@ -238,6 +238,7 @@ mod tests {
                     ("pub", "lines") => "pub-lines",
                     ("push", "lines") => "push-lines",
                     ("rm", "consumer") => "rm-consumer",
+                    ("import", "format") => "import-format",
                     ("find", "wait") => "find-wait",
                     _ => long,
                 };

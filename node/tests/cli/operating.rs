@@ -226,7 +226,8 @@ async fn a_node_would_start_with_each_example() -> Result<()> {
     ensure!(examples >= 3, "only {examples} examples");
     // What containers are started with.
     for path in ["../docker-compose.yml", "operating/kubernetes/sinew.yaml"] {
-        let text = std::fs::read_to_string(docs(path))?;
+        // As Compose does for a variable that is not set.
+        let text = std::fs::read_to_string(docs(path))?.replace("${SINEW_HTTP_PORT:-4700}", "4700");
         let command = text.split_once("- up\n").with_context(|| format!("{path} starts no node"))?.1;
         let items = command.lines().map(str::trim).filter(|line| !line.starts_with('#'));
         let flags: Vec<&str> = items.map_while(|line| line.strip_prefix("- ")).collect();

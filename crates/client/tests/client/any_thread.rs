@@ -173,6 +173,7 @@ fn who_waits_elsewhere_learns_that_the_runtime_has_ended() {
     let World { runtime, client, _node: node } = World::new("ended-runtime");
     let unread = client.subscription("a").policy(Policy::Block);
     let _unread = block_on(unread.subscribe()).expect("is subscribed");
+    let mut witness = block_on(client.subscribe("a")).expect("is subscribed");
     let far = Duration::from_secs(600);
     let acked = elsewhere({
         let client = client.clone();
@@ -183,6 +184,7 @@ fn who_waits_elsewhere_learns_that_the_runtime_has_ended() {
         async move { client.calling("nobody").deadline(far).stream("").await.map(drop) }
     });
     assert_eq!(late.recv_timeout(TIMEOUT).expect("comes to its end"), Ok(()));
+    block_on(witness.next()).expect("the other thread has published");
     block_on(client.flush()).expect("is all there");
     runtime.block_on(async { drop(node) });
     let begun = Instant::now();

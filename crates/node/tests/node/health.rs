@@ -111,7 +111,12 @@ async fn a_stuck_task_turns_its_check_red_within_the_promised_time_and_green_aga
 #[tokio::test]
 async fn a_lost_overlay_turns_readiness_red_until_it_is_back() {
     let dir = tempfile::tempdir().expect("a directory");
-    let other = start(config(Some(dir.path()), Vec::new())).await;
+    let at = |listen: &str| Config {
+        mesh: Mesh { listen: Some(vec![listen.to_owned()]), ..Mesh::default() },
+        ..config(Some(dir.path()), Vec::new())
+    };
+    // An address of its own, so that no other test takes the port while the node is down.
+    let other = start(at("/ip4/127.81.0.1/tcp/0")).await;
     let address = other.mesh_addresses().swap_remove(0);
     let node = start(config(None, vec![address.clone()])).await;
     turns(&node, "/readyz", None).await;
@@ -121,11 +126,7 @@ async fn a_lost_overlay_turns_readiness_red_until_it_is_back() {
     assert_eq!(health(&node, "/livez").await.0, 200, "a restart would mend nothing");
 
     let (listen, _) = address.split_once("/p2p/").expect("it names the node");
-    let back = Config {
-        mesh: Mesh { listen: Some(vec![listen.to_owned()]), ..Mesh::default() },
-        ..config(Some(dir.path()), Vec::new())
-    };
-    let _other = start(back).await;
+    let _other = start(at(listen)).await;
     turns(&node, "/readyz", None).await;
 }
 

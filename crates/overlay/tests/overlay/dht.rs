@@ -162,14 +162,15 @@ async fn a_flood_of_records_is_bounded() {
                 break;
             }
         }
-        for number in 0..100_u8 {
+        // A busy node ignores the requests that exceed its open streams, so they are repeated.
+        for number in (0..100_u8).cycle() {
             let kad = &mut swarm.behaviour_mut().kad;
             kad.put_record(Record::new(RecordKey::new(&[number; 32]), vec![number; 1000]), Quorum::One).unwrap();
             kad.start_providing(RecordKey::new(&[number; 32])).unwrap();
             kad.start_providing(RecordKey::new(&[number; 20])).unwrap();
-        }
-        loop {
-            swarm.select_next_some().await;
+            if number == 99 {
+                let _endless = tokio::time::timeout(std::time::Duration::from_secs(3), (&mut swarm).count()).await;
+            }
         }
     };
     let counted = until("all are refused or kept", || {
