@@ -217,19 +217,19 @@ async fn calls_do_not_wait_until_the_realm_holds_a_killed_node_dead() -> Result<
 async fn a_flood_of_calls_is_answered_and_the_provider_kept_busy() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let cluster = Cluster::joined(2, &[]).await?;
-    let manner = Manner { takes: Duration::from_millis(50), concurrency: 4, idempotent: false };
+    let manner = Manner { takes: Duration::from_millis(200), concurrency: 16, idempotent: false };
     let _provider = Provider::start(&cluster.nodes[1].url("quic"), manner, &dir.path().join("log")).await?;
     let name = manner.name();
     cluster.nodes[0].knows(&name, 1).await?;
-    // 80 calls a second are what it can do; five times as many come, for four seconds.
-    let deadline = Duration::from_millis(500);
+    // 80 calls a second are what it can do; five times as many come, for eight seconds.
+    let deadline = Duration::from_secs(1);
     let mut clients = Vec::new();
     for _ in 0..8 {
         clients.push(sinew_client::connect(cluster.nodes[0].url("quic")).await?);
     }
     let mut calls = JoinSet::new();
     let mut ticks = tokio::time::interval(Duration::from_millis(25));
-    for n in 0..1_600_usize {
+    for n in 0..3_200_usize {
         if n % 10 == 0 {
             ticks.tick().await;
         }
@@ -253,8 +253,8 @@ async fn a_flood_of_calls_is_answered_and_the_provider_kept_busy() -> Result<()>
             Err(other) => anyhow::bail!("{other}"),
         }
     }
-    println!("of 1,600 calls {good} were answered, {overloaded} refused, {late} late");
-    // Were each to wait for its turn behind those that are late already, only the 40 of the first half second would be good.
-    ensure!(good >= 160 && overloaded > good, "{good} answered, {overloaded} refused, {late} late");
+    println!("of 3,200 calls {good} were answered, {overloaded} refused, {late} late");
+    // Were each to wait for its turn behind those that are late already, only the 80 of the first second would be good.
+    ensure!(good >= 320 && overloaded > good, "{good} answered, {overloaded} refused, {late} late");
     Ok(())
 }

@@ -30,10 +30,22 @@ pub fn program() -> tokio::process::Command {
     command
 }
 
-/// Sends a signal to a process.
+/// Sends a signal to a process. After SIGSTOP it waits until all threads have stopped, which they do one by one.
 pub fn signal(pid: u32, signal: rustix::process::Signal) -> Result<()> {
-    let pid = rustix::process::Pid::from_raw(i32::try_from(pid)?).context("a process id")?;
-    Ok(rustix::process::kill_process(pid, signal)?)
+    rustix::process::kill_process(
+        rustix::process::Pid::from_raw(i32::try_from(pid)?).context("a process id")?,
+        signal,
+    )?;
+    while signal == rustix::process::Signal::STOP && has_running_thread(pid) {
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    Ok(())
+}
+
+fn has_running_thread(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+    stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with(['R', 'S'])))
 }
 
 /// A finished run of the command line.

@@ -239,6 +239,7 @@ mod tests {
                     ("push", "lines") => "push-lines",
                     ("rm", "consumer") => "rm-consumer",
                     ("import", "format") => "import-format",
+                    ("import", "user") => "broker-user",
                     ("find", "wait") => "find-wait",
                     _ => long,
                 };

@@ -169,7 +169,7 @@ async fn a_flood_of_records_is_bounded() {
             kad.start_providing(RecordKey::new(&[number; 32])).unwrap();
             kad.start_providing(RecordKey::new(&[number; 20])).unwrap();
             if number == 99 {
-                let _endless = tokio::time::timeout(std::time::Duration::from_secs(3), (&mut swarm).count()).await;
+                let _endless = tokio::time::timeout(Duration::from_secs(3), (&mut swarm).count()).await;
             }
         }
     };
