@@ -63,7 +63,7 @@ async def test_the_limit_can_be_64_mib_for_nats_and_the_sdk(nodes, connect, tmp_
     subscription = await client.subscribe("from.sdk", pending_bytes_limit=128 * MIB)
     await flush(client)
     (tmp_path / "payload").write_bytes(payload)
-    first.sinew("pub", "from.sdk", "--file", tmp_path / "payload", "--retain")
+    first.sinew("pub", "from.sdk", "--file", tmp_path / "payload", "--retain", "--timeout", "25s")
     assert (await subscription.next_msg(PATIENCE)).data == payload
     assert payload in second.sinew("sub", "from.sdk", "--last", "--count=1").stdout
     await client.publish("from.sdk", payload)
