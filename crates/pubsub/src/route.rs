@@ -117,7 +117,9 @@ impl Route {
         }
         let (gone, there) = matched.remote.into_iter().partition(|interested: &Interested| interested.remote.is_away());
         let remotes = add_remotes(there, &mut by_group);
-        join_shares(&mut by_group);
+        if by_group.len() > 1 {
+            join_shares(&mut by_group);
+        }
         let away = add_away(gone, &by_group);
         let remote_direct = remotes.iter().filter_map(|r| r.direct.as_ref()).map(|to| u64::from(to.direct)).sum();
         merge_shared(&mut direct);
@@ -309,6 +311,9 @@ fn are_joined(one: &str, other: &str) -> bool {
 
 /// The recipients on nodes that are away. A queue group without reachable members is assigned to one of these nodes.
 fn add_away(matched: Vec<Interested>, by_group: &ByGroup) -> Vec<(Arc<Remote>, Recipients)> {
+    if matched.is_empty() {
+        return Vec::new();
+    }
     let mut nodes: Vec<(Arc<Remote>, Recipients)> = Vec::new();
     let mut groups: HashSet<Arc<str>> = HashSet::new();
     for Interested { remote, pattern, interest, .. } in matched {
