@@ -20,8 +20,10 @@ pub use config::{
     WhenFull, check_name,
 };
 pub use error::{Rejection, StreamLimit};
-pub use request::{Append, ConsumerRef, Fetch, List, Operation, Pull, Request, Sequence, Verdict};
-pub use response::{Appended, ConsumerInfo, Label, Page, Response, StoredRun, StreamInfo};
+pub use request::{
+    Append, ConsumerRef, Fetch, List, Operation, Pull, Purge, Request, Scope, Sequence, TopicQuery, Verdict, Which,
+};
+pub use response::{Appended, ConsumerInfo, Label, Page, Response, StoredRun, StreamInfo, TopicInfo};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -43,6 +43,57 @@ pub enum Request {
     },
     /// A request of `sinew store`. The rest of the frame is the request as JSON.
     Store,
+    /// Reads single messages.
+    Select(Scope, Which),
+    /// Lists the topics that have messages, one page at a time.
+    Topics(Scope, TopicQuery),
+}
+
+/// The messages of a stream that a request is about.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scope {
+    /// The stream's name.
+    pub stream: String,
+    /// The stream's id.
+    pub stream_id: u64,
+    /// A filter, or the stream's topics if there is none. The client's node checks permissions against this list.
+    pub topics: Vec<String>,
+    /// Whether only the messages that match `topics` count.
+    pub filtered: bool,
+}
+
+/// The messages that a [`Request::Select`] asks for. Unless the page is `at_end`, its `next` says where to continue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Which {
+    /// Those with these numbers, which must ascend. Absent ones are left out. Continue with the numbers from `next` on.
+    Numbers(Vec<u64>),
+    /// The last one up to this number. Continue with `Last(next)`.
+    Last(u64),
+}
+
+/// Asks for a page of a stream's topics, in the order of their bytes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicQuery {
+    /// Where the previous page has ended.
+    pub after: Option<(String, u64)>,
+    /// Later messages do not count.
+    pub through: u64,
+    /// Whether to count messages, which takes time in proportion to them. One topic's count may span several pages.
+    pub counted: bool,
+}
+
+/// One step of removing messages, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Purge {
+    /// The messages that may be removed.
+    pub scope: Scope,
+    /// The first of their numbers. In a bucket, starting after a key's older value would make that the current one, so
+    /// removing a value there removes the older ones too.
+    pub from: u64,
+    /// The last of their numbers.
+    pub through: u64,
+    /// The most messages to remove.
+    pub limit: u64,
 }
 
 /// The position of a write among those of its client.
@@ -107,6 +158,8 @@ pub enum Operation {
         /// Whether each unacknowledged message counts as a failed delivery. False if the application never saw them.
         failed: bool,
     },
+    /// Removes messages. It needs format 3 of the log.
+    Purge(Purge),
 }
 
 /// Describes a run of messages to store.

@@ -27,6 +27,34 @@ pub enum Response {
     Consumers(Box<StreamInfo>, Vec<ConsumerInfo>, Option<String>),
     /// The names of the nodes with a replica.
     Replicas(Vec<String>),
+    /// Topics, and where to continue if there may be more. The first row may continue the previous page's last one.
+    Topics(Vec<TopicInfo>, Option<(String, u64)>),
+    /// A step of a purge is done.
+    Purged {
+        /// The messages that it has removed.
+        messages: u64,
+        /// The number at which the next step starts, if one is needed.
+        next: Option<u64>,
+    },
+}
+
+/// The stored messages of one topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicInfo {
+    /// The topic.
+    pub topic: String,
+    /// Their number, including the markers of deleted keys; 0 if they were not counted.
+    pub messages: u64,
+    /// The sequence number of the last one.
+    pub last_seq: u64,
+}
+
+impl TopicInfo {
+    /// Describes a topic.
+    pub const fn new(topic: String, messages: u64, last_seq: u64) -> Self {
+        Self { topic, messages, last_seq }
+    }
 }
 
 impl Response {
