@@ -29,7 +29,7 @@ pub use channel::Channel;
 pub use consensus::message::fuzz_envelope;
 pub use error::LogError;
 pub use log::Log;
-pub use machine::{Application, Batch, Location, Machine};
+pub use machine::{Application, Batch, Location};
 pub use network::{Network, Peer};
 pub use proposals::Proposal;
 pub use shared::{LogConfig, View, store_directory};

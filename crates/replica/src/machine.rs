@@ -1,10 +1,13 @@
 //! What the log needs from the state machine that it replicates.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use sinew_store::{Extent, Kind, Record};
+use sinew_store::{Extent, Kind, Record, Tables};
 pub use sinew_stream::Location;
 
 use crate::channel::Channel;
+use crate::error::Result;
 
 /// A committed batch.
 #[derive(Debug, Clone)]
@@ -29,26 +32,26 @@ pub(crate) const fn extent(location: Location) -> Extent {
     Extent { index: location.batch, offset: location.offset, len: location.len }
 }
 
-/// A private copy of the state, from which a background thread writes the state file.
-pub trait Machine: Send {
-    /// Applies a batch. An error stops the replica.
-    fn apply(&mut self, batch: &Batch) -> Result<(), String>;
-    /// Called by a forced recovery, with the wall clock in milliseconds. Clients may have seen batches that are gone.
-    fn recovered(&mut self, _clock: u64) {}
-    /// Encodes the state. The result must not be empty.
-    fn snapshot(&self) -> Vec<u8>;
-    /// Visits all bytes that may still be read, in any order.
-    fn live(&self, visit: &mut dyn FnMut(Location));
-}
-
-/// The owner of the live state.
+/// The owner of the state. An error stops the replica.
+///
+/// Its tables must have a key of [`sinew_stream::references`] for all bytes of the log that it may still read.
 pub trait Application: Send + Sync + 'static {
-    /// Decodes a private copy of a state. `None` is the empty state.
-    fn load(&self, snapshot: Option<&[u8]>) -> Result<Box<dyn Machine>, String>;
-    /// Replaces the live state. `None` is the empty state.
-    fn restore(&self, snapshot: Option<&[u8]>) -> Result<(), String>;
-    /// Applies the next committed batch, without blocking. An error stops the replica.
-    fn apply(&self, batch: &Batch) -> Result<(), String>;
+    /// Replaces the state. `None` is the empty one. While it fills the tables, it must call `pause` often.
+    fn restore(&self, snapshot: Option<&[u8]>, tables: Arc<Tables>, pause: &mut dyn FnMut()) -> Result<()>;
+    /// Applies the next committed batch.
+    fn apply(&self, batch: &Batch) -> Result<()>;
+    /// The later batches have the newest format. It may be told so again after a restore.
+    fn switch_format(&self);
+    /// Called by a forced recovery, with the wall clock in milliseconds. Clients may have seen batches that are gone.
+    fn recovered(&self, _clock: u64) {}
+    /// Encodes the part of the state that is not in the tables. The result must not be empty.
+    fn snapshot(&self) -> Result<Vec<u8>>;
+    /// Joins an earlier snapshot and its tables into what a state file holds before the switch of the format.
+    fn whole_snapshot(&self, snapshot: &[u8], tables: Arc<Tables>) -> Result<Vec<u8>>;
+    /// Fails if a read has found the tables damaged.
+    fn check(&self) -> Result<()> {
+        Ok(())
+    }
     /// The log time at which the state needs a batch, even an empty one.
     fn next_due(&self) -> Option<u64>;
     /// Takes a channel that another node has opened with `Log::connect`.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use sinew_observe::Readings;
+use sinew_store::TableSizes;
 
 use crate::consensus::leader::CAUGHT_UP;
 use crate::shared::Shared;
@@ -26,6 +27,10 @@ fn free_bytes(shared: &Shared, status: &Status) -> u64 {
     status.replicas.iter().find(|replica| replica.node == own).map_or(0, |replica| replica.free_bytes)
 }
 
+fn index_sizes(shared: &Shared) -> TableSizes {
+    shared.running().map(|running| running.tables.sizes()).unwrap_or_default()
+}
+
 pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
     readings.histogram("fsync", "Time to write and sync one append to the log", shared.counters.fsync.clone());
     let elections = shared.counters.elections.clone();
@@ -46,12 +51,13 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("refused", counters.refused.get()),
             ("channels_refused", counters.channels_refused.get()),
             ("failures", counters.failures.get()),
+            ("index_repairs", index_sizes(&log).repairs),
         ]
     });
     let log = Arc::clone(shared);
     readings.gauges("store_now", "Current state of this node's replica", move || {
         let (status, view) = (log.status().unwrap_or_default(), log.view.borrow().clone());
-        let queued = log.proposals.lock().bytes;
+        let (queued, index) = (log.proposals.lock().bytes, index_sizes(&log));
         vec![
             ("running", view.replica.into()),
             ("leading", view.leading.into()),
@@ -63,6 +69,11 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("free_bytes", free_bytes(&log, &status)),
             ("queued_bytes", queued as u64),
             ("cached_bytes", log.cache.read().bytes as u64),
+            ("format", status.format.into()),
+            ("index_bytes", index.stored_bytes),
+            ("index_files", index.files),
+            ("index_unwritten_bytes", index.unwritten_bytes),
+            ("index_cached_bytes", index.cached_bytes),
         ]
     });
 }

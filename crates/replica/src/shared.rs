@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use sinew_observe::{Counter, Histogram};
-use sinew_store::{Record, Store, Vote};
+use sinew_store::{Record, Store, Tables, Vote};
 use sinew_wire::PeerId;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -72,6 +72,7 @@ pub(crate) enum Event {
     /// A node has opened a link, in this run of its replica.
     Connected(PeerId, u64),
     Written,
+    Flushed,
     Fetched(Vec<Record>),
     /// Replaces the members, if they are still the first value.
     Change(Box<(Members, Members)>),
@@ -81,7 +82,7 @@ pub(crate) enum Event {
 /// An input of the supervisor.
 #[derive(Debug)]
 pub(crate) enum Command {
-    Create(oneshot::Sender<Result<()>>),
+    Create { format: u8, reply: oneshot::Sender<Result<()>> },
     Join { source: PeerId, id: LogId },
     Recover { confirm: bool, reply: oneshot::Sender<Result<Recovery>> },
 }
@@ -89,6 +90,7 @@ pub(crate) enum Command {
 #[derive(Debug, Clone)]
 pub(crate) struct Running {
     pub(crate) store: Arc<Store>,
+    pub(crate) tables: Arc<Tables>,
     pub(crate) events: mpsc::Sender<Event>,
 }
 
@@ -317,7 +319,11 @@ impl Shared {
             Phase::Stopped(_) => Status::default(),
             Phase::Running(running) => {
                 let overview = self.overview.lock().clone();
-                Status { bytes: running.store.bytes(), ..overview.status() }
+                Status {
+                    bytes: running.store.bytes(),
+                    index_bytes: running.tables.sizes().stored_bytes,
+                    ..overview.status()
+                }
             }
         };
         let log = self.log_id().map(|id| format!("{:016x}", id.log)).unwrap_or_default();

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::consensus::members::FORMAT;
+
 /// An operator's request. Nodes are given by name or id. All but `Recover` are answered with a [`Status`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -15,6 +17,8 @@ pub enum StoreRequest {
     Remove { node: String },
     /// Adds a replica on `new`, and removes the one on `old` once it has caught up.
     Replace { old: String, new: String },
+    /// Switches the log to the newest format, for good. Every replica must be up and know that format.
+    Upgrade,
     /// Makes the answering node the only replica. Without `confirm` it only reports the [`Recovery`].
     Recover { confirm: bool },
 }
@@ -34,6 +38,10 @@ pub struct Status {
     pub applied: u64,
     /// The size of the log files.
     pub bytes: u64,
+    /// The size of the index on disk.
+    pub index_bytes: u64,
+    /// The format of the log's batches; 0 if the node does not say.
+    pub format: u8,
     /// The largest `--replicas` asked for.
     pub wanted: u8,
     /// How many more voters may fail. `None` if no majority is up and has room.
@@ -42,6 +50,13 @@ pub struct Status {
     pub problem: Option<String>,
     /// All replicas.
     pub replicas: Vec<ReplicaStatus>,
+}
+
+impl Status {
+    /// Whether [`StoreRequest::Upgrade`] would switch to a newer format.
+    pub const fn may_upgrade(&self) -> bool {
+        self.format > 0 && self.format < FORMAT
+    }
 }
 
 /// One replica.

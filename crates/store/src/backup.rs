@@ -12,6 +12,7 @@ use crate::recovery::{check_end, open};
 use crate::state::State;
 use crate::store::Store;
 use crate::synced::Synced;
+use crate::tables::{self, Table};
 use crate::vote::{self, Condition, Vote};
 use crate::writer::Write;
 
@@ -56,6 +57,9 @@ fn attempt(from: &Path, to: &Path) -> Result<Backup> {
     let [source, target] = [from, to].map(|path| Directory::new(Arc::new(FileSystem(path.to_owned())), 0));
     let (vote, state, synced) = (Vote::read(&source)?, State::read(&source)?, Synced::read(&source)?);
     let (mut linked, mut to_copy) = (0, Vec::new());
+    // Open files stay readable when the replica deletes them.
+    let open_table = |info: &_| Table::open(&source, state.label, *info, Arc::default());
+    let tables = state.tables().iter().map(open_table).collect::<Result<Vec<_>>>()?;
     for first in source.log_files()? {
         let name = log_name(first);
         // Files after the state may still change in place.
@@ -69,6 +73,9 @@ fn attempt(from: &Path, to: &Path) -> Result<Backup> {
         copy_active(&active, &target)?;
     }
     to_copy.into_iter().try_for_each(|file| target.replace(&file.name, &file.read_all()?))?;
+    for table in &tables {
+        tables::names(table.info.number).iter().try_for_each(|name| table.copy_to(&target, name))?;
+    }
     state.write(&target, "")?;
     target.replace(vote::NAME, &Vote { condition: Condition::Backup, ..vote }.file())?;
     let mut writer = open(&target)?.writer;

@@ -3,6 +3,9 @@
 //! Files without live bytes leave an empty file behind. So the files always cover the log without gaps, and recovery
 //! notices a missing one.
 
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::directory::{TEMPORARY, log_name};
@@ -16,42 +19,78 @@ const OVERHEAD: u32 = (record::data_offset(1) + SLOT_LEN) as u32;
 /// This many small files are merged even if that frees nothing.
 const MERGE: usize = 8;
 
-/// One pass over the files. Only one may exist at a time.
-#[derive(Debug)]
-pub struct Compaction<'a> {
-    store: &'a Store,
-    /// Sorted and disjoint.
-    live: Vec<Extent>,
-    through: u64,
+/// Visits the extents in a range of batches that the state file refers to, in ascending order.
+pub type Live = Box<dyn Fn(RangeInclusive<u64>, &mut dyn FnMut(Extent)) -> Result<()> + Send>;
+
+/// Compacts the files of one log. Only one may exist at a time.
+///
+/// It measures each file once, and again when an eighth of what was live has been freed. Its methods leave the files
+/// with batches after `through` alone.
+pub struct Compaction {
+    store: Arc<Store>,
+    live: Live,
+    /// By the first batch of the file.
+    measures: BTreeMap<u64, Measure>,
 }
 
-impl<'a> Compaction<'a> {
-    /// `live` is all that the state file refers to. Files with batches after `through` are left alone.
-    pub fn new(store: &'a Store, mut live: Vec<Extent>, through: u64) -> Self {
-        live.sort_unstable();
-        live.dedup_by(|next, kept| {
-            let near = next.index == kept.index && next.offset <= kept.end().saturating_add(OVERHEAD);
-            if near {
-                kept.len = kept.len.max(next.end() - kept.offset);
-            }
-            near
-        });
-        Self { store, live, through: through.min(store.state_index()) }
+/// What was live in a file. That never grows, so an old measure errs on the safe side.
+#[derive(Debug, Clone, Copy, Default)]
+struct Measure {
+    /// The size of its records after a rewrite.
+    rewritten: u64,
+    /// The lengths of the live extents, which may overlap.
+    referenced: u64,
+    /// The part of that which has been freed since.
+    freed: u64,
+}
+
+impl fmt::Debug for Compaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Compaction").field("measures", &self.measures).finish_non_exhaustive()
+    }
+}
+
+impl Compaction {
+    /// Knows nothing about the files yet.
+    pub const fn new(store: Arc<Store>, live: Live) -> Self {
+        Self { store, live, measures: BTreeMap::new() }
+    }
+
+    /// Notes that the state file has stopped referring to this many bytes in the file with this batch.
+    pub fn freed(&mut self, index: u64, bytes: u64) {
+        if let Some((_, measure)) = self.measures.range_mut(..=index).next_back() {
+            measure.freed += bytes;
+        }
+    }
+
+    /// Measures the file that needs it most, and returns whether there was one.
+    pub fn measure_next(&mut self, through: u64) -> Result<bool> {
+        let segments = self.segments(through);
+        let measure = |segment: &Segment| self.measures.get(&segment.file.first);
+        let is_outdated = |measure: &Measure| measure.freed > measure.referenced / 8;
+        let outdated = segments.iter().find(|segment| measure(segment).is_some_and(is_outdated));
+        let Some(segment) = outdated.or_else(|| segments.iter().find(|segment| measure(segment).is_none())) else {
+            return Ok(false);
+        };
+        let (_, measure) = self.live_in(segment)?;
+        self.measures.insert(segment.file.first, measure);
+        Ok(true)
     }
 
     /// Deletes the files without live bytes.
-    pub fn delete_unused(&self) -> Result<()> {
-        let segments = self.store.sealed_through(self.through);
-        let unused = segments.split(|segment| !self.live_in(segment.file.first, segment.trailer.last).is_empty());
+    pub fn delete_unused(&mut self, through: u64) -> Result<()> {
+        let segments = self.segments(through);
+        let unused: Vec<_> = segments.split(|segment| self.sizes(segment).0 > 0).collect();
         unused
+            .into_iter()
             .filter(|group| group.iter().any(|segment| !segment.is_empty()))
             .try_for_each(|group| self.replace(group, &mut |_| {}))
     }
 
     /// Rewrites the first group of files that is worth it, and returns whether there was one. `pace` is called with
     /// the bytes written, and may sleep.
-    pub fn rewrite_next(&self, pace: &mut dyn FnMut(usize)) -> Result<bool> {
-        let segments = self.store.sealed_through(self.through);
+    pub fn rewrite_next(&mut self, through: u64, pace: &mut dyn FnMut(usize)) -> Result<bool> {
+        let segments = self.segments(through);
         let file_bytes = self.store.directory.file_bytes;
         let room = file_bytes.min(self.store.directory.space()?.free / 2);
         let sizes: Vec<_> = segments.iter().map(|segment| self.sizes(segment)).collect();
@@ -73,35 +112,43 @@ impl<'a> Compaction<'a> {
         Ok(false)
     }
 
-    /// The size of a file's records after and before a rewrite.
+    fn segments(&self, through: u64) -> Vec<Arc<Segment>> {
+        self.store.sealed_through(through.min(self.store.state_index()))
+    }
+
+    /// The size of a file's records after and before a rewrite. A file that was not measured counts as too large.
     fn sizes(&self, segment: &Segment) -> (u64, u64) {
-        let live = self.live_in(segment.file.first, segment.trailer.last);
         let stored = if segment.is_empty() { 0 } else { segment.trailer.records_end };
-        (live.iter().map(|extent| u64::from(extent.len) + u64::from(OVERHEAD)).sum(), stored)
+        (self.measures.get(&segment.file.first).map_or(u64::MAX / 2, |measure| measure.rewritten), stored)
     }
 
-    fn live_in(&self, first: u64, last: u64) -> &[Extent] {
-        let live = &self.live[self.live.partition_point(|extent| extent.index < first)..];
-        &live[..live.partition_point(|extent| extent.index <= last)]
+    /// The extents of a file that a rewrite keeps, sorted and disjoint.
+    fn live_in(&self, segment: &Segment) -> Result<(Vec<Extent>, Measure)> {
+        let (mut extents, mut referenced) = (Vec::<Extent>::new(), 0);
+        (self.live)(segment.file.first..=segment.trailer.last, &mut |next| {
+            referenced += u64::from(next.len);
+            match extents.last_mut() {
+                Some(kept) if next.index == kept.index && next.offset <= kept.end().saturating_add(OVERHEAD) => {
+                    kept.len = kept.len.max(next.end() - kept.offset);
+                }
+                _ => extents.push(next),
+            }
+        })?;
+        let rewritten = extents.iter().map(|extent| u64::from(extent.len) + u64::from(OVERHEAD)).sum();
+        Ok((extents, Measure { rewritten, referenced, freed: 0 }))
     }
 
-    fn live_parts(&self, record: &Record) -> impl Iterator<Item = Record> {
-        let (stored, live) = (record.extent(), self.live_in(record.index, record.index));
-        let live = &live[live.partition_point(|extent| extent.end() < stored.offset)..];
-        live.iter().take_while(move |extent| extent.offset <= stored.end()).map(move |extent| {
-            let (base, end) = (extent.offset.max(stored.offset), extent.end().min(stored.end()));
-            let data = record.data.slice((base - stored.offset) as usize..(end - stored.offset) as usize);
-            Record { base, data, ..*record }
-        })
-    }
-
-    fn replace(&self, group: &[Arc<Segment>], pace: &mut dyn FnMut(usize)) -> Result<()> {
-        let Store { directory, label, files, indexes, .. } = self.store;
+    fn replace(&mut self, group: &[Arc<Segment>], pace: &mut dyn FnMut(usize)) -> Result<()> {
+        let Store { directory, label, files, indexes, .. } = &*self.store;
         let (first, last) = (group[0].file.first, group[group.len() - 1].trailer.last);
         let mut builder = Builder::new(directory, *label, first, TEMPORARY)?;
+        let mut total = Measure::default();
         for segment in group.iter().filter(|segment| self.sizes(segment).0 > 0) {
+            let (live, measure) = self.live_in(segment)?;
+            (total.rewritten, total.referenced) =
+                (total.rewritten + measure.rewritten, total.referenced + measure.referenced);
             segment.for_each(|record| {
-                self.live_parts(&record).try_for_each(|part| builder.push(&part).map(|()| pace(part.data.len())))
+                live_parts(&live, &record).try_for_each(|part| builder.push(&part).map(|()| pace(part.data.len())))
             })?;
         }
         builder.seal(last)?;
@@ -114,6 +161,20 @@ impl<'a> Compaction<'a> {
             let start = files.sealed.partition_point(|segment| segment.file.first < first);
             files.sealed.splice(start..start + group.len(), [merged]);
         }
+        self.measures.retain(|measured, _| !(first..=last).contains(measured));
+        self.measures.insert(first, total);
         group[1..].iter().try_for_each(|segment| directory.remove(&segment.file.handle.name))
     }
+}
+
+fn live_parts(live: &[Extent], record: &Record) -> impl Iterator<Item = Record> {
+    let stored = record.extent();
+    let live = &live[live.partition_point(|extent| (extent.index, extent.end()) <= (stored.index, stored.offset))..];
+    live.iter().take_while(move |extent| extent.index == stored.index && extent.offset < stored.end()).map(
+        move |extent| {
+            let (base, end) = (extent.offset.max(stored.offset), extent.end().min(stored.end()));
+            let data = record.data.slice((base - stored.offset) as usize..(end - stored.offset) as usize);
+            Record { base, data, ..*record }
+        },
+    )
 }

@@ -107,6 +107,13 @@ impl Directory {
         self.disk.remove(name).map_err(failed(name))
     }
 
+    pub(crate) fn remove_if_present(&self, name: &str) -> Result<()> {
+        match self.disk.remove(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(failed(name)),
+        }
+    }
+
     pub(crate) fn sync(&self) -> Result<()> {
         self.disk.sync().map_err(|error| StoreError::Sync(ITSELF.to_owned(), error))
     }

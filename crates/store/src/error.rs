@@ -17,7 +17,9 @@ pub enum StoreError {
     #[error("{0} is damaged: {1}")]
     Damaged(String, String),
     /// A later release wrote the file.
-    #[error("{0} has format {1}, and this release reads format 1; run the release that wrote it, or a later one")]
+    #[error(
+        "{0} has format {1}, and this release reads formats 1 and 2; run the release that wrote it, or a later one"
+    )]
     Version(String, u16),
     /// The requested bytes were deleted.
     #[error("the data has been deleted")]

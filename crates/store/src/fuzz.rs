@@ -12,6 +12,7 @@ use crate::record::{Kind, Record};
 use crate::recovery::{Opened, open};
 use crate::salvage::salvage;
 use crate::state::State;
+use crate::tables::Tables;
 use crate::vote::Vote;
 use crate::writer::Write;
 
@@ -24,14 +25,15 @@ pub(crate) fn batch(index: u64, term: u64, len: u64) -> Record {
 
 /// Batches 1 to 8 of `len` bytes, two per file, with the state at 4.
 pub(crate) fn sample(directory: &Directory, len: u64) -> Result<Opened> {
-    Import::begin(directory, State { label: VOTE.label, index: 0, data: "empty".into() })?.commit(VOTE)?;
+    Import::begin(directory, State { label: VOTE.label, index: 0, data: "empty".into(), tables: None })?
+        .commit(VOTE)?;
     let mut opened = open(directory)?;
     for index in 1..=8 {
         let (records, seal) = (vec![batch(index, 1, len)], [2, 4, 6].contains(&index));
         opened.writer.write(&Write { vote: None, records, committed: 4, seal })?;
     }
     opened.writer.write(&Write::default())?;
-    opened.store.write_state(4, "four".into())?;
+    opened.store.write_state(4, "four".into(), Tables::default())?;
     Ok(opened)
 }
 
@@ -42,7 +44,11 @@ pub fn fuzz_files(input: &[u8]) -> Result<()> {
     let [file, low, high, noise @ ..] = input else { return Ok(()) };
     let disk = Arc::new(MemoryDisk::default());
     let directory = Directory::new(Arc::clone(&disk) as Arc<dyn Disk>, 5);
-    sample(&directory, 20)?;
+    let Opened { store, mut keeper, .. } = sample(&directory, 20)?;
+    keeper.tables().insert(b"key", b"value");
+    keeper.tables().freeze();
+    keeper.flush(&mut |_| {})?;
+    store.write_state_with_tables(4, "four".into(), keeper.tables().written())?;
     let names = directory.list()?;
     let file = directory.open(&names[usize::from(*file) % names.len()])?;
     let mut bytes = file.read_all()?.to_vec();
@@ -59,6 +65,7 @@ pub fn fuzz_files(input: &[u8]) -> Result<()> {
     }
     let lost = salvage(&directory, Some(VOTE))?.lost;
     let store = open(&directory)?.store;
+    assert_eq!(store.saved_tables().get(b"key")?.as_deref(), Some(&b"value"[..]));
     for batch in batches.iter().filter(|batch| !lost.iter().any(|range| range.contains(&batch.index))) {
         assert_eq!(store.read(&[batch.extent()])?[0], batch.data);
     }

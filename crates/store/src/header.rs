@@ -8,8 +8,11 @@ use crate::error::{Result, StoreError};
 
 pub(crate) const LEN: usize = 36;
 const SALT_AT: usize = 28;
-const MAJOR: u16 = 1;
-const MINOR: u16 = 1;
+/// The major and minor version of all files but a state file with tables.
+const VERSION: [u16; 2] = [1, 1];
+/// A release without tables refuses this version, and so never sees a state without its larger part.
+const WITH_TABLES: [u16; 2] = [2, 0];
+const VERSION_AT: usize = 8;
 /// A realm has one log. The field leaves room for more.
 const LOG_NUMBER: u32 = 0;
 
@@ -33,8 +36,7 @@ impl Label {
 
 pub(crate) fn encode(magic: Magic, label: Label, salt: u32) -> Vec<u8> {
     let mut out = magic.to_vec();
-    out.put_u16_le(MAJOR);
-    out.put_u16_le(MINOR);
+    VERSION.into_iter().for_each(|part| out.put_u16_le(part));
     out.put_u32_le(label.realm);
     out.put_u32_le(LOG_NUMBER);
     out.put_u64_le(label.log);
@@ -47,11 +49,23 @@ pub(crate) fn decode(magic: Magic, bytes: &[u8], file: &Handle) -> Result<Label>
     let fields = bytes.get(..LEN).and_then(checked).and_then(|header| header.strip_prefix(magic));
     let mut fields = fields.ok_or_else(|| file.damaged("invalid file header"))?;
     let (major, _minor) = (fields.get_u16_le(), fields.get_u16_le());
-    if major != MAJOR {
+    if major != VERSION[0] && major != WITH_TABLES[0] {
         return Err(StoreError::Version(file.name.to_string(), major));
     }
     let (realm, _number) = (fields.get_u32_le(), fields.get_u32_le());
     Ok(Label { realm, log: fields.get_u64_le() })
+}
+
+/// Changes the version in the header that `file` starts with.
+pub(crate) fn mark_with_tables(file: &mut [u8]) {
+    file[VERSION_AT..][..4].copy_from_slice(WITH_TABLES.map(u16::to_le_bytes).as_flattened());
+    let checksum = crc32c(&file[..LEN - 4]);
+    file[LEN - 4..LEN].copy_from_slice(&checksum.to_le_bytes());
+}
+
+/// Whether a valid header has the version of [`mark_with_tables`].
+pub(crate) fn is_with_tables(file: &[u8]) -> bool {
+    file[VERSION_AT..].starts_with(&WITH_TABLES[0].to_le_bytes())
 }
 
 /// The salt, unchecked, so that records after a damaged header can still be salvaged.

@@ -15,6 +15,7 @@ use crate::record::Record;
 use crate::segment::{Builder, Segment};
 use crate::state::State;
 use crate::synced::{self, End};
+use crate::tables::{self, TableInfo};
 use crate::vote::{self, Vote};
 
 const STAGED: &str = ".new";
@@ -88,7 +89,17 @@ impl Import {
         Ok(())
     }
 
-    /// Puts the new contents into effect. Nothing may be missing.
+    /// Adds a part of one of the state's tables, from `Export::table_part`.
+    pub fn add_table_part(&self, table: TableInfo, offset: u64, bytes: &[u8]) -> Result<()> {
+        for name in tables::names(table.number).map(|name| name + STAGED) {
+            let file = if offset == 0 { self.directory.create(&name)? } else { self.directory.open(&name)? };
+            file.write(offset, bytes)?;
+            file.sync()?;
+        }
+        Ok(())
+    }
+
+    /// Puts the new contents into effect. No batch may be missing, and the state's tables must be here or added.
     pub fn commit(self, vote: Vote) -> Result<()> {
         self.commit_with(vote, &[])
     }

@@ -2,7 +2,7 @@
 //!
 //! [`open`] recovers a directory and returns its one [`Writer`] and a [`Store`] for any number of readers. All calls
 //! block. The log is a sequence of *batches*, numbered from 1. The *state* is a snapshot: the result of applying the
-//! log up to a certain batch. This crate treats the contents of both as opaque bytes.
+//! log up to a certain batch. Its large parts are in [`Tables`]. This crate treats all contents as opaque bytes.
 //!
 //! A file stores each batch as one *record*: a header and checksummed content. Compaction keeps only the parts of a
 //! batch that are still needed, and each such part is a record. An [`Extent`] is a range of bytes within a batch.
@@ -28,6 +28,7 @@ mod segment;
 mod state;
 mod store;
 mod synced;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod vote;
@@ -35,7 +36,7 @@ mod window;
 mod writer;
 
 pub use backup::{Backup, backup};
-pub use compact::Compaction;
+pub use compact::{Compaction, Live};
 pub use directory::Directory;
 pub use disk::{Disk, DiskFile, FileSystem, Space};
 pub use error::{Result, StoreError};
@@ -50,5 +51,6 @@ pub use recovery::{Opened, inspect, open};
 pub use salvage::{Salvage, salvage};
 pub use state::State;
 pub use store::{Export, Store};
+pub use tables::{FILTERED, Keeper, TableInfo, TableSizes, Tables};
 pub use vote::{Condition, Vote};
 pub use writer::{Write, Writer};

@@ -12,6 +12,7 @@ use crate::segment::{LogFile, Segment, Slot};
 use crate::state::{self, State};
 use crate::store::{Files, Store};
 use crate::synced::{self, End, Synced};
+use crate::tables::{self, Keeper, Tables};
 use crate::vote::{Condition, Vote};
 use crate::window::Window;
 use crate::writer::Writer;
@@ -24,6 +25,8 @@ pub struct Opened {
     pub store: Arc<Store>,
     /// Appends to it.
     pub writer: Writer,
+    /// Has the tables of `state`.
+    pub keeper: Keeper,
     /// The replica's identity and vote.
     pub vote: Vote,
     /// The state to replay the log from.
@@ -67,6 +70,7 @@ pub fn open(directory: &Directory) -> Result<Opened> {
     vote.write(directory)?;
     let state = State::read_and_repair(directory)?;
     let (sealed, file) = open_files(directory, &state)?;
+    let tables = Arc::new(open_tables(directory, &state)?);
     let mut window = Window::new(&file)?;
     let Active { slots, unconfirmed, committed } = read_active(&file, &mut window)?;
     let last = file.first - 1 + slots.len() as u64;
@@ -76,7 +80,7 @@ pub fn open(directory: &Directory) -> Result<Opened> {
         label: state.label,
         files: Mutex::new(Files { sealed, active: file.clone(), slots }),
         indexes: Mutex::default(),
-        state_index: Mutex::new(state.index),
+        saved: Mutex::new((state.index, Arc::new(tables.written()))),
     });
     // Before the end is cut off, so that a salvage still finds it.
     synced.map_or(Ok(()), |synced| check_end(&store, &file, last, synced.end))?;
@@ -89,7 +93,8 @@ pub fn open(directory: &Directory) -> Result<Opened> {
     let synced = synced::reset(directory, &vote, last)?;
     let writer = Writer { store: Arc::clone(&store), vote, file, end, last, synced, buffer: Vec::new() };
     writer.preallocate();
-    Ok(Opened { store, writer, vote, state, committed: committed.min(last.index) })
+    let keeper = Keeper::new(tables, directory, state.label);
+    Ok(Opened { store, writer, keeper, vote, state, committed: committed.min(last.index) })
 }
 
 /// Fails unless the log, which ends with batch `last` in `active`, has the batch that was once `synced`.
@@ -110,6 +115,15 @@ fn term_at(store: &Store, index: u64) -> Result<Option<u64>> {
         return Ok(None);
     }
     Ok(store.batches(index..=index, 0)?.first().map(|record| record.term))
+}
+
+/// Also removes the tables that the state does not name.
+fn open_tables(directory: &Directory, state: &State) -> Result<Tables> {
+    let opened = Tables::open(directory, state.label, state.tables())?;
+    let used: Vec<_> = state.tables().iter().flat_map(|table| tables::names(table.number)).collect();
+    let unused = |name: &&String| tables::is_table(name) && !used.contains(name);
+    directory.list()?.iter().filter(unused).try_for_each(|name| directory.remove(name))?;
+    Ok(opened)
 }
 
 fn open_files(directory: &Directory, state: &State) -> Result<(Vec<Arc<Segment>>, LogFile)> {

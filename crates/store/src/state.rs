@@ -1,10 +1,11 @@
 //! The state file. It is stored twice, because it cannot be rebuilt once the log before it has been compacted.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::directory::Directory;
 use crate::error::{Result, if_intact};
 use crate::header::{self, Label, Magic};
+use crate::tables::TableInfo;
 
 /// In the order in which they are written.
 pub(crate) const NAMES: [&str; 2] = ["state-a", "state-b"];
@@ -19,6 +20,8 @@ pub struct State {
     pub index: u64,
     /// The encoded state.
     pub data: Bytes,
+    /// The tables that belong to it, oldest first. `None` in format 1, where `data` holds everything.
+    pub tables: Option<Vec<TableInfo>>,
 }
 
 impl State {
@@ -46,8 +49,11 @@ impl State {
 
     fn read_copy(directory: &Directory, name: &str) -> Result<Self> {
         let file = directory.open(name)?;
-        let (label, [index], data) = header::decode_file(MAGIC, &file.read_all()?, &file)?;
-        Ok(Self { label, index, data })
+        let bytes = file.read_all()?;
+        let (label, [index], mut data) = header::decode_file(MAGIC, &bytes, &file)?;
+        let tables = header::is_with_tables(&bytes)
+            .then(|| take_tables(&mut data).ok_or_else(|| file.damaged("invalid list of tables")));
+        Ok(Self { label, index, tables: tables.transpose()?, data })
     }
 
     /// Writes both copies, with `suffix` after their names.
@@ -57,6 +63,23 @@ impl State {
     }
 
     fn file(&self) -> Vec<u8> {
-        header::encode_file(MAGIC, self.label, &[self.index], &self.data)
+        let Some(tables) = &self.tables else {
+            return header::encode_file(MAGIC, self.label, &[self.index], &self.data);
+        };
+        let list = tables.iter().flat_map(|table| table.to_numbers());
+        let numbers: Vec<_> = [self.index, tables.len() as u64].into_iter().chain(list).collect();
+        let mut file = header::encode_file(MAGIC, self.label, &numbers, &self.data);
+        header::mark_with_tables(&mut file);
+        file
     }
+
+    /// Its tables, if it has any.
+    pub fn tables(&self) -> &[TableInfo] {
+        self.tables.as_deref().unwrap_or_default()
+    }
+}
+
+fn take_tables(data: &mut Bytes) -> Option<Vec<TableInfo>> {
+    let count = data.try_get_u64_le().ok().filter(|count| *count <= data.len() as u64 / 48)?;
+    Some((0..count).map(|_| TableInfo::from_numbers(std::array::from_fn(|_| data.get_u64_le()))).collect())
 }

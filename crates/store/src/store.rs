@@ -13,9 +13,11 @@ use crate::header::Label;
 use crate::record::{BLOCK, Extent, Record};
 use crate::segment::{self, CHUNK, LogFile, Segment, Slot};
 use crate::state::State;
+use crate::tables::{TableInfo, Tables};
 
-/// The number of sealed files whose slots stay in memory. The one loaded first is dropped first.
-const CACHED_INDEXES: usize = 16;
+/// The most sealed files whose slots stay in memory, and the most such slots. The file loaded first is dropped first.
+const CACHED_INDEXES: usize = 1_024;
+const CACHED_SLOTS: usize = 1 << 20;
 
 /// The log files. Together they cover every batch from 1, without gaps.
 #[derive(Debug)]
@@ -36,8 +38,9 @@ pub struct Store {
     /// The cached slots of sealed files, each with the number of its file's first batch. Locked before `files`, and
     /// held while a sealed file is replaced or truncated.
     pub(crate) indexes: Mutex<VecDeque<(u64, Vec<Slot>)>>,
-    /// The last batch that the state file includes. The lock is held while that file is read or written.
-    pub(crate) state_index: Mutex<u64>,
+    /// The last batch that the state file includes, and the tables as of that batch. The lock is held while that file
+    /// is read or written.
+    pub(crate) saved: Mutex<(u64, Arc<Tables>)>,
 }
 
 /// Neighbouring extents of one record, which are read together.
@@ -118,7 +121,10 @@ impl Store {
         let cached = indexes.iter().position(|(first, _)| *first == segment.file.first);
         if cached.is_none() {
             indexes.push_front((segment.file.first, segment.slots()?));
-            indexes.truncate(CACHED_INDEXES);
+            let mut slots: usize = indexes.iter().map(|(_, slots)| slots.len()).sum();
+            while indexes.len() > CACHED_INDEXES || (indexes.len() > 1 && slots > CACHED_SLOTS) {
+                slots -= indexes.pop_back().map_or(0, |(_, slots)| slots.len());
+            }
         }
         find(&segment.file, &indexes[cached.unwrap_or(0)].1, segment.trailer.compacted).ok_or(StoreError::Removed)
     }
@@ -151,23 +157,49 @@ impl Store {
 
     /// The last batch that the state file includes.
     pub fn state_index(&self) -> u64 {
-        *self.state_index.lock()
+        self.saved.lock().0
+    }
+
+    /// The tables as of [`Store::state_index`].
+    pub fn saved_tables(&self) -> Arc<Tables> {
+        Arc::clone(&self.saved.lock().1)
+    }
+
+    /// Whether a sealed file ends with this batch.
+    pub fn ends_file(&self, index: u64) -> bool {
+        covering(&self.files.lock().sealed, index).is_some_and(|segment| segment.trailer.last == index)
     }
 
     /// Replaces the state file. `index` is the last batch that `data` includes. That batch must be committed, and must
-    /// be the last batch of a sealed file.
-    pub fn write_state(&self, index: u64, data: Bytes) -> Result<()> {
-        let mut current = self.state_index.lock();
-        State { label: self.label, index, data }.write(&self.directory, "")?;
-        *current = index;
+    /// be the last batch of a sealed file. `tables` is the result of [`Tables::written`] after that batch.
+    pub fn write_state_with_tables(&self, index: u64, data: Bytes, tables: Tables) -> Result<()> {
+        let list = tables.files().iter().map(|table| table.info).collect();
+        self.save(&State { label: self.label, index, data, tables: Some(list) }, tables)
+    }
+
+    /// Like [`Store::write_state_with_tables`], but in format 1: `data` includes the contents of the tables, whose
+    /// files the next start removes.
+    pub fn write_state(&self, index: u64, data: Bytes, tables: Tables) -> Result<()> {
+        self.save(&State { label: self.label, index, data, tables: None }, tables)
+    }
+
+    fn save(&self, state: &State, tables: Tables) -> Result<()> {
+        let mut saved = self.saved.lock();
+        state.write(&self.directory, "")?;
+        *saved = (state.index, Arc::new(tables));
         Ok(())
+    }
+
+    /// Sets [`Store::saved_tables`] to those that a state file of format 1 was loaded into.
+    pub fn loaded_into(&self, tables: Tables) {
+        self.saved.lock().1 = Arc::new(tables);
     }
 
     /// The saved state, and the sealed log files whose batches it includes.
     pub fn export(&self) -> Result<Export> {
-        let _unchanged = self.state_index.lock();
-        let state = State::read(&self.directory)?;
-        Ok(Export { segments: self.sealed_through(state.index), state, index: Mutex::default() })
+        let saved = self.saved.lock();
+        let (state, tables) = (State::read(&self.directory)?, Arc::clone(&saved.1));
+        Ok(Export { segments: self.sealed_through(state.index), state, tables, index: Mutex::default() })
     }
 
     pub(crate) fn sealed_through(&self, index: u64) -> Vec<Arc<Segment>> {
@@ -185,12 +217,18 @@ pub struct Export {
     /// The state.
     pub state: State,
     segments: Vec<Arc<Segment>>,
+    tables: Arc<Tables>,
     /// A cache for the file that was read last: the number of its first batch, and its slots. The initial number 0
     /// matches no file, because batches start at 1.
     index: Mutex<(u64, Vec<Slot>)>,
 }
 
 impl Export {
+    /// The first few megabytes of one of the state's tables from `offset` on, which is 0 or the end of an earlier part.
+    pub fn table_part(&self, table: TableInfo, offset: u64) -> Result<Bytes> {
+        self.tables.files().iter().find(|file| file.info == table).ok_or(StoreError::Removed)?.part(offset)
+    }
+
     /// Reads the first few megabytes of the records in `range`. Also returns the number of the last batch that this
     /// read covers.
     pub fn records(&self, range: RangeInclusive<u64>) -> Result<(Vec<Record>, u64)> {

@@ -2,7 +2,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::backup::backup;
-use crate::compact::Compaction;
+use crate::compact::{Compaction, Live};
 use crate::directory::{Directory, log_name};
 use crate::disk::{FileSystem, Space};
 use crate::error::{Result, StoreError};
@@ -14,6 +14,7 @@ use crate::record::{Extent, Record, data_offset};
 use crate::recovery::{Opened, open};
 use crate::salvage::salvage;
 use crate::store::Store;
+use crate::tables::Tables;
 use crate::vote::Condition;
 use crate::window::WINDOW;
 use crate::writer::Write;
@@ -84,17 +85,27 @@ fn a_batch_whose_fsync_failed_is_durable_after_the_next_start() {
     assert_eq!(stored(&open(&directory).unwrap().store, 9), batch(9, 1, 20));
 }
 
+fn compact(store: &Arc<Store>, extents: &[Extent], through: u64) -> Result<()> {
+    let extents = extents.to_vec();
+    let live: Live = Box::new(move |batches, visit| {
+        extents.iter().copied().filter(|extent| batches.contains(&extent.index)).for_each(visit);
+        Ok(())
+    });
+    let mut compaction = Compaction::new(Arc::clone(store), live);
+    while compaction.measure_next(through)? {}
+    compaction.delete_unused(through)?;
+    while compaction.rewrite_next(through, &mut |_| {})? {}
+    Ok(())
+}
+
 #[test]
 fn an_interrupted_compaction_keeps_the_live_bytes() {
     let live = [(3, 10, 5), (3, 20, 5), (3, 400, 100)].map(|(index, offset, len)| Extent { index, offset, len });
-    let compact = |opened: &mut Opened| {
-        opened.store.write_state(6, "six".into())?;
-        let compaction = Compaction::new(&opened.store, live.into(), 8);
-        compaction.delete_unused()?;
-        while compaction.rewrite_next(&mut |_| {})? {}
-        Ok(())
+    let action = |opened: &mut Opened| {
+        opened.store.write_state(6, "six".into(), Tables::default())?;
+        compact(&opened.store, &live, 8)
     };
-    cut_at_every_sync(compact, |Opened { store, .. }, done| {
+    cut_at_every_sync(action, |Opened { store, .. }, done| {
         assert_readable(store, &live);
         assert_eq!(stored(store, 7), batch(7, 1, 500));
         if done {
@@ -107,7 +118,7 @@ fn an_interrupted_compaction_keeps_the_live_bytes() {
 #[test]
 fn a_copy_is_atomic_and_reuses_committed_files() {
     let source = in_memory(500).2.store;
-    source.write_state(6, "six".into()).unwrap();
+    source.write_state(6, "six".into(), Tables::default()).unwrap();
     let export = source.export().unwrap();
     let copy = |opened: &mut Opened| {
         let mut import = Import::begin(opened.store.directory(), export.state.clone())?;
@@ -196,7 +207,7 @@ fn an_older_copy_of_any_file_is_repaired_or_reported() {
         let (disk, directory, mut opened) = in_memory(20);
         let old = disk.copy().remove(name).unwrap();
         opened.writer.write(&Write { vote: Some((2, 9)), ..append(&[batch(8, 2, 20)]) }).unwrap();
-        opened.store.write_state(6, "six".into()).unwrap();
+        opened.store.write_state(6, "six".into(), Tables::default()).unwrap();
         disk.damage(name, Damage::Replaced(old)).unwrap();
         // These two disagree about batch 8, and either could be the older one.
         if *name == log_name(7) || name == "synced" {
@@ -247,7 +258,7 @@ fn a_backup_is_independent_of_later_changes() {
     assert_eq!(backup(from.path(), &to).unwrap().linked, 2);
     assert!(backup(from.path(), &to).is_err());
     opened.writer.write(&append(&[batch(5, 2, 1)])).unwrap();
-    Compaction::new(&opened.store, Vec::new(), 4).delete_unused().unwrap();
+    compact(&opened.store, &[], 4).unwrap();
     let Opened { store, vote, .. } = open(&target).unwrap();
     assert_eq!(vote.condition, Condition::Backup);
     (1..=8).for_each(|index| assert_eq!(stored(&store, index), batch(index, 1, 500)));

@@ -7,12 +7,10 @@ use sinew_wire::stream::{Append, Appended, Label, Rejection, StreamKind, StreamL
 use sinew_wire::{MAX_RUN_MESSAGES, PeerId};
 
 use crate::consumer::millis;
-use crate::index::{Location, Span};
+use crate::retention::MARKER_TTL_MS;
+use crate::run::{Location, Span};
 use crate::state::State;
 use crate::stream::Stream;
-
-/// A deleted key keeps its marker and its history for this long.
-pub(crate) const MARKER_TTL_MS: u64 = 3_600_000;
 
 /// The entries of an item, validated by the node that proposed it.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +39,7 @@ impl State {
         // The common case takes one step and one index entry for the whole run, without reading its entries.
         let (id, as_run) = (stream.id, !any_id && stream.config.kind == StreamKind::Stream);
         let ttl_ms = if delete { MARKER_TTL_MS } else { ttl_ms };
-        let label = self.common.intern(Label { topic, publisher, ttl_ms, delay_ms, deleted: delete, source: None });
+        let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: delete, source: None });
         if as_run {
             match self.append_span(id, Span::whole(block.at, messages), &label, if_revision, &[]) {
                 Err(Rejection::Full(_)) => {}
@@ -69,43 +67,45 @@ impl State {
         id: &[u8],
     ) -> Result<Appended, Rejection> {
         if !id.is_empty() {
-            if let Some(first_seq) = self.ids.get(stream_id, id) {
+            let owner = self.streams[&stream_id].index.owner;
+            if let Some(first_seq) = self.ids.get(owner, id, self.common.now, &mut *self.common.tables) {
                 return Ok(Appended { first_seq, messages: 1, duplicate: true, ..Appended::default() });
             }
             self.admit(StreamLimit::Ids)?;
         }
-        let stream = &self.streams[&stream_id];
+        let (stream, tables) = (&self.streams[&stream_id], &*self.common.tables);
         if let Some(expected) = if_revision {
-            let current = stream.current(&label.topic).map_or(0, |run| run.last);
+            let current = stream.current(&label.topic, tables).map_or(0, |run| run.last);
             if current != expected {
                 return Err(Rejection::WrongRevision { expected, current });
             }
         }
         // Deleting a value must work at the limits, because that is how to get below them.
-        if !(label.deleted && stream.current(&label.topic).is_some()) {
+        if !(label.deleted && stream.current(&label.topic, tables).is_some()) {
             self.check_room(stream, &label.topic, span)?;
         }
         let (stream, common) = self.edit(stream_id);
         let first_seq = stream.store(span, label, common);
         if !id.is_empty() {
             let expires = common.now.saturating_add(millis(stream.config.dedup));
-            self.ids.insert(expires, stream_id, first_seq, id);
+            let position = [expires, stream.index.owner, first_seq];
+            self.ids.insert(position, id, &mut *self.common.tables);
         }
         Ok(Appended { first_seq, messages: span.messages, ..Appended::default() })
     }
 
     fn check_room(&self, stream: &Stream, topic: &str, span: Span) -> Result<(), Rejection> {
-        let (config, key) = (&stream.config, stream.keys.get(topic));
-        if config.keep_last.is_some() && key.is_none() {
-            self.admit(StreamLimit::Keys)?;
+        let (config, tables) = (&stream.config, &*self.common.tables);
+        if config.keep_last.is_some() {
+            self.admit(StreamLimit::Keys).or_else(|full| stream.key(topic, tables).map(drop).ok_or(full))?;
         }
         self.admit(StreamLimit::Runs)?;
         let (mut messages, mut bytes) = (0, span.bytes());
-        if config.full == WhenFull::Refuse {
+        if config.full == WhenFull::Refuse && config.keep_count.or(config.keep_bytes).is_some() {
             messages += stream.index.messages - stream.index.markers + u64::from(span.messages);
             bytes += stream.index.bytes;
-            let at_limit = key.filter(|key| Some(key.messages) == config.keep_last);
-            if let Some(replaced) = at_limit.and_then(|key| stream.index.get(key.runs[0])) {
+            let at_limit = stream.key(topic, tables).filter(|key| Some(key.messages) == config.keep_last);
+            if let Some(replaced) = at_limit.and_then(|key| stream.index.get(key.oldest, tables)) {
                 messages -= u64::from(!replaced.label.deleted);
                 bytes -= Span { messages: 1, ..replaced.span }.bytes();
             }

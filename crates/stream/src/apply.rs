@@ -6,9 +6,10 @@ use sinew_wire::PeerId;
 use sinew_wire::stream::{Operation, Rejection, Response};
 
 use crate::append::Block;
-use crate::index::Location;
+use crate::common::STEP;
 use crate::item::{FormatError, Item, take_record};
 use crate::read::Selection;
+use crate::run::Location;
 use crate::state::State;
 
 /// What a batch has done.
@@ -40,7 +41,7 @@ impl State {
     /// An item cannot be decoded. The state must not be used after that.
     pub fn apply(&mut self, batch: u64, time_ms: u64, content: &[u8]) -> Result<Effects, FormatError> {
         self.common.now = self.common.now.max(time_ms);
-        self.expire();
+        self.expire(STEP);
         let (mut rest, mut outcomes) = (content, Vec::new());
         while !rest.is_empty() {
             let (ticket, item, entries) = sinew_wire::stream::decode(take_record(&mut rest)?)?;
@@ -48,6 +49,7 @@ impl State {
             let block = Block { entries, at: Location { batch, offset, len: entries.len() as u32 } };
             outcomes.push((ticket, self.apply_item(item, block)));
         }
+        self.catch_up();
         Ok(Effects { outcomes, ..self.finish_batch() })
     }
 
@@ -57,7 +59,7 @@ impl State {
             outcomes: Vec::new(),
             changed: std::mem::take(&mut self.changed).into_iter().collect(),
             topics_changed: std::mem::take(&mut self.topics_changed),
-            stored: std::mem::take(&mut self.common.stored),
+            stored: std::mem::take(&mut self.common.stored).0,
         }
     }
 
@@ -90,6 +92,7 @@ impl State {
             Operation::Append(append) => {
                 return self.append(append, peer, block).map_or_else(Response::Rejected, Response::Appended);
             }
+            Operation::Purge(purge) => return self.purge(purge).unwrap_or_else(Response::Rejected),
             Operation::Create(config) => self.create(config),
             Operation::Update(config) => self.update(config),
             Operation::Remove(name) => self.remove(&name),

@@ -1,31 +1,44 @@
-//! What happens as time passes: messages expire, and leases and delays end.
+//! What happens as time passes: messages expire, leases and delays end, and large jobs take their next step.
 
-use sinew_wire::stream::{Label, StreamKind};
-
-use crate::append::MARKER_TTL_MS;
-use crate::consumer::{Consumer, millis};
-use crate::index::{Location, Span};
+use crate::common::STEP;
 use crate::state::State;
-use crate::stream::{Common, Stream};
 
-/// Messages expire in steps of this length, so that they cause few batches in an otherwise idle log.
-const STEP_MS: u64 = 100;
+/// The steps that a stream gets however many others have work.
+const MIN_STEPS: usize = 16;
 
 impl State {
-    pub(crate) fn expire(&mut self) {
+    /// Does what is due. The streams share `steps` equally, so that a large job in one does not delay the others.
+    pub(crate) fn expire(&mut self, steps: usize) {
         let now = self.common.now;
         self.clients.expire(now);
-        self.ids.expire(now);
-        for (_, id) in self.timers.range(..=(now, u64::MAX)).copied().collect::<Vec<_>>() {
+        self.ids.expire(now, self.common.steps(steps), &mut *self.common.tables);
+        let due: Vec<_> = self.timers.range(..=(now, u64::MAX)).map(|(_, id)| *id).collect();
+        let steps = self.common.steps((steps / due.len().max(1)).max(MIN_STEPS));
+        for id in due {
             let (stream, common) = self.edit(id);
-            stream.expire(common);
-            let expired = stream.consumers.iter_mut().map(|(name, consumer)| (name, consumer.expire(now)));
-            let dead: Vec<_> =
-                expired.filter(|(_, seqs)| !seqs.is_empty()).map(|(name, seqs)| (name.clone(), seqs)).collect();
+            stream.trim(steps, common);
+            stream.expire(steps, common);
+            let busy = stream.consumers.values_mut().filter_map(|consumer| consumer.next_due(&*common.tables));
+            let share = (steps / busy.filter(|due| *due <= now).count().max(1)).max(MIN_STEPS);
+            let mut dead = Vec::new();
+            for (name, consumer) in &mut stream.consumers {
+                consumer.count_backlog(&stream.index, share, &*common.tables);
+                let seqs = consumer.expire(share, common);
+                dead.extend((!seqs.is_empty()).then(|| (name.clone(), seqs)));
+            }
             for (consumer, seqs) in dead {
                 self.move_to_dead_letters(id, &consumer, &seqs);
             }
         }
+    }
+
+    /// Does more than the batch has added, so that retention keeps up with any rate of writes.
+    pub(crate) fn catch_up(&mut self) {
+        if self.common.is_unbounded {
+            self.reschedule();
+            self.expire(STEP + self.common.stored.1);
+        }
+        self.trash.empty(self.common.steps(4 * STEP), &mut *self.common.tables);
     }
 
     /// Updates the timers of the changed streams.
@@ -35,52 +48,8 @@ impl State {
             if let Some(due) = stream.due {
                 self.timers.remove(&(due, id));
             }
-            stream.due = stream.next_due();
+            stream.due = stream.next_due(&self.common);
             self.timers.extend(stream.due.map(|due| (due, id)));
-        }
-    }
-}
-
-impl Stream {
-    fn next_due(&self) -> Option<u64> {
-        let messages = self.oldest_expiry().into_iter().chain(self.expiries.first().copied());
-        let messages = messages.map(|(due, _)| due.div_ceil(STEP_MS).saturating_mul(STEP_MS));
-        messages.chain(self.consumers.values().filter_map(Consumer::next_due)).min()
-    }
-
-    /// When the oldest run becomes too old, and its last sequence number.
-    fn oldest_expiry(&self) -> Option<(u64, u64)> {
-        let oldest = self.index.oldest()?;
-        Some((oldest.time.saturating_add(millis(self.config.keep?)), oldest.last))
-    }
-
-    fn expire(&mut self, common: &mut Common) {
-        while let Some((due, last)) = self.oldest_expiry()
-            && due <= common.now
-        {
-            self.trimmed = last;
-            self.expire_run(last, common);
-        }
-        while let Some(&(due, last)) = self.expiries.first()
-            && due <= common.now
-        {
-            self.expire_run(last, common);
-        }
-    }
-
-    fn expire_run(&mut self, last: u64, common: &mut Common) {
-        let was_current = self.index.get(last).is_some_and(|run| self.is_current(run));
-        let Some(run) = self.remove(last, u64::MAX, common) else { return };
-        if self.config.kind != StreamKind::Bucket {
-            return;
-        }
-        // Otherwise an older value would become the current one.
-        while let Some(older) = self.keys.get(&run.label.topic).map(|key| key.runs[0]).filter(|older| *older < last) {
-            self.remove(older, u64::MAX, common);
-        }
-        if was_current {
-            let marker = common.intern(Label { deleted: true, ttl_ms: MARKER_TTL_MS, ..Label::clone(&run.label) });
-            self.store(Span::whole(Location::default(), 1), &marker, common);
         }
     }
 }

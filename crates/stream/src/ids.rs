@@ -1,35 +1,73 @@
 //! Remembers message ids for deduplication.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use serde::{Deserialize, Serialize};
 
-use hashbrown::HashMap;
+use crate::key::{Fields, Reader, Section};
+use crate::tables::Tables;
 
-#[derive(Debug, Default)]
+/// An id with its expiry, its stream's owner and its message's number.
+pub(crate) type Id = ([u64; 3], Vec<u8>);
+
+/// A part of the snapshot.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Ids {
-    /// The sequence number for each stream and id.
-    seqs: HashMap<(u64, Arc<[u8]>), u64>,
-    /// The id for each expiry, stream and sequence number.
-    pub(crate) by_expiry: BTreeMap<(u64, u64, u64), Arc<[u8]>>,
+    pub(crate) len: u64,
+    /// No entry is below it.
+    floor: [u64; 3],
+}
+
+fn id_key(owner: u64, id: &[u8]) -> Fields {
+    Fields::of(Section::Ids, owner).bytes(id)
+}
+
+fn expiry_key(position: [u64; 3]) -> Fields {
+    Fields::section(Section::IdExpiries).numbers(position)
 }
 
 impl Ids {
-    pub(crate) fn get(&self, stream: u64, id: &[u8]) -> Option<u64> {
-        self.seqs.get(&(stream, Arc::from(id))).copied()
-    }
-
-    pub(crate) fn insert(&mut self, expires: u64, stream: u64, seq: u64, id: &[u8]) {
-        let id = Arc::from(id);
-        self.seqs.insert((stream, Arc::clone(&id)), seq);
-        self.by_expiry.insert((expires, stream, seq), id);
-    }
-
-    pub(crate) fn expire(&mut self, now: u64) {
-        while let Some(first) = self.by_expiry.first_entry()
-            && first.key().0 <= now
-        {
-            let ((_, stream, _), id) = first.remove_entry();
-            self.seqs.remove(&(stream, id));
+    /// The number of the message with this id. An id that has expired, and still waits for its removal, is removed now.
+    pub(crate) fn get(&mut self, owner: u64, id: &[u8], now: u64, tables: &mut dyn Tables) -> Option<u64> {
+        let [seq, expires] = Reader(&tables.get(&id_key(owner, id))?).numbers();
+        if expires >= now {
+            return Some(seq);
         }
+        self.remove([expires, owner, seq], id, tables);
+        None
+    }
+
+    /// The id must be absent.
+    pub(crate) fn insert(&mut self, position @ [expires, owner, seq]: [u64; 3], id: &[u8], tables: &mut dyn Tables) {
+        tables.insert(&id_key(owner, id), &Fields::default().numbers([seq, expires]));
+        tables.replace(&expiry_key(position), id);
+        self.floor = if self.len == 0 { position } else { self.floor.min(position) };
+        self.len += 1;
+    }
+
+    fn remove(&mut self, position: [u64; 3], id: &[u8], tables: &mut dyn Tables) {
+        tables.remove(&id_key(position[1], id));
+        tables.remove(&expiry_key(position));
+        self.len = self.len.saturating_sub(1);
+    }
+
+    /// Visits the ids in the order of their expiry, while `visit` returns true.
+    pub(crate) fn scan(&self, tables: &dyn Tables, mut visit: impl FnMut(Id) -> bool) {
+        let prefix = Fields::section(Section::IdExpiries);
+        tables.scan(&expiry_key(self.floor), &prefix.end(), &mut |key, id| {
+            visit((Reader::after(&prefix, key).numbers(), id.to_vec()))
+        });
+    }
+
+    pub(crate) fn expire(&mut self, now: u64, steps: usize, tables: &mut dyn Tables) {
+        if self.len == 0 || self.floor[0] > now {
+            return;
+        }
+        let (mut expired, mut floor) = (Vec::new(), self.floor);
+        self.scan(tables, |(position, id)| {
+            floor = position;
+            expired.extend((position[0] <= now).then_some((position, id)));
+            position[0] <= now && expired.len() < steps
+        });
+        self.floor = floor;
+        expired.into_iter().for_each(|(position, id)| self.remove(position, &id, tables));
     }
 }

@@ -1,200 +1,211 @@
-//! Maps the sequence numbers of one stream to places in the log.
+//! Finds the runs of one stream by number, by time and by topic.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use sinew_wire::entry;
-use sinew_wire::stream::{Label, StoredRun};
 
-/// A range of bytes in the content of a batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-pub struct Location {
-    /// The batch's index in the log.
-    pub batch: u64,
-    /// Where the range starts.
-    pub offset: u32,
-    /// Its length.
-    pub len: u32,
-}
+use crate::key::{Fields, Reader, Section};
+use crate::references;
+use crate::run::Run;
+use crate::tables::Tables;
 
-/// Consecutive messages within one block of entries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Span {
-    /// The whole block. Empty for the marker of an expired key.
-    pub(crate) block: Location,
-    /// The number of entries in the block.
-    pub(crate) entries: u32,
-    /// The entries before the first message.
-    pub(crate) skip: u32,
-    pub(crate) messages: u32,
-}
+/// The oldest runs that stay in memory. Retention and workers remove these, and then need few lookups.
+const FRONT: usize = 16;
+/// The most runs that are read from the tables at once.
+const CHUNK: usize = 512;
 
-impl Span {
-    pub(crate) const fn whole(block: Location, entries: u32) -> Self {
-        Self { block, entries, skip: 0, messages: entries }
-    }
-
-    /// Exact for a whole block. A part counts in proportion, such that the parts add up to the whole.
-    pub(crate) fn bytes(&self) -> u64 {
-        let before = |entry: u32| u64::from(self.block.len) * u64::from(entry) / u64::from(self.entries);
-        before(self.skip + self.messages) - before(self.skip)
-    }
-}
-
-/// Stored messages with consecutive sequence numbers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Run {
-    /// Identifies the run, which only ever shrinks at its front.
-    pub(crate) last: u64,
-    pub(crate) time: u64,
-    pub(crate) span: Span,
-    pub(crate) label: Arc<Label>,
-}
-
-impl Run {
-    pub(crate) fn messages(&self) -> u64 {
-        self.span.messages.into()
-    }
-
-    pub(crate) fn first(&self) -> u64 {
-        self.last + 1 - self.messages()
-    }
-
-    /// The number of its messages at or after `seq`.
-    pub(crate) fn messages_from(&self, seq: u64) -> u64 {
-        (self.last + 1).saturating_sub(seq).min(self.messages())
-    }
-
-    /// The messages from `first` to `last`, which must be in the run.
-    pub(crate) fn part(&self, first: u64, last: u64) -> Self {
-        let (skip, messages) = (self.span.skip + (first - self.first()) as u32, (last + 1 - first) as u32);
-        Self { last, span: Span { skip, messages, ..self.span }, ..self.clone() }
-    }
-
-    pub(crate) fn expires(&self) -> Option<u64> {
-        (self.label.ttl_ms > 0).then(|| self.time.saturating_add(self.label.ttl_ms))
-    }
-
-    /// An upper bound of what the run adds to a response, in bytes.
-    pub(crate) fn response_bytes(&self) -> usize {
-        let source = self.label.source.as_ref().map_or(0, |source| source.0.len());
-        self.span.block.len as usize + self.label.topic.len() + source + 112
-    }
-}
-
-/// Messages that were selected for a response, and still have to be read from the log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Piece {
-    pub(crate) run: Run,
-    pub(crate) deliveries: u32,
-}
-
-impl Piece {
-    /// The number of its messages.
-    pub fn messages(&self) -> u64 {
-        self.run.messages()
-    }
-
-    /// The bytes to read, if there are any.
-    pub fn location(&self) -> Option<Location> {
-        Some(self.run.span.block).filter(|block| block.len > 0)
-    }
-
-    /// Appends its entries to `out` and describes them. `block` holds the bytes at [`Piece::location`].
-    pub fn extract(&self, block: &[u8], out: &mut Vec<u8>) -> StoredRun {
-        let Span { entries, skip, messages, .. } = self.run.span;
-        let block = if block.is_empty() { &[0; entry::FIXED_LEN] } else { block };
-        let rest = &block[entry::prefix_len(block, skip as usize)..];
-        let len = if skip + messages == entries { rest.len() } else { entry::prefix_len(rest, messages as usize) };
-        out.extend_from_slice(&rest[..len]);
-        StoredRun {
-            label: Label::clone(&self.run.label),
-            first_seq: self.run.first(),
-            time_ms: self.run.time,
-            deliveries: self.deliveries,
-            bytes: len as u32,
-        }
-    }
-}
-
-/// The runs of a stream, sorted by sequence number and so by time.
-///
-/// A run that is removed from the middle stays as an empty slot until half of all slots are empty.
-#[derive(Debug, Default)]
+/// The runs of a stream, sorted by sequence number and so by time. A part of the snapshot.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Index {
-    slots: VecDeque<Run>,
-    pub(crate) runs: usize,
+    /// The owner of the stream's keys in the tables. Unlike the stream's id, it never changes.
+    pub(crate) owner: u64,
+    pub(crate) runs: u64,
     pub(crate) messages: u64,
     /// The messages that mark a key as deleted.
     pub(crate) markers: u64,
     pub(crate) bytes: u64,
+    /// No run ends before this number.
+    floor: u64,
+    /// No run ends after this number.
+    pub(crate) last_seq: u64,
+    /// Copies of the first runs. Empty only if there are none.
+    #[serde(skip)]
+    front: VecDeque<Run>,
 }
 
 impl Index {
-    pub(crate) fn push(&mut self, run: Run) {
-        self.runs += 1;
+    pub(crate) fn new(owner: u64) -> Self {
+        Self { owner, ..Self::default() }
+    }
+
+    fn prefix(&self) -> Fields {
+        Fields::of(Section::Runs, self.owner)
+    }
+
+    /// What the keys of all topics start with.
+    pub(crate) fn topics(&self) -> Fields {
+        Fields::of(Section::Topics, self.owner)
+    }
+
+    /// Adds a run whose numbers no other one has.
+    pub(crate) fn insert(&mut self, run: Run, tables: &mut dyn Tables) {
+        tables.insert(&self.prefix().number(run.last), &run.encode());
+        tables
+            .insert(&self.topics().text(&run.label.topic).number(run.last), &Fields::default().number(run.messages()));
+        if run.span.block.len > 0 {
+            tables.insert(&references::key(run.span.block, [self.owner, run.last]), &[]);
+        }
         self.markers += u64::from(run.label.deleted);
         self.messages += run.messages();
         self.bytes += run.span.bytes();
-        self.slots.push_back(run);
+        self.floor = if self.runs == 0 { run.last } else { self.floor.min(run.last) };
+        self.last_seq = self.last_seq.max(run.last);
+        let position = self.front.partition_point(|other| other.last < run.last);
+        if position < self.front.len() || self.front.len() as u64 == self.runs {
+            self.front.insert(position, run);
+            self.front.truncate(FRONT);
+        }
+        self.runs += 1;
+    }
+
+    /// Removes and returns up to `messages` from the front of a stored run.
+    pub(crate) fn remove(&mut self, run: &Run, messages: u64, tables: &mut dyn Tables) -> Run {
+        let removed = run.part(run.first(), run.first() + messages.clamp(1, run.messages()) - 1);
+        self.messages -= removed.messages();
+        self.bytes -= removed.span.bytes();
+        let (key, topic_key) = (self.prefix().number(run.last), self.topics().text(&run.label.topic).number(run.last));
+        let position = self.front.binary_search_by_key(&run.last, |other| other.last).ok();
+        if removed.last < run.last {
+            let rest = run.part(removed.last + 1, run.last);
+            tables.replace(&key, &rest.encode());
+            tables.replace(&topic_key, &Fields::default().number(rest.messages()));
+            position.into_iter().for_each(|position| self.front[position].span = rest.span);
+            return removed;
+        }
+        tables.remove(&key);
+        tables.remove(&topic_key);
+        if run.span.block.len > 0 {
+            tables.remove(&references::key(run.span.block, [self.owner, run.last]));
+        }
+        self.runs -= 1;
+        self.markers -= u64::from(run.label.deleted);
+        position.and_then(|position| self.front.remove(position));
+        self.floor = self.front.front().map_or(run.last + 1, |oldest| oldest.last);
+        self.fill_front(tables);
+        removed
+    }
+
+    /// Call it after decoding the index.
+    pub(crate) fn fill_front(&mut self, tables: &dyn Tables) {
+        if self.front.is_empty() {
+            self.front = self.read(self.floor, FRONT.min(self.runs as usize), tables).into();
+            self.floor = self.oldest().map_or(self.floor, |oldest| oldest.last);
+        }
     }
 
     pub(crate) fn oldest(&self) -> Option<&Run> {
-        self.slots.front()
+        self.front.front()
     }
 
-    /// No run ends after this sequence number.
-    pub(crate) fn last_seq(&self) -> u64 {
-        self.slots.back().map_or(0, |run| run.last)
+    /// Up to `limit` of the runs that end at or after `seq`, from the tables.
+    fn read(&self, seq: u64, limit: usize, tables: &dyn Tables) -> Vec<Run> {
+        let (mut runs, prefix) = (Vec::new(), self.prefix());
+        if limit > 0 && seq <= self.last_seq {
+            tables.scan(&prefix.clone().number(seq), &prefix.end(), &mut |key, value| {
+                runs.push(Run::decode(Reader::after(&prefix, key).number(), value));
+                runs.len() < limit
+            });
+        }
+        runs
+    }
+
+    /// The first runs that have a message at or after `seq`: up to `limit`, and none only if there are none.
+    pub(crate) fn chunk(&self, seq: u64, limit: usize, tables: &dyn Tables) -> Vec<Run> {
+        let position = self.front.partition_point(|run| run.last < seq);
+        if position < self.front.len() || self.front.len() as u64 == self.runs {
+            self.front.range(position..).take(limit).cloned().collect()
+        } else {
+            self.read(seq, limit.min(CHUNK), tables)
+        }
     }
 
     /// The runs that have a message at or after `seq`.
-    pub(crate) fn from(&self, seq: u64) -> impl Iterator<Item = &Run> {
-        self.slots.range(self.slot(seq)..).filter(|run| run.span.messages > 0)
+    pub(crate) fn from(&self, mut seq: u64, tables: &dyn Tables) -> impl Iterator<Item = Run> {
+        let mut limit = 4;
+        let next_chunk = move || {
+            limit = (4 * limit).min(CHUNK);
+            let chunk = self.chunk(seq, limit, tables);
+            seq = chunk.last()?.last + 1;
+            Some(chunk)
+        };
+        std::iter::from_fn(next_chunk).flatten()
     }
 
     /// The run that contains `seq`.
-    pub(crate) fn get(&self, seq: u64) -> Option<&Run> {
-        self.slots.get(self.slot(seq)).filter(|run| run.first() <= seq)
+    pub(crate) fn get(&self, seq: u64, tables: &dyn Tables) -> Option<Run> {
+        // Most lookups are for the last message of a run, and need no scan.
+        let is_behind_front = self.front.back().is_some_and(|run| run.last < seq);
+        let exact = is_behind_front.then(|| tables.get(&self.prefix().number(seq))).flatten();
+        exact
+            .map(|value| Run::decode(seq, &value))
+            .or_else(|| self.chunk(seq, 1, tables).pop())
+            .filter(|run| run.first() <= seq)
     }
 
-    /// The first message that was stored at or after `time`.
-    pub(crate) fn first_since(&self, time: u64) -> Option<u64> {
-        let later = self.slots.range(self.slots.partition_point(|run| run.time < time)..);
-        later.filter(|run| run.span.messages > 0).map(Run::first).next()
+    /// The last number of the last run that ends before `seq`.
+    pub(crate) fn before(&self, seq: u64, tables: &dyn Tables) -> Option<u64> {
+        let prefix = self.prefix();
+        let (key, _) = tables.last(&prefix.clone().number(self.floor), &prefix.clone().number(seq))?;
+        Some(Reader::after(&prefix, &key).number())
     }
 
-    /// Removes and returns up to `messages` from the front of the run that contains `seq`.
-    pub(crate) fn remove(&mut self, seq: u64, messages: u64) -> Option<Run> {
-        let slot = self.slot(seq);
-        let run = self.slots.get_mut(slot).filter(|run| run.first() <= seq)?;
-        let removed = run.part(run.first(), run.first() + messages.clamp(1, run.messages()) - 1);
-        run.span.skip += removed.span.messages;
-        run.span.messages -= removed.span.messages;
-        self.messages -= removed.messages();
-        self.bytes -= removed.span.bytes();
-        if run.span.messages == 0 {
-            self.runs -= 1;
-            self.markers -= u64::from(removed.label.deleted);
-            self.compact();
+    /// The first message from `seq` on that was stored at or after `time`.
+    pub(crate) fn first_since(&self, time: u64, seq: u64, tables: &dyn Tables) -> Option<u64> {
+        let (mut low, mut high, mut probe, mut found) = (seq, self.last_seq + 1, seq, None);
+        while low < high {
+            match self.chunk(probe, 1, tables).pop() {
+                Some(run) if run.time < time => low = run.last + 1,
+                later => (high, found) = (probe, later.map(|run| run.first().max(seq))),
+            }
+            probe = low.midpoint(high);
         }
-        Some(removed)
+        found
     }
 
-    fn slot(&self, seq: u64) -> usize {
-        self.slots.partition_point(|run| run.last < seq)
+    /// Visits the last number and the messages of each run of a topic that ends at or after `seq`.
+    pub(crate) fn scan_topic(
+        &self,
+        topic: &str,
+        seq: u64,
+        tables: &dyn Tables,
+        mut visit: impl FnMut(u64, u64) -> bool,
+    ) {
+        let prefix = self.topics().text(topic);
+        tables.scan(&prefix.clone().number(seq.max(self.floor)), &prefix.end(), &mut |key, value| {
+            visit(Reader::after(&prefix, key).number(), Reader(value).number())
+        });
     }
 
-    fn compact(&mut self) {
-        while self.slots.front().is_some_and(|run| run.span.messages == 0) {
-            self.slots.pop_front();
-        }
-        if self.slots.len() > 2 * self.runs {
-            self.slots.retain(|run| run.span.messages > 0);
-        }
-        if self.slots.capacity() > 4 * self.slots.len() + 64 {
-            self.slots.shrink_to(2 * self.slots.len());
-        }
+    /// The last number of a topic's first run that ends at or after `seq`.
+    pub(crate) fn next_on(&self, topic: &str, seq: u64, tables: &dyn Tables) -> Option<u64> {
+        let mut found = None;
+        self.scan_topic(topic, seq, tables, |last, _| found.replace(last).is_some());
+        found
+    }
+
+    /// The last number of a topic's last run that ends at or before `seq`.
+    pub(crate) fn last_on(&self, topic: &str, seq: u64, tables: &dyn Tables) -> Option<u64> {
+        let prefix = self.topics().text(topic);
+        let (key, _) = tables.last(&prefix.clone().number(self.floor), &prefix.clone().number(seq).end())?;
+        Some(Reader::after(&prefix, &key).number())
+    }
+
+    /// The first topic with messages that sorts after `topic`.
+    pub(crate) fn topic_after(&self, topic: &str, tables: &dyn Tables) -> Option<String> {
+        let (prefix, mut found) = (self.topics(), None);
+        tables.scan(&prefix.clone().text(topic).end(), &prefix.end(), &mut |key, _| {
+            found.replace(Reader::after(&prefix, key).text().to_owned()).is_some()
+        });
+        found
     }
 }

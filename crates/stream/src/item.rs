@@ -70,6 +70,12 @@ pub enum FormatError {
     Record(String),
 }
 
+impl FormatError {
+    pub(crate) fn invalid() -> Self {
+        Self::Record("it is malformed, or contradicts an earlier one".to_owned())
+    }
+}
+
 impl From<DecodeError> for FormatError {
     fn from(error: DecodeError) -> Self {
         Self::Record(error.to_string())

@@ -4,7 +4,8 @@
 //! reaches the same state. This crate decides on conditional writes, limits and retention, and on which worker gets
 //! which message.
 //!
-//! The state holds no payloads. For each run it keeps the sequence numbers and a [`Location`] in the log.
+//! The state holds no payloads. For each run it keeps the sequence numbers and a [`Location`] in the log. Settings,
+//! counters and leases are in memory, and whatever grows with the messages is in [`Tables`].
 //!
 //! This crate uses no sockets, files or clock. No result depends on the order of a hash table.
 
@@ -12,23 +13,38 @@
 
 mod append;
 mod apply;
+mod backlog;
 mod clients;
+mod common;
 mod consumer;
 mod expire;
 mod ids;
 mod index;
 mod item;
+mod key;
 mod manage;
+mod open;
+mod pairs;
+mod purge;
 mod read;
+pub mod references;
+mod retention;
+mod run;
+mod select;
 mod snapshot;
 mod state;
 mod stream;
+mod tables;
+mod trash;
+mod whole_snapshot;
 mod work;
 
 pub use apply::{Effects, Outcome};
-pub use index::{Location, Piece};
+pub use common::UNBOUNDED_FORMAT;
 pub use item::{ClientId, FormatError, Item};
 pub use read::Selection;
+pub use run::{Location, Piece};
 pub use state::State;
 pub use stream::parse_patterns;
+pub use tables::{MemoryTables, Tables};
 pub use work::Supply;

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use hashbrown::HashSet;
 use sinew_topic::{Pattern, is_reserved, overlaps};
 use sinew_wire::stream::{
     ConsumerConfig, DEAD_LETTERS, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit, check_name,
 };
 
+use crate::common::STEP;
 use crate::consumer::{Consumer, Progress, millis};
+use crate::key::Section;
+use crate::open;
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
 
@@ -26,7 +28,12 @@ impl State {
         let id = self.add(config, patterns);
         if kind == StreamKind::Queue {
             let progress = Progress { next: 1, ..Progress::default() };
-            let consumer = Consumer::new(ConsumerConfig::new(QUEUE_CONSUMER), Vec::new(), progress);
+            self.last_consumer += 1;
+            let mut consumer =
+                Consumer::new(ConsumerConfig::new(QUEUE_CONSUMER), Vec::new(), progress, self.last_consumer);
+            if self.common.is_unbounded {
+                consumer.set_delayed_aside(1);
+            }
             self.edit(id).0.consumers.insert(QUEUE_CONSUMER.to_owned(), consumer);
             self.dead_letters();
         }
@@ -42,20 +49,29 @@ impl State {
             )));
         }
         let patterns = self.check(&config)?;
-        if config.keep_last.is_some() && stream.config.keep_last.is_none() {
-            let topics: HashSet<_> = stream.index.from(0).map(|run| &run.label.topic).collect();
-            StreamLimit::Keys.admit((self.common.keys + topics.len()).saturating_sub(1))?;
+        if config.keep_last.is_some() && stream.config.keep_last.is_none() && self.has_limit(StreamLimit::Keys) {
+            let after = |topic: &String| stream.index.topic_after(topic, &*self.common.tables);
+            let topics = std::iter::successors(after(&String::new()), after).count();
+            StreamLimit::Keys.admit((self.used(StreamLimit::Keys) + topics).saturating_sub(1))?;
         }
+        let keeps_fewer = config.keep_last.is_some_and(|new| stream.config.keep_last.is_none_or(|old| new < old));
+        let counted = stream.counted_keys();
         let mut stream = Stream { config, patterns, ..self.detach(stream.id) };
-        stream.apply_retention(&mut self.common);
+        if keeps_fewer {
+            (stream.keys, stream.sweep) = (stream.keys.or(Some(0)), Some(String::new()));
+        }
+        self.common.keys = self.common.keys - counted + stream.counted_keys();
+        stream.trim(self.common.steps(STEP), &mut self.common);
         self.attach(stream);
         Ok(())
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Result<(), Rejection> {
         let stream = self.detach(self.named(name)?.id);
-        self.common.keys -= stream.keys.len();
+        self.common.keys -= stream.counted_keys();
         self.common.runs -= stream.index.runs;
+        self.trash.add(stream.index.owner, &[Section::Runs, Section::Topics, Section::Expiries, Section::Keys]);
+        stream.consumers.values().for_each(|consumer| self.trash.add(consumer.open.owner, &open::SECTIONS));
         Ok(())
     }
 

@@ -2,16 +2,54 @@
 
 use std::ops::Bound;
 
-use sinew_topic::overlaps;
-use sinew_wire::stream::{ConsumerInfo, Fetch, List, PAGE_BYTES, Page, Rejection, Response, Start, StreamInfo};
+use sinew_topic::{Pattern, overlaps};
+use sinew_wire::stream::{ConsumerInfo, Fetch, List, PAGE_BYTES, Page, Rejection, Response, StreamInfo};
 
+use crate::common::MAX_SCAN;
 use crate::consumer::Consumer;
-use crate::index::{Piece, Run};
+use crate::index::Index;
+use crate::run::{Piece, Run};
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
+use crate::tables::Tables;
 
-/// The runs that one fetch looks at. Bounds the time for which a selective filter delays the next batch.
-const MAX_SCAN: usize = 16_384;
+/// The patterns that a request asks for. Without any, all topics match.
+pub(crate) struct Filter(pub(crate) Vec<Pattern>);
+
+impl Filter {
+    pub(crate) fn new(topics: &[String], filtered: bool) -> Result<Self, Rejection> {
+        Ok(Self(if filtered { parse_patterns(topics)? } else { Vec::new() }))
+    }
+
+    pub(crate) fn matches(&self, topic: &str) -> bool {
+        self.0.is_empty() || self.0.iter().any(|pattern| pattern.matches(topic))
+    }
+
+    /// The topics that match, if no pattern has a wildcard.
+    pub(crate) fn literal_topics(&self) -> Option<impl Iterator<Item = &str>> {
+        (!self.0.is_empty() && self.0.iter().all(Pattern::is_literal)).then(|| self.0.iter().map(Pattern::as_str))
+    }
+
+    /// The runs that end at or after `seq`, among which are all that match.
+    pub(crate) fn candidates<'a>(
+        &'a self,
+        index: &'a Index,
+        mut seq: u64,
+        tables: &'a dyn Tables,
+    ) -> impl Iterator<Item = Run> {
+        let (mut adjacent, mut misses) = (index.from(seq, tables), 0);
+        std::iter::from_fn(move || {
+            // Reading on is faster than the topic index, until the matches become rare.
+            if let Some(topics) = self.literal_topics().filter(|_| misses >= 64) {
+                (adjacent, misses) =
+                    (index.from(topics.filter_map(|topic| index.next_on(topic, seq, tables)).min()?, tables), 48);
+            }
+            let run = adjacent.next()?;
+            (seq, misses) = (run.last + 1, if self.matches(&run.label.topic) { misses * 3 / 4 } else { misses + 1 });
+            Some(run)
+        })
+    }
+}
 
 /// A response whose messages still have to be read from the log.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -55,13 +93,12 @@ impl State {
 
     /// Selects the current value of a key, if it has one.
     pub fn get(&self, topic: &str) -> Result<Selection, Rejection> {
-        let value =
-            self.storing(topic)?.current(topic).map(|run| Piece { run: run.part(run.last, run.last), deliveries: 0 });
+        let value = self.storing(topic)?.current(topic, &*self.common.tables).map(|run| Piece::single(&run, run.last));
         Ok(Selection { pieces: value.into_iter().collect(), page: Page::default() })
     }
 
     /// Selects a reader's next page. It includes live messages that were just replaced or acknowledged.
-    /// Those are not in [`State::live`], so the log may have deleted their bytes.
+    /// The tables no longer refer to those, so the log may have deleted their bytes.
     pub fn fetch(&self, fetch: &Fetch) -> Result<Selection, Rejection> {
         let mut page = Page { next: fetch.from.max(1), at_end: true, ..Page::default() };
         if fetch.stream_id > self.last_id {
@@ -69,28 +106,34 @@ impl State {
             return Ok(Selection { pieces: Vec::new(), page });
         }
         let stream = self.with_id(fetch.stream_id, &fetch.stream)?;
-        let filter = if fetch.filtered { Some(parse_patterns(&fetch.topics)?) } else { None };
+        let (filter, tables) = (Filter::new(&fetch.topics, fetch.filtered)?, &*self.common.tables);
         let first_live = fetch.live_after.saturating_add(1);
         if fetch.since_ms > 0 {
-            page.next = page.next.max(stream.seq_of(Start::TimeMs(fetch.since_ms)).min(first_live));
+            let since = stream.index.first_since(fetch.since_ms, page.next, tables);
+            page.next = page.next.max(since.unwrap_or(stream.last_seq + 1).min(first_live));
         }
-        let recent = self.common.recent.range((stream.id, page.next.max(first_live))..=(stream.id, u64::MAX));
-        let mut runs = merged(stream.index.from(page.next), recent.map(|(_, run)| run));
-        let (mut pieces, mut bytes) = (Vec::new(), 0);
-        for _ in 0..MAX_SCAN {
+        // Gaps count as missed among the live messages, so only the ones before them may be skipped by topic.
+        let live_from = page.next.max(first_live);
+        let earlier = (page.next < first_live).then(|| filter.candidates(&stream.index, page.next, tables));
+        let earlier = earlier.into_iter().flatten().take_while(|run| run.last < first_live);
+        let recent = self.common.recent.range((stream.id, live_from)..=(stream.id, u64::MAX));
+        let mut runs = earlier.chain(merged(stream.index.from(live_from, tables), recent.map(|(_, run)| run.clone())));
+        let (mut pieces, mut bytes, mut steps) = (Vec::new(), 0, 0);
+        while steps < MAX_SCAN {
             let run = runs.next();
-            let first = run.map_or(stream.last_seq + 1, Run::first).max(page.next);
+            let first = run.as_ref().map_or(stream.last_seq + 1, Run::first).max(page.next);
             let missed = missed_between(page.next, first, stream.trimmed + 1, first_live);
-            if !pieces.is_empty() && (missed > 0 || bytes + run.map_or(0, Run::response_bytes) > PAGE_BYTES) {
+            if !pieces.is_empty() && (missed > 0 || bytes + run.as_ref().map_or(0, Run::response_bytes) > PAGE_BYTES) {
                 break;
             }
             page.missed += missed;
-            page.next = run.map_or(first, |run| run.last + 1);
+            page.next = run.as_ref().map_or(first, |run| run.last + 1);
             let Some(run) = run else { break };
-            let matches =
-                filter.as_ref().is_none_or(|filter| filter.iter().any(|pattern| pattern.matches(&run.label.topic)));
-            let outdated = fetch.current_only && run.last < first_live && !stream.is_current(run);
-            if matches && !outdated && run.time >= fetch.since_ms {
+            let matches = filter.matches(&run.label.topic) && run.time >= fetch.since_ms;
+            let must_be_current = matches && fetch.current_only && run.last < first_live;
+            // Looking up a key takes as long as reading eight runs.
+            steps += if must_be_current { 8 } else { 1 };
+            if matches && (!must_be_current || stream.is_current(&run, tables)) {
                 bytes += run.response_bytes();
                 pieces.push(Piece { run: run.part(first, run.last), deliveries: 0 });
             }
@@ -106,7 +149,7 @@ fn missed_between(from: u64, to: u64, first_kept: u64, first_live: u64) -> u64 {
     to - from - to.min(first_live).saturating_sub(from.max(first_kept))
 }
 
-fn merged<'a>(a: impl Iterator<Item = &'a Run>, b: impl Iterator<Item = &'a Run>) -> impl Iterator<Item = &'a Run> {
+fn merged(a: impl Iterator<Item = Run>, b: impl Iterator<Item = Run>) -> impl Iterator<Item = Run> {
     let (mut a, mut b) = (a.peekable(), b.peekable());
     std::iter::from_fn(move || a.next_if(|a| b.peek().is_none_or(|b| a.last < b.last)).or_else(|| b.next()))
 }

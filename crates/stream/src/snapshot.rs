@@ -1,156 +1,162 @@
-//! Writes and restores the whole state: a version byte, then records, each after its length.
-
-use std::sync::Arc;
+//! Writes and restores the part of the state that is not in the tables: a version byte, then records, each after its
+//! length.
 
 use bytes::BytesMut;
-use hashbrown::HashMap;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sinew_wire::codec;
-use sinew_wire::stream::{ConsumerConfig, Label, Response, StreamConfig};
+use sinew_wire::stream::{ConsumerConfig, Response, StreamConfig};
 
-use crate::consumer::{Consumer, Open, Progress};
-use crate::index::{Run, Span};
+use crate::consumer::{Consumer, Progress, SetAside};
+use crate::index::Index;
 use crate::item::{ClientId, FormatError, put_record, take_record};
+use crate::open::{Open, OpenMessages, Phase};
+use crate::pairs::Pairs;
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
+use crate::tables::Tables;
+use crate::whole_snapshot::{self, CHUNK};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
-/// The maximum number of runs or unacknowledged messages in one record.
-const CHUNK: usize = 4_096;
+/// The first byte of a record. This is a stored format: add kinds, and never change one. A consumer belongs to the
+/// preceding stream, and leases to the preceding consumer.
+const STREAM: u8 = 0;
+const CONSUMER: u8 = 1;
+const LEASES: u8 = 2;
+const RESPONSE: u8 = 3;
+const TRASH: u8 = 4;
+const END: u8 = 5;
 
-/// This is a stored format: add variants at the end, and never change one. Labels, runs and consumers belong to the
-/// preceding `Stream` record.
 #[derive(Serialize, Deserialize)]
-enum Record {
-    Stream {
-        id: u64,
-        config: StreamConfig,
-        last_seq: u64,
-        trimmed: u64,
-    },
-    /// The topic, publisher and options that several runs share. The labels of a stream are numbered from 0.
-    Label(Label),
-    /// For each run: its last sequence number, its time, its position in the log, and the number of its label.
-    Runs(Vec<(u64, u64, Span, u32)>),
-    Consumer(ConsumerConfig, Progress),
-    /// Unacknowledged messages. They belong to the preceding `Consumer` record.
-    Open(Vec<(u64, Open)>),
-    Response {
-        client: ClientId,
-        expires: u64,
-        number: u64,
-        response: Response,
-    },
-    Id {
-        expires: u64,
-        stream: u64,
-        seq: u64,
-        id: Vec<u8>,
-    },
-    End {
-        now: u64,
-        last_id: u64,
-    },
+struct StreamNumbers {
+    id: u64,
+    last_seq: u64,
+    trimmed: u64,
+    keys: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct End {
+    now: u64,
+    last_id: u64,
+    last_consumer: u64,
+    is_unbounded: bool,
+}
+
+fn put(out: &mut BytesMut, kind: u8, record: &impl Serialize) {
+    put_record(out, |out| {
+        out.extend_from_slice(&[kind]);
+        out.extend_from_slice(&codec::encode(record));
+    });
+}
+
+fn decode<T: DeserializeOwned>(record: &[u8]) -> Option<T> {
+    codec::decode(record).ok()
 }
 
 impl State {
-    /// Encodes the state. Equal states give equal bytes.
+    /// Encodes what is not in the tables.
     pub fn snapshot(&self) -> Vec<u8> {
-        let mut out = BytesMut::from(&[VERSION][..]);
-        let mut put = |record: Record| put_record(&mut out, |out| out.extend_from_slice(&codec::encode(&record)));
-        self.streams.values().for_each(|stream| write_stream(stream, &mut put));
-        for (&client, known) in &self.clients.known {
-            for (number, response) in known.responses.iter().cloned() {
-                put(Record::Response { client, expires: known.expires, number, response });
+        let out = &mut BytesMut::from(&[VERSION][..]);
+        for stream in self.streams.values() {
+            let Stream { id, last_seq, trimmed, keys, config, index, sweep, expiries, .. } = stream;
+            let numbers = StreamNumbers { id: *id, last_seq: *last_seq, trimmed: *trimmed, keys: *keys };
+            put(out, STREAM, &(numbers, config, index, sweep, expiries));
+            for Consumer { config, progress, open, uncounted, aside, .. } in stream.consumers.values() {
+                put(out, CONSUMER, &(config, progress, open, uncounted, aside));
+                open.leased.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|leases| put(out, LEASES, &leases));
             }
         }
-        for (&(expires, stream, seq), id) in &self.ids.by_expiry {
-            put(Record::Id { expires, stream, seq, id: id.to_vec() });
+        for (client, known) in &self.clients.known {
+            known
+                .responses
+                .iter()
+                .for_each(|(number, response)| put(out, RESPONSE, &(client, known.expires, number, response)));
         }
-        put(Record::End { now: self.common.now, last_id: self.last_id });
-        out.into()
+        self.trash.0.iter().for_each(|range| put(out, TRASH, range));
+        let (last_id, last_consumer) = (self.last_id, self.last_consumer);
+        put(
+            out,
+            END,
+            &(End { now: self.common.now, last_id, last_consumer, is_unbounded: self.common.is_unbounded }, &self.ids),
+        );
+        out.to_vec()
     }
 
-    /// Decodes the result of [`State::snapshot`].
-    pub fn restore(snapshot: &[u8]) -> Result<Self, FormatError> {
-        let mut rest = match snapshot {
-            [VERSION, rest @ ..] => rest,
+    /// Decodes the result of [`State::snapshot`], given the tables of that moment. Or it decodes the result of
+    /// [`State::whole_snapshot`] into empty tables, and calls `pause` often, which may move them out of memory.
+    pub fn restore(snapshot: &[u8], tables: Box<dyn Tables>, pause: &mut dyn FnMut()) -> Result<Self, FormatError> {
+        let mut state = Self::new(tables);
+        match snapshot {
+            [VERSION, records @ ..] => state.load_records(records)?,
+            [whole_snapshot::VERSION, records @ ..] | records @ [] => state.load_whole(records, pause)?,
             [version, ..] => return Err(FormatError::Version(*version)),
-            [] => snapshot,
-        };
-        let (mut state, mut labels) = (Self::default(), Vec::new());
+        }
+        state.finish_batch();
+        Ok(state)
+    }
+
+    fn load_records(&mut self, mut records: &[u8]) -> Result<(), FormatError> {
         loop {
-            let record = codec::decode(take_record(&mut rest)?)?;
-            let is_last = matches!(record, Record::End { .. });
-            state
-                .load(record, &mut labels)
-                .ok_or_else(|| FormatError::Record("it contradicts an earlier one".to_owned()))?;
-            if is_last {
-                state.finish_batch();
-                return Ok(state);
+            let record = take_record(&mut records)?;
+            record
+                .split_first()
+                .and_then(|(kind, fields)| self.load_record(*kind, fields))
+                .ok_or_else(FormatError::invalid)?;
+            if record[0] == END {
+                return Ok(());
             }
         }
     }
 
-    fn load(&mut self, record: Record, labels: &mut Vec<Arc<Label>>) -> Option<()> {
+    fn load_record(&mut self, kind: u8, record: &[u8]) -> Option<()> {
         let stream = self.streams.values_mut().next_back();
-        match record {
-            Record::Stream { id, config, last_seq, trimmed } => {
-                (id > self.last_id && trimmed <= last_seq && last_seq < u64::MAX / 2).then_some(())?;
-                let patterns = parse_patterns(&config.topics).ok()?;
-                self.attach(Stream { last_seq, trimmed, ..Stream::new(id, config, patterns) });
-                self.last_id = id;
-                labels.clear();
+        match kind {
+            STREAM => {
+                let (numbers, config, mut index, sweep, expiries): (_, StreamConfig, Index, _, Pairs) = decode(record)?;
+                let (StreamNumbers { id, last_seq, trimmed, keys }, patterns) =
+                    (numbers, parse_patterns(&config.topics).ok()?);
+                (id > self.last_id).then(|| self.last_id = id)?;
+                index.fill_front(&*self.common.tables);
+                let stream =
+                    Stream { last_seq, trimmed, keys, index, sweep, expiries, ..Stream::new(id, config, patterns) };
+                self.common.runs = self.common.runs.checked_add(stream.index.runs)?;
+                self.common.keys = self.common.keys.checked_add(stream.counted_keys())?;
+                self.attach(stream);
             }
-            Record::Label(label) => labels.push(Arc::new(label)),
-            Record::Runs(runs) => {
-                let stream = stream?;
-                for (last, time, span, label) in runs {
-                    let in_block = span.messages > 0 && span.skip.checked_add(span.messages)? <= span.entries;
-                    let in_order = stream.index.last_seq() <= last.checked_sub(span.messages.into())?;
-                    (in_block && in_order && last <= stream.last_seq).then_some(())?;
-                    let label = Arc::clone(labels.get(label as usize)?);
-                    stream.insert(Run { last, time, span, label }, &mut self.common);
+            CONSUMER => {
+                let (config, progress, open, uncounted, aside): (
+                    ConsumerConfig,
+                    Progress,
+                    OpenMessages,
+                    _,
+                    Option<SetAside>,
+                ) = decode(record)?;
+                let filter = if config.filter.is_empty() { Vec::new() } else { parse_patterns(&config.filter).ok()? };
+                stream?
+                    .consumers
+                    .insert(config.name.clone(), Consumer { config, filter, progress, open, uncounted, aside });
+            }
+            LEASES => {
+                let consumer = stream?.consumers.values_mut().next_back()?;
+                for (seq, open) in decode::<Vec<(u64, Open)>>(record)? {
+                    matches!(open.phase, Phase::Leased { .. })
+                        .then(|| consumer.open.insert(seq, open, &mut *self.common.tables))?;
                 }
             }
-            Record::Consumer(config, progress) => {
-                let filter = if config.filter.is_empty() { Vec::new() } else { parse_patterns(&config.filter).ok()? };
-                stream?.consumers.insert(config.name.clone(), Consumer::new(config, filter, progress));
-            }
-            Record::Open(open) => {
-                let consumer = stream?.consumers.values_mut().next_back()?;
-                open.into_iter().for_each(|(seq, open)| consumer.set(seq, open.deliveries, open.phase));
-            }
-            Record::Response { client, expires, number, response } => {
+            RESPONSE => {
+                let (client, expires, number, response): (ClientId, u64, u64, Response) = decode(record)?;
                 self.clients.keep_until(client, expires).responses.push_back((number, response));
             }
-            Record::Id { expires, stream, seq, id } => self.ids.insert(expires, stream, seq, &id),
-            Record::End { now, last_id } => (self.common.now, self.last_id) = (now, last_id.max(self.last_id)),
+            TRASH => self.trash.0.push_back(decode(record)?),
+            END => {
+                let (End { now, last_id, last_consumer, is_unbounded }, ids) = decode(record)?;
+                (self.common.now, self.common.is_unbounded) = (now, is_unbounded);
+                (self.last_id, self.last_consumer, self.ids) = (last_id.max(self.last_id), last_consumer, ids);
+            }
+            _ => return None,
         }
         Some(())
-    }
-}
-
-fn write_stream(stream: &Stream, put: &mut impl FnMut(Record)) {
-    let Stream { id, last_seq, trimmed, .. } = *stream;
-    put(Record::Stream { id, config: stream.config.clone(), last_seq, trimmed });
-    let mut labels = HashMap::new();
-    let mut runs = stream.index.from(0).peekable();
-    while runs.peek().is_some() {
-        let mut chunk = Vec::new();
-        for run in runs.by_ref().take(CHUNK) {
-            let unused = labels.len() as u32;
-            let label = *labels.entry(&run.label).or_insert(unused);
-            if label == unused {
-                put(Record::Label(Label::clone(&run.label)));
-            }
-            chunk.push((run.last, run.time, run.span, label));
-        }
-        put(Record::Runs(chunk));
-    }
-    for consumer in stream.consumers.values() {
-        put(Record::Consumer(consumer.config.clone(), consumer.progress));
-        consumer.open_in(0, u64::MAX).chunks(CHUNK).for_each(|chunk| put(Record::Open(chunk.to_vec())));
     }
 }

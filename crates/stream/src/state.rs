@@ -1,28 +1,33 @@
-//! The tables of the state. The operations on them are in files of their own.
+//! The parts of the state. The operations on them are in files of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sinew_topic::{Pattern, PatternTrie};
-use sinew_wire::stream::{Rejection, StreamLimit};
+use sinew_wire::stream::{Rejection, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
+use crate::common::Common;
 use crate::ids::Ids;
-use crate::index::Location;
-use crate::stream::{Common, Stream};
+use crate::stream::Stream;
+use crate::tables::{MemoryTables, Tables};
+use crate::trash::Trash;
 
 /// The bits of a stream id above these hold the time of the last forced recovery.
 const COUNTER_BITS: u32 = 20;
 
 /// All streams of a log, as they are after some batch.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct State {
     pub(crate) streams: BTreeMap<u64, Stream>,
     pub(crate) names: BTreeMap<String, u64>,
     pub(crate) routes: PatternTrie<u64>,
     pub(crate) last_id: u64,
+    /// The owner of the newest consumer's keys in the tables.
+    pub(crate) last_consumer: u64,
     pub(crate) common: Common,
     pub(crate) clients: Clients,
     pub(crate) ids: Ids,
+    pub(crate) trash: Trash,
     /// The next deadline of each stream that has one, with the stream's id.
     pub(crate) timers: BTreeSet<(u64, u64)>,
     /// The streams that the current batch has touched.
@@ -31,16 +36,50 @@ pub struct State {
     pub(crate) topics_changed: bool,
 }
 
+impl Default for State {
+    fn default() -> Self {
+        Self::new(Box::new(MemoryTables::default()))
+    }
+}
+
 impl State {
-    /// The log time at which something expires. The leader then adds a batch, even an empty one.
-    pub fn next_due(&self) -> Option<u64> {
-        self.timers.first().map(|(due, _)| *due)
+    /// The state of a new log, in the first format. `tables` must be empty.
+    pub fn new(tables: Box<dyn Tables>) -> Self {
+        let (streams, names, routes, clients, ids, trash, timers, changed) = Default::default();
+        let common = Common::new(tables);
+        Self {
+            streams,
+            names,
+            routes,
+            last_id: 0,
+            last_consumer: 0,
+            common,
+            clients,
+            ids,
+            trash,
+            timers,
+            changed,
+            topics_changed: false,
+        }
     }
 
-    /// The parts of the log that hold stored messages. They may repeat.
-    pub fn live(&self) -> impl Iterator<Item = Location> {
-        let runs = self.streams.values().flat_map(|stream| stream.index.from(0));
-        runs.map(|run| run.span.block).filter(|block| block.len > 0)
+    /// Applies all later batches under the rules of `UNBOUNDED_FORMAT`. Every replica must do so after the same batch.
+    pub fn switch_format(&mut self) {
+        if !std::mem::replace(&mut self.common.is_unbounded, true) {
+            for stream in self.streams.values_mut().filter(|stream| stream.config.kind == StreamKind::Queue) {
+                stream.consumers.values_mut().for_each(|consumer| consumer.set_delayed_aside(stream.last_seq + 1));
+            }
+        }
+    }
+
+    /// Its tables.
+    pub fn tables(&self) -> &dyn Tables {
+        &*self.common.tables
+    }
+
+    /// The log time at which something expires, or 0 during a large job. The leader then adds a batch, even an empty one.
+    pub fn next_due(&self) -> Option<u64> {
+        if self.trash.is_empty() { self.timers.first().map(|(due, _)| *due) } else { Some(0) }
     }
 
     /// The topics of all streams.
@@ -52,16 +91,21 @@ impl State {
     pub fn used(&self, limit: StreamLimit) -> usize {
         match limit {
             StreamLimit::Streams => self.streams.len(),
-            StreamLimit::Keys => self.common.keys,
-            StreamLimit::Ids => self.ids.by_expiry.len(),
+            StreamLimit::Keys => self.common.keys as usize,
+            StreamLimit::Ids => self.ids.len as usize,
             StreamLimit::Clients => self.clients.known.len(),
-            StreamLimit::Runs => self.common.runs,
+            StreamLimit::Runs => self.common.runs as usize,
             _ => 0,
         }
     }
 
+    /// Whether a limit holds in the log's format.
+    pub const fn has_limit(&self, limit: StreamLimit) -> bool {
+        !(self.common.is_unbounded && matches!(limit, StreamLimit::Keys | StreamLimit::Ids | StreamLimit::Runs))
+    }
+
     pub(crate) fn admit(&self, limit: StreamLimit) -> Result<(), Rejection> {
-        limit.admit(self.used(limit))
+        if self.has_limit(limit) { limit.admit(self.used(limit)) } else { Ok(()) }
     }
 
     pub(crate) fn named(&self, name: &str) -> Result<&Stream, Rejection> {
@@ -86,11 +130,6 @@ impl State {
         for (&old, &id) in &renewed {
             let stream = Stream { id, ..self.detach(old) };
             self.attach(stream);
-        }
-        for (&(expires, old, seq), message_id) in &std::mem::take(&mut self.ids).by_expiry {
-            if let Some(&stream) = renewed.get(&old) {
-                self.ids.insert(expires, stream, seq, message_id);
-            }
         }
         self.reschedule();
     }

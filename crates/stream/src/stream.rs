@@ -1,23 +1,19 @@
 //! One stream: its index, keys and consumers, kept consistent as messages are added and removed.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
-use hashbrown::{HashMap, HashSet};
 use sinew_topic::Pattern;
-use sinew_wire::stream::{Label, Rejection, Start, StreamConfig, StreamInfo, WhenFull};
+use sinew_wire::stream::{Rejection, Start, StreamConfig, StreamInfo};
 
+use crate::common::Common;
 use crate::consumer::Consumer;
-use crate::index::{Index, Run, Span};
+use crate::index::Index;
+use crate::key::{Fields, Reader, Section};
+use crate::pairs::Pairs;
+use crate::run::Run;
+use crate::tables::Tables;
 
 const MAX_PATTERNS: usize = 16;
-
-/// The size at which the cache of labels is cleared.
-const MAX_LABELS: usize = 16_384;
-
-/// Maximum number of removed runs that [`Common::recent`] keeps for readers that follow a stream as it grows. Beyond
-/// that the oldest is forgotten, and reported as missed.
-const MAX_RECENT: usize = 65_536;
 
 /// Parses the topics of a stream, or a filter.
 pub fn parse_patterns(texts: &[String]) -> Result<Vec<Pattern>, Rejection> {
@@ -28,57 +24,22 @@ pub fn parse_patterns(texts: &[String]) -> Result<Vec<Pattern>, Rejection> {
     texts.iter().map(|text| Pattern::parse(text).map_err(invalid)).collect()
 }
 
-/// What all streams share.
-#[derive(Debug, Default)]
-pub(crate) struct Common {
-    /// The time of the last batch, in milliseconds since 1970.
-    pub(crate) now: u64,
-    pub(crate) runs: usize,
-    pub(crate) keys: usize,
-    /// Messages stored by the current batch.
-    pub(crate) stored: u64,
-    labels: HashSet<Arc<Label>>,
-    /// Runs that were removed because a key got a new value or a job was finished, by stream id and last sequence
-    /// number. Readers that follow the stream still get them. Otherwise, if a key were written twice in quick
-    /// succession, a watcher would miss the first value. They affect only reads, and are not in snapshots.
-    pub(crate) recent: BTreeMap<(u64, u64), Run>,
-    recent_order: VecDeque<(u64, u64)>,
-}
-
-impl Common {
-    pub(crate) fn intern(&mut self, label: Label) -> Arc<Label> {
-        if let Some(known) = self.labels.get(&label) {
-            return Arc::clone(known);
-        }
-        if self.labels.len() >= MAX_LABELS {
-            self.labels.clear();
-        }
-        Arc::clone(self.labels.get_or_insert(Arc::new(label)))
-    }
-
-    fn remember(&mut self, stream: u64, run: Run) {
-        if self.recent_order.len() >= MAX_RECENT
-            && let Some(oldest) = self.recent_order.pop_front()
-        {
-            self.recent.remove(&oldest);
-        }
-        self.recent_order.push_back((stream, run.last));
-        self.recent.insert((stream, run.last), run);
-    }
-}
-
 /// The messages on one topic.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Key {
-    /// The last sequence number of each run, ascending.
-    pub(crate) runs: VecDeque<u64>,
     pub(crate) messages: u64,
+    runs: u64,
+    /// The last number of its first run.
+    pub(crate) oldest: u64,
+    newest: u64,
+    /// Whether the tables have an entry for it.
+    is_stored: bool,
 }
 
 impl Key {
-    fn push(&mut self, run: &Run) {
-        self.runs.push_back(run.last);
-        self.messages += run.messages();
+    fn add(&mut self, last: u64, messages: u64) {
+        self.oldest = if self.runs == 0 { last } else { self.oldest.min(last) };
+        (self.newest, self.runs, self.messages) = (self.newest.max(last), self.runs + 1, self.messages + messages);
     }
 }
 
@@ -91,10 +52,12 @@ pub(crate) struct Stream {
     /// The last message that was removed for the stream's age, count or size.
     pub(crate) trimmed: u64,
     pub(crate) index: Index,
-    /// Empty without `keep_last`.
-    pub(crate) keys: HashMap<String, Key>,
+    /// The number of its keys in the tables. It has them from when it first has `keep_last`.
+    pub(crate) keys: Option<u64>,
+    /// While a new `keep_last` is being applied: the last topic that is done. Later ones may lack their key.
+    pub(crate) sweep: Option<String>,
     /// Expiry and last sequence number of the runs with a time to live.
-    pub(crate) expiries: BTreeSet<(u64, u64)>,
+    pub(crate) expiries: Pairs,
     pub(crate) consumers: BTreeMap<String, Consumer>,
     /// The deadline under which this stream is listed in `State::timers`, if any.
     pub(crate) due: Option<u64>,
@@ -102,126 +65,156 @@ pub(crate) struct Stream {
 
 impl Stream {
     pub(crate) fn new(id: u64, config: StreamConfig, patterns: Vec<Pattern>) -> Self {
-        let (index, keys, expiries, consumers) = Default::default();
-        Self { id, config, patterns, last_seq: 0, trimmed: 0, index, keys, expiries, consumers, due: None }
+        Self {
+            id,
+            patterns,
+            last_seq: 0,
+            trimmed: 0,
+            index: Index::new(id),
+            keys: config.keep_last.map(|_| 0),
+            sweep: None,
+            expiries: Pairs::new(Section::Expiries, id),
+            consumers: BTreeMap::new(),
+            due: None,
+            config,
+        }
     }
 
     pub(crate) fn info(&self) -> StreamInfo {
         let mut info = StreamInfo::new(self.config.clone());
         (info.id, info.consumers) = (self.id, self.consumers.len() as u32);
         (info.messages, info.bytes) = (self.index.messages, self.index.bytes);
-        (info.first_seq, info.last_seq) = (self.seq_of(Start::First), self.last_seq);
+        (info.first_seq, info.last_seq) = (self.index.oldest().map_or(self.last_seq + 1, Run::first), self.last_seq);
         info
     }
 
-    pub(crate) fn seq_of(&self, start: Start) -> u64 {
+    pub(crate) fn seq_of(&self, start: Start, tables: &dyn Tables) -> u64 {
         let seq = match start {
             Start::First => self.index.oldest().map(Run::first),
             Start::Seq(seq) => Some(seq.max(1)),
-            Start::TimeMs(time) => self.index.first_since(time),
+            Start::TimeMs(time) => self.index.first_since(time, 0, tables),
             _ => None,
         };
         seq.unwrap_or(self.last_seq + 1)
     }
 
+    /// Its part of [`Common::keys`].
+    pub(crate) fn counted_keys(&self) -> u64 {
+        self.config.keep_last.and(self.keys).unwrap_or(0)
+    }
+
+    /// Finds nothing in a stream that never had `keep_last`.
+    pub(crate) fn key(&self, topic: &str, tables: &dyn Tables) -> Option<Key> {
+        self.keys?;
+        if let Some(value) = tables.get(&Fields::of(Section::Keys, self.index.owner).text(topic)) {
+            let [messages, runs, oldest, newest] = Reader(&value).numbers();
+            return Some(Key { messages, runs, oldest, newest, is_stored: true });
+        }
+        self.sweep.as_ref()?;
+        let mut key = Key::default();
+        self.index.scan_topic(topic, 0, tables, |last, messages| {
+            key.add(last, messages);
+            true
+        });
+        (key.runs > 0).then_some(key)
+    }
+
+    /// Returns the key as it is stored now.
+    pub(crate) fn save_key(&mut self, topic: &str, key: Key, common: &mut Common) -> Option<Key> {
+        let (name, counted) = (Fields::of(Section::Keys, self.index.owner).text(topic), self.counted_keys());
+        let value = Fields::default().numbers([key.messages, key.runs, key.oldest, key.newest]);
+        match (key.runs > 0, key.is_stored) {
+            (true, true) => common.tables.replace(&name, &value),
+            (true, false) => common.tables.insert(&name, &value),
+            (false, true) => common.tables.remove(&name),
+            (false, false) => {}
+        }
+        self.keys = self.keys.map(|keys| keys + u64::from(key.runs > 0) - u64::from(key.is_stored));
+        common.keys = common.keys + self.counted_keys() - counted;
+        (key.runs > 0).then_some(Key { is_stored: true, ..key })
+    }
+
     /// The run that ends with the current value of a key.
-    pub(crate) fn current(&self, topic: &str) -> Option<&Run> {
-        self.index.get(*self.keys.get(topic)?.runs.back()?).filter(|run| !run.label.deleted)
+    pub(crate) fn current(&self, topic: &str, tables: &dyn Tables) -> Option<Run> {
+        self.config.keep_last?;
+        self.index.get(self.key(topic, tables)?.newest, tables).filter(|run| !run.label.deleted)
     }
 
-    pub(crate) fn is_current(&self, run: &Run) -> bool {
-        self.current(&run.label.topic).is_some_and(|current| current.last == run.last)
+    pub(crate) fn is_current(&self, run: &Run, tables: &dyn Tables) -> bool {
+        let newest = || self.key(&run.label.topic, tables).map(|key| key.newest);
+        self.config.keep_last.is_some() && !run.label.deleted && newest() == Some(run.last)
     }
 
-    /// Numbers and stores messages, and applies retention. Returns the first sequence number.
-    pub(crate) fn store(&mut self, span: Span, label: &Arc<Label>, common: &mut Common) -> u64 {
-        let first = self.last_seq + 1;
-        self.last_seq += u64::from(span.messages);
-        common.stored += u64::from(span.messages);
-        let run = Run { last: self.last_seq, time: common.now, span, label: Arc::clone(label) };
-        self.consumers.values_mut().for_each(|consumer| consumer.on_stored(&run));
-        self.insert(run, common);
-        self.trim_key(&label.topic, common);
-        self.trim_to_size(common);
-        first
-    }
-
-    pub(crate) fn insert(&mut self, run: Run, common: &mut Common) {
-        if self.config.keep_last.is_some() {
-            let key = self.keys.entry_ref(run.label.topic.as_str()).or_default();
-            common.keys += usize::from(key.runs.is_empty());
-            key.push(&run);
+    /// Adds a run to the index, without telling the consumers. Returns its key.
+    pub(crate) fn insert(&mut self, run: Run, common: &mut Common) -> Option<Key> {
+        let key = self.keys.and_then(|_| {
+            let mut key = self.key(&run.label.topic, &*common.tables).unwrap_or_default();
+            key.add(run.last, run.messages());
+            self.save_key(&run.label.topic, key, common)
+        });
+        if let Some(expires) = run.expires() {
+            self.expiries.insert((expires, run.last), &mut *common.tables);
         }
-        self.expiries.extend(run.expires().map(|expires| (expires, run.last)));
         common.runs += 1;
-        self.index.push(run);
+        self.index.insert(run, &mut *common.tables);
+        key
     }
 
-    /// Removes and returns up to `messages` from the front of the run that contains `seq`.
-    pub(crate) fn remove(&mut self, seq: u64, messages: u64, common: &mut Common) -> Option<Run> {
-        let before = self.index.runs;
-        let removed = self.index.remove(seq, messages)?;
-        common.runs -= before - self.index.runs;
-        // `expiries` and `key.runs` identify a run by its last sequence number, so their entries stay until the whole
-        // run is removed.
-        if let Some(expires) = removed.expires() {
-            self.expiries.remove(&(expires, removed.last));
+    /// Removes and returns up to `messages` from the front of a stored run, without telling the consumers.
+    fn cut(&mut self, run: &Run, messages: u64, common: &mut Common) -> Run {
+        let (topic, tables) = (&run.label.topic, &mut *common.tables);
+        let key = self.key(topic, tables);
+        let removed = self.index.remove(run, messages, tables);
+        // Everything identifies a run by its last sequence number, so its entries stay until the whole run is removed.
+        let is_gone = removed.last == run.last;
+        common.runs -= u64::from(is_gone);
+        if let Some(expires) = run.expires().filter(|_| is_gone) {
+            self.expiries.remove((expires, run.last), tables);
         }
-        if let Some(key) = self.keys.get_mut(&removed.label.topic) {
-            key.messages -= removed.messages();
-            if let Ok(at) = key.runs.binary_search(&removed.last) {
-                key.runs.remove(at);
+        if let Some(mut key) = key {
+            (key.messages, key.runs) = (key.messages - removed.messages(), key.runs - u64::from(is_gone));
+            if is_gone && key.oldest == run.last {
+                key.oldest =
+                    (key.runs > 1).then(|| self.index.next_on(topic, run.last, tables)).flatten().unwrap_or(key.newest);
+            } else if is_gone && key.newest == run.last {
+                key.newest = self.index.last_on(topic, run.last, tables).unwrap_or(key.oldest);
             }
-            if key.runs.is_empty() {
-                self.keys.remove(&removed.label.topic);
-                common.keys -= 1;
-            }
+            self.save_key(topic, key, common);
         }
-        self.consumers.values_mut().for_each(|consumer| consumer.on_removed(&removed));
-        Some(removed)
+        removed
     }
 
-    /// Like [`Stream::remove`], but live readers still get the messages.
-    pub(crate) fn retire(&mut self, seq: u64, messages: u64, common: &mut Common) {
-        if let Some(removed) = self.remove(seq, messages, common) {
-            common.remember(self.id, removed);
-        }
+    /// Makes the messages before `seq` a run of their own, and returns the rest. `seq` must be inside the run.
+    pub(crate) fn split(&mut self, run: &Run, seq: u64, common: &mut Common) -> Run {
+        let front = self.cut(run, seq - run.first(), common);
+        self.insert(front, common);
+        run.part(seq, run.last)
     }
 
-    /// Applies changed settings to the stored messages.
-    pub(crate) fn apply_retention(&mut self, common: &mut Common) {
-        common.keys -= std::mem::take(&mut self.keys).len();
-        if self.config.keep_last.is_some() {
-            self.index.from(0).for_each(|run| self.keys.entry_ref(run.label.topic.as_str()).or_default().push(run));
-            common.keys += self.keys.len();
-            for topic in self.keys.keys().cloned().collect::<Vec<_>>() {
-                self.trim_key(&topic, common);
-            }
-        }
-        self.trim_to_size(common);
+    /// Removes and returns up to `messages` from the front of a stored run.
+    pub(crate) fn remove(&mut self, run: &Run, messages: u64, common: &mut Common) -> Run {
+        let removed = self.cut(run, messages, common);
+        self.consumers.values_mut().for_each(|consumer| consumer.on_removed(&removed, &mut *common.tables));
+        removed
     }
 
-    fn trim_key(&mut self, topic: &str, common: &mut Common) {
-        while let Some(keep) = self.config.keep_last
-            && let Some(key) = self.keys.get(topic).filter(|key| key.messages > keep)
+    /// Like [`Stream::remove`] for the run that contains `seq`, but live readers still get the messages.
+    pub(crate) fn retire(&mut self, seq: u64, messages: u64, common: &mut Common) -> Option<u64> {
+        let removed = self.remove(&self.index.get(seq, &*common.tables)?, messages, common);
+        let messages = removed.messages();
+        common.remember(self.id, removed);
+        Some(messages)
+    }
+
+    /// Removes the values of a key from before `run`, one of which would otherwise become the current one. Returns
+    /// their number.
+    pub(crate) fn remove_older(&mut self, run: &Run, common: &mut Common) -> u64 {
+        let mut messages = 0;
+        while let Some(key) = self.key(&run.label.topic, &*common.tables).filter(|key| key.oldest < run.last)
+            && let Some(older) = self.index.get(key.oldest, &*common.tables)
         {
-            self.retire(key.runs[0], key.messages - keep, common);
+            messages += self.remove(&older, u64::MAX, common).messages();
         }
-    }
-
-    fn trim_to_size(&mut self, common: &mut Common) {
-        while self.config.full == WhenFull::DropOldest
-            && let Some(oldest) = self.index.oldest()
-        {
-            let messages = self.index.messages.saturating_sub(self.config.keep_count.unwrap_or(u64::MAX));
-            let bytes = self.index.bytes.saturating_sub(self.config.keep_bytes.unwrap_or(u64::MAX));
-            if messages == 0 && bytes == 0 {
-                return;
-            }
-            let average = oldest.span.bytes().div_ceil(oldest.messages()).max(1);
-            if let Some(removed) = self.remove(oldest.last, messages.max(bytes / average), common) {
-                self.trimmed = removed.last;
-            }
-        }
+        messages
     }
 }

@@ -8,7 +8,9 @@ use sinew_wire::stream::{
     ConsumerRef, DEAD_PREFIX, Label, Page, Pull, Rejection, Start, StreamKind, StreamLimit, Verdict, check_name,
 };
 
-use crate::consumer::{Consumer, Phase, Progress, millis};
+use crate::common::{Common, STEP};
+use crate::consumer::{Consumer, Progress, millis};
+use crate::open::{self, Open, Phase};
 use crate::read::Selection;
 use crate::state::State;
 use crate::stream::parse_patterns;
@@ -28,12 +30,12 @@ impl State {
     /// What `pull` would get now.
     pub fn supply(&self, pull: &Pull) -> Result<Supply, Rejection> {
         let consumer = self.consumer(&pull.consumer)?;
-        Ok(if consumer.held_by(pull.worker).any(|(_, number)| number == pull.number) {
+        Ok(if consumer.open.held_by(pull.worker).any(|(_, number)| number == pull.number) {
             Supply::Repeat
         } else if consumer.room_of(pull.worker) == 0 {
             Supply::WorkerFull
         } else {
-            Supply::Messages(consumer.available())
+            Supply::Messages(consumer.available(&self.common))
         })
     }
 
@@ -56,10 +58,21 @@ impl State {
         if !filtered && named.topics != stream.config.topics {
             return Err(Rejection::Conflict(format!("the topics of {} have changed", named.stream)));
         }
-        let next = stream.seq_of(start);
+        let (next, index) = (stream.seq_of(start, &*self.common.tables), &stream.index);
         let filter = if filtered { filter } else { Vec::new() };
-        let mut consumer = Consumer::new(named.config(filtered), filter, Progress { next, ..Progress::default() });
-        stream.index.from(next).for_each(|run| consumer.on_stored(run));
+        let mut consumer = Consumer::new(
+            named.config(filtered),
+            filter,
+            Progress { next, ..Progress::default() },
+            self.last_consumer + 1,
+        );
+        if !filtered && index.oldest().is_some_and(|oldest| next <= oldest.first()) {
+            consumer.progress.backlog = index.messages;
+        } else {
+            consumer.uncounted = Some((next, stream.last_seq));
+            consumer.count_backlog(index, self.common.steps(STEP), &*self.common.tables);
+        }
+        self.last_consumer += 1;
         self.edit(named.stream_id).0.consumers.insert(named.name.clone(), consumer);
         self.dead_letters();
         Ok(())
@@ -71,7 +84,7 @@ impl State {
         ack_wait: Option<Duration>,
         max_deliveries: Option<u32>,
     ) -> Result<(), Rejection> {
-        let config = &mut self.consumer_mut(named)?.config;
+        let config = &mut self.consumer_mut(named)?.0.config;
         config.ack_wait = ack_wait.unwrap_or(config.ack_wait);
         config.max_deliveries = max_deliveries.unwrap_or(config.max_deliveries);
         Ok(())
@@ -82,14 +95,16 @@ impl State {
         if stream.config.kind == StreamKind::Queue {
             return Err(Rejection::Invalid("the consumer of a queue can only be removed with the queue".to_owned()));
         }
-        stream.consumers.remove(name).map(drop).ok_or_else(|| Rejection::NoSuchConsumer(name.to_owned()))
+        let consumer = stream.consumers.remove(name).ok_or_else(|| Rejection::NoSuchConsumer(name.to_owned()))?;
+        self.trash.add(consumer.open.owner, &open::SECTIONS);
+        Ok(())
     }
 
     pub(crate) fn pull(&mut self, pull: &Pull) -> Result<Selection, Rejection> {
         let page = Page { ack_wait_ms: millis(self.consumer(&pull.consumer)?.config.ack_wait), ..Page::default() };
         let (stream, common) = self.edit(pull.consumer.stream_id);
         let consumer = stream.consumers.get_mut(&pull.consumer.name).expect("was looked up above");
-        Ok(Selection { pieces: consumer.pull(pull, &stream.index, common.now), page })
+        Ok(Selection { pieces: consumer.pull(pull, &stream.index, common), page })
     }
 
     pub(crate) fn ack(
@@ -99,8 +114,7 @@ impl State {
         verdict: Verdict,
         mut ranges: Vec<(u64, u64)>,
     ) -> Result<(), Rejection> {
-        let now = self.common.now;
-        let consumer = self.consumer_mut(named)?;
+        let (consumer, common) = self.consumer_mut(named)?;
         let (mut done, mut dead) = (Vec::new(), Vec::new());
         // Overlaps are skipped, so that one request cannot visit the same messages thousands of times.
         ranges.sort_unstable();
@@ -108,21 +122,22 @@ impl State {
         for (first, last) in ranges {
             let first = first.max(unvisited);
             unvisited = unvisited.max(last.saturating_add(1));
-            for (seq, open) in consumer.open_in(first, last) {
+            for (seq, open) in consumer.open.between(first, last, &*common.tables) {
                 // `Done` and `Dead` are final, and count even after the lease has ended. `Retry` and `Progress` count
                 // only from the holder of the lease, so that they cannot disturb the next worker.
                 match (verdict, open.phase) {
                     _ if open.deliveries == 0 => {}
                     (Verdict::Done, _) => {
-                        consumer.close(seq);
+                        consumer.open.remove(seq, open, &mut *common.tables);
                         done.push(seq);
                     }
-                    (Verdict::Dead, _) => consumer.give_up(seq, &mut dead),
+                    (Verdict::Dead, _) => consumer.give_up(seq, open, &mut *common.tables, &mut dead),
                     (Verdict::Retry(delay), Phase::Leased { worker, .. }) if worker == from => {
-                        consumer.fail(seq, delay, now, &mut dead);
+                        consumer.fail(seq, open, delay, common, &mut dead);
                     }
                     (Verdict::Progress, Phase::Leased { worker, pull, .. }) if worker == from => {
-                        consumer.lease(seq, open.deliveries, worker, pull, now);
+                        let renewed = consumer.lease(open.deliveries, worker, pull, common.now);
+                        consumer.open.change(seq, open, renewed, &mut *common.tables);
                     }
                     _ => {}
                 }
@@ -134,14 +149,15 @@ impl State {
     }
 
     pub(crate) fn release(&mut self, named: &ConsumerRef, worker: u64, failed: bool) -> Result<(), Rejection> {
-        let now = self.common.now;
-        let consumer = self.consumer_mut(named)?;
+        let (consumer, common) = self.consumer_mut(named)?;
         let mut dead = Vec::new();
-        for (seq, _) in consumer.held_by(worker).collect::<Vec<_>>() {
+        for (seq, _) in consumer.open.held_by(worker).collect::<Vec<_>>() {
+            let open = consumer.open.leased[&seq];
             if failed {
-                consumer.fail(seq, None, now, &mut dead);
+                consumer.fail(seq, open, None, common, &mut dead);
             } else {
-                consumer.set(seq, consumer.open[&seq].deliveries.saturating_sub(1), Phase::Ready);
+                let unseen = Open { deliveries: open.deliveries.saturating_sub(1), phase: Phase::Ready };
+                consumer.open.change(seq, open, unseen, &mut *common.tables);
             }
         }
         self.move_to_dead_letters(named.stream_id, &named.name, &dead);
@@ -153,7 +169,9 @@ impl State {
         for &seq in seqs {
             let stream = &self.streams[&stream_id];
             // A dead letter that fails again stays where it is. Moving it would deliver it forever.
-            let Some(run) = stream.index.get(seq).filter(|run| run.label.source.is_none()) else { continue };
+            let Some(run) = stream.index.get(seq, &*self.common.tables).filter(|run| run.label.source.is_none()) else {
+                continue;
+            };
             let span = run.part(seq, seq).span;
             let topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
             let source = Some(Box::new((run.label.topic.clone(), seq)));
@@ -169,7 +187,7 @@ impl State {
         let (stream, common) = self.edit(stream_id);
         if stream.config.kind == StreamKind::Queue {
             // In a queue, each message is a run of its own.
-            seqs.iter().for_each(|seq| stream.retire(*seq, 1, common));
+            seqs.iter().for_each(|seq| _ = stream.retire(*seq, 1, common));
         }
     }
 
@@ -188,8 +206,9 @@ impl State {
         Ok(consumer)
     }
 
-    fn consumer_mut(&mut self, named: &ConsumerRef) -> Result<&mut Consumer, Rejection> {
+    fn consumer_mut(&mut self, named: &ConsumerRef) -> Result<(&mut Consumer, &mut Common), Rejection> {
         self.consumer(named)?;
-        Ok(self.edit(named.stream_id).0.consumers.get_mut(&named.name).expect("was looked up above"))
+        let (stream, common) = self.edit(named.stream_id);
+        Ok((stream.consumers.get_mut(&named.name).expect("was looked up above"), common))
     }
 }

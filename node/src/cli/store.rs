@@ -46,6 +46,8 @@ pub(crate) enum StoreCommand {
         /// The node that gets it
         new: String,
     },
+    /// Switch the log to the newest format once all replicas run this release; earlier releases cannot use it then
+    Upgrade,
     /// Copy the replica on this host, whether or not its node is running
     Backup {
         /// Directory for the backup; a node can later use it as its --data-dir

@@ -23,6 +23,7 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
         StoreCommand::Add { node, read_only } => StoreRequest::Add { node, read_only },
         StoreCommand::Remove { node } => StoreRequest::Remove { node },
         StoreCommand::Replace { old, new } => StoreRequest::Replace { old, new },
+        StoreCommand::Upgrade => StoreRequest::Upgrade,
         StoreCommand::Backup { dir, host } => return backup(&dir, &host, &common, output),
         StoreCommand::Recover { force } => return recover(force, &common, output).await,
     };
@@ -63,6 +64,9 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
     }
     if status.replicas.iter().filter(|replica| replica.role != "read-only").count() < status.wanted.into() {
         output.say(format_args!("{} replicas are wanted; the others are added when nodes join", status.wanted));
+    }
+    if status.may_upgrade() {
+        output.say("the log has an earlier format, with limits for the whole realm; `sinew store upgrade` lifts them");
     }
     Ok(())
 }

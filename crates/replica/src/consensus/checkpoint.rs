@@ -1,17 +1,19 @@
-//! The contents of the state file, and the replay of the log on top of it.
+//! The contents of the state file.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sinew_store::{Extent, Kind, Record, State, Store};
+use sinew_store::{Compaction, Extent, Kind, Record, State, Store, Tables};
+use sinew_stream::references;
 
 use super::fields::{put_bytes, take_bytes};
 use super::members::Members;
 use crate::channel::json;
 use crate::error::{LogError, Result};
-use crate::machine::{Application, Batch, Machine, extent};
+use crate::machine::{Application, extent};
 
 /// How much of the log is read at once.
 pub(crate) const READ_BYTES: u64 = 4 << 20;
@@ -44,6 +46,7 @@ impl Summary {
             .and_then(|summary| serde_json::from_slice::<Self>(&summary).ok())
             .filter(|summary| summary.index == state.index && !summary.terms.is_empty())
             .ok_or_else(|| LogError::Refused("this release cannot read the state file".to_owned()))?;
+        summary.members.check_format()?;
         Ok((summary, (!rest.is_empty()).then_some(rest)))
     }
 
@@ -71,22 +74,10 @@ impl Summary {
         Ok(())
     }
 
-    /// Forgets old terms. Only a state file may do so, because followers copy up to its index.
-    fn trim_terms(&mut self) {
-        self.terms.drain(..self.terms.len().saturating_sub(KEPT_TERMS));
-        self.stamps = self.stamps.split_off(&self.terms[0].1);
-    }
-
-    pub(super) fn replay(
-        &mut self,
-        store: &Store,
-        through: u64,
-        mut apply: impl FnMut(&Batch) -> std::result::Result<(), String>,
-    ) -> Result<()> {
-        for_each_record(store, self.index + 1..=through, |record| {
-            self.apply(&record)?;
-            Batch::of(&record).map_or(Ok(()), |batch| apply(&batch).map_err(LogError::Refused))
-        })
+    /// Without old terms. Only a state file may forget them, because followers copy up to its index.
+    pub(super) fn trimmed(&self) -> Self {
+        let terms = self.terms[self.terms.len().saturating_sub(KEPT_TERMS)..].to_vec();
+        Self { stamps: self.stamps.clone().split_off(&terms[0].1), terms, ..self.clone() }
     }
 }
 
@@ -105,34 +96,44 @@ pub(super) fn for_each_record(
     Ok(())
 }
 
-/// A state rebuilt from the files, independently of the live one.
+/// The state at the end of a log file, whose tables are on the disk. It takes effect when it is saved.
+#[derive(Debug)]
 pub(crate) struct Checkpoint {
-    pub(super) summary: Summary,
-    pub(super) machine: Box<dyn Machine>,
+    pub(crate) summary: Summary,
+    pub(super) snapshot: Vec<u8>,
+    pub(super) tables: Tables,
+    /// The bytes that have become unused since the last saved checkpoint, by the last batch of their file.
+    pub(super) freed: BTreeMap<u64, u64>,
 }
 
 impl Checkpoint {
-    /// Loads the state file and replays the log up to `through`, which must be committed and end a sealed file.
-    pub(crate) fn build(store: &Store, application: &dyn Application, through: u64) -> Result<Self> {
-        let (mut summary, snapshot) = Summary::decode(&store.export()?.state)?;
-        let mut machine = application.load(snapshot.as_deref()).map_err(LogError::Refused)?;
-        drop(snapshot);
-        summary.replay(store, through, |batch| machine.apply(batch))?;
-        summary.trim_terms();
-        Ok(Self { summary, machine })
-    }
-
     /// Replaces the state file, and returns its size.
-    pub(crate) fn save(&self, store: &Store) -> Result<u64> {
-        let data = self.summary.encode(&self.machine.snapshot());
+    pub(crate) fn save(self, store: &Store, application: &dyn Application, compaction: &mut Compaction) -> Result<u64> {
+        let Self { summary, mut snapshot, tables, freed } = self;
+        if !summary.members.has_switched() {
+            snapshot = application.whole_snapshot(&snapshot, Arc::new(tables.written()))?;
+        }
+        let data = summary.encode(&snapshot);
         let size = data.len() as u64;
-        store.write_state(self.summary.index, data)?;
+        if summary.members.has_switched() {
+            store.write_state_with_tables(summary.index, data, tables)?;
+        } else {
+            store.write_state(summary.index, data, tables)?;
+        }
+        freed.into_iter().for_each(|(file, bytes)| compaction.freed(file, bytes));
         Ok(size)
     }
+}
 
-    pub(crate) fn into_live(self) -> Vec<Extent> {
-        let mut live = Vec::new();
-        self.machine.live(&mut |location| live.push(extent(location)));
-        live
-    }
+/// Keeps what the tables of the state file refer to.
+pub(crate) fn compaction(store: &Arc<Store>) -> Compaction {
+    let owner = Arc::clone(store);
+    let live = move |batches, visit: &mut dyn FnMut(Extent)| {
+        let (from, to) = references::bounds(batches);
+        owner.saved_tables().scan(&from, &to, &mut |key, _| {
+            references::location(key).map(extent).into_iter().for_each(&mut *visit);
+            true
+        })
+    };
+    Compaction::new(Arc::clone(store), Box::new(live))
 }

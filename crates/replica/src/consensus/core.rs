@@ -13,8 +13,8 @@ use sinew_wire::PeerId;
 use super::checkpoint::{READ_BYTES, Summary};
 use super::files::Loaded;
 use super::history::Excerpt;
-use super::members::{MAX_REPLICAS, Members};
-use super::message::{Envelope, FORMAT, Report, WITH_HISTORY};
+use super::members::{FORMAT, MAX_REPLICAS, Members};
+use super::message::{Envelope, Report, WITH_HISTORY};
 use super::reads::Reads;
 use super::tail::Tail;
 use super::writes::Writes;
@@ -113,6 +113,8 @@ pub(crate) struct Core {
     /// The status that this replica sends to the others. The core sets `report.applied`, and the caller keeps the other
     /// fields current.
     pub(crate) report: Report,
+    /// Set by the caller while it cannot apply more. The replica then takes no batches from the leader.
+    pub(crate) is_busy: bool,
     pub(super) node: RawNode<Tail>,
     pub(super) limits: Limits,
     pub(super) writes: Writes,
@@ -153,6 +155,7 @@ impl Core {
         Ok(Self {
             now: 0,
             report: Report::default(),
+            is_busy: false,
             node,
             limits,
             writes: Writes::default(),
@@ -316,6 +319,10 @@ impl Core {
     }
 
     pub(super) fn send(&mut self, to: u64, message: Option<Message>) {
+        // An earlier release would apply the batches by other rules.
+        let known_format = self.contacts.get(&to).map_or(0, |contact| contact.format);
+        let message = message
+            .filter(|message| message.msg_type != MessageType::MsgAppend || known_format >= self.members().format);
         let reader = self.contacts.get(&to).filter(|contact| contact.format >= WITH_HISTORY);
         let history = reader.map(|contact| Excerpt::of(self.applied(), contact.report.applied));
         let envelope = Envelope { format: FORMAT, from: self.id(), to, report: self.report, history, message };
@@ -326,7 +333,7 @@ impl Core {
     pub(crate) fn receive(&mut self, node: PeerId, envelope: Envelope) -> std::result::Result<(), Stop> {
         let Envelope { format, from, to, report, history, message } = envelope;
         let is_genuine = self.node_of(from).map_or(self.contacts.len() < 4 * MAX_REPLICAS, |known| known == node);
-        if to != self.id() || from == raft::INVALID_ID || !is_genuine {
+        if to != self.id() || from == raft::INVALID_ID || !is_genuine || format < self.members().format {
             return Ok(());
         }
         let behind = self.applied().index.saturating_sub(report.applied);
@@ -370,6 +377,7 @@ impl Core {
             MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => true,
             MessageType::MsgReadIndex => self.confirms_reads(),
             MessageType::MsgTimeoutNow => !self.is_sole_voter(),
+            MessageType::MsgAppend if self.is_busy => false,
             _ => !self.writes.is_full(),
         }
     }

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use sinew_store::{Condition, Directory, Import, Label, Opened, Record, Salvage, State, Store, Vote, Write, Writer};
 
+use super::applied::{Applied, FLUSH_BYTES, Flusher};
 use super::bugs::Bug;
-use super::checkpoint::{Checkpoint, Summary, for_each_record};
+use super::checkpoint::{Checkpoint, Summary, compaction, for_each_record};
 use super::members::{Members, Placement};
 use crate::error::{LogError, Result};
 use crate::machine::Application;
@@ -23,29 +26,85 @@ pub(crate) struct Loaded {
     pub(super) first_complete: u64,
 }
 
-/// Creates a log whose only replica is this one.
-pub(crate) fn create(directory: &Directory, vote: Vote, own: Placement) -> Result<()> {
-    let data = Summary::new(Members::single(vote.replica, own)).encode(&[]);
-    Ok(Import::begin(directory, State { label: vote.label, index: 0, data })?.commit(vote)?)
+/// The open files of a replica.
+#[derive(Debug)]
+pub(crate) struct Files {
+    pub(crate) store: Arc<Store>,
+    pub(crate) writer: Writer,
+    pub(crate) applied: Applied,
+    pub(crate) flusher: Flusher,
+    /// The newest checkpoint, until it is in the state file.
+    pub(crate) unsaved: Arc<Mutex<Option<Checkpoint>>>,
 }
 
-/// Opens the files, and brings the application to the last batch that is known to be committed.
-pub(crate) fn load(directory: &Directory, application: &dyn Application) -> Result<(Loaded, Arc<Store>, Writer)> {
-    let Opened { store, writer, vote, state, committed } = sinew_store::open(directory)?;
+/// Creates a log in the given format, whose only replica is this one.
+pub(crate) fn create(directory: &Directory, vote: Vote, own: Placement, format: u8) -> Result<()> {
+    let members = Members { format, ..Members::single(vote.replica, own) };
+    let (tables, data) = (members.has_switched().then(Vec::new), Summary::new(members).encode(&[]));
+    Ok(Import::begin(directory, State { label: vote.label, index: 0, data, tables })?.commit(vote)?)
+}
+
+/// Opens the files, and brings the application to the last batch that is known to be committed. The changes of its
+/// tables go to a file whenever they reach `flush_bytes`.
+pub(crate) fn load(
+    directory: &Directory,
+    application: &dyn Application,
+    flush_bytes: usize,
+) -> Result<(Loaded, Files)> {
+    let opened = sinew_store::open(directory)?;
+    let (vote, committed) = (opened.vote, opened.committed);
     match vote.condition {
         Condition::Intact => {}
         Condition::Damaged => return Err(LogError::Damaged("its files were found damaged earlier".to_owned())),
         Condition::Backup => return Err(LogError::Refused(BACKUP.to_owned())),
     }
-    let (mut applied, snapshot) = Summary::decode(&state)?;
-    application.restore(snapshot.as_deref()).map_err(LogError::Refused)?;
-    applied.replay(&store, committed, |batch| application.apply(batch))?;
-    let mut tail = Vec::new();
-    for_each_record(&store, committed + 1..=writer.last(), |record| {
+    let (files, mut tail) = (replay(opened, application, flush_bytes, committed)?, Vec::new());
+    for_each_record(&files.store, committed + 1..=files.writer.last(), |record| {
         tail.push(record);
         Ok(())
     })?;
-    Ok((Loaded { vote, applied, tail, first_complete: store.first_complete() }, store, writer))
+    let (applied, first_complete) = (files.applied.summary.clone(), files.store.first_complete());
+    Ok((Loaded { vote, applied, tail, first_complete }, files))
+}
+
+fn replay(opened: Opened, application: &dyn Application, flush_bytes: usize, through: u64) -> Result<Files> {
+    let Opened { store, writer, keeper, state, .. } = opened;
+    let ((summary, snapshot), tables) = (Summary::decode(&state)?, Arc::clone(keeper.tables()));
+    let (mut flusher, unsaved) = (Flusher::new(keeper, Arc::clone(&store)), Arc::default());
+    let mut applied = Applied { checkpointed: summary.index, summary, store: Arc::clone(&store), tables, flush_bytes };
+    restore(snapshot, &applied, &mut flusher, application)?;
+    drop(state);
+    for_each_record(&store, applied.summary.index + 1..=through, |record| {
+        applied.apply(&record, application)?;
+        applied.freeze(application, true)?.map_or(Ok(()), |flush| flusher.flush(flush, &unsaved))
+    })?;
+    Ok(Files { store, writer, applied, flusher, unsaved })
+}
+
+fn restore(
+    snapshot: Option<Bytes>,
+    applied: &Applied,
+    flusher: &mut Flusher,
+    application: &dyn Application,
+) -> Result<()> {
+    let (mut flushed, tables) = (Ok(()), &applied.tables);
+    let mut flush = || {
+        tables.freeze();
+        flusher.write_frozen()
+    };
+    application.restore(snapshot.as_deref(), Arc::clone(tables), &mut || {
+        if applied.is_full() && flushed.is_ok() {
+            flushed = flush();
+        }
+    })?;
+    if applied.summary.members.has_switched() {
+        application.switch_format();
+        return Ok(());
+    }
+    // The snapshot included the tables. Compaction needs them as they are now.
+    flushed.and_then(|()| flush())?;
+    applied.store.loaded_into(tables.written());
+    Ok(())
 }
 
 /// Ensures that the replica never runs under its id again, even if the damage is not found at the next start.
@@ -81,15 +140,18 @@ pub(crate) fn recover(
     // After a crash in between, the replica waits for another recovery, and must not supersede the others yet.
     let unfinished = Vote { condition: Condition::Damaged, generation: 0, ..fresh };
     let salvage = sinew_store::salvage(directory, Some(unfinished))?;
-    let Opened { store, mut writer, .. } = sinew_store::open(directory)?;
-    writer.write(&Write { committed: salvage.last, seal: true, ..Write::default() })?;
-    let mut checkpoint = Checkpoint::build(&store, application, salvage.last)?;
-    let members = &mut checkpoint.summary.members;
-    *members = Members { wanted: members.wanted, ..Members::single(fresh.replica, own) };
-    checkpoint.machine.recovered(clock);
-    checkpoint.save(&store)?;
+    let mut opened = sinew_store::open(directory)?;
+    opened.writer.write(&Write { committed: salvage.last, seal: true, ..Write::default() })?;
+    let Files { store, mut applied, mut flusher, unsaved, .. } =
+        replay(opened, application, FLUSH_BYTES, salvage.last)?;
+    let members = &mut applied.summary.members;
+    *members = Members { wanted: members.wanted, format: members.format, ..Members::single(fresh.replica, own) };
+    application.recovered(clock);
+    flusher.flush(applied.checkpoint(application)?, &unsaved)?;
+    let checkpoint = unsaved.lock().take();
+    checkpoint.map(|checkpoint| checkpoint.save(&store, application, &mut compaction(&store))).transpose()?;
     fresh.write(directory)?;
-    Ok(Salvage { time: checkpoint.summary.time, ..salvage })
+    Ok(Salvage { time: applied.summary.time, ..salvage })
 }
 
 /// Refuses the files of another realm. Files too damaged to have a label pass.

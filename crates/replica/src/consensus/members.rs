@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use sinew_stream::UNBOUNDED_FORMAT;
 use sinew_wire::PeerId;
 
 use crate::error::{LogError, Result};
+
+/// The newest format of messages and log entries that this release knows.
+pub(crate) const FORMAT: u8 = 3;
 
 /// The most nodes with a replica.
 pub(crate) const MAX_REPLICAS: usize = 16;
@@ -44,6 +48,9 @@ pub(crate) struct Members {
     pub(crate) voters: BTreeSet<u64>,
     /// The previous voters during joint consensus, otherwise empty.
     pub(crate) outgoing: BTreeSet<u64>,
+    /// The format of the batches after this entry, which every replica must know. 0 until the log's first switch.
+    #[serde(default)]
+    pub(crate) format: u8,
 }
 
 /// How many of these replicas vote. An even number would tolerate no more failures than one less.
@@ -58,11 +65,25 @@ const fn voters_among(replicas: usize) -> usize {
 impl Members {
     pub(crate) fn single(id: u64, placement: Placement) -> Self {
         let replicas = vec![Replica { id, node: placement.node }];
-        Self { wanted: 1, placements: vec![placement], replicas, voters: [id].into(), outgoing: BTreeSet::new() }
+        Self { wanted: 1, placements: vec![placement], replicas, voters: [id].into(), ..Self::default() }
+    }
+
+    /// Whether the log has left the format of the releases that kept the whole state in memory.
+    pub(crate) const fn has_switched(&self) -> bool {
+        self.format >= UNBOUNDED_FORMAT
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
-        serde_json::from_slice(bytes).map_err(|error| LogError::Refused(format!("invalid membership entry: {error}")))
+        let members: Self = serde_json::from_slice(bytes)
+            .map_err(|error| LogError::Refused(format!("invalid membership entry: {error}")))?;
+        members.check_format().map(|()| members)
+    }
+
+    pub(crate) fn check_format(&self) -> Result<()> {
+        match self.format {
+            ..=FORMAT => Ok(()),
+            format => Err(LogError::Refused(format!("the log has format {format}, which needs a later release"))),
+        }
     }
 
     pub(crate) fn node_of(&self, id: u64) -> Option<PeerId> {

@@ -7,8 +7,6 @@ use sinew_store::{Kind, Record};
 use super::fields::{put_bytes, put_numbers, take_bytes, take_numbers};
 use super::history::Excerpt;
 
-/// The newest format of messages and log entries that this release knows.
-pub(super) const FORMAT: u8 = 2;
 /// The first format whose messages can carry an [`Excerpt`].
 pub(super) const WITH_HISTORY: u8 = 2;
 

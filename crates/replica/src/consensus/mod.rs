@@ -3,6 +3,7 @@
 //! `core::Core` wraps raft-rs, whose types do not leave this module. Time, messages and completed writes go in;
 //! messages, writes and committed batches come out.
 
+pub(crate) mod applied;
 mod bugs;
 pub(crate) mod checkpoint;
 pub(crate) mod core;

@@ -137,6 +137,7 @@ impl Overview {
             leader: self.leader.map(|node| self.name(node)),
             applied: self.applied,
             wanted: self.members.wanted,
+            format: self.members.format.max(2),
             may_fail: self.spare_voters.map(|spare| spare as u8),
             problem: self.difference().or_else(|| problem.map(str::to_owned)),
             replicas,

@@ -7,6 +7,7 @@ use sinew_store::{Disk, FileSystem};
 use sinew_wire::PeerId;
 
 use crate::channel::Channel;
+use crate::consensus::members::FORMAT;
 use crate::error::Result;
 use crate::network::{LogId, Peer, Purpose};
 use crate::shared::Shared;
@@ -47,6 +48,9 @@ pub(super) struct Info {
     pub(super) running: bool,
     pub(super) leading: bool,
     pub(super) last: u64,
+    /// The newest format of the log that its release knows. Releases that know no switch leave it out.
+    #[serde(default)]
+    pub(super) format: u8,
 }
 
 impl Info {
@@ -68,15 +72,21 @@ impl Info {
             running: view.replica,
             leading: view.leading,
             last: shared.overview.lock().last,
+            format: FORMAT,
         }
     }
 
     /// Why the node cannot take a replica of this log.
     pub(super) fn obstacle(&self, shared: &Shared) -> Option<&'static str> {
-        let (id, bytes) = (shared.log_id(), shared.running().map_or(0, |running| running.store.bytes()));
+        let (id, bytes) = (
+            shared.log_id(),
+            shared.running().map_or(0, |running| running.store.bytes() + running.tables.sizes().stored_bytes),
+        );
         let with_reserve = bytes + (bytes / 3).min(1 << 30);
         if self.free_bytes.is_none() {
             Some("it has no data directory")
+        } else if self.format < shared.overview.lock().members.format {
+            Some("its release is too old for the log's format")
         } else if self.has_backup {
             Some("its data directory holds a backup")
         } else if self.full {

@@ -1,12 +1,13 @@
 //! Copies the state and the log files from another replica, for one that is new, damaged or far behind.
 //!
-//! The source sends the state's index and size, and then the state. After that the receiver asks for ranges of batches
+//! The source sends a [`Head`], the state, and its tables. After that the receiver asks for ranges of batches
 //! that it lacks, and gets the last index covered and the records.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_store::{Directory, Import, State, Store, Vote};
+use serde::{Deserialize, Serialize};
+use sinew_store::{Directory, Import, State, Store, TableInfo, Vote};
 use sinew_wire::PeerId;
 use tokio::time::{Instant, sleep_until};
 
@@ -21,6 +22,10 @@ use crate::shared::{Shared, blocking};
 const BYTES_PER_SECOND: f64 = 50e6;
 const STATE_PART: usize = 1 << 20;
 
+/// The state's index, its size and its tables. Before the switch of the log's format it has only the first two.
+#[derive(Serialize, Deserialize)]
+struct Head(u64, usize, #[serde(default, skip_serializing_if = "Option::is_none")] Option<Vec<[u64; 6]>>);
+
 pub(super) async fn serve(shared: &Shared, mut channel: Channel, id: LogId) -> Result<()> {
     let running = shared.running()?;
     if shared.log_id() != Some(id) || !shared.members().includes(channel.peer) {
@@ -28,11 +33,23 @@ pub(super) async fn serve(shared: &Shared, mut channel: Channel, id: LogId) -> R
     }
     let export = Arc::new(running.read(Store::export).await?);
     let state = &export.state;
-    channel.send_json(&(state.index, state.data.len())).await?;
+    let tables = state.tables.as_ref().map(|tables| tables.iter().map(|table| table.to_numbers()).collect());
+    channel.send_json(&Head(state.index, state.data.len(), tables)).await?;
     for part in state.data.chunks(STATE_PART) {
         channel.send_bytes(state.data.slice_ref(part)).await?;
     }
     let mut due = Instant::now();
+    for &table in state.tables() {
+        let mut offset = 0;
+        while offset < table.size() {
+            sleep_until(due).await;
+            let (export, started) = (Arc::clone(&export), Instant::now());
+            let part = running.read(move |_| export.table_part(table, offset)).await?;
+            offset += part.len() as u64;
+            due = started + Duration::from_secs_f64(part.len() as f64 / BYTES_PER_SECOND);
+            channel.send_bytes(part).await?;
+        }
+    }
     while let Ok((first, last)) = channel.receive_json().await {
         sleep_until(due).await;
         let (export, started) = (Arc::clone(&export), Instant::now());
@@ -54,7 +71,7 @@ pub(super) async fn fetch(
     at_least: u64,
 ) -> Result<()> {
     let mut channel = shared.open(source, Purpose::Copy(LogId::of(fresh))).await?;
-    let (index, size): (u64, usize) = channel.receive_json().await?;
+    let Head(index, size, tables) = channel.receive_json().await?;
     if index < at_least {
         return Err(LogError::unavailable("the other replica's state is too old to copy"));
     }
@@ -62,17 +79,36 @@ pub(super) async fn fetch(
     while data.len() < size {
         data.extend_from_slice(&channel.receive_bytes().await?);
     }
-    let (state, target) = (State { label: fresh.label, index, data: data.into() }, directory.clone());
+    let tables = tables.map(|tables| tables.into_iter().map(TableInfo::from_numbers).collect());
+    let (state, target) = (State { label: fresh.label, index, data: data.into(), tables }, directory.clone());
+    let tables = state.tables().to_vec();
     let (mut import, vote) = blocking(move || files::begin_copy(&target, state, fresh)).await?;
-    while let Some(range) = import.missing() {
-        if shared.stop.is_cancelled() {
-            return Err(LogError::not_running());
-        } else if directory.space()?.is_low() {
-            return Err(LogError::unavailable("the disk is too full to copy the log"));
+    for table in tables {
+        let mut offset = 0;
+        while offset < table.size() {
+            check_may_go_on(shared, directory)?;
+            let part = channel.receive_bytes().await?;
+            let len = part.len() as u64;
+            shared.counters.copied_bytes.inc_by(len);
+            import = blocking(move || Ok(import.add_table_part(table, offset, &part).map(|()| import)?)).await?;
+            offset += len;
         }
+    }
+    while let Some(range) = import.missing() {
+        check_may_go_on(shared, directory)?;
         import = fetch_part(shared, &mut channel, import, range.into_inner()).await?;
     }
     blocking(move || Ok(import.commit(vote)?)).await
+}
+
+fn check_may_go_on(shared: &Shared, directory: &Directory) -> Result<()> {
+    if shared.stop.is_cancelled() {
+        Err(LogError::not_running())
+    } else if directory.space()?.is_low() {
+        Err(LogError::unavailable("the disk is too full to copy the log"))
+    } else {
+        Ok(())
+    }
 }
 
 async fn fetch_part(

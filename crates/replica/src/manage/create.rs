@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::calls::{Call, Info, call, survey};
 use super::locate::not_joined;
+use crate::consensus::members::FORMAT;
 use crate::error::{LogError, Result};
 use crate::network::{Peer, is_named};
 use crate::shared::{Command, Shared};
@@ -48,7 +49,9 @@ async fn attempt(shared: &Shared, without: &[String]) -> Result<bool> {
         return Ok(false);
     }
     let Some(obstacle) = Info::of(shared).obstacle(shared) else {
-        return shared.command(Command::Create).await.map(|()| true);
+        // Any member may be given a replica later.
+        let format = if answers.iter().all(|(_, info)| info.format >= FORMAT) { FORMAT } else { 0 };
+        return shared.command(|reply| Command::Create { format, reply }).await.map(|()| true);
     };
     drop(creating);
     match answers.iter().filter(|(_, info)| info.obstacle(shared).is_none()).max_by_key(|(_, info)| info.free_bytes) {

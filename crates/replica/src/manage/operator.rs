@@ -9,7 +9,7 @@ use super::calls::{Call, Info, call, survey};
 use super::locate;
 use super::place::{POLL, add_missing, change};
 use crate::channel::json;
-use crate::consensus::members::{MAX_REPLICAS, Members, Placement};
+use crate::consensus::members::{FORMAT, MAX_REPLICAS, Members, Placement};
 use crate::error::{LogError, Result};
 use crate::network::is_named;
 use crate::shared::{Command, REQUEST_TIMEOUT, Shared};
@@ -25,7 +25,13 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
         request => {
             let status = match locate::leader(shared).await? {
                 leader if leader == shared.config.node => execute_here(shared, request).await?,
-                leader => call(shared, leader, &Call::Operator(request)).await?,
+                leader => {
+                    if matches!(request, StoreRequest::Upgrade) {
+                        // An earlier release could not even read the request.
+                        check_release(shared, leader, "the leader").await?;
+                    }
+                    call(shared, leader, &Call::Operator(request)).await?
+                }
             };
             Ok(json(&status))
         }
@@ -86,12 +92,39 @@ pub(super) async fn execute_here(shared: &Shared, request: StoreRequest) -> Resu
             }
             add(shared, Placement { read_only: old.read_only, replaces: Some(old.node), ..new }).await?;
         }
+        StoreRequest::Upgrade => return upgrade(shared).await,
         StoreRequest::Remove { node } => remove(shared, resolve(shared, &node, true)?.node).await?,
     }
     // A leader that removes itself hands over, and may never learn that it is gone.
     let is_placed = |members: &Members| members.placement(shared.config.node).is_some();
     wait_until(shared, |members| members.is_complete() || (!is_placed(members) && !shared.has_replica())).await;
     status(shared).await
+}
+
+async fn upgrade(shared: &Shared) -> Result<Status> {
+    let before = shared.members();
+    if before.format < FORMAT {
+        for Placement { node, name, .. } in before.placements.iter().filter(|other| other.node != shared.config.node) {
+            check_release(shared, *node, name).await?;
+        }
+        let raise = |members: &mut Members| {
+            members.format = FORMAT;
+            Ok(())
+        };
+        let (applied, store) = (shared.overview.lock().applied, shared.running()?.store);
+        change(shared, raise).await?;
+        wait_until(shared, |_| store.state_index() > applied).await;
+    }
+    status(shared).await
+}
+
+async fn check_release(shared: &Shared, node: PeerId, name: &str) -> Result<()> {
+    let problem = match call::<Info>(shared, node, &Call::Info).await {
+        Ok(info) if info.format >= FORMAT => return Ok(()),
+        Ok(_) => "runs an earlier release; upgrade that node first",
+        Err(_) => "does not answer; start it, or remove its replica first",
+    };
+    Err(LogError::Refused(format!("the log keeps its format, because {name} {problem}")))
 }
 
 async fn wait_until(shared: &Shared, done: impl Fn(&Members) -> bool) {

@@ -61,6 +61,10 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 async fn invite(shared: &Shared, node: PeerId) -> Result<()> {
+    let format = shared.overview.lock().members.format;
+    if format > 0 && call::<Info>(shared, node, &Call::Info).await?.format < format {
+        return Err(LogError::Refused(format!("the release of node {} is too old for the log's format", node.short())));
+    }
     let Some(id) = call(shared, node, &Call::Invite(shared.log_id().ok_or(LogError::NotLeader)?)).await? else {
         return Ok(());
     };

@@ -19,6 +19,7 @@ use tracing::{error, info, warn};
 use super::calls::{Call, call};
 use super::readiness::{CatchUp, Progress};
 use super::{copy, locate, place};
+use crate::consensus::applied::FLUSH_BYTES;
 use crate::consensus::core::Stop;
 use crate::consensus::files;
 use crate::consensus::members::{Members, Placement};
@@ -111,7 +112,7 @@ impl Supervisor {
 
     async fn execute(&mut self, command: Command) {
         match command {
-            Command::Create(reply) => drop(reply.send(self.create().await)),
+            Command::Create { format, reply } => drop(reply.send(self.create(format).await)),
             Command::Recover { confirm, reply } => drop(reply.send(self.recover(confirm).await)),
             Command::Join { source, id } => {
                 let is_free = matches!(self.shared.phase(), Phase::Absent | Phase::Stopped(LogError::Damaged(_)));
@@ -157,12 +158,12 @@ impl Supervisor {
         let Some(vote) = self.with_files(|directory, _| Ok(sinew_store::inspect(directory)?)).await? else {
             self.shared.set_vote(None);
             self.set_phase(Phase::Absent);
-            return self.application.restore(None).map_err(LogError::Refused);
+            return self.application.restore(None, Arc::default(), &mut || {});
         };
         files::check_realm(vote.label, &self.shared.config.realm)?;
         self.shared.set_vote(Some(vote));
         self.with_files(|directory, _| Ok(directory.adjust_ballast()?)).await?;
-        let opened = self.with_files(files::load).await?;
+        let opened = self.with_files(|directory, application| files::load(directory, application, FLUSH_BYTES)).await?;
         let applied = &opened.0.applied;
         if applied.members.node_of(vote.replica).is_some_and(|node| node != self.shared.config.node) {
             return Err(LogError::Damaged("its files were copied from a node with another identity".to_owned()));
@@ -215,7 +216,7 @@ impl Supervisor {
         self.set_phase(Phase::Stopped(cause));
     }
 
-    async fn create(&mut self) -> Result<()> {
+    async fn create(&mut self, format: u8) -> Result<()> {
         if self.shared.has_replica() {
             return Ok(());
         }
@@ -224,7 +225,7 @@ impl Supervisor {
             self.fresh_vote(LogId { log: rand::random_range(1..u64::MAX), generation: FIRST_GENERATION }),
             self.placement(),
         );
-        let created = self.with_files(move |directory, _| files::create(directory, vote, own)).await;
+        let created = self.with_files(move |directory, _| files::create(directory, vote, own, format)).await;
         self.start().await;
         created
     }
@@ -318,7 +319,7 @@ impl Supervisor {
         blocking(move || move_aside(&path, &aside, keep_files).map_err(|error| io_error(&path, &error))).await?;
         self.shared.set_vote(None);
         self.set_phase(Phase::Absent);
-        self.application.restore(None).map_err(LogError::Refused)
+        self.application.restore(None, Arc::default(), &mut || {})
     }
 
     fn progress(&mut self) -> Progress {

@@ -4,19 +4,24 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use sinew_store::{Compaction, Store};
+use parking_lot::Mutex;
+use sinew_store::Compaction;
 
-use crate::consensus::checkpoint::Checkpoint;
+use crate::consensus::checkpoint::{Checkpoint, compaction};
 use crate::error::Result;
 use crate::machine::Application;
-use crate::shared::Shared;
+use crate::shared::{Running, Shared};
 
 const POLL: Duration = Duration::from_millis(250);
 /// The pause between rewrites. Meanwhile, retention often empties a file completely.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long one round goes on starting to measure files, and to rewrite them.
+const MEASURE_TIME: Duration = Duration::from_millis(50);
+const REWRITE_TIME: Duration = Duration::from_secs(1);
 const REWRITE_BYTES_PER_SECOND: f64 = 50e6;
-/// One file is checked per interval.
+/// One log file is checked per interval, and these parts of the tables, which have 4 MiB each.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
+const SCRUBBED_TABLE_PARTS: usize = 8;
 /// At most this much of the log stays complete for replicas that are behind.
 const KEPT_BYTES: u64 = 1 << 30;
 const KEPT_FILES: usize = 64;
@@ -24,75 +29,95 @@ const KEPT_FILES: usize = 64;
 pub(super) struct Maintenance {
     shared: Arc<Shared>,
     application: Arc<dyn Application>,
-    store: Arc<Store>,
+    running: Running,
+    unsaved: Arc<Mutex<Option<Checkpoint>>>,
+    compaction: Compaction,
     state_bytes: u64,
-    /// The state's index and the limit for which nothing is left to compact.
-    compacted: (u64, u64),
+    saved_at: Instant,
+    /// Whether a file was measured since the rewrites were last all done.
+    may_rewrite: bool,
     rewritten_at: Instant,
     scrubbed_at: Instant,
     scrub_from: u64,
+    scrub_tables_from: (u64, u64),
 }
 
 impl Maintenance {
-    pub(super) fn new(shared: Arc<Shared>, application: Arc<dyn Application>, store: Arc<Store>) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        application: Arc<dyn Application>,
+        running: Running,
+        unsaved: Arc<Mutex<Option<Checkpoint>>>,
+    ) -> Self {
         let now = Instant::now();
         Self {
             shared,
             application,
-            store,
+            compaction: compaction(&running.store),
+            running,
+            unsaved,
             state_bytes: 0,
-            compacted: (0, 0),
+            saved_at: now,
+            may_rewrite: false,
             rewritten_at: now,
             scrubbed_at: now,
             scrub_from: 1,
+            scrub_tables_from: (0, 0),
         }
     }
 
     /// Runs until the sender of `stopped` is dropped.
     pub(super) fn run(mut self, stopped: &Receiver<()>) -> Result<()> {
         while pause(stopped, POLL) {
-            self.checkpoint_and_compact(stopped)?;
-            // Finding damage stops the replica, which only helps if others can repair it.
-            if self.scrubbed_at.elapsed() >= SCRUB_INTERVAL && self.shared.overview.lock().tolerates_failure() {
-                (self.scrub_from, self.scrubbed_at) = (self.store.verify(self.scrub_from)?, Instant::now());
+            let is_full = self.running.store.directory().space()?.is_low();
+            self.save(is_full)?;
+            self.compact(is_full, stopped)?;
+            if self.scrubbed_at.elapsed() >= SCRUB_INTERVAL {
+                self.scrub()?;
             }
         }
         Ok(())
     }
 
-    fn checkpoint_and_compact(&mut self, stopped: &Receiver<()>) -> Result<()> {
-        let (applied, applied_by_all) = {
-            let overview = self.shared.overview.lock();
-            (overview.applied, overview.applied_by_all)
+    fn save(&mut self, is_full: bool) -> Result<()> {
+        let store = &self.running.store;
+        let saved = store.state_index();
+        // Before the switch, the state file holds everything. A large one is then written less often, so that its two
+        // copies cost no more than the log does, or after a second per MiB.
+        let is_due = |checkpoint: &mut Checkpoint| {
+            let new_bytes =
+                || store.sealed().iter().filter(|(last, _)| *last > saved).map(|(_, size)| size).sum::<u64>();
+            let is_old = self.saved_at.elapsed() >= REWRITE_INTERVAL + Duration::from_secs(self.state_bytes >> 20);
+            checkpoint.summary.members.has_switched() || is_full || is_old || new_bytes() > 2 * self.state_bytes
         };
-        let (store, mut files) = (&*self.store, self.store.sealed());
-        files.retain(|(last, _)| *last <= applied);
-        let Some(&(index, _)) = files.last() else { return Ok(()) };
-        let (saved, is_full) = (store.state_index(), store.directory().space()?.is_low());
-        let limit = if is_full { index } else { compaction_limit(&files, applied_by_all) };
-        let new_bytes: u64 = files.iter().filter(|(last, _)| *last > saved).map(|(_, size)| size).sum();
-        // Each round writes the state, so it waits another second per MiB of that.
-        let interval = REWRITE_INTERVAL + Duration::from_secs(self.state_bytes >> 20);
-        let rewrites = is_full || self.rewritten_at.elapsed() >= interval;
-        // A large state is written less often, so that its two copies cost no more than the log does.
-        if self.compacted == (index, limit) || (!rewrites && new_bytes <= 2 * self.state_bytes) {
-            return Ok(());
+        let Some(checkpoint) = self.unsaved.lock().take_if(is_due) else { return Ok(()) };
+        self.state_bytes = checkpoint.save(store, &*self.application, &mut self.compaction)?;
+        self.saved_at = Instant::now();
+        self.shared.counters.checkpoints.inc();
+        Ok(())
+    }
+
+    fn compact(&mut self, is_full: bool, stopped: &Receiver<()>) -> Result<()> {
+        let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, Instant::now());
+        let limit = if is_full { u64::MAX } else { compaction_limit(&self.running.store.sealed(), applied_by_all) };
+        while started.elapsed() < MEASURE_TIME && self.compaction.measure_next(limit)? {
+            self.may_rewrite = true;
         }
-        let checkpoint = Checkpoint::build(store, &*self.application, index)?;
-        if index > saved {
-            self.state_bytes = checkpoint.save(store)?;
-            self.shared.counters.checkpoints.inc();
+        if self.may_rewrite {
+            self.compaction.delete_unused(limit)?;
         }
-        let compaction = Compaction::new(store, checkpoint.into_live(), limit);
-        compaction.delete_unused()?;
-        if rewrites && self.rewrite(&compaction, stopped)? {
-            (self.compacted, self.rewritten_at) = ((index, limit), Instant::now());
+        if self.may_rewrite
+            && (is_full || self.rewritten_at.elapsed() >= REWRITE_INTERVAL)
+            && self.rewrite(limit, stopped)?
+        {
+            // On a full disk, a rewrite may only have lacked room.
+            (self.may_rewrite, self.rewritten_at) = (is_full, Instant::now());
         }
         Ok(())
     }
 
     /// Rewrites files for a limited time, so that the state file does not fall behind. Returns whether all are done.
-    fn rewrite(&self, compaction: &Compaction<'_>, stopped: &Receiver<()>) -> Result<bool> {
+    fn rewrite(&mut self, limit: u64, stopped: &Receiver<()>) -> Result<bool> {
         let (started, mut written) = (Instant::now(), 0);
         let mut pace = |bytes: usize| {
             written += bytes;
@@ -102,12 +127,31 @@ impl Maintenance {
                 pause(stopped, ahead.max(Duration::from_millis(10)));
             }
         };
-        while started.elapsed() < REWRITE_INTERVAL / 2 && pause(stopped, Duration::ZERO) {
-            if !compaction.rewrite_next(&mut pace)? {
+        while started.elapsed() < REWRITE_TIME && pause(stopped, Duration::ZERO) {
+            if !self.compaction.rewrite_next(limit, &mut pace)? {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Damage that cannot be repaired here stops the replica, which only helps if others can repair it.
+    fn scrub(&mut self) -> Result<()> {
+        let has_help = self.shared.overview.lock().tolerates_failure();
+        self.scrubbed_at = Instant::now();
+        for _ in 0..SCRUBBED_TABLE_PARTS {
+            self.scrub_tables_from = match self.running.tables.scrub(self.scrub_tables_from) {
+                Err(_) if !has_help => (self.scrub_tables_from.0.wrapping_add(1), 0),
+                position => position?,
+            };
+            if self.scrub_tables_from == (0, 0) {
+                break;
+            }
+        }
+        if has_help {
+            self.scrub_from = self.running.store.verify(self.scrub_from)?;
+        }
+        Ok(())
     }
 }
 

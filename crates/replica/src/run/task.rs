@@ -1,4 +1,4 @@
-//! The task that connects the consensus core to links, threads and the application. It never waits for the disk.
+//! The task that connects the consensus core to links, threads and the application. It never waits for a write.
 
 use std::ops::RangeInclusive;
 use std::pin::pin;
@@ -14,12 +14,13 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
+use super::backlog::Backlog;
 use super::links::Links;
 use crate::consensus::checkpoint::READ_BYTES;
 use crate::consensus::core::{Core, Stop, TICK_MS};
 use crate::consensus::overview::Overview;
 use crate::error::LogError;
-use crate::machine::{Application, Batch};
+use crate::machine::Application;
 use crate::shared::{Event, Running, Shared, View};
 
 /// The interval of the check for free space, and of the overview.
@@ -37,6 +38,7 @@ pub(super) struct Task {
     running: Running,
     links: Links,
     writes: SyncSender<Write>,
+    backlog: Backlog,
     started: Instant,
     ticks: u64,
     first_complete: u64,
@@ -54,6 +56,7 @@ impl Task {
         running: Running,
         links: Links,
         writes: SyncSender<Write>,
+        backlog: Backlog,
     ) -> Self {
         Self {
             shared,
@@ -62,6 +65,7 @@ impl Task {
             running,
             links,
             writes,
+            backlog,
             started: Instant::now(),
             ticks: 0,
             first_complete: 0,
@@ -102,6 +106,13 @@ impl Task {
             if !proposed && self.propose(false) {
                 self.act()?;
             }
+            if tick {
+                self.application.check()?;
+            }
+            if !self.backlog.is_empty() {
+                // The tasks that this one has woken would otherwise wait on its thread.
+                tokio::task::yield_now().await;
+            }
         }
         self.finish(events).await
     }
@@ -117,7 +128,7 @@ impl Task {
     async fn finish(mut self, mut events: mpsc::Receiver<Event>) -> Result<(), Stop> {
         while !self.core.flush() {
             self.act()?;
-            if let Some(event @ (Event::Written | Event::Failed(_))) = events.recv().await {
+            if let Some(event @ (Event::Written | Event::Flushed | Event::Failed(_))) = events.recv().await {
                 self.handle(event)?;
             }
         }
@@ -129,6 +140,7 @@ impl Task {
             Event::Message(node, envelope) => self.core.receive(node, *envelope)?,
             Event::Connected(node, run) => self.links.connected(node, run),
             Event::Written => self.core.written(),
+            Event::Flushed => self.backlog.flushed(),
             Event::Fetched(records) => self.core.fetched(records),
             Event::Change(change) if change.0 == *self.core.members() => self.core.change_members(&change.1),
             Event::Change(_) => {}
@@ -194,7 +206,7 @@ impl Task {
 
     /// Starts the next batch, if there is one and the core takes it.
     fn propose(&mut self, check_due: bool) -> bool {
-        if !self.core.wants_batch() {
+        if !self.core.wants_batch() || !self.backlog.is_empty() {
             return false;
         }
         let is_due = || self.application.next_due().is_some_and(|due| due <= self.core.log_time());
@@ -225,13 +237,19 @@ impl Task {
         if let Some(range) = output.fetch {
             tokio::spawn(fetch(self.running.clone(), range));
         }
-        for batch in output.committed.iter().filter_map(Batch::of) {
-            self.shared.cache.write().push(batch.clone());
-            self.application.apply(&batch).map_err(LogError::Refused)?;
-            self.shared.counters.batches.inc();
+        let members_changed = output.committed.iter().any(|record| record.kind == Kind::Members);
+        self.backlog.push(output.committed, output.readable);
+        let can_go_on = self.backlog.apply(&*self.application, &self.shared)?;
+        self.core.is_busy = self.backlog.is_full();
+        let seals = self.backlog.take_seal();
+        if seals {
+            self.core.seal();
         }
-        self.publish(output.committed.iter().any(|record| record.kind == Kind::Members));
-        if let Some(ticket) = output.readable {
+        if can_go_on || seals {
+            self.shared.wake.notify_one();
+        }
+        self.publish(members_changed);
+        if let Some(ticket) = self.backlog.take_readable() {
             self.shared.readable.send_replace(ticket);
         }
         Ok(())
@@ -245,7 +263,9 @@ impl Task {
             replica: true,
             paused,
             leader: core.leader(),
-            leading: core.is_leading(),
+            // Requests may rely on the state of a leader, so a new one first applies its backlog.
+            leading: core.is_leading()
+                && (self.backlog.is_empty() || (self.view.leading && self.view.term == core.term())),
             term: core.term(),
             voters,
         };

@@ -22,6 +22,7 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
     match request {
         Request::Write(_, operation) => check_operation(permit, operation),
         Request::Fetch(fetch) => check_patterns(permit, &fetch.topics, false),
+        Request::Select(scope, _) | Request::Topics(scope, _) => check_patterns(permit, &scope.topics, true),
         Request::Pull(pull) => check_consumer(permit, &pull.consumer),
         Request::Get { topic, .. } => check_topic(permit, Verb::Subscribe, topic),
         Request::List(list) => list.name.as_deref().map_or(Ok(()), check_name),
@@ -39,6 +40,7 @@ fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejecti
         }
         Operation::Append(append) => check_topic(permit, Verb::Publish, &append.topic),
         Operation::Create(config) | Operation::Update(config) => check_config(permit, config),
+        Operation::Purge(purge) => check_manage(permit, &purge.scope.stream),
         Operation::Remove(stream) => check_manage(permit, stream),
         Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),
         Operation::Consume { consumer, .. } | Operation::Ack { consumer, .. } | Operation::Release { consumer, .. } => {

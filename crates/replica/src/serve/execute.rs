@@ -62,6 +62,11 @@ impl Executor {
         match item.operation() {
             Some(Operation::Create(_) | Operation::Update(_)) => return self.change_topics(&item, reply),
             Some(Operation::Release { consumer, worker, .. }) => self.pulls.cancel(consumer, *worker),
+            Some(Operation::Purge(_)) if self.local.is_leading() => {
+                if let Err(too_old) = self.local.state.read().check_purge() {
+                    return reply.send(Response::NotExecuted(too_old));
+                }
+            }
             _ => {}
         }
         self.local.propose_for(&item, entries, reply);

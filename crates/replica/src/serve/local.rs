@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::{Mutex, RwLock};
-use sinew_stream::{FormatError, Item, Outcome, State};
-use sinew_wire::stream::{Operation, Response};
+use sinew_stream::{Item, Outcome, State};
+use sinew_wire::stream::{Operation, Rejection, Response};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::errand::Reply;
 use super::metrics::StreamMetrics;
 use super::read_ahead::ReadAhead;
+use super::tables::Failure;
 use crate::error::LogError;
 use crate::log::Log;
 use crate::machine::Batch;
@@ -48,6 +49,7 @@ pub(super) struct Local {
     pub(super) log: Log,
     pub(super) view: watch::Receiver<View>,
     pub(super) state: RwLock<State>,
+    pub(super) failure: Failure,
     pub(super) metrics: StreamMetrics,
     pub(super) read_slots: Arc<Semaphore>,
     pub(super) read_ahead: ReadAhead,
@@ -64,6 +66,7 @@ impl Local {
             view: log.view(),
             log,
             state: RwLock::default(),
+            failure: Failure::default(),
             metrics: StreamMetrics::default(),
             read_slots: Arc::new(Semaphore::new(READ_SLOTS)),
             read_ahead: ReadAhead::default(),
@@ -79,6 +82,14 @@ impl Local {
 
     pub(super) fn has_replica(&self) -> bool {
         matches!(*self.view.borrow(), View { replica: true, paused: false, .. })
+    }
+
+    /// Reads from the state's tables.
+    pub(super) fn checked<T>(&self, read: impl FnOnce(&State) -> Result<T, Rejection>) -> Result<T, Rejection> {
+        let state = self.state.read();
+        let result = read(&state);
+        self.failure.check()?;
+        result
     }
 
     /// Proposes an item, and answers with its outcome.
@@ -121,8 +132,10 @@ impl Local {
         leading
     }
 
-    pub(super) fn apply(&self, batch: &Batch) -> Result<(), FormatError> {
-        let effects = self.state.write().apply(batch.index, batch.time, &batch.data)?;
+    pub(super) fn apply(&self, batch: &Batch) -> Result<(), LogError> {
+        let effects = self.state.write().apply(batch.index, batch.time, &batch.data);
+        self.failure.check()?;
+        let effects = effects.map_err(|error| LogError::Refused(error.to_string()))?;
         self.metrics.stored.inc_by(effects.stored);
         if effects.topics_changed {
             self.topics_changed.send_replace(());

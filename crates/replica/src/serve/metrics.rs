@@ -51,15 +51,15 @@ pub(super) fn consumer_lag(state: &State) -> Vec<([String; 2], u64)> {
 }
 
 pub(super) fn table_sizes(state: &State) -> Vec<([String; 1], u64)> {
-    by_table(|limit| state.used(limit))
+    by_table(|limit| Some(state.used(limit)))
 }
 
-pub(super) fn table_limits() -> Vec<([String; 1], u64)> {
-    by_table(StreamLimit::allowed)
+pub(super) fn table_limits(state: &State) -> Vec<([String; 1], u64)> {
+    by_table(|limit| state.has_limit(limit).then(|| limit.allowed()))
 }
 
-fn by_table(value: impl Fn(StreamLimit) -> usize) -> Vec<([String; 1], u64)> {
+fn by_table(value: impl Fn(StreamLimit) -> Option<usize>) -> Vec<([String; 1], u64)> {
     use StreamLimit::{Clients, Ids, Keys, Runs, Streams};
     let tables = [("streams", Streams), ("keys", Keys), ("ids", Ids), ("clients", Clients), ("runs", Runs)];
-    tables.map(|(name, limit)| ([name.to_owned()], value(limit) as u64)).into()
+    tables.into_iter().filter_map(|(name, limit)| Some(([name.to_owned()], value(limit)? as u64))).collect()
 }

@@ -23,6 +23,7 @@ mod republish;
 mod route;
 mod session;
 mod streams;
+mod tables;
 mod topics;
 
 pub use caller::Caller;

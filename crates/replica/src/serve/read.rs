@@ -27,12 +27,14 @@ impl Local {
             Request::Get { topic, .. } => self.get(&topic).await,
             Request::List(list) => self.state.read().list(&list).map(Answer::from),
             Request::Consumers { stream, after } => self.state.read().list_consumers(&stream, &after).map(Answer::from),
+            Request::Select(scope, which) => Ok(self.load(self.checked(|state| state.select(&scope, &which))?).await?),
+            Request::Topics(scope, query) => self.checked(|state| state.topics(&scope, &query)).map(Answer::from),
             _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
         }
     }
 
     async fn get(&self, topic: &str) -> Result<Answer, Rejection> {
-        let selection = self.state.read().get(topic)?;
+        let selection = self.checked(|state| state.get(topic))?;
         let answer = self.load(selection).await?;
         match &answer.response {
             // Usually the value was just replaced, and the client's next attempt gets the new one.
@@ -44,7 +46,7 @@ impl Local {
     async fn fetch(self: &Arc<Self>, mut fetch: Fetch) -> Result<Answer, Rejection> {
         let (mut changes, deadline) = (self.changes(fetch.stream_id), Instant::now() + POLL_TIME);
         loop {
-            let selection = self.state.read().fetch(&fetch)?;
+            let selection = self.checked(|state| state.fetch(&fetch))?;
             let page = &selection.page;
             let catches_up = (fetch.from..page.next).contains(&fetch.live_after);
             if fetch.wait && selection.pieces.is_empty() && page.missed == 0 && page.at_end && !catches_up {
@@ -64,7 +66,7 @@ impl Local {
     }
 
     fn start_read_ahead(self: &Arc<Self>, next: &Fetch) {
-        let Ok(Selection { pieces, .. }) = self.state.read().fetch(next) else { return };
+        let Ok(Selection { pieces, .. }) = self.checked(|state| state.fetch(next)) else { return };
         if pieces.iter().find_map(Piece::location).is_none_or(|oldest| self.log.cached(oldest).is_some()) {
             return;
         }

@@ -8,7 +8,8 @@ use sinew_connection::Outgoing;
 use sinew_core::Budget;
 use sinew_observe::Readings;
 use sinew_pubsub::{Origin, PubSub};
-use sinew_stream::{ClientId, Location, State};
+use sinew_store::Tables;
+use sinew_stream::{ClientId, State};
 use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::stream::{ConsumerInfo, StreamInfo};
@@ -22,10 +23,12 @@ use super::local::Local;
 use super::metrics::{consumer_lag, table_limits, table_sizes};
 use super::route::Router;
 use super::session::{Context, StreamSession};
+use super::tables::Failure;
 use super::topics::TopicTracker;
 use crate::channel::Channel;
+use crate::error::LogError;
 use crate::log::Log;
-use crate::machine::{Application, Batch, Machine};
+use crate::machine::{Application, Batch};
 
 /// Serves stream requests on one node, with or without a replica. Its tasks end when the last clone is dropped.
 #[derive(Debug, Clone)]
@@ -97,7 +100,12 @@ impl Streams {
             ["table"],
             self.reading(all_table_sizes),
         );
-        readings.gauges_by("stream_table_limit", "The most entries in these tables", ["table"], table_limits);
+        readings.gauges_by(
+            "stream_table_limit",
+            "The most entries in these tables",
+            ["table"],
+            self.reading(|local| table_limits(&local.state.read())),
+        );
     }
 
     fn reading<T: 'static>(&self, read: fn(&Local) -> Vec<T>) -> impl Fn() -> Vec<T> + Send + Sync + use<T> {
@@ -124,30 +132,62 @@ struct Applier {
     stopped: CancellationToken,
 }
 
-fn decode(snapshot: Option<&[u8]>) -> Result<State, String> {
-    snapshot.map_or_else(|| Ok(State::default()), State::restore).map_err(|error| error.to_string())
+fn decode(snapshot: &[u8], tables: Arc<Tables>, failure: &Failure, pause: &mut dyn FnMut()) -> Result<State, LogError> {
+    let state = State::restore(snapshot, failure.watch(tables), pause);
+    failure.check()?;
+    state.map_err(|error| LogError::Refused(error.to_string()))
+}
+
+impl Applier {
+    fn local(&self) -> Option<Arc<Local>> {
+        self.executor.upgrade().map(|executor| Arc::clone(&executor.local))
+    }
+
+    /// A batch that is not applied must stop the replica, or a later checkpoint would lack it.
+    fn running(&self) -> Result<Arc<Local>, LogError> {
+        self.local().ok_or_else(LogError::not_running)
+    }
 }
 
 impl Application for Applier {
-    fn load(&self, snapshot: Option<&[u8]>) -> Result<Box<dyn Machine>, String> {
-        Ok(Box::new(decode(snapshot)?))
-    }
-
-    fn restore(&self, snapshot: Option<&[u8]>) -> Result<(), String> {
-        let state = decode(snapshot)?;
-        if let Some(executor) = self.executor.upgrade() {
-            *executor.local.state.write() = state;
-            executor.local.read_ahead.clear();
-            executor.local.wake_all();
-        }
+    fn restore(&self, snapshot: Option<&[u8]>, tables: Arc<Tables>, pause: &mut dyn FnMut()) -> Result<(), LogError> {
+        let local = self.running()?;
+        *local.state.write() = State::default();
+        local.failure.clear();
+        let state = match snapshot {
+            Some(snapshot) => decode(snapshot, tables, &local.failure, pause)?,
+            None => State::new(local.failure.watch(tables)),
+        };
+        *local.state.write() = state;
+        local.read_ahead.clear();
+        local.wake_all();
         Ok(())
     }
 
-    fn apply(&self, batch: &Batch) -> Result<(), String> {
-        self.executor
-            .upgrade()
-            .map_or(Ok(()), |executor| executor.local.apply(batch))
-            .map_err(|error| error.to_string())
+    fn apply(&self, batch: &Batch) -> Result<(), LogError> {
+        self.running()?.apply(batch)
+    }
+
+    fn switch_format(&self) {
+        self.local().inspect(|local| local.state.write().switch_format());
+    }
+
+    fn recovered(&self, clock: u64) {
+        self.local().inspect(|local| local.state.write().renew_stream_ids(clock));
+    }
+
+    fn snapshot(&self) -> Result<Vec<u8>, LogError> {
+        Ok(self.running()?.state.read().snapshot())
+    }
+
+    fn whole_snapshot(&self, snapshot: &[u8], tables: Arc<Tables>) -> Result<Vec<u8>, LogError> {
+        let failure = Failure::default();
+        let whole = decode(snapshot, tables, &failure, &mut || {})?.whole_snapshot();
+        failure.check().map(|()| whole)
+    }
+
+    fn check(&self) -> Result<(), LogError> {
+        self.local().map_or(Ok(()), |local| local.failure.check())
     }
 
     fn next_due(&self) -> Option<u64> {
@@ -158,23 +198,5 @@ impl Application for Applier {
         if let Some(executor) = self.executor.upgrade() {
             self.runtime.spawn(self.stopped.clone().run_until_cancelled_owned(executor.serve(channel)));
         }
-    }
-}
-
-impl Machine for State {
-    fn apply(&mut self, batch: &Batch) -> Result<(), String> {
-        Self::apply(self, batch.index, batch.time, &batch.data).map(drop).map_err(|error| error.to_string())
-    }
-
-    fn recovered(&mut self, clock: u64) {
-        self.renew_stream_ids(clock);
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        Self::snapshot(self)
-    }
-
-    fn live(&self, visit: &mut dyn FnMut(Location)) {
-        Self::live(self).for_each(visit);
     }
 }

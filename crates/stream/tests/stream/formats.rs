@@ -5,7 +5,7 @@ use std::path::Path;
 use sinew_stream::{FormatError, Item, State};
 use sinew_wire::stream::{Append, Operation, Sequence, StreamConfig, Verdict};
 
-use crate::decoders::exercise;
+use crate::decoders::{exercise, restore_whole};
 use crate::support::{CLIENT, TestLog, entries, on};
 
 fn stored(name: &str) -> Vec<u8> {
@@ -14,7 +14,7 @@ fn stored(name: &str) -> Vec<u8> {
 
 /// A batch with every kind of item, operation and verdict.
 fn sample() -> Vec<u8> {
-    let mut log = TestLog::with(StreamConfig::queue("q"));
+    let mut log = TestLog::new(StreamConfig::queue("q"), false);
     log.consume(5);
     log.append(Append { delay_ms: 9, ..on("$queue.q.5") }, "", &["later"]);
     log.append(on("$queue.q.5"), "", &["a", "b", "c", "d", "e"]);
@@ -46,9 +46,9 @@ fn the_first_format_is_still_read_and_written() {
     let (batch, snapshot, mut replayed) = (stored("batch-1"), stored("snapshot-1"), State::default());
     assert_eq!(sample(), batch);
     replayed.apply(0, 1_000, &batch).unwrap();
-    assert_eq!(replayed.snapshot(), snapshot);
+    assert_eq!(replayed.whole_snapshot(), snapshot);
 
-    let (state, batches) = (State::restore(&snapshot).unwrap(), vec![batch[..].into()]);
+    let (state, batches) = (restore_whole(&snapshot).unwrap(), vec![batch[..].into()]);
     let mut log = TestLog { state, batches, ..TestLog::with(StreamConfig::queue("q")) };
     assert_eq!(log.load(&log.state.get("$kv.b.k").unwrap()), [(1, "value".to_owned())]);
     assert_eq!(log.read_all(2), [(1, "d".to_owned())]);
@@ -57,9 +57,9 @@ fn the_first_format_is_still_read_and_written() {
 
 #[test]
 fn unknown_versions_and_truncated_snapshots_are_refused() {
-    assert_eq!(State::restore(&[2]).unwrap_err(), FormatError::Version(2));
+    assert_eq!(restore_whole(&[3]).unwrap_err(), FormatError::Version(3));
     let snapshot = stored("snapshot-1");
-    assert!((0..snapshot.len()).all(|len| State::restore(&snapshot[..len]).is_err()));
+    assert!((0..snapshot.len()).all(|len| restore_whole(&snapshot[..len]).is_err()));
 }
 
 #[test]

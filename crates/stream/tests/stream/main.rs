@@ -2,6 +2,7 @@
 
 mod decoders;
 mod formats;
+mod large;
 mod model;
 mod rules;
 mod support;

@@ -1,5 +1,5 @@
 //! Compares the state with simple models that handle one message at a time. The state is replaced by its own snapshot
-//! at random points, which must change nothing.
+//! at random points, which must change nothing. The log switches its format at a random step.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,17 +9,21 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use sinew_stream::{Item, State};
-use sinew_wire::stream::{Append, Operation, Rejection, Response, Sequence, StreamConfig, StreamLimit, Verdict};
+use sinew_wire::stream::{Append, Operation, Rejection, Response, Sequence, StreamConfig, StreamLimit, Verdict, Which};
 
-use crate::support::{CLIENT, TestLog, entries, on};
+use crate::support::{CLIENT, TestLog, entries, on, scope};
 
 fn restart(log: &mut TestLog) {
-    let restored = State::restore(&log.state.snapshot()).unwrap();
     let derived = |state: &State| {
-        (state.snapshot(), state.next_due(), [StreamLimit::Keys, StreamLimit::Runs].map(|limit| state.used(limit)))
+        (
+            state.whole_snapshot(),
+            state.next_due(),
+            [StreamLimit::Keys, StreamLimit::Runs].map(|limit| state.used(limit)),
+        )
     };
-    assert_eq!(derived(&restored), derived(&log.state));
-    log.state = restored;
+    let before = derived(&log.state);
+    log.restart();
+    assert_eq!(derived(&log.state), before);
 }
 
 /// Messages whose payload is their sequence number. Each takes 12 bytes.
@@ -53,16 +57,30 @@ proptest! {
 
     #[test]
     fn retention_keeps_exactly_the_expected_messages(
-        steps in vec((0..10, 0..3_u64, 1..6_u64, [option::of(1..20_u64), option::of(5..20_u64), option::of(1..5_u64), option::of(1..9_u64)]), 1..60),
+        switch_at in 0..40_usize,
+        steps in vec((0..12, 0..3_u64, 1..6_u64, [option::of(1..20_u64), option::of(5..20_u64), option::of(1..5_u64), option::of(1..9_u64)]), 1..60),
     ) {
         let mut config = StreamConfig::new("s", ["s.>"]);
-        let (mut log, mut last) = (TestLog::with(config.clone()), 0);
+        let (mut log, mut last) = (TestLog::new(config.clone(), false), 0_u64);
         log.consumer.topics = vec!["s.0".to_owned()];
         log.consume(3);
         // Sequence number, topic, time and time to live.
         let mut model = Vec::<(u64, u64, u64, u64)>::new();
-        for (step, topic, count, [keep_count, keep_size, keep_last, keep_secs]) in steps {
+        for (number, (step, topic, count, [keep_count, keep_size, keep_last, keep_secs])) in steps.into_iter().enumerate() {
+            if number == switch_at {
+                log.state.switch_format();
+            }
             match step {
+                10 | 11 if log.has_switched() => {
+                    let (from, limit) = (last.saturating_sub(keep_count.unwrap_or(last)), keep_last.unwrap_or(u64::MAX));
+                    let (through, pattern, mut left) = (from + 2 * count, if step == 10 { format!("s.{topic}") } else { "s.*".to_owned() }, limit);
+                    model.retain(|one| {
+                        let goes = left > 0 && (from..=through).contains(&one.0) && (step == 11 || one.1 == topic);
+                        left -= u64::from(goes);
+                        !goes
+                    });
+                    assert_eq!(log.purge(&pattern, from, through, limit).0, limit - left);
+                }
                 0 => restart(&mut log),
                 1 => log.wait(count * 1_000),
                 2 => drop(log.pull(1, log.batches.len() as u64, count as u32)),
@@ -84,18 +102,26 @@ proptest! {
             model.drain(..model.len().saturating_sub(most as usize));
             model.retain(|one| log.now - one.2 < config.keep.map_or(one.3, |keep| one.3.min(keep.as_millis() as u64)));
 
+            log.settle();
             assert_eq!(log.read_all(1), numbered(model.iter().map(|one| one.0)));
+            let (through, on_topic) = (last.saturating_sub(count - 1), model.iter().filter(|one| one.1 == topic));
+            let last_on = |pattern: &str| log.load(&log.state.select(&scope(pattern), &Which::Last(through)).unwrap());
+            assert_eq!(last_on(&format!("s.{topic}")), numbered(on_topic.map(|one| one.0).rfind(|seq| *seq <= through)));
+            assert_eq!(last_on("s.*"), numbered(model.iter().map(|one| one.0).rfind(|seq| *seq <= through)));
             assert_eq!(log.state.streams().last().unwrap().bytes, 12 * model.len() as u64);
             assert_eq!(log.state.consumers("s").next().unwrap().pending, model.iter().filter(|one| one.1 == 0).count() as u64);
         }
     }
 
     #[test]
-    fn a_consumer_delivers_each_message_until_it_is_done_or_dead(is_queue: bool, steps in vec((0..11, 0..3_u64, 1..5_u64), 1..100)) {
+    fn a_consumer_delivers_each_message_until_it_is_done_or_dead(is_queue: bool, switch_at in 1..60_u64, steps in vec((0..11, 0..3_u64, 1..5_u64), 1..100)) {
         let (config, topic) = if is_queue { (StreamConfig::queue("s"), "$queue.s.5") } else { (StreamConfig::new("s", ["s"]), "s") };
-        let (mut log, mut last, mut jobs, mut dead) = (TestLog::with(config), 0, BTreeMap::<u64, Job>::new(), Vec::new());
+        let (mut log, mut last, mut jobs, mut dead) = (TestLog::new(config, false), 0, BTreeMap::<u64, Job>::new(), Vec::new());
         log.consume(3);
         for (number, (step, worker, count)) in (1..).zip(steps) {
+            if number == switch_at {
+                log.state.switch_format();
+            }
             let now = log.now;
             let held = jobs.iter_mut().filter(|(_, job)| job.worker.is_some()).nth(count as usize - 1);
             match (step, held) {
@@ -145,10 +171,10 @@ proptest! {
     }
 
     #[test]
-    fn a_bucket_is_a_map_with_conditions_and_expiry(history in 1..4_u64, steps in vec((0..8, 0..3, option::of(any::<bool>())), 1..60)) {
+    fn a_bucket_is_a_map_with_conditions_and_expiry(history in 1..4_u64, has_switched: bool, steps in vec((0..8, 0..3, option::of(any::<bool>())), 1..60)) {
         let mut config = StreamConfig::bucket("b");
         config.keep_last = Some(history);
-        let (mut log, mut model) = (TestLog::with(config), BTreeMap::<String, ((u64, String), u64)>::new());
+        let (mut log, mut model) = (TestLog::new(config, has_switched), BTreeMap::<String, ((u64, String), u64)>::new());
         for (number, (step, key, holds)) in steps.into_iter().enumerate() {
             let (topic, value) = (format!("$kv.b.{key}"), number.to_string());
             let current = model.get(&topic).map_or(0, |((revision, _), _)| *revision);

@@ -1,8 +1,12 @@
 use bytes::BytesMut;
-use sinew_stream::{ClientId, Item, Outcome, Selection, State};
+use sinew_stream::{ClientId, Item, Outcome, Selection, State, references};
 use sinew_wire::PeerId;
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::stream::{Append, ConsumerRef, Fetch, Operation, Pull, Response, Start, StreamConfig, Verdict};
+use sinew_wire::stream::{
+    Append, ConsumerRef, Fetch, Operation, Pull, Purge, Response, Scope, Start, StreamConfig, Verdict,
+};
+
+use crate::decoders::restarted;
 
 pub(crate) const CLIENT: ClientId = ClientId { peer: PeerId::from_public_key([1; 32]), instance: 1 };
 
@@ -28,6 +32,10 @@ pub(crate) fn on(topic: &str) -> Append {
 
 impl TestLog {
     pub(crate) fn with(config: StreamConfig) -> Self {
+        Self::new(config, true)
+    }
+
+    pub(crate) fn new(config: StreamConfig, has_switched: bool) -> Self {
         let consumer = ConsumerRef {
             stream: config.name.clone(),
             stream_id: 1,
@@ -35,8 +43,52 @@ impl TestLog {
             topics: config.topics.clone(),
         };
         let mut log = Self { state: State::default(), batches: Vec::new(), now: 1_000, consumer };
+        if has_switched {
+            log.state.switch_format();
+        }
         assert_eq!(log.execute(Operation::Create(config), &[]), Response::Done);
         log
+    }
+
+    pub(crate) fn has_switched(&self) -> bool {
+        self.state.check_purge().is_ok()
+    }
+
+    pub(crate) fn restart(&mut self) {
+        self.state = restarted(&self.state, self.has_switched());
+    }
+
+    /// Adds batches until nothing is due, and returns their number.
+    pub(crate) fn settle(&mut self) -> usize {
+        let before = self.batches.len();
+        while self.state.next_due().is_some_and(|due| due <= self.now) {
+            self.commit(BytesMut::new());
+        }
+        self.batches.len() - before
+    }
+
+    /// The entries of the tables.
+    pub(crate) fn entries(&self) -> usize {
+        let mut count = 0;
+        self.state.tables().scan(&[], &[0xFF], &mut |_, _| {
+            count += 1;
+            true
+        });
+        count
+    }
+
+    /// Repeats a purge to its end. Returns the removed messages and the steps.
+    pub(crate) fn purge(&mut self, pattern: &str, mut from: u64, through: u64, limit: u64) -> (u64, usize) {
+        let (mut removed, mut steps) = (0, 0);
+        loop {
+            let purge = Purge { scope: scope(pattern), from, through, limit: limit - removed };
+            let Response::Purged { messages, next } = self.execute(Operation::Purge(purge), &[]) else {
+                panic!("refused")
+            };
+            (removed, steps) = (removed + messages, steps + 1);
+            let Some(next) = next else { return (removed, steps) };
+            from = next;
+        }
     }
 
     fn commit(&mut self, batch: BytesMut) -> Option<Outcome> {
@@ -98,7 +150,12 @@ impl TestLog {
         let mut messages = Vec::new();
         for piece in &selection.pieces {
             let (at, mut entries) = (piece.location().unwrap_or_default(), Vec::new());
-            assert!(at.len == 0 || self.state.live().any(|live| live == at), "the log may have deleted {at:?}");
+            let ((from, to), mut is_kept) = (references::bounds(at.batch..=at.batch), at.len == 0);
+            self.state.tables().scan(&from, &to, &mut |key, _| {
+                is_kept |= references::location(key) == Some(at);
+                !is_kept
+            });
+            assert!(is_kept, "the log may have deleted {at:?}");
             let run =
                 piece.extract(&self.batches[at.batch as usize][at.offset as usize..][..at.len as usize], &mut entries);
             let payloads = Entries::new(&entries).map(|(_, entry)| String::from_utf8_lossy(entry.payload).into_owned());
@@ -108,9 +165,13 @@ impl TestLog {
     }
 
     pub(crate) fn read_all(&self, stream_id: u64) -> Vec<(u64, String)> {
+        self.read(&fetch(stream_id))
+    }
+
+    pub(crate) fn read(&self, fetch: &Fetch) -> Vec<(u64, String)> {
         let (mut messages, mut from) = (Vec::new(), 1);
         loop {
-            let selection = self.state.fetch(&Fetch { from, ..fetch(stream_id) }).unwrap();
+            let selection = self.state.fetch(&Fetch { from, ..fetch.clone() }).unwrap();
             messages.extend(self.load(&selection));
             if selection.page.at_end {
                 return messages;
@@ -118,6 +179,10 @@ impl TestLog {
             from = selection.page.next;
         }
     }
+}
+
+pub(crate) fn scope(pattern: &str) -> Scope {
+    Scope { stream: String::new(), stream_id: 1, topics: vec![pattern.to_owned()], filtered: true }
 }
 
 pub(crate) fn fetch(stream_id: u64) -> Fetch {

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use raft::eraftpb::MessageType;
 use sinew_store::{Kind, Record, Vote};
 
-use super::node::{Keys, Process};
+use super::keys::Keys;
+use super::node::Process;
 use crate::consensus::core::Core;
 use crate::consensus::files::Loaded;
 use crate::consensus::members::Members;
 use crate::consensus::message::Envelope;
-use crate::machine::{Batch, Machine, extent};
+use crate::machine::{Batch, extent};
 
 /// How often each kind of event happened.
 pub(super) type Totals = BTreeMap<&'static str, u64>;
@@ -90,14 +91,18 @@ impl Checks {
         self.time = self.time.max(record.time);
         let mut keys = self.keys_at(record.index - 1);
         if let Some(batch) = Batch::of(record) {
-            keys.apply(&batch).unwrap();
+            keys.apply(&batch);
             self.count("batches");
         } else if record.kind == Kind::Members {
             for voters in [&self.members.voters, &self.members.outgoing].into_iter().filter(|set| !set.is_empty()) {
                 let copies = voters.iter().filter(|id| self.synced[*id].highest_ever >= record.index).count();
                 assert!(copies > voters.len() / 2, "a change is committed without both majorities");
             }
-            self.members = Members::decode(&record.data).unwrap();
+            let old = std::mem::replace(&mut self.members, Members::decode(&record.data).unwrap());
+            assert!(self.members.format >= old.format, "the format went back");
+            if self.members.format > old.format && old.wanted > 0 {
+                self.count("switches");
+            }
             self.count("changes");
         }
         self.history.push((record.clone(), keys));
@@ -113,9 +118,9 @@ impl Checks {
 
     pub(super) fn check_stored(&self, process: &Process, keys: Keys) {
         assert_eq!(keys, self.keys_at(process.core.applied().index));
-        keys.live(&mut |at| {
+        keys.live().for_each(|at| {
             let expected = &self.history[at.batch as usize - 1].0.data[at.offset as usize..][..at.len as usize];
-            assert_eq!(process.store.read(&[extent(at)]).unwrap(), [expected]);
+            assert_eq!(process.files.store.read(&[extent(at)]).unwrap(), [expected]);
         });
     }
 }

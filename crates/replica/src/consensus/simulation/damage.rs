@@ -34,6 +34,9 @@ impl World {
             _ => ("truncations", disk.damage(name, Damage::Truncated(random.random()))),
         };
         result.unwrap();
+        if name.contains(".table") {
+            self.checks.count("damaged tables");
+        }
         self.checks.count(kind);
         self.schedule(1..=500, number, Event::Start);
     }

@@ -5,6 +5,7 @@ use rand::RngExt;
 use super::checks::Totals;
 use super::node::{Node, number_of};
 use super::world::{EPOCH, Event, Moment, NODES, World};
+use crate::consensus::core::Core;
 use crate::consensus::members::{Members, Placement, Replica};
 
 const ROUND_MS: u64 = 50;
@@ -29,7 +30,7 @@ pub(super) fn run(mut world: World) -> Totals {
     world.converge();
     assert!(world.checks.time <= EPOCH + world.now, "one wrong clock has moved log time");
     for node in &world.nodes {
-        node.process.iter().for_each(|process| world.checks.check_stored(process, *node.keys.lock()));
+        node.process.iter().for_each(|process| world.checks.check_stored(process, node.keys.keys()));
     }
     world.checks.totals
 }
@@ -90,6 +91,11 @@ impl World {
         }
         let (number, committed) = (self.any_node(), self.checks.committed());
         match self.random.random_range(0..4) {
+            _ if self.random.random_bool(0.01) => {
+                let switch =
+                    |core: &mut Core| core.change_members(&Members { format: FORMAT, ..core.members().clone() });
+                self.drive(number, |process| switch(&mut process.core));
+            }
             0 => match self.nodes[number].maintain(self.random.random_range(0..20)) {
                 Ok(true) => self.checks.count("rewrites"),
                 Ok(false) => {}

@@ -5,6 +5,7 @@
 mod checks;
 mod damage;
 mod faults;
+mod keys;
 mod node;
 mod world;
 
@@ -39,8 +40,9 @@ fn no_fault_loses_or_changes_a_committed_batch() {
     println!("{totals:?}");
     assert!(failures.is_empty(), "{failures:#?}");
     if seeds().count() >= 100 {
-        let events = ["batches", "catch-ups", "changes", "crashes", "fetches", "leaders", "reads", "rewrites"];
-        let damage = ["deletions", "flips", "older copies", "truncations", "wipes", "zeroed ends"];
+        let events =
+            ["batches", "catch-ups", "changes", "crashes", "fetches", "leaders", "reads", "rewrites", "switches"];
+        let damage = ["damaged tables", "deletions", "flips", "older copies", "truncations", "wipes", "zeroed ends"];
         for name in events.into_iter().chain(damage) {
             assert!(totals.contains_key(name), "no seed had {name}");
         }

@@ -1,85 +1,39 @@
-//! A simulated node: its disk, its process and a small state machine.
+//! A simulated node: its disk and its process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use sinew_store::{Compaction, Directory, MemoryDisk, Store, Vote, Write, Writer};
+use sinew_store::{Compaction, Directory, MemoryDisk, Record, Vote, Write};
 use sinew_wire::PeerId;
 
-use crate::channel::Channel;
-use crate::consensus::checkpoint::Checkpoint;
+use super::keys::StoredKeys;
+use crate::consensus::applied::Flush;
 use crate::consensus::core::Core;
-use crate::consensus::fields::{put_numbers, take_numbers};
-use crate::consensus::files;
+use crate::consensus::files::{self, Files};
 use crate::consensus::members::Placement;
 use crate::error::LogError;
-use crate::machine::{Application, Batch, Location, Machine};
-
-/// Keeps a digest of all batches, and for each of a few keys the last batch that wrote it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Keys {
-    digest: u64,
-    batches: [u64; 8],
-}
-
-impl Keys {
-    fn decode(snapshot: Option<&[u8]>) -> Self {
-        let [digest, batches @ ..] = snapshot.map_or([0; 9], |mut bytes| take_numbers(&mut bytes).unwrap());
-        Self { digest, batches }
-    }
-}
-
-impl Machine for Keys {
-    fn apply(&mut self, batch: &Batch) -> Result<(), String> {
-        let [value] = take_numbers(&mut &batch.data[..]).unwrap();
-        self.digest = self.digest.rotate_left(7) ^ value ^ batch.time;
-        // Some keys are rarely written, and so keep parts of old files alive.
-        self.batches[value.trailing_zeros().min(7) as usize] = batch.index;
-        Ok(())
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        let mut out = self.digest.to_le_bytes().to_vec();
-        put_numbers(&self.batches, &mut out);
-        out
-    }
-
-    fn live(&self, visit: &mut dyn FnMut(Location)) {
-        self.batches.iter().filter(|batch| **batch > 0).for_each(|&batch| visit(Location { batch, offset: 2, len: 4 }));
-    }
-}
-
-impl Application for Mutex<Keys> {
-    fn load(&self, snapshot: Option<&[u8]>) -> Result<Box<dyn Machine>, String> {
-        Ok(Box::new(Keys::decode(snapshot)))
-    }
-
-    fn restore(&self, snapshot: Option<&[u8]>) -> Result<(), String> {
-        *self.lock() = Keys::decode(snapshot);
-        Ok(())
-    }
-
-    fn apply(&self, batch: &Batch) -> Result<(), String> {
-        self.lock().apply(batch)
-    }
-
-    fn next_due(&self) -> Option<u64> {
-        None
-    }
-
-    fn accept(&self, _: Channel) {}
-}
 
 pub(super) struct Process {
     /// Unique among all processes.
     pub(super) run: u64,
     pub(super) core: Core,
-    pub(super) store: Arc<Store>,
-    pub(super) writer: Writer,
+    pub(super) files: Files,
+    pub(super) compaction: Compaction,
+    pub(super) flushes: VecDeque<Flush>,
     pub(super) writing: Option<Write>,
     /// For each read ticket from 1, the highest committed index when the read began.
     pub(super) reads: Vec<u64>,
+}
+
+impl Process {
+    pub(super) fn apply(&mut self, committed: &[Record], keys: &StoredKeys) {
+        let applied = &mut self.files.applied;
+        self.flushes.extend(applied.freeze(keys, true).unwrap());
+        for record in committed {
+            applied.apply(record, keys).unwrap();
+            self.flushes.extend(applied.freeze(keys, true).unwrap());
+        }
+    }
 }
 
 pub(super) struct Node {
@@ -88,7 +42,7 @@ pub(super) struct Node {
     pub(super) directory: Directory,
     /// An earlier copy of its files.
     pub(super) old_files: BTreeMap<String, Vec<u8>>,
-    pub(super) keys: Mutex<Keys>,
+    pub(super) keys: StoredKeys,
     pub(super) process: Option<Process>,
     /// It has no usable replica, and waits for an invitation.
     pub(super) vacant: bool,
@@ -108,7 +62,7 @@ impl Node {
             disk,
             directory,
             old_files: BTreeMap::new(),
-            keys: Mutex::default(),
+            keys: StoredKeys::default(),
             process: None,
             vacant: true,
             clock_ahead: 0,
@@ -126,24 +80,34 @@ impl Node {
         self.process.as_ref().map(|process| &process.core)
     }
 
-    /// Writes a state file and compacts. Returns whether a file was rewritten.
-    pub(super) fn maintain(&self, kept_batches: u64) -> Result<bool, LogError> {
-        let Some(Process { core, store, .. }) = &self.process else { return Ok(false) };
-        let sealed = store.sealed().into_iter().rfind(|(last, _)| *last <= core.applied().index);
-        let Some((index, _)) = sealed.filter(|(last, _)| *last > store.state_index()) else { return Ok(false) };
-        let checkpoint = Checkpoint::build(store, &self.keys, index)?;
-        checkpoint.save(store)?;
-        let compaction = Compaction::new(store, checkpoint.into_live(), index.saturating_sub(kept_batches));
-        compaction.delete_unused()?;
-        Ok(compaction.rewrite_next(&mut |_| {})?)
+    /// Writes tables and a state file, and compacts. Returns whether a file was rewritten.
+    pub(super) fn maintain(&mut self, kept_batches: u64) -> Result<bool, LogError> {
+        let Some(Process { files, compaction, flushes, .. }) = &mut self.process else { return Ok(false) };
+        flushes.drain(..).try_for_each(|flush| files.flusher.flush(flush, &files.unsaved))?;
+        // Before the state file is written, which must then keep the merged tables alive.
+        files.flusher.merge()?;
+        let Some(checkpoint) = files.unsaved.lock().take() else { return Ok(false) };
+        checkpoint.save(&files.store, &self.keys, compaction)?;
+        let limit = files.store.state_index().saturating_sub(kept_batches);
+        while compaction.measure_next(limit)? {}
+        compaction.delete_unused(limit)?;
+        Ok(compaction.rewrite_next(limit, &mut |_| {})?)
     }
 
     pub(super) fn copy_from(&self, source: &Self, fresh: Vote, at_least: u64) -> Result<(), LogError> {
-        let export = source.process.as_ref().ok_or(LogError::NotLeader)?.store.export()?;
+        let export = source.process.as_ref().ok_or(LogError::NotLeader)?.files.store.export()?;
         if export.state.index < at_least {
             return Err(LogError::Removed);
         }
         let (mut import, vote) = files::begin_copy(&self.directory, export.state.clone(), fresh)?;
+        for &table in export.state.tables() {
+            let mut offset = 0;
+            while offset < table.size() {
+                let part = export.table_part(table, offset)?;
+                import.add_table_part(table, offset, &part)?;
+                offset += part.len() as u64;
+            }
+        }
         while let Some(range) = import.missing() {
             let (records, through) = export.records(range)?;
             import.add(&records, through)?;

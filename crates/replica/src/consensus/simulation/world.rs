@@ -6,17 +6,17 @@ use std::ops::RangeInclusive;
 use raft::eraftpb::MessageType;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use sinew_store::{Disk, Kind, Label, Vote};
+use sinew_store::{Directory, Disk, Kind, Label, Vote};
 
 use super::checks::Checks;
 use super::node::{Node, Process, number_of};
 use crate::consensus::bugs::Bug;
-use crate::consensus::checkpoint::for_each_record;
+use crate::consensus::checkpoint::{compaction, for_each_record};
 use crate::consensus::core::{Core, Limits, Stop, TICK_MS};
 use crate::consensus::files;
+use crate::consensus::members::FORMAT;
 use crate::consensus::message::Envelope;
 use crate::error::LogError;
-use crate::machine::{Application, Batch};
 
 pub(super) const NODES: usize = 6;
 /// The correct wall clock at virtual time 0.
@@ -81,8 +81,8 @@ impl World {
             write_ms: random.random_range(2..40),
             random,
         };
-        let vote = world.fresh_vote();
-        files::create(&world.nodes[0].directory, vote, world.nodes[0].placement()).unwrap();
+        let (vote, format) = (world.fresh_vote(), if world.random.random() { FORMAT } else { 0 });
+        files::create(&world.nodes[0].directory, vote, world.nodes[0].placement(), format).unwrap();
         world.start(0);
         world
     }
@@ -117,14 +117,14 @@ impl World {
             Event::Deliver(from, envelope) => self.deliver(from, number, *envelope),
             Event::Tick(run) | Event::Written(run) | Event::Fetched(run, _) if Some(run) != current => {}
             Event::Tick(run) => {
-                self.drive(number, |process| process.core.tick(process.store.first_complete()));
+                self.drive(number, |process| process.core.tick(process.files.store.first_complete()));
                 self.schedule(TICK_MS..=TICK_MS, number, Event::Tick(run));
             }
             Event::Written(_) => self.write(number),
             Event::Fetched(_, range) => {
                 self.checks.count("fetches");
                 self.drive(number, |process| {
-                    process.core.fetched(process.store.batches(range, 400).unwrap_or_default())
+                    process.core.fetched(process.files.store.batches(range, 400).unwrap_or_default())
                 });
             }
         }
@@ -136,6 +136,10 @@ impl World {
         if Bug::LostTailTakenForTornWrite.is_planted() {
             let _absent = node.disk.remove("synced");
         }
+        // Each process has a salt of its own.
+        let file_bytes = node.directory.file_bytes;
+        node.directory = Directory::new(node.disk.clone(), self.random.random());
+        node.directory.file_bytes = file_bytes;
         let vote = sinew_store::inspect(&node.directory);
         node.vacant = matches!(vote, Ok(None));
         let Ok(Some(vote)) = vote else {
@@ -143,7 +147,7 @@ impl World {
                 self.restart(number, 1..=50)
             };
         };
-        let (loaded, store, writer) = match files::load(&node.directory, &node.keys) {
+        let (loaded, files) = match files::load(&node.directory, &node.keys, self.random.random_range(300..2_000)) {
             Ok(opened) => opened,
             Err(LogError::Damaged(cause)) if files::mark_damaged(&node.directory).is_ok() => {
                 let was_known = vote.condition == sinew_store::Condition::Damaged;
@@ -159,12 +163,13 @@ impl World {
             self.checks.on_commit(&record);
             Ok(())
         };
-        for_each_record(&store, store.state_index() + 1..=loaded.applied.index, replayed).unwrap();
-        self.checks.on_start(&loaded, *node.keys.lock());
+        for_each_record(&files.store, files.store.state_index() + 1..=loaded.applied.index, replayed).unwrap();
+        self.checks.on_start(&loaded, node.keys.keys());
         let run = self.random.random();
         let core = Core::new(loaded, self.limits, run).unwrap();
-        self.checks.on_sync(core.id(), core.term(), writer.last());
-        node.process = Some(Process { run, core, store, writer, writing: None, reads: Vec::new() });
+        self.checks.on_sync(core.id(), core.term(), files.writer.last());
+        let (compaction, flushes) = (compaction(&files.store), Default::default());
+        node.process = Some(Process { run, core, files, compaction, flushes, writing: None, reads: Vec::new() });
         self.schedule(0..=0, number, Event::Tick(run));
     }
 
@@ -174,7 +179,7 @@ impl World {
         let Some(mut process) = node.process.take() else { return };
         if let Some(write) = process.writing.filter(|_| self.random.random()) {
             node.disk.fail_sync_after(Some(self.random.random_range(0..3)));
-            let _interrupted = process.writer.write(&write);
+            let _interrupted = process.files.writer.write(&write);
             node.disk.fail_sync_after(None);
         }
         self.checks.count("crashes");
@@ -193,10 +198,10 @@ impl World {
     fn write(&mut self, number: usize) {
         let process = self.nodes[number].process.as_mut().unwrap();
         let write = process.writing.take().unwrap();
-        if process.writer.write(&write).is_err() {
+        if process.files.writer.write(&write).is_err() {
             return self.crash(number);
         }
-        self.checks.on_sync(process.core.id(), write.vote.unwrap_or_default().0, process.writer.last());
+        self.checks.on_sync(process.core.id(), write.vote.unwrap_or_default().0, process.files.writer.last());
         self.drive(number, |process| process.core.written());
     }
 
@@ -220,7 +225,9 @@ impl World {
         (process.core.now, process.core.report.clock) = (now, EPOCH + now + node.clock_ahead);
         (process.core.report.full, process.core.report.draining) = (now < node.full_until, now < node.draining_until);
         let result = input(process);
-        let (output, core, run) = (process.core.output().unwrap(), &process.core, process.run);
+        let output = process.core.output().unwrap();
+        process.apply(&output.committed, &node.keys);
+        let (core, run) = (&process.core, process.run);
         assert!(
             self.checks.suspended || core.differences().next().is_none(),
             "two replicas report different histories"
@@ -238,7 +245,6 @@ impl World {
                 self.moments.push((number, moment));
             }
             self.checks.on_commit(record);
-            Batch::of(record).iter().for_each(|batch| node.keys.apply(batch).unwrap());
         }
         if let Some(ticket) = output.readable.filter(|_| !self.checks.suspended) {
             assert!(core.applied().index >= process.reads[ticket as usize - 1], "a read misses a committed batch");

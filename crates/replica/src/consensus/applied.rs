@@ -1,0 +1,117 @@
+//! Applies committed batches, and moves the changes that they make from memory to files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sinew_store::{Keeper, Record, Store, Tables};
+use sinew_stream::references;
+
+use super::checkpoint::{Checkpoint, Summary};
+use crate::error::Result;
+use crate::machine::{Application, Batch};
+
+/// The changes of the tables go to a file at this size. While that is written, as much may collect again.
+pub(crate) const FLUSH_BYTES: usize = 32 << 20;
+/// With more tables than this, merging goes before flushing, and so slows the writers down.
+const MAX_TABLES: u64 = 40;
+
+/// How far the application has got.
+#[derive(Debug)]
+pub(crate) struct Applied {
+    pub(crate) summary: Summary,
+    pub(super) store: Arc<Store>,
+    pub(crate) tables: Arc<Tables>,
+    /// The batch of the last checkpoint.
+    pub(super) checkpointed: u64,
+    pub(super) flush_bytes: usize,
+}
+
+/// An order to write the changes that were frozen with it.
+#[derive(Debug)]
+pub(crate) struct Flush {
+    /// The rest of the state, if it was frozen at the end of a log file.
+    rest: Option<(Summary, Vec<u8>)>,
+}
+
+impl Flush {
+    pub(crate) const fn is_checkpoint(&self) -> bool {
+        self.rest.is_some()
+    }
+}
+
+impl Applied {
+    pub(crate) fn apply(&mut self, record: &Record, application: &dyn Application) -> Result<()> {
+        let had_switched = self.summary.members.has_switched();
+        self.summary.apply(record)?;
+        if self.summary.members.has_switched() && !had_switched {
+            application.switch_format();
+        }
+        Batch::of(record).map_or(Ok(()), |batch| application.apply(&batch))
+    }
+
+    /// Whether the changes in memory have reached their bound.
+    pub(crate) fn is_full(&self) -> bool {
+        self.tables.changed_bytes() >= self.flush_bytes
+    }
+
+    /// Freezes the changes if they end a log file, or if they are full and `may_flush`. Call it between all batches.
+    ///
+    /// A batch is applied after it is written, and so the store knows by then whether it ends a file. Or the file is
+    /// sealed by a later write, before the next batch is written.
+    pub(crate) fn freeze(&mut self, application: &dyn Application, may_flush: bool) -> Result<Option<Flush>> {
+        if self.summary.index > self.checkpointed && self.store.ends_file(self.summary.index) {
+            return self.checkpoint(application).map(Some);
+        }
+        Ok((may_flush && self.is_full()).then(|| self.tables.freeze()).map(|()| Flush { rest: None }))
+    }
+
+    pub(super) fn checkpoint(&mut self, application: &dyn Application) -> Result<Flush> {
+        self.checkpointed = self.summary.index;
+        self.tables.freeze();
+        Ok(Flush { rest: Some((self.summary.trimmed(), application.snapshot()?)) })
+    }
+}
+
+/// Carries out the flushes in their order. All its calls block.
+#[derive(Debug)]
+pub(crate) struct Flusher {
+    keeper: Keeper,
+    store: Arc<Store>,
+    /// See [`Checkpoint::freed`].
+    freed: BTreeMap<u64, u64>,
+}
+
+impl Flusher {
+    pub(super) const fn new(keeper: Keeper, store: Arc<Store>) -> Self {
+        Self { keeper, store, freed: BTreeMap::new() }
+    }
+
+    /// A new checkpoint takes the place of one that is still `unsaved`.
+    pub(crate) fn flush(&mut self, flush: Flush, unsaved: &parking_lot::Mutex<Option<Checkpoint>>) -> Result<()> {
+        self.write_frozen()?;
+        let Some((summary, snapshot)) = flush.rest else { return Ok(()) };
+        let (mut unsaved, mut freed) = (unsaved.lock(), std::mem::take(&mut self.freed));
+        for (file, bytes) in unsaved.take().into_iter().flat_map(|older| older.freed) {
+            *freed.entry(file).or_default() += bytes;
+        }
+        *unsaved = Some(Checkpoint { summary, snapshot, tables: self.keeper.tables().written(), freed });
+        Ok(())
+    }
+
+    pub(super) fn write_frozen(&mut self) -> Result<()> {
+        while self.keeper.tables().sizes().files > MAX_TABLES && self.merge()? {}
+        let (files, freed) = (self.store.sealed(), &mut self.freed);
+        Ok(self.keeper.flush(&mut |key| {
+            if let Some(block) = references::location(key)
+                && let Some((last, _)) = files.get(files.partition_point(|(last, _)| *last < block.batch))
+            {
+                *freed.entry(*last).or_default() += u64::from(block.len);
+            }
+        })?)
+    }
+
+    /// Does a few milliseconds of merging. Returns false if there is nothing to merge.
+    pub(crate) fn merge(&mut self) -> Result<bool> {
+        Ok(self.keeper.merge()?)
+    }
+}

@@ -1,0 +1,119 @@
+//! Walks through several layers at once, in the order of their keys.
+
+use std::sync::Arc;
+
+use super::block::{Block, Entry};
+use super::changes::Range;
+use super::file::Table;
+use crate::error::Result;
+
+/// A position in one table.
+pub(super) struct Cursor {
+    table: Arc<Table>,
+    /// From the root down. Empty at the end.
+    path: Vec<(Arc<Block>, usize)>,
+}
+
+impl Cursor {
+    /// At the first key that is not below `from`.
+    pub(super) fn new(table: Arc<Table>, from: &[u8]) -> Result<Self> {
+        let root = table.root()?;
+        let (position, mut cursor) = (root.rank(from), Self { table, path: Vec::new() });
+        if position < root.len() {
+            cursor.path.push((root, position));
+            cursor.descend(from, true)?;
+        }
+        Ok(cursor)
+    }
+
+    fn descend(&mut self, from: &[u8], keep: bool) -> Result<()> {
+        while self.path.len() as u64 <= self.table.info.height
+            && let Some((parent, position)) = self.path.last()
+        {
+            let block = self.table.child(parent, *position, keep)?;
+            let position = block.rank(from).min(block.len() - 1);
+            self.path.push((block, position));
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self) -> Result<()> {
+        while let Some((block, position)) = self.path.last_mut() {
+            *position += 1;
+            if *position < block.len() {
+                break;
+            }
+            self.path.pop();
+        }
+        // A long scan must not push everything else out of the cache.
+        self.descend(&[], false)
+    }
+}
+
+pub(super) enum Layer<'a> {
+    Memory(Option<Entry<'a>>, Range<'a>),
+    File(Cursor),
+}
+
+impl Layer<'_> {
+    fn entry(&self) -> Option<Entry<'_>> {
+        match self {
+            Self::Memory(entry, _) => *entry,
+            Self::File(cursor) => cursor.path.last().map(|(block, position)| block.entry(*position)),
+        }
+    }
+
+    fn advance(&mut self) -> Result<()> {
+        match self {
+            Self::Memory(entry, rest) => *entry = rest.pop_first(),
+            Self::File(cursor) => cursor.advance()?,
+        }
+        Ok(())
+    }
+}
+
+/// Each key once, with the entry of the newest layer that has it.
+pub(super) struct Merged<'a> {
+    /// With their age, sorted by their current key and then by that age. Layers that are at their end are gone.
+    layers: Vec<(Layer<'a>, usize)>,
+    previous: Vec<u8>,
+}
+
+impl<'a> Merged<'a> {
+    pub(super) fn new(newest_first: Vec<Layer<'a>>) -> Self {
+        let mut layers: Vec<_> =
+            newest_first.into_iter().zip(0..).filter(|(layer, _)| layer.entry().is_some()).collect();
+        layers.sort_by(|a, b| order(a).cmp(&order(b)));
+        Self { layers, previous: Vec::new() }
+    }
+
+    pub(super) fn entry(&self) -> Option<Entry<'_>> {
+        self.layers.first()?.0.entry()
+    }
+
+    pub(super) fn advance(&mut self) -> Result<()> {
+        let Some((key, _)) = self.layers.first().and_then(|(layer, _)| layer.entry()) else { return Ok(()) };
+        self.previous.clear();
+        self.previous.extend_from_slice(key);
+        loop {
+            self.layers[0].0.advance()?;
+            if self.layers[0].0.entry().is_none() {
+                self.layers.remove(0);
+            } else {
+                let first = order(&self.layers[0]);
+                let ahead = self.layers[1..].iter().take_while(|other| order(other) < first).count();
+                if ahead == 0 {
+                    return Ok(());
+                }
+                self.layers[..=ahead].rotate_left(1);
+            }
+            if self.entry().is_none_or(|(key, _)| key != self.previous) {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn order<'a>((layer, age): &'a (Layer<'_>, usize)) -> (Option<&'a [u8]>, usize) {
+    (layer.entry().map(|(key, _)| key), *age)
+}

@@ -1,0 +1,146 @@
+//! Chooses the messages for a pull.
+
+use std::collections::VecDeque;
+
+use sinew_wire::stream::{PAGE_BYTES, Pull};
+
+use crate::common::{Common, MAX_SCAN};
+use crate::consumer::Consumer;
+use crate::index::Index;
+use crate::open::{Open, Phase};
+use crate::run::{Piece, Run};
+use crate::tables::Tables;
+
+/// The messages of one pull.
+struct Taken<'a> {
+    pull: &'a Pull,
+    index: &'a Index,
+    /// Open messages to deliver, ascending.
+    again: VecDeque<u64>,
+    is_repeat: bool,
+    pieces: Vec<Piece>,
+    bytes: usize,
+    room: usize,
+}
+
+impl Consumer {
+    /// Leases messages to a worker, oldest first. A repeated pull gets the messages of the original.
+    pub(crate) fn pull(&mut self, pull: &Pull, index: &Index, common: &mut Common) -> Vec<Piece> {
+        let earlier = self.open.held_by(pull.worker).filter(|held| held.1 == pull.number);
+        let mut again: VecDeque<u64> = earlier.map(|held| held.0).collect();
+        let is_repeat = !again.is_empty();
+        let room = if is_repeat { again.len() } else { self.room_of(pull.worker).min(pull.max as usize) };
+        if !is_repeat {
+            again.extend(self.open.ready.take(u64::MAX, room, &*common.tables).into_iter().map(|(seq, _)| seq));
+        }
+        let mut taken = Taken { pull, index, again, is_repeat, pieces: Vec::new(), bytes: 0, room };
+        let _is_full = self
+            .take_open(self.progress.next, &mut taken, common)
+            .and_then(|()| self.take_backlog(&mut taken, common))
+            .and_then(|()| self.take_open(u64::MAX, &mut taken, common));
+        self.open.ready.first(&*common.tables);
+        taken.pieces
+    }
+
+    /// Takes the open messages before `end`. Returns `None` if the response is full.
+    fn take_open(&mut self, end: u64, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {
+        let tables = &mut *common.tables;
+        // A repeated pull takes its messages first, wherever they are.
+        while let Some(&seq) = taken.again.front().filter(|seq| **seq < end || taken.is_repeat) {
+            taken.again.pop_front();
+            let open = self.open.get(seq, tables)?;
+            let deliveries = open.deliveries.saturating_add(u32::from(!taken.is_repeat));
+            taken.add(&taken.index.get(seq, tables)?, seq, deliveries)?;
+            self.open.change(
+                seq,
+                open,
+                self.lease(deliveries, taken.pull.worker, taken.pull.number, common.now),
+                tables,
+            );
+        }
+        Some(())
+    }
+
+    /// Returns `None` if the response is full.
+    fn take_backlog(&mut self, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {
+        let (mut steps, mut limit) = (common.steps(MAX_SCAN), taken.room + 1);
+        while steps > 0 && !(common.is_unbounded && self.has_no_backlog()) {
+            let runs = taken.index.chunk(self.progress.next, limit, &*common.tables);
+            if runs.is_empty() {
+                break;
+            }
+            limit = limit.saturating_mul(2);
+            // Each replica may get chunks of another size, so they must not decide where this ends.
+            for run in runs {
+                if steps == 0 || (common.is_unbounded && self.has_no_backlog()) {
+                    break;
+                } else if run.last < self.progress.next {
+                    continue;
+                }
+                steps -= 1;
+                if self.is_aside(&run) {
+                    self.progress.next = self.end_of_gap(run.last, &mut *common.tables);
+                } else if self.wants(&run) {
+                    self.take_run(&run, taken, &mut steps, common)?;
+                } else {
+                    self.progress.next = run.last + 1;
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn take_run(&mut self, run: &Run, taken: &mut Taken<'_>, steps: &mut usize, common: &mut Common) -> Option<()> {
+        let until = run.time.saturating_add(run.label.delay_ms);
+        for seq in run.first().max(self.progress.next)..=run.last {
+            self.take_open(seq, taken, common)?;
+            let open = if self.is_full(common) {
+                *steps = 0;
+                break;
+            } else if until > common.now {
+                // Setting a message aside takes as long as reading eight runs.
+                *steps = steps.saturating_sub(8);
+                Open { deliveries: 0, phase: Phase::Delayed { until } }
+            } else {
+                taken.add(run, seq, 1)?;
+                self.lease(1, taken.pull.worker, taken.pull.number, common.now)
+            };
+            self.open.insert(seq, open, &mut *common.tables);
+            self.progress.next = seq + 1;
+            self.progress.backlog = self.progress.backlog.saturating_sub(self.is_counted(run).into());
+        }
+        Some(())
+    }
+
+    /// Where the backlog goes on after the delayed job `seq`.
+    fn end_of_gap(&mut self, seq: u64, tables: &mut dyn Tables) -> u64 {
+        let mut next = seq + 1;
+        while let Some(aside) = &mut self.aside
+            && let Some(gap @ (end, _)) = aside.gaps.first(tables).filter(|(_, start)| *start <= seq)
+        {
+            aside.gaps.remove(gap, tables);
+            next = next.max(end);
+        }
+        next
+    }
+}
+
+impl Taken<'_> {
+    /// Returns `None` if the response is full.
+    fn add(&mut self, run: &Run, seq: u64, deliveries: u32) -> Option<()> {
+        match self.pieces.last_mut() {
+            _ if self.room == 0 => return None,
+            Some(piece) if piece.run.last + 1 == seq && seq > run.first() && piece.deliveries == deliveries => {
+                piece.run.last = seq;
+                piece.run.span.messages += 1;
+            }
+            Some(_) if self.bytes + run.response_bytes() > PAGE_BYTES => return None,
+            _ => {
+                self.bytes += run.response_bytes();
+                self.pieces.push(Piece { run: run.part(seq, seq), deliveries });
+            }
+        }
+        self.room -= 1;
+        Some(())
+    }
+}

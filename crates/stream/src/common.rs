@@ -1,0 +1,61 @@
+//! What all streams share.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::run::Run;
+use crate::tables::Tables;
+
+/// The format of the log from which the disk is the only limit of runs, keys and ids, and large jobs are done in steps.
+pub const UNBOUNDED_FORMAT: u8 = 3;
+
+/// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
+pub(crate) const STEP: usize = 2_048;
+
+/// The runs that one request or step looks at. Bounds the time for which a selective filter delays the next batch.
+pub(crate) const MAX_SCAN: usize = 16_384;
+
+/// Maximum number of removed runs that [`Common::recent`] keeps for readers that follow a stream as it grows. Beyond
+/// that the oldest is forgotten, and reported as missed.
+const MAX_RECENT: usize = 65_536;
+
+#[derive(Debug)]
+pub(crate) struct Common {
+    pub(crate) tables: Box<dyn Tables>,
+    /// Whether the log has switched to [`UNBOUNDED_FORMAT`]. Until then each item must have the effect that it has in
+    /// earlier releases.
+    pub(crate) is_unbounded: bool,
+    /// The time of the last batch, in milliseconds since 1970.
+    pub(crate) now: u64,
+    pub(crate) runs: u64,
+    /// The keys of the streams with `keep_last`.
+    pub(crate) keys: u64,
+    /// Messages and runs stored by the current batch.
+    pub(crate) stored: (u64, usize),
+    /// Runs that were removed because a key got a new value or a job was finished, by stream id and last sequence
+    /// number. Readers that follow the stream still get them. Otherwise, if a key were written twice in quick
+    /// succession, a watcher would miss the first value. They affect only reads, and are not in snapshots.
+    pub(crate) recent: BTreeMap<(u64, u64), Run>,
+    recent_order: VecDeque<(u64, u64)>,
+}
+
+impl Common {
+    pub(crate) fn new(tables: Box<dyn Tables>) -> Self {
+        let (recent, recent_order) = Default::default();
+        Self { tables, is_unbounded: false, now: 0, runs: 0, keys: 0, stored: (0, 0), recent, recent_order }
+    }
+
+    /// How much of a job may be done now. Before the switch, that is all of it.
+    pub(crate) const fn steps(&self, steps: usize) -> usize {
+        if self.is_unbounded { steps } else { usize::MAX }
+    }
+
+    pub(crate) fn remember(&mut self, stream: u64, run: Run) {
+        if self.recent_order.len() >= MAX_RECENT
+            && let Some(oldest) = self.recent_order.pop_front()
+        {
+            self.recent.remove(&oldest);
+        }
+        self.recent_order.push_back((stream, run.last));
+        self.recent.insert((stream, run.last), run);
+    }
+}

@@ -1,0 +1,110 @@
+//! The layout of keys and values in the tables. It is a stored format.
+
+use std::ops::Deref;
+
+use smallvec::SmallVec;
+
+/// The first byte of a key. Its second field is the *owner*, the number of a stream's or a consumer's tables. Keys from
+/// `0x80` on are looked up one by one, and the store keeps filters for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Section {
+    /// Without an owner: batch, offset and length of a run's block, then the run's stream and last number.
+    References = 0,
+    /// A run's last number, with the run as the value.
+    Runs = 1,
+    /// A topic and the last number of one of its runs, with the run's messages as the value.
+    Topics = 2,
+    /// The end of a run's time to live, and its last number.
+    Expiries = 3,
+    /// Without an owner: when an id expires, its stream and its message's number, with the id as the value.
+    IdExpiries = 4,
+    /// The number of a message that a consumer can deliver again, and 0.
+    Ready = 5,
+    /// The end of a message's delay in a consumer, and its number.
+    Delays = 6,
+    /// The numbers after and at the start of many delayed jobs in a row.
+    Gaps = 7,
+    /// A topic, with its messages, runs, oldest run and newest run as the value.
+    Keys = 0x80,
+    /// An id, with its message's number and its expiry as the value.
+    Ids = 0x81,
+    /// The number of a ready or delayed message, with its deliveries and the end of its delay or 0 as the value.
+    Waiting = 0x82,
+}
+
+/// Fields that sort as their values do.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Fields(SmallVec<[u8; 128]>);
+
+impl Fields {
+    pub(crate) fn section(section: Section) -> Self {
+        Self::default().bytes(&[section as u8])
+    }
+
+    pub(crate) fn of(section: Section, owner: u64) -> Self {
+        Self::section(section).number(owner)
+    }
+
+    pub(crate) fn numbers<const N: usize>(self, numbers: [u64; N]) -> Self {
+        numbers.into_iter().fold(self, Self::number)
+    }
+
+    /// Its length in bytes, then those bytes, highest first.
+    pub(crate) fn number(mut self, number: u64) -> Self {
+        let zeros = number.leading_zeros() as usize / 8;
+        self.0.push(8 - zeros as u8);
+        self.bytes(&number.to_be_bytes()[zeros..])
+    }
+
+    /// Ends with a zero, which no topic contains.
+    pub(crate) fn text(self, text: &str) -> Self {
+        self.bytes(text.as_bytes()).bytes(&[0])
+    }
+
+    pub(crate) fn bytes(mut self, bytes: &[u8]) -> Self {
+        self.0.extend_from_slice(bytes);
+        self
+    }
+
+    /// A key above all that continue this one with a number or a text.
+    pub(crate) fn end(&self) -> Self {
+        self.clone().bytes(&[0xFF])
+    }
+}
+
+impl Deref for Fields {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Reads what [`Fields`] has written. The tables check their bytes, so missing ones simply count as zero.
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Reader<'a> {
+    /// The fields after `prefix`.
+    pub(crate) fn after(prefix: &[u8], key: &'a [u8]) -> Self {
+        Self(key.get(prefix.len()..).unwrap_or_default())
+    }
+
+    pub(crate) fn bytes(&mut self, len: usize) -> &'a [u8] {
+        self.0.split_off(..len.min(self.0.len())).unwrap_or_default()
+    }
+
+    pub(crate) fn number(&mut self) -> u64 {
+        let len = self.0.split_off_first().map_or(0, |len| usize::from(*len));
+        self.bytes(len).iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+    }
+
+    pub(crate) fn numbers<const N: usize>(&mut self) -> [u64; N] {
+        std::array::from_fn(|_| self.number())
+    }
+
+    pub(crate) fn text(&mut self) -> &'a str {
+        let text = self.bytes(self.0.iter().position(|byte| *byte == 0).unwrap_or(self.0.len()));
+        self.bytes(1);
+        str::from_utf8(text).unwrap_or_default()
+    }
+}

@@ -1,0 +1,50 @@
+//! Removes messages on request, one step per operation.
+
+use sinew_wire::stream::{Purge, Rejection, Response, StreamKind};
+
+use crate::common::{MAX_SCAN, STEP};
+use crate::read::Filter;
+use crate::state::State;
+
+impl State {
+    /// Fails if the log's format has no purge. The leader must not propose one then: an older replica would stop at it.
+    pub fn check_purge(&self) -> Result<(), Rejection> {
+        let advice =
+            "removing messages needs a newer format of the log; upgrade all nodes, then run `sinew store upgrade`";
+        if self.common.is_unbounded { Ok(()) } else { Err(Rejection::Invalid(advice.to_owned())) }
+    }
+
+    pub(crate) fn purge(&mut self, Purge { scope, from, through, limit }: Purge) -> Result<Response, Rejection> {
+        self.check_purge()?;
+        let (id, filter) =
+            (self.with_id(scope.stream_id, &scope.stream)?.id, Filter::new(&scope.topics, scope.filtered)?);
+        let (stream, common) = self.edit(id);
+        let (mut runs, mut next, mut messages) = (Vec::new(), None, 0);
+        for (seen, run) in filter.candidates(&stream.index, from, &*common.tables).enumerate() {
+            if run.first().max(from) > through {
+                break;
+            } else if runs.len() == STEP || seen == MAX_SCAN {
+                next = Some(run.first());
+                break;
+            }
+            runs.extend(filter.matches(&run.label.topic).then_some(run));
+        }
+        for mut run in runs {
+            if messages >= limit {
+                break;
+            } else if stream.config.kind == StreamKind::Bucket {
+                messages += stream.remove_older(&run, common);
+            }
+            if run.first() < from {
+                run = stream.split(&run, from, common);
+            }
+            let is_oldest = stream.index.oldest().is_some_and(|oldest| oldest.last == run.last);
+            let count = (through - run.first()).saturating_add(1).min(limit.saturating_sub(messages));
+            let removed = stream.remove(&run, count, common);
+            messages += removed.messages();
+            // A reader that has not got this far is told that it has missed messages.
+            stream.trimmed = if is_oldest { removed.last } else { stream.trimmed };
+        }
+        Ok(Response::Purged { messages, next: next.filter(|_| messages < limit) })
+    }
+}

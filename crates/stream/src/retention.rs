@@ -1,0 +1,133 @@
+//! Stores runs, and removes what a stream's limits no longer allow.
+
+use std::sync::Arc;
+
+use sinew_wire::stream::{Label, StreamKind, WhenFull};
+
+use crate::common::Common;
+use crate::consumer::millis;
+use crate::run::{Location, Run, Span};
+use crate::stream::{Key, Stream};
+
+/// A deleted key keeps its marker and its history for this long.
+pub(crate) const MARKER_TTL_MS: u64 = 3_600_000;
+
+/// Messages expire in steps of this length, so that they cause few batches in an otherwise idle log.
+const STEP_MS: u64 = 100;
+
+/// Storing a run may remove this many more runs than it has messages. The rest waits for the end of the batch.
+const EXTRA_STEPS: usize = 8;
+
+impl Stream {
+    /// Numbers and stores messages, and applies retention. Returns the first sequence number.
+    pub(crate) fn store(&mut self, span: Span, label: &Arc<Label>, common: &mut Common) -> u64 {
+        let first = self.last_seq + 1;
+        self.last_seq += u64::from(span.messages);
+        common.stored = (common.stored.0 + u64::from(span.messages), common.stored.1 + 1);
+        let run = Run { last: self.last_seq, time: common.now, span, label: Arc::clone(label) };
+        self.consumers.values_mut().for_each(|consumer| consumer.on_stored(&run, &mut *common.tables));
+        let steps = common.steps(span.messages as usize + EXTRA_STEPS);
+        if let Some(key) = self.insert(run, common) {
+            self.trim_key(&label.topic, key, &mut { steps }, common);
+        }
+        self.trim_to_size(steps, common);
+        first
+    }
+
+    /// Returns whether the key is within its limit now.
+    fn trim_key(&mut self, topic: &str, mut key: Key, steps: &mut usize, common: &mut Common) -> bool {
+        while let Some(keep) = self.config.keep_last.filter(|keep| key.messages > *keep) {
+            let Some(left) = steps.checked_sub(1) else { return false };
+            *steps = left;
+            let removed = self.retire(key.oldest, key.messages - keep, common);
+            let is_over = removed.is_some_and(|removed| key.messages - removed > keep);
+            key = is_over.then(|| self.key(topic, &*common.tables)).flatten().unwrap_or_default();
+        }
+        true
+    }
+
+    /// Goes on applying a new `keep_last`, topic by topic.
+    fn sweep_keys(&mut self, mut steps: usize, common: &mut Common) {
+        while steps > 0
+            && let Some(done) = &self.sweep
+        {
+            let topic = self.index.topic_after(done, &*common.tables);
+            if let Some(topic) = &topic
+                && let Some(key) = self.key(topic, &*common.tables).and_then(|key| self.save_key(topic, key, common))
+                && !self.trim_key(topic, key, &mut steps, common)
+            {
+                return;
+            }
+            // Finding a topic takes as long as removing several runs.
+            (self.sweep, steps) = (topic, steps.saturating_sub(4));
+        }
+    }
+
+    /// The messages and bytes beyond the limits, if the oldest ones have to go for that.
+    fn excess(&self) -> Option<(u64, u64)> {
+        let messages = self.index.messages.saturating_sub(self.config.keep_count.unwrap_or(u64::MAX));
+        let bytes = self.index.bytes.saturating_sub(self.config.keep_bytes.unwrap_or(u64::MAX));
+        // What the sweep removes makes room too.
+        let drops = self.config.full == WhenFull::DropOldest && self.sweep.is_none();
+        Some((messages, bytes)).filter(|excess| drops && *excess != (0, 0))
+    }
+
+    fn trim_to_size(&mut self, steps: usize, common: &mut Common) {
+        for _ in 0..steps {
+            let Some((messages, bytes)) = self.excess() else { return };
+            let Some(oldest) = self.index.oldest().cloned() else { return };
+            let average = oldest.span.bytes().div_ceil(oldest.messages()).max(1);
+            self.trimmed = self.remove(&oldest, messages.max(bytes / average), common).last;
+        }
+    }
+
+    /// Applies the limits of count and size to the stored messages.
+    pub(crate) fn trim(&mut self, steps: usize, common: &mut Common) {
+        self.sweep_keys(steps, common);
+        self.trim_to_size(steps, common);
+    }
+
+    /// When [`Stream::trim`], [`Stream::expire`] or a consumer has something to do.
+    pub(crate) fn next_due(&mut self, common: &Common) -> Option<u64> {
+        let unfinished = (self.sweep.is_some() || self.excess().is_some()).then_some(0);
+        let expiry = self.expiries.first(&*common.tables).map(|(due, _)| due);
+        let messages =
+            self.oldest_expiry().into_iter().chain(expiry).map(|due| due.div_ceil(STEP_MS).saturating_mul(STEP_MS));
+        let consumers = self.consumers.values_mut().filter_map(|consumer| consumer.next_due(&*common.tables));
+        messages.chain(unfinished).chain(consumers).min()
+    }
+
+    /// When the oldest run becomes too old.
+    fn oldest_expiry(&self) -> Option<u64> {
+        Some(self.index.oldest()?.time.saturating_add(millis(self.config.keep?)))
+    }
+
+    pub(crate) fn expire(&mut self, mut steps: usize, common: &mut Common) {
+        while steps > 0
+            && self.oldest_expiry().is_some_and(|due| due <= common.now)
+            && let Some(oldest) = self.index.oldest().cloned()
+        {
+            (self.trimmed, steps) = (oldest.last, steps - 1);
+            self.expire_run(&oldest, common);
+        }
+        for (_, last) in self.expiries.take(common.now, steps, &*common.tables) {
+            // It may have gone with a later value of its key.
+            if let Some(run) = self.index.get(last, &*common.tables) {
+                self.expire_run(&run, common);
+            }
+        }
+    }
+
+    fn expire_run(&mut self, run: &Run, common: &mut Common) {
+        let is_bucket = self.config.kind == StreamKind::Bucket;
+        let was_current = is_bucket && self.is_current(run, &*common.tables);
+        self.remove(run, u64::MAX, common);
+        if is_bucket {
+            self.remove_older(run, common);
+        }
+        if was_current {
+            let marker = Arc::new(Label { deleted: true, ttl_ms: MARKER_TTL_MS, ..Label::clone(&run.label) });
+            self.store(Span::whole(Location::default(), 1), &marker, common);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! A run of stored messages, and where its bytes are in the log.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sinew_wire::stream::{Label, StoredRun};
+use sinew_wire::{PeerId, entry};
+
+use crate::key::{Fields, Reader};
+
+/// A range of bytes in the content of a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct Location {
+    /// The batch's index in the log.
+    pub batch: u64,
+    /// Where the range starts.
+    pub offset: u32,
+    /// Its length.
+    pub len: u32,
+}
+
+/// Consecutive messages within one block of entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    /// The whole block. Empty for the marker of an expired key.
+    pub(crate) block: Location,
+    /// The number of entries in the block.
+    pub(crate) entries: u32,
+    /// The entries before the first message.
+    pub(crate) skip: u32,
+    pub(crate) messages: u32,
+}
+
+impl Span {
+    pub(crate) const fn whole(block: Location, entries: u32) -> Self {
+        Self { block, entries, skip: 0, messages: entries }
+    }
+
+    /// Exact for a whole block. A part counts in proportion, such that the parts add up to the whole.
+    pub(crate) fn bytes(&self) -> u64 {
+        let before = |entry: u32| u64::from(self.block.len) * u64::from(entry) / u64::from(self.entries);
+        before(self.skip + self.messages) - before(self.skip)
+    }
+}
+
+/// Stored messages with consecutive sequence numbers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Run {
+    /// Identifies the run, which only ever shrinks at its front.
+    pub(crate) last: u64,
+    pub(crate) time: u64,
+    pub(crate) span: Span,
+    pub(crate) label: Arc<Label>,
+}
+
+impl Run {
+    pub(crate) fn messages(&self) -> u64 {
+        self.span.messages.into()
+    }
+
+    pub(crate) fn first(&self) -> u64 {
+        self.last + 1 - self.messages()
+    }
+
+    /// The number of its messages at or after `seq`.
+    pub(crate) fn messages_from(&self, seq: u64) -> u64 {
+        (self.last + 1).saturating_sub(seq).min(self.messages())
+    }
+
+    /// The messages from `first` to `last`, which must be in the run.
+    pub(crate) fn part(&self, first: u64, last: u64) -> Self {
+        let (skip, messages) = (self.span.skip + (first - self.first()) as u32, (last + 1 - first) as u32);
+        Self { last, span: Span { skip, messages, ..self.span }, ..self.clone() }
+    }
+
+    pub(crate) fn expires(&self) -> Option<u64> {
+        (self.label.ttl_ms > 0).then(|| self.time.saturating_add(self.label.ttl_ms))
+    }
+
+    /// An upper bound of what the run adds to a response, in bytes.
+    pub(crate) fn response_bytes(&self) -> usize {
+        let source = self.label.source.as_ref().map_or(0, |source| source.0.len());
+        self.span.block.len as usize + self.label.topic.len() + source + 112
+    }
+
+    /// Its value in the tables. The fields that seldom change come first, which compresses better.
+    pub(crate) fn encode(&self) -> Fields {
+        let (Span { block, entries, skip, messages }, label) = (self.span, &*self.label);
+        let (source, source_seq) = label.source.as_deref().map_or(("", 0), |(topic, seq)| (topic, *seq));
+        Fields::default()
+            .numbers([entries, skip, messages, block.len].map(u64::from))
+            .bytes(&label.publisher.public_key()[..])
+            .numbers([label.ttl_ms, label.delay_ms, label.deleted.into(), source_seq])
+            .text(source)
+            .numbers([self.time, block.batch])
+            .text(&label.topic)
+            .number(block.offset.into())
+    }
+
+    pub(crate) fn decode(last: u64, value: &[u8]) -> Self {
+        let mut fields = Reader(value);
+        let [entries, skip, messages, len] = fields.numbers().map(|number| number as u32);
+        let publisher = PeerId::from_public_key(fields.bytes(32).try_into().unwrap_or_default());
+        let ([ttl_ms, delay_ms, deleted, source_seq], source) = (fields.numbers(), fields.text());
+        let ([time, batch], topic, offset) = (fields.numbers(), fields.text().to_owned(), fields.number() as u32);
+        let source = (source_seq > 0).then(|| Box::new((source.to_owned(), source_seq)));
+        let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: deleted > 0, source });
+        Self { last, time, span: Span { block: Location { batch, offset, len }, entries, skip, messages }, label }
+    }
+}
+
+/// Messages that were selected for a response, and still have to be read from the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Piece {
+    pub(crate) run: Run,
+    pub(crate) deliveries: u32,
+}
+
+impl Piece {
+    /// One message of a run, for a reader.
+    pub(crate) fn single(run: &Run, seq: u64) -> Self {
+        Self { run: run.part(seq, seq), deliveries: 0 }
+    }
+
+    /// The number of its messages.
+    pub fn messages(&self) -> u64 {
+        self.run.messages()
+    }
+
+    /// The bytes to read, if there are any.
+    pub fn location(&self) -> Option<Location> {
+        Some(self.run.span.block).filter(|block| block.len > 0)
+    }
+
+    /// Appends its entries to `out` and describes them. `block` holds the bytes at [`Piece::location`].
+    pub fn extract(&self, block: &[u8], out: &mut Vec<u8>) -> StoredRun {
+        let Span { entries, skip, messages, .. } = self.run.span;
+        let block = if block.is_empty() { &[0; entry::FIXED_LEN] } else { block };
+        let rest = &block[entry::prefix_len(block, skip as usize)..];
+        let len = if skip + messages == entries { rest.len() } else { entry::prefix_len(rest, messages as usize) };
+        out.extend_from_slice(&rest[..len]);
+        StoredRun {
+            label: Label::clone(&self.run.label),
+            first_seq: self.run.first(),
+            time_ms: self.run.time,
+            deliveries: self.deliveries,
+            bytes: len as u32,
+        }
+    }
+}
