@@ -6,7 +6,7 @@ use super::checks::Totals;
 use super::node::{Node, number_of};
 use super::world::{EPOCH, Event, Moment, NODES, World};
 use crate::consensus::core::Core;
-use crate::consensus::members::{Members, Placement, Replica};
+use crate::consensus::members::{FORMAT, Members, Placement, Replica};
 
 const ROUND_MS: u64 = 50;
 const FAULTY_ROUNDS: usize = 240;
