@@ -243,10 +243,10 @@ fn a_later_major_version_is_refused() {
     let directory = in_memory(20).1;
     let file = directory.open("state-a").unwrap();
     let mut bytes = file.read(0, header::LEN - 4).unwrap().to_vec();
-    bytes[8] = 2;
+    bytes[8] = 3;
     header::append_checksum(&mut bytes, 0);
     file.write(0, &bytes).unwrap();
-    assert!(matches!(open(&directory), Err(StoreError::Version(_, 2))));
+    assert!(matches!(open(&directory), Err(StoreError::Version(_, 3))));
 }
 
 #[test]

@@ -91,7 +91,7 @@ impl World {
         }
         let (number, committed) = (self.any_node(), self.checks.committed());
         match self.random.random_range(0..4) {
-            _ if self.random.random_bool(0.01) => {
+            _ if with_faults && self.random.random_bool(0.01) => {
                 let switch =
                     |core: &mut Core| core.change_members(&Members { format: FORMAT, ..core.members().clone() });
                 self.drive(number, |process| switch(&mut process.core));
