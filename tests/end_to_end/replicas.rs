@@ -381,3 +381,83 @@ async fn files_of_format_1_are_read() -> Result<()> {
     ensure!(ok(&node, "store recover --force").await?[0]["lost"] == Value::Array(Vec::new()));
     holds(&node, &["compacted", "sealed", "active"]).await
 }
+
+/// A node with the messages of `tests/store-format-1.1`, whose log has not switched its format.
+async fn with_old_log(launch: Launch) -> Result<Node> {
+    copy_files(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-format-1.1").as_ref(), &files(launch.data.path()))?;
+    let node = launch.start().await?;
+    ok(&node, "store recover --force").await?;
+    Ok(node)
+}
+
+fn tables(data_dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(files(data_dir))?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
+    Ok(paths.into_iter().filter(|path| path.extension().is_some_and(|own| own == extension)).collect())
+}
+
+#[tokio::test]
+async fn a_lone_replica_switches_its_format_and_survives_a_damaged_copy_of_its_index() -> Result<()> {
+    let node = with_old_log(Launch::new(ALONE)?).await?;
+    publish(&node, "third").await?;
+    let major_version = |data_dir: &Path| fs::read(files(data_dir).join("state-a")).map(|bytes| bytes[8]);
+    ensure!(ok(&node, "store").await?[0]["format"] == 2 && major_version(node.data_dir())? == 1);
+    ensure!(ok(&node, "store upgrade").await?[0]["format"] == 3);
+    status_when(&node, |_| major_version(node.data_dir()).is_ok_and(|major| major == 2)).await?;
+    publish(&node, "fourth").await?;
+
+    let (launch, all) = (node.kill().await?, ["first", "second", "third", "fourth"]);
+    let damaged = tables(launch.data.path(), "table-a")?;
+    ensure!(!damaged.is_empty());
+    for path in &damaged {
+        fs::write(path, vec![0; fs::read(path)?.len()])?;
+    }
+    let node = launch.start().await?;
+    holds(&node, &all).await?;
+    node.metric_becomes(r#"sinew_store_total{count="index_repairs"}"#, |repairs| repairs > 0.0).await?;
+
+    let restored = Launch::new(ALONE)?;
+    ok(&node, &format!("store backup {} --data-dir {}", restored.data.path().display(), node.data_dir().display()))
+        .await?;
+    let restored = restored.start().await?;
+    ok(&restored, "store recover --force").await?;
+    holds(&restored, &all).await
+}
+
+#[tokio::test]
+async fn the_switch_waits_for_all_replicas_and_a_new_one_copies_the_index() -> Result<()> {
+    let mut nodes = Cluster::joined(3, &[]).await?.nodes;
+    let first = with_old_log(nodes.remove(0).leave().await?.1).await?;
+    let (second, third) = (nodes.remove(0), nodes.remove(0));
+    sinew_tests::join(&[&first, &second, &third]).await?;
+    ok(&first, &format!("store add {}", second.id())).await?;
+    roles(&first, &["leader", "spare"]).await?;
+    let second = second.leave().await?.1;
+    fails(&third, "store upgrade", "does not answer").await?;
+    let second = second.start().await?;
+    sinew_tests::join(&[&first, &second, &third]).await?;
+    roles(&first, &["leader", "spare"]).await?;
+    ensure!(ok(&third, "store upgrade").await?[0]["format"] == 3);
+
+    ok(&first, &format!("store add {}", third.id())).await?;
+    roles(&third, THREE).await?;
+    first.kill().await?;
+    publish(&second, "third").await?;
+    holds(&third, &["first", "second", "third"]).await
+}
+
+/// `tests/store-format-2` is never regenerated. Its stream, bucket, queue and id are all in its tables.
+#[tokio::test]
+async fn files_of_format_2_are_read() -> Result<()> {
+    let launch = Launch::new(ALONE)?;
+    copy_files(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-format-2").as_ref(), &files(launch.data.path()))?;
+    let node = launch.start().await?;
+    ensure!(ok(&node, "store recover --force").await?[0]["lost"] == Value::Array(Vec::new()));
+    ok(&node, "pub orders.new again --level durable --id one").await?;
+    publish(&node, "third").await?;
+    holds(&node, &["first", "second", "third"]).await?;
+    ensure!(ok(&node, "sub orders.> --consumer billing --count 1").await?[0]["payload"] == "second");
+    ensure!(ok(&node, "kv get config/color").await?[0]["value"] == "blue");
+    let jobs = ok(&node, "stream info jobs").await?.remove(0);
+    ensure!(jobs["messages"] == 2 && jobs["consumers"][0]["retrying"] == 1, "{jobs}");
+    Ok(())
+}

@@ -143,11 +143,9 @@ fn tables(samples: &Samples<'_>) -> Option<Finding> {
     let shares = samples.rows("sinew_stream_table_limit", "table").filter_map(share);
     let (table, percent) = shares.max_by(|a, b| a.1.total_cmp(&b.1)).filter(|(_, percent)| *percent >= 80.0)?;
     let state = if percent >= 100.0 { State::Critical } else { State::Warning };
-    Some(Finding::new(
-        "tables",
-        state,
-        format!("the streams use {:.0} % of the realm's limit on {table}", percent.floor()),
-    ))
+    let advice = if matches!(table, "keys" | "ids" | "runs") { "; `sinew store upgrade` lifts it" } else { "" };
+    let text = format!("the streams use {:.0} % of the realm's limit on {table}{advice}", percent.floor());
+    Some(Finding::new("tables", state, text))
 }
 
 fn invite(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
@@ -275,7 +273,10 @@ mod tests {
         assert_eq!(finding(799), None);
         assert_eq!(
             finding(999),
-            Some((State::Warning, "the streams use 99 % of the realm's limit on keys".to_owned()))
+            Some((
+                State::Warning,
+                "the streams use 99 % of the realm's limit on keys; `sinew store upgrade` lifts it".to_owned()
+            ))
         );
         assert_eq!(finding(1000).map(|found| found.0), Some(State::Critical));
     }
