@@ -175,9 +175,13 @@ async fn a_restarted_node_finds_the_realm_while_its_bootstrap_node_is_down() -> 
     let file = restarting.data_dir().join("members");
     let is_saved = async || Ok(std::fs::read_to_string(&file).is_ok_and(|text| text.contains(staying.id())));
     eventually("the file of members", is_saved).await?;
-    let _data = seed.kill().await?;
+    let (gone, _data) = (seed.id().to_owned(), seed.kill().await?);
     let restarted = restarting.leave().await?.1.start().await?;
     join(&[&staying, &restarted]).await?;
+    // A new subscription waits for the killed node until that is declared failed, which may outlast its timeout.
+    for node in [&staying, &restarted] {
+        node.sees("the failure", |peers| peers.iter().all(|peer| peer.node != gone || peer.state == "down")).await?;
+    }
     delivers(&staying, &restarted).await
 }
 
