@@ -11,6 +11,7 @@ declare -A covers=(
   ['console in a browser']='tests/browser crates/observe/dashboard crates/protocols/src/http crates/protocols/src/survey docs/web.md'
   ['OpenAPI description']='.ci/http crates/protocols/src/http crates/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/observe/src crates/node/src/metrics.rs crates/node/src/health'
+  ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
   ['soak']='benches/soak benches/soak.rs benches/suite crates/pubsub/src crates/services/src crates/peers/src'
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/link/src/memory.rs'
   ['instructions of the hot paths']='benches/instructions benches/hot-paths crates/topic/src crates/wire/src crates/core/src
