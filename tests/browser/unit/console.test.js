@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
+import { who } from '../../../crates/observe/dashboard/js/console/access.js';
+import { folded } from '../../../crates/observe/dashboard/js/console/clients.js';
 import { indented } from '../../../crates/observe/dashboard/js/console/payload.js';
 import { nearlyMatches } from '../../../crates/observe/dashboard/js/console/topic.js';
 import { watchProblems } from '../../../crates/observe/dashboard/js/problems.js';
@@ -15,6 +17,17 @@ test('a pattern nearly matches with a mistyped, missing or extra token', () => {
     assert.ok(nearlyMatches(pattern, 'sensors.hall.temp'), pattern);
   }
   assert.ok(!nearlyMatches('orders.>', 'sensors.hall.temp'));
+});
+
+test('the idle connections of one browser are one row', () => {
+  const client = (session, remote, more) => ({ node: 'n', protocol: 'http', name: 'Mozilla/5.0', subscriptions: 0, session, remote, ...more });
+  const all = [client(1, '[::1]:1', { subscriptions: 1 }), client(2, '[::1]:2'), client(3, '[::1]:3'), client(4, '[::2]:4'), client(5, '[::1]:5', { access_name: 'ops' })];
+  assert.deepEqual(folded(all).map((row) => [row.session, row.connections]), [[1, 1], [2, 2], [4, 1], [5, 1]]);
+});
+
+test('a denied name that was only claimed says so', () => {
+  const rows = [{ name: 'ops' }, { name: 'ops?' }, { action: 'connect', subject: 'ops' }, { action: 'publish', subject: 'a', address: '::1' }];
+  assert.deepEqual(rows.map(who), ['ops', 'ops (not logged in)', 'ops (not logged in)', '::1']);
 });
 
 test('a consumer is an alarm until its backlog shrinks', () => {

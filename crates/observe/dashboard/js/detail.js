@@ -2,6 +2,7 @@
 
 import { byId, el, say } from './dom.js';
 import { bytes, count, duration, latency, processors, rate, wholePercent } from './format.js';
+import { nameOf } from './names.js';
 import { badge, stateOf } from './panels.js';
 
 const ROWS = [
@@ -61,7 +62,7 @@ export function makeDetail() {
     box.hidden = !node;
     if (!node) return;
     const { text, mark } = stateOf(node);
-    badge(state, text, mark);
+    badge(state, `${nameOf(node.node)}: ${text}`, mark);
     ROWS.forEach(([, words], i) => say(values[i], words(node)));
   };
 }

@@ -22,7 +22,7 @@ export function abbreviate(name, max) {
   return `${letters.slice(0, max - 7).join('')}…${letters.slice(-6).join('')}`;
 }
 
-const QUEUES = { live_intake: 'reports for this page', live_events: 'events for viewers' };
+const QUEUES = { live_intake: 'reports for this page', live_events: 'events for viewers', memory_bytes: 'memory of all queues' };
 
 /** What a node's queue holds, in words. */
 export const queueName = (name) => QUEUES[name] ?? name.replaceAll('_', ' ');

@@ -174,7 +174,7 @@ function nodes() {
     number('Clients', (row) => row.clients),
     number('Subscriptions', (row) => row.subscriptions, count, wide),
     number('Published/s', rates('published'), rate),
-    number('Delivered/s', rates('delivered'), rate),
+    number('Delivered/s', rates('delivered'), rate, wide),
     number('Forwarded/s', rates('forwarded'), rate, wide),
     number('Calls/s', rates('calls'), rate, wide),
     number('Dropped/s', rates('dropped'), rate, wide),

@@ -8,7 +8,11 @@ import { card, h, lacking, poll, status, table, when } from './ui.js';
 /** A denial is an alarm for this long. */
 const RECENT_MS = 120_000;
 
-const who = (row) => row.name ?? (row.action === 'connect' && row.subject ? `${row.subject}?` : row.address);
+/** The node puts a question mark behind a name that was only claimed. */
+export function who(row) {
+  const name = row.name ?? (row.action === 'connect' && row.subject ? `${row.subject}?` : row.address);
+  return name?.replace(/\?$/, ' (not logged in)');
+}
 
 let recent = [];
 

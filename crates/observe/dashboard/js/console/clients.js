@@ -14,13 +14,24 @@ const nameOf = (client) => (isBrowser(client) ? 'A browser' : client.name || `Cl
 const rank = (client) => (client.missed > 0 ? 0 : client.subscriptions > 0 ? 1 : isBrowser(client) ? 3 : 2);
 const inOrder = (a, b) => rank(a) - rank(b) || b.missed - a.missed || nameOf(a).localeCompare(nameOf(b)) || a.session - b.session;
 
+/** A browser keeps several connections open. Those without a subscription share the row of the oldest. @param {any[]} clients in order */
+export function folded(clients) {
+  const groups = new Map();
+  for (const client of clients) {
+    const key = rank(client) === 3 ? `${client.node} ${client.access_name} ${client.remote.replace(/:\d+$/, '')}` : client;
+    const first = groups.get(key) ?? { ...client, connections: 0 };
+    groups.set(key, { ...first, connections: first.connections + 1 });
+  }
+  return [...groups.values()];
+}
+
 /** @type {import('../pages.js').Page} */
 export function clients(host, signal) {
   const [outcome, filter] = [status(), search('Search names, logins, addresses and subscriptions', () => refresh())];
   const list = table(
     'Clients',
     [
-      ['Client', (row) => link(nameOf(row), address('clients', row.node, row.session))],
+      ['Client', (row) => link(nameOf(row) + (row.connections > 1 ? `, ${row.connections} connections` : ''), address('clients', row.node, row.session))],
       ['Login', (row) => row.access_name ?? '–', 'wide'],
       ['Node', (row) => row.node_name],
       ['Protocol', (row) => row.protocol, 'extra'],
@@ -34,7 +45,7 @@ export function clients(host, signal) {
   let [rows, redraw] = [null, () => {}];
   const refresh = poll(signal, 2000, outcome, async () => {
     const answer = await get('/clients', { q: filter.value.trim(), limit: 200 }, signal);
-    list.show((rows = answer.clients.toSorted(inOrder)));
+    list.show(folded((rows = answer.clients.toSorted(inOrder))));
     redraw();
     const more = answer.total > rows.length ? `, of which these ${rows.length} are furthest behind` : '';
     return `${counted(answer.total, 'client')}${more}.${lacking(answer.missing)}`;

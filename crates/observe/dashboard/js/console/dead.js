@@ -26,7 +26,8 @@ export function dead(host, signal) {
     list.show(page.messages);
     pages.show(page.next);
     if (page.messages.length > 0) return;
-    return page.next ? 'These were all dealt with. There are older ones.' : 'No dead letters. A job or message that fails too often ends up here.';
+    if (page.next) return 'These were all dealt with. There are older ones.';
+    return stream.value.trim() ? `No dead letters from ${stream.value.trim()}.` : 'No dead letters. A job or message that fails too often ends up here.';
   });
 
   const open = (pane, [name, seq], ending) => {
