@@ -18,7 +18,7 @@ use sinew_replica::serve::StreamSession;
 use sinew_services::calls::CallEndpoint;
 use sinew_services::find::Owner;
 use sinew_wire::publish::{Flags, PublishHeader};
-use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, Welcome};
+use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, Welcome, entry};
 use tracing::{debug, info};
 
 use crate::client::context::Context;
@@ -32,9 +32,9 @@ use crate::client::table::{Client, ClientSlot, dismissal};
 /// A client that pauses this long between frames is idle, and its buffers are freed after each read.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// A ping ends the connection if more than this many runs and pings are already queued behind a blocked run. Pings
-/// need this limit because they cost no credit.
-const MAX_BACKLOG: usize = 65_536;
+/// A ping ends the connection if more is queued behind a blocked run than this many pings, and as many runs as credit
+/// allows. Pings need this limit because they cost no credit.
+const MAX_WAITING_PINGS: usize = 65_536;
 
 /// Default deadline of an acknowledged publish.
 const ACK_DEADLINE: Duration = Duration::from_secs(10);
@@ -243,6 +243,10 @@ impl Session {
         Ok(())
     }
 
+    fn max_backlog(&self) -> usize {
+        MAX_WAITING_PINGS + self.context.config.publish_window as usize / entry::FIXED_LEN
+    }
+
     fn control(&mut self, control: Control, now: Instant) -> Result<(), End> {
         match control {
             Control::DeliverCredit { subscription, bytes } => {
@@ -261,7 +265,7 @@ impl Session {
             }
             Control::Every { subscription, every_ms } => self.subscriptions.set_every(subscription, every_ms),
             Control::Unsubscribe { subscription } => self.subscriptions.unsubscribe(subscription),
-            Control::Ping { .. } if self.publisher.backlog() > MAX_BACKLOG => {
+            Control::Ping { .. } if self.publisher.backlog() > self.max_backlog() => {
                 return Err(End::violation("too much sent while a publish waits"));
             }
             Control::Ping { nonce } => self.publisher.barrier(nonce),
