@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 
-import { openBrowser, openPage } from './browser.js';
+import { openBrowser, openPage, until } from './browser.js';
 import { Mesh, pause } from './mesh.js';
 
 const [sinew, ...sizes] = process.argv.slice(2);
@@ -57,8 +57,9 @@ try {
   const stop = await publish(mesh.ip(2));
   await pause((1000 * topics) / rate + 1000);
   judge(`the first screen of ${topics} topics`, await opening('topics', '#page tbody tr'), 2000, 'ms');
-  // With the stream's topic.
-  await page.getByText(`${(topics + 1).toLocaleString('en')} topics.`).waitFor({ timeout: 60_000 });
+  // The realm may list other topics too, such as the stream's.
+  const lists = (least) => Number(/([\d,]+) topics\./.exec(document.body.innerText)?.[1].replaceAll(',', '')) >= least;
+  await until(page, 'all topics are listed', lists, topics, 60_000);
   for (const name of ['plant', 'plant.line0']) await page.getByLabel(`Topics below ${name}`, { exact: true }).click();
   await page.locator('#page td .mono').first().waitFor();
   const network = await context.newCDPSession(page);
@@ -68,14 +69,17 @@ try {
   await pause(SECONDS * 1000);
   // The live view's stream was open before, so it is measured apart, without compression.
   const frames = await fetch(`http://${mesh.ip(1)}:4700/live`, { headers: { 'accept-encoding': 'identity' } });
-  const until = performance.now() + SECONDS * 1000;
+  const end = performance.now() + SECONDS * 1000;
   const counted = bytes;
   let live = 0;
   for await (const chunk of frames.body) {
     live += chunk.length;
-    if (performance.now() > until) break;
+    if (performance.now() > end) break;
   }
   judge(`received at ${stop().toFixed(0)} messages a second`, (counted + live) / SECONDS / 1000, 200, 'KB/s');
+} catch (error) {
+  console.error(await browser.contexts()[0]?.pages()[0]?.locator('#page').innerText(), `\n${mesh.lastWords()}`);
+  throw error;
 } finally {
   await browser.close();
   await mesh.end();
