@@ -433,6 +433,10 @@ async def _connect(style: Style, destination: Any, options: dict[str, Any], node
 async def open_connected(style: Style, servers: str | Sequence[str] | None, options: ConnectOptions) -> Client:
     _session.prepare()
     rest: dict[str, Any] = dict(options)
+    if rest.keys() & {"user", "password", "token"}:
+        raise TypeError(
+            "passwords are for NATS, MQTT and HTTP clients: pass identity='NAME.id', the file from `sinew grant NAME`"
+        )
     context, realm, identity = (
         rest.pop(key, None) or _variable(f"SINEW_{key.upper()}") for key in ("context", "realm", "identity")
     )

@@ -110,6 +110,11 @@ def test_an_identity_enters_a_secured_realm_and_is_held_to_its_permissions(start
     assert node.wait() == 0
 
 
+def test_a_password_is_refused_with_the_way_to_log_in():
+    with pytest.raises(TypeError, match="identity='NAME.id'"):
+        sinew.blocking.connect(user="hall", password="secret")
+
+
 def test_closing_without_a_node_fails_only_if_messages_may_be_lost(start, tmp_path):
     url = f"unix://{tmp_path}/s"
     node = start(*program(f"sinew.blocking.embedded(listen='{url}').wait_closed()"))
