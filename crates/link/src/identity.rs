@@ -122,6 +122,12 @@ impl Identity {
         Self { profile: Some(Arc::new(profile)), ..self }
     }
 
+    /// The same key without the realm, servers and certificate of its file, for connecting to another realm.
+    #[must_use]
+    pub fn without_realm(self) -> Self {
+        Self { profile: None, ..self }
+    }
+
     /// The realm that the key file names, if any.
     #[doc(hidden)]
     pub fn profile(&self) -> Option<&RealmProfile> {
