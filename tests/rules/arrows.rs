@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
     &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store"],
     &["sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
-    &["sinew-replica"],
+    &["sinew-replica", "sinew-ledger"],
     &["sinew-peers"],
     &["sinew-protocols"],
     &["sinew-node"],
@@ -41,8 +41,10 @@ const HOMES: &[(&str, &[&str])] = &[
     ("prometheus-client", &["sinew-observe"]),
     ("axum", &["sinew-observe", "sinew-protocols"]),
     ("raft", &["sinew-replica"]),
-    ("clap", &["sinew"]),
-    ("anyhow", &["sinew"]),
+    ("arc-malachitebft-core-driver", &["sinew-ledger"]),
+    ("arc-malachitebft-core-types", &["sinew-ledger"]),
+    ("clap", &["sinew", "sinew-ledger"]),
+    ("anyhow", &["sinew", "sinew-ledger"]),
 ];
 
 /// Nobody builds on these: they may use any outside crate, as a test may.

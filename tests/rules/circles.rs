@@ -144,7 +144,8 @@ impl Crate {
 /// Relative to this package, in which cargo runs its tests.
 fn product() -> impl Iterator<Item = Crate> {
     let crates = std::fs::read_dir("../crates").unwrap().map(|entry| entry.unwrap().path());
-    crates.chain([PathBuf::from("../node")]).map(|root| Crate::read(&root.join("src")))
+    let sources = crates.chain([PathBuf::from("../node")]).map(|root| root.join("src"));
+    sources.chain([PathBuf::from("../crates/ledger/src/program")]).map(|src| Crate::read(&src))
 }
 
 #[test]

@@ -1,0 +1,209 @@
+//! Real operators with liars, crashes and outages. `benches/ledger` has the long versions.
+
+use std::fs;
+use std::os::unix::process::ExitStatusExt;
+use std::time::Duration;
+
+use serde_json::Value;
+use sinew_client::{CallError, Client, Identity};
+
+use crate::consortium::{Consortium, LEDGER, NAMES, PATIENCE, SINEW, append, stream, text, try_append, until};
+
+async fn honest_clients(all: &Consortium) -> Vec<Client> {
+    vec![all.client(0).await, all.client(1).await, all.client(2).await]
+}
+
+/// The streams are equal, and have each entry once, at the index of its receipt.
+async fn assert_streams(clients: &[Client], receipts: &[Value]) {
+    let index = |receipt: &Value| receipt["index"].as_u64().unwrap();
+    let last = receipts.iter().map(index).max().unwrap();
+    let first = stream(&clients[0], last).await;
+    for client in &clients[1..] {
+        assert_eq!(stream(client, last).await, first);
+    }
+    for receipt in receipts {
+        let places = first.iter().zip(1..).filter(|(entry, _)| **entry == receipt["id"].as_str().unwrap().as_bytes());
+        assert_eq!(places.map(|(_, index)| index).collect::<Vec<u64>>(), [index(receipt)]);
+    }
+}
+
+/// Appends at a, b and c in turn: at least once for each turn of the proposers, and until a's report of d satisfies `seen`.
+async fn append_until(all: &Consortium, clients: &[Client], receipts: &mut Vec<Value>, seen: impl Fn(&Value) -> bool) {
+    let least = receipts.len() + 9;
+    until("the liar to be noticed", async || {
+        receipts.push(append(clients[receipts.len() % 3].clone(), receipts.len().to_string()).await);
+        let status = all.status("a", "a report", |_| true).await;
+        (receipts.len() >= least && seen(&status["operators"][3])).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_second_proposal_or_vote_is_proven() {
+    for (lie, kind) in [("two-proposals", "proposal"), ("two-votes", "pre")] {
+        let (mut all, mut receipts) = (Consortium::new().await, Vec::new());
+        NAMES[..3].iter().for_each(|name| all.run(name, ""));
+        all.run("d", &format!("--lie {lie}"));
+        let clients = honest_clients(&all).await;
+        append_until(&all, &clients, &mut receipts, |liar| !liar["signed_twice"].is_null()).await;
+        assert_streams(&clients, &receipts).await;
+
+        for name in &NAMES[..3] {
+            let status =
+                all.status(name, "the proof", |status| !status["operators"][3]["signed_twice"].is_null()).await;
+            assert!((0..3).all(|honest| status["operators"][honest]["signed_twice"].is_null()));
+        }
+        let status = text(&all.command(LEDGER.as_ref(), "status l --dir c").output().unwrap());
+        assert!(status.contains("SIGNED TWICE") && status.contains(&format!("d signed two {kind}")), "{status}");
+        let json = all.command(LEDGER.as_ref(), "status l --dir c --json").output().unwrap().stdout;
+        fs::write(all.path("status.json"), &json).unwrap();
+        assert!(all.succeeds("verify status.json --operators operators").contains("it is proven that d signed two"));
+        let mut framed: Value = serde_json::from_slice(&json).unwrap();
+        framed["operators"][1]["signed_twice"] = framed["operators"][3]["signed_twice"].clone();
+        fs::write(all.path("status.json"), framed.to_string()).unwrap();
+        all.fails("verify status.json --operators operators", "the proof against b is false");
+    }
+}
+
+#[tokio::test]
+async fn a_forger_a_flood_silence_and_a_stopped_node_change_nothing() {
+    let (mut all, mut receipts) = (Consortium::new().await, Vec::new());
+    NAMES[..3].iter().for_each(|name| all.run(name, ""));
+    let clients = honest_clients(&all).await;
+
+    all.run("d", "--lie forged-entry");
+    append_until(&all, &clients, &mut receipts, |liar| liar["last_invalid"].to_string().contains("not signed by"))
+        .await;
+    all.kill("d");
+    all.run("d", "--lie flood");
+    append_until(&all, &clients, &mut receipts, |liar| liar["dropped"].as_u64() > Some(200)).await;
+    all.kill("d");
+    all.run("d", "--lie silence");
+    append_until(&all, &clients, &mut receipts, |liar| !liar["silent_secs"].is_null()).await;
+
+    // A stopped node grants no credit, so the outbox to it fills up.
+    let node = rustix::process::Pid::from_child(&all.processes["d-node"]);
+    rustix::process::kill_process(node, rustix::process::Signal::STOP).unwrap();
+    let mut large = 0;
+    until("a full outbox", async || {
+        large += 1;
+        try_append(&clients[0], &format!("large {large}"), &[0; 64 << 10], PATIENCE).await.unwrap();
+        (all.status("a", "a report", |_| true).await["operators"][3]["unsent"] != 0).then_some(())
+    })
+    .await;
+    receipts.push(append(clients[1].clone(), "last".to_owned()).await);
+    assert_streams(&clients, &receipts).await;
+    assert_eq!(receipts.last().unwrap()["index"], receipts.len() + large, "a forged entry is in the ledger");
+}
+
+#[tokio::test]
+async fn kills_make_nobody_sign_twice_and_a_latecomer_catches_up() {
+    let mut all = Consortium::new().await;
+    // Without d, no round ends unless a takes part. So a restarts in the middle of rounds that are still open.
+    NAMES[1..3].iter().for_each(|name| all.run(name, ""));
+    let (mut clients, mut receipts) = (honest_clients(&all).await, Vec::new());
+    let mut calls = tokio::task::JoinSet::new();
+    for kill in 0..12 {
+        all.run("a", &format!("--die-at {}", 1 + kill));
+        let end = until("the kill", async || {
+            while let Some(receipt) = calls.try_join_next() {
+                receipts.push(receipt.unwrap());
+            }
+            if calls.len() < 3 {
+                let number = receipts.len() + calls.len();
+                calls.spawn(append(clients[number % 2].clone(), number.to_string()));
+            }
+            all.processes.get_mut("a").unwrap().try_wait().unwrap()
+        });
+        assert_eq!(end.await.signal(), Some(9), "{}", all.log("a"));
+        all.processes.remove("a");
+    }
+    all.run("a", "");
+    receipts.extend(calls.join_all().await);
+    let many: tokio::task::JoinSet<_> =
+        (0..200).map(|number| append(clients[2].clone(), format!("many {number}"))).collect();
+    receipts.extend(many.join_all().await);
+
+    all.run("d", "");
+    clients.push(all.client(3).await);
+    assert_streams(&clients, &receipts).await;
+    for name in NAMES {
+        let status = all.status(name, "all entries", |status| status["entries"] == receipts.len()).await;
+        let is_clean = |row: &Value| row["signed_twice"].is_null() && row["invalid"] == 0;
+        assert!(status["operators"].as_array().unwrap().iter().all(is_clean), "{status}");
+    }
+}
+
+fn refusal(result: Result<Value, CallError>) -> String {
+    match result {
+        Err(CallError::Application { code, body, .. }) => format!("{code} {}", String::from_utf8_lossy(&body)),
+        other => format!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn it_stops_without_a_quorum_and_stores_an_id_once() {
+    let mut all = Consortium::new().await;
+    NAMES[..2].iter().for_each(|name| all.run(name, ""));
+    let client = all.client(0).await;
+    let reason = "3 of the 4 operators are needed, but c, d are silent";
+    let says_why =
+        async || refusal(try_append(&client, "x", b"x", Duration::from_secs(2)).await).contains(reason).then_some(());
+    until("a call that learns the reason", says_why).await;
+    all.status("a", "the stop", |status| status["stopped"] == reason && status["waiting"] == 1).await;
+    all.fails("status l --dir a", "stopped: ");
+    assert!(refusal(try_append(&client, "x", b"other", PATIENCE).await).starts_with("409"));
+    assert!(refusal(try_append(&client, "~x", b"", PATIENCE).await).starts_with("400"));
+    assert!(refusal(try_append(&client, "y", &[0; 65_537], PATIENCE).await).starts_with("413"));
+    all.fails("run l --dir a --identity a.id", "another sinew-ledger is running");
+
+    // The entry is decided although its caller gave up and its operator crashed.
+    all.kill("a");
+    all.fails("status l --dir a", "is not running");
+    all.run("a", "");
+    all.run("c", "");
+    assert_eq!(stream(&client, 1).await, [b"x"]);
+    all.kill("a");
+    all.run("a", "");
+    let receipts = [append(client.clone(), "x".to_owned()).await, append(client.clone(), "y".to_owned()).await];
+    assert_eq!((&receipts[0]["index"], &receipts[1]["index"]), (&1.into(), &2.into()));
+    assert!(refusal(try_append(&client, "x", b"other", PATIENCE).await).starts_with("409"));
+
+    // A foreign message in the stream is reported, and a removed stream is filled again.
+    stream(&client, 2).await;
+    client.message("ledger.l.entries").payload("foreign").durable().await.unwrap();
+    append(client.clone(), "z".to_owned()).await;
+    all.status("a", "the problem", |status| status["stream"]["problem"].to_string().contains("remove the stream"))
+        .await;
+    client.stream("ledger-l").remove().await.unwrap();
+    assert_eq!(stream(&client, 3).await, [b"x", b"y", b"z"]);
+}
+
+#[tokio::test]
+async fn the_printed_permissions_suffice_under_access_lists() {
+    let mut all = Consortium::empty();
+    let sinew = |all: &Consortium, arguments: &str| {
+        let output = all.command(&SINEW, arguments).output().unwrap();
+        assert!(output.status.success(), "{arguments}: {}", text(&output));
+    };
+    sinew(&all, "realm new a --at 127.0.0.1:1 --dir secrets");
+    sinew(&all, "realm join secrets/join --data-dir a-node");
+    NAMES.iter().for_each(|name| all.start_node(name, "tls://127.0.0.1:0"));
+    let printed = all.create().await.remove(0);
+    let grants = printed.lines().filter_map(|line| line.strip_prefix("sinew ")).map(|line| line.replace('\'', ""));
+    for grant in grants.chain(["grant app --call ledger.l.append --subscribe ledger.l.entries".to_owned()]) {
+        sinew(&all, &format!("{grant} --server {}", all.servers[0]));
+    }
+    NAMES[..3].iter().for_each(|name| all.run(name, ""));
+    let identity = Identity::load(&all.path("app.id")).unwrap();
+    let app = Client::builder().server(&all.servers[0]).identity(identity).connect().await.unwrap();
+    let receipts = [append(app.clone(), "x".to_owned()).await, append(all.client(1).await, "y".to_owned()).await];
+    assert_streams(&[app.clone(), all.client(2).await], &receipts).await;
+    assert!(app.message("ledger.l.entries").payload("foreign").durable().await.is_err());
+}
+
+#[test]
+fn the_demo_ends_with_equal_streams() {
+    let demo = Consortium::empty().succeeds(&format!("demo --lie two-votes --exit --sinew {}", SINEW.display()));
+    assert!(demo.contains("The streams of acme, bolt, cargo are equal") && demo.contains("is final"), "{demo}");
+}
