@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{StreamExt, TryFutureExt};
 use pyo3::prelude::*;
 use sinew_client::{Answers, CallBuilder, CallSender, SendError, Strategy};
 use tokio::sync::Mutex;
@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use crate::arguments::{Options, configure, data, flag, headers, one_of, time, unknown};
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::operation::Operation;
+use crate::operation::{Operation, Outcome};
 use crate::process::Owned;
 use crate::source::Source;
 use crate::value::{header_list, made, none, value};
@@ -37,6 +37,11 @@ fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallB
     })
 }
 
+fn calling(name: &str, call: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Operation> {
+    let name = name.to_owned();
+    Operation::new(call.map_err(move |failure| failure.calling(&name)))
+}
+
 /// Gives the result and its headers. With `asks_subscribers` it also reaches NATS and MQTT responders.
 #[pyfunction]
 pub(crate) fn call(
@@ -49,9 +54,9 @@ pub(crate) fn call(
     let (call, body) = (builder(client, name, options)?, Bytes::copy_from_slice(body));
     let result = |reply: sinew_client::Reply| value((reply.body.clone(), header_list(reply.headers())));
     if asks_subscribers {
-        Operation::new(async move { Ok(result(call.request(body).await?)) })
+        calling(name, async move { Ok(result(call.request(body).await?)) })
     } else {
-        Operation::new(async move { Ok(result(call.send(body).await?)) })
+        calling(name, async move { Ok(result(call.send(body).await?)) })
     }
 }
 
@@ -65,7 +70,7 @@ pub(crate) fn open_call(
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?, body.map(Bytes::copy_from_slice));
     let source = |answers: Answers| Source::new(answers.map(|answer| Ok(value(answer?))));
-    Operation::new(async move {
+    calling(name, async move {
         let Some(body) = body else {
             let (sender, answers) = call.open().await?;
             let sender = Arc::new(Mutex::new(Some(sender)));
@@ -86,7 +91,7 @@ pub(crate) fn gather(
     options: &Options<'_>,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?.answers(answers), Bytes::copy_from_slice(body));
-    Operation::new(async {
+    calling(name, async {
         let answers = call.gather(body).await?.map(|answer| {
             let answer = answer?;
             Ok(made(move |py| {

@@ -31,8 +31,19 @@ pub(crate) fn connect(
     let (builder, reconnect) = configure((builder, Reconnect::default()), options, set)?;
     Operation::spawned(async move {
         let client = builder.reconnect(reconnect).connect().await?;
+        tokio::spawn(client.events().for_each(|event| async move { log(&event) }));
         Ok(made(|_| Ok(Client(Owned::new(client)?))))
     })
+}
+
+/// A program that never flushes would otherwise learn of a loss only when it closes the client.
+fn log(event: &ConnectionEvent) {
+    match event {
+        ConnectionEvent::Disconnected { unconfirmed: 1.., .. } | ConnectionEvent::ServiceLost { .. } => {
+            tracing::warn!("{event}");
+        }
+        _ => tracing::info!("{event}"),
+    }
 }
 
 fn set(

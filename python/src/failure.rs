@@ -30,6 +30,11 @@ impl Failure {
         Self { class, ..self }
     }
 
+    /// The SDK's texts for a failed call leave out the name.
+    pub(crate) fn calling(self, name: &str) -> Self {
+        Self { text: format!("{name}: {}", self.text), ..self }
+    }
+
     fn of_call(self, error: &CallError) -> Self {
         let executed = match error.executed() {
             Executed::Yes => "yes",

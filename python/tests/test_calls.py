@@ -65,7 +65,7 @@ async def test_a_handler_that_raises_fails_only_its_call(client, handler, caplog
 
 
 async def test_a_failed_call_says_whether_it_ran(client):
-    with pytest.raises(sinew.NoProvider) as raised:
+    with pytest.raises(sinew.NoProvider, match="^slow: ") as raised:
         await client.call("slow")
     assert raised.value.executed == "no"
 

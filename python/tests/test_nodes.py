@@ -115,7 +115,7 @@ def test_a_password_is_refused_with_the_way_to_log_in():
         sinew.blocking.connect(user="hall", password="secret")
 
 
-def test_closing_without_a_node_fails_only_if_messages_may_be_lost(start, tmp_path):
+def test_closing_without_a_node_fails_only_if_messages_may_be_lost(start, tmp_path, caplog):
     url = f"unix://{tmp_path}/s"
     node = start(*program(f"sinew.blocking.embedded(listen='{url}').wait_closed()"))
     idle, busy = (sinew.blocking.connect(url, wait=True, close_timeout=0.1) for _ in range(2))
@@ -124,6 +124,7 @@ def test_closing_without_a_node_fails_only_if_messages_may_be_lost(start, tmp_pa
     busy.publish("a")
     node.kill()
     wait_until(lambda: idle.connection is busy.connection is None)
+    wait_until(lambda: "may be lost: 1" in caplog.text)
     idle.close()
     with pytest.raises(sinew.Error) as raised:
         busy.close()
