@@ -16,9 +16,13 @@ impl State {
 
     pub(crate) fn purge(&mut self, Purge { scope, from, through, limit }: Purge) -> Result<Response, Rejection> {
         self.check_purge()?;
-        let (id, filter) =
-            (self.with_id(scope.stream_id, &scope.stream)?.id, Filter::new(&scope.topics, scope.filtered)?);
-        let (stream, common) = self.edit(id);
+        let (named, filter) =
+            (self.with_id(scope.stream_id, &scope.stream)?, Filter::new(&scope.topics, scope.filtered)?);
+        // The client's node has checked the permission for the name, and not for the id.
+        if named.config.name != scope.stream {
+            return Err(Rejection::NoSuchStream(scope.stream));
+        }
+        let (stream, common) = self.edit(scope.stream_id);
         let (mut runs, mut next, mut messages) = (Vec::new(), None, 0);
         for (seen, run) in filter.candidates(&stream.index, from, &*common.tables).enumerate() {
             if run.first().max(from) > through {

@@ -147,3 +147,13 @@ fn topics_are_listed_in_pages_that_name_nothing_outside_the_filter() {
         );
     }
 }
+
+#[test]
+fn a_purge_cannot_reach_a_stream_under_the_name_of_another() {
+    let mut log = TestLog::with(StreamConfig::new("s", ["s.>"]));
+    fill(&mut log, "s.a", 1);
+    let mut purge = Purge { scope: scope("s.>"), from: 1, through: 1, limit: 1 };
+    purge.scope.stream = "notes".to_owned();
+    let refusal = log.execute(Operation::Purge(purge), &[]);
+    assert_eq!((refusal, messages(&log)), (Response::Rejected(Rejection::NoSuchStream("notes".to_owned())), 1));
+}
