@@ -31,6 +31,6 @@ pub use error::LogError;
 pub use log::Log;
 pub use machine::{Application, Batch, Location};
 pub use network::{Network, Peer};
-pub use proposals::Proposal;
+pub use proposals::{Lane, Proposal, Turn};
 pub use shared::{LogConfig, View, store_directory};
 pub use status::{Recovery, ReplicaStatus, Status, StoreRequest};

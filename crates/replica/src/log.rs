@@ -18,7 +18,7 @@ use crate::error::{LogError, Result};
 use crate::machine::{Application, Location, extent};
 use crate::manage::{accept, create, locate, operator, supervisor};
 use crate::network::{Network, Purpose};
-use crate::proposals::Proposal;
+use crate::proposals::{Lane, Proposal, Turn};
 use crate::shared::{Command, LogConfig, Phase, Shared, View};
 use crate::status::Status;
 
@@ -145,10 +145,10 @@ impl Log {
         self.shared.status()
     }
 
-    /// Adds an item to the leader's next batch. Items are applied in this order. If the view's `term` or `leading`
-    /// changes first, the outcome is unknown.
-    pub fn propose(&self, item: &[u8], kind: Proposal) -> Result<()> {
-        let pushed = self.shared.proposals.lock().push(item, kind);
+    /// Queues an item for the leader's batches. The items of one lane are applied in this order. If the view's `term` or
+    /// `leading` changes first, the outcome is unknown.
+    pub fn propose(&self, item: &[u8], kind: Proposal, turn: Turn) -> Result<()> {
+        let pushed = self.shared.proposals.lock().push(item, kind, turn);
         match pushed {
             Ok(true) => self.shared.wake.notify_one(),
             Ok(false) => {}
@@ -157,11 +157,11 @@ impl Log {
         pushed.map(drop)
     }
 
-    /// Waits until a proposal would not fail with [`LogError::Busy`]. Cancel safe.
-    pub async fn room(&self) {
+    /// Waits until a proposal in this lane would not fail with [`LogError::Busy`]. Cancel safe.
+    pub async fn room(&self, lane: Lane) {
         loop {
             let shrunk = self.shared.room.notified();
-            if self.shared.proposals.lock().has_room() {
+            if self.shared.proposals.lock().has_room(lane) {
                 return;
             }
             shrunk.await;

@@ -109,8 +109,8 @@ impl Task {
             if tick {
                 self.application.check()?;
             }
-            if !self.backlog.is_empty() {
-                // The tasks that this one has woken would otherwise wait on its thread.
+            if !self.backlog.is_empty() || self.started.elapsed().as_millis() as u64 > self.core.now + 1 {
+                // The tasks that this one has woken would otherwise wait on its thread, for as long as a flood lasts.
                 tokio::task::yield_now().await;
             }
         }

@@ -1,4 +1,6 @@
 //! Stores plain publishes: the leader's node subscribes to the topics of all streams.
+//!
+//! Each stream has its own queue and lane, so that a flood blocks only the publishers of its stream.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
@@ -11,23 +13,27 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_core::{Batch, Limits};
-use sinew_pubsub::{PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec};
-use sinew_stream::{Item, Outcome};
+use sinew_pubsub::{ClientState, PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec};
+use sinew_stream::{Item, Outcome, parse_patterns};
 use sinew_topic::Pattern;
 use sinew_wire::entry::Entries;
-use sinew_wire::stream::{Append, DEAD_PREFIX, DURABLE_INSTANCE, Operation, Response};
+use sinew_wire::stream::{Append, DEAD_LETTERS, DURABLE_INSTANCE, Operation, Response};
 use sinew_wire::{MAX_PAYLOAD, MAX_RUN_MESSAGES, Policy};
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
+use super::lanes::{Source, entries_of};
 use super::local::Local;
 use crate::error::LogError;
+use crate::proposals::{Lane, Turn};
 
-/// When the queue is full, it blocks publishers as policy `block` does.
+/// When a stream's queue is full, it blocks publishers as policy `block` does. All count against the queue memory.
 const QUEUE: Limits = Limits { messages: 262_144, bytes: 16 << 20 };
 
 const RUN_BYTES: usize = 64 << 10;
 
-/// Proposed runs without an outcome. At the limit, messages stay in the queue.
+/// A stream's proposed runs without an outcome. At the limit, messages stay in the queue.
 const MAX_PROPOSED: usize = 8_192;
 
 /// The part of the mesh that streams need.
@@ -40,54 +46,112 @@ pub trait Settle: Debug + Send + Sync {
 pub(super) struct Capture {
     local: Arc<Local>,
     pubsub: PubSub,
-    queue: SessionQueue,
-    subscriptions: Mutex<HashMap<Pattern, Arc<Subscription>>>,
+    /// By the name of the stream.
+    streams: Mutex<HashMap<String, Subscriptions>>,
+    /// One for each [`Inflow`].
+    tasks: Mutex<JoinSet<()>>,
 }
 
 impl Capture {
     pub(super) fn new(local: Arc<Local>, pubsub: PubSub) -> Self {
-        Self {
-            local,
-            queue: pubsub.session_queue(Permit::unrestricted(), QUEUE),
-            pubsub,
-            subscriptions: Mutex::default(),
-        }
+        Self { local, pubsub, streams: Mutex::default(), tasks: Mutex::default() }
     }
 
     /// Makes the subscriptions match the streams and this node's role.
     pub(super) fn resubscribe(&self) {
-        let mut subscriptions = self.subscriptions.lock();
-        let mut wanted = HashSet::new();
+        let mut streams = self.streams.lock();
+        let mut wanted = HashMap::new();
         if self.local.is_leading() {
-            wanted.extend(
-                self.local
-                    .state
-                    .read()
-                    .patterns()
-                    .filter(|pattern| !pattern.as_str().starts_with(DEAD_PREFIX))
-                    .cloned(),
-            );
+            wanted.extend(self.local.state.read().streams().map(|info| (info.config.name, info.config.topics)));
+            wanted.remove(DEAD_LETTERS);
         }
-        let outdated: Vec<_> = subscriptions.extract_if(|pattern, _| !wanted.remove(pattern)).collect();
+        // Streams give up their topics before new streams take them, so that no message is stored twice.
+        streams.retain(|name, _| wanted.contains_key(name));
+        for (name, subscriptions) in streams.iter_mut() {
+            subscriptions.set(wanted.remove(name).unwrap_or_default());
+        }
+        for (name, topics) in wanted {
+            let subscriptions = self.start(&name);
+            streams.entry(name).or_insert(subscriptions).set(topics);
+        }
+    }
+
+    fn start(&self, stream: &str) -> Subscriptions {
+        let (queue, ended) = (self.pubsub.session_queue(Permit::unrestricted(), QUEUE), CancellationToken::new());
+        let subscriptions = Subscriptions {
+            pubsub: self.pubsub.clone(),
+            client: Arc::clone(queue.client()),
+            topics: Vec::new(),
+            active: HashMap::new(),
+            ended: ended.clone(),
+        };
+        let inflow = Inflow { local: Arc::clone(&self.local), lane: Source::Captured(stream).lane(), queue, ended };
+        let mut tasks = self.tasks.lock();
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(inflow.run());
+        subscriptions
+    }
+}
+
+/// The subscriptions that feed one stream's queue.
+#[derive(Debug)]
+struct Subscriptions {
+    pubsub: PubSub,
+    client: Arc<ClientState>,
+    /// The topics that `active` covers completely.
+    topics: Vec<String>,
+    active: HashMap<Pattern, Arc<Subscription>>,
+    ended: CancellationToken,
+}
+
+impl Subscriptions {
+    fn set(&mut self, topics: Vec<String>) {
+        if topics == self.topics {
+            return;
+        }
+        let mut wanted: HashSet<_> = parse_patterns(&topics).unwrap_or_default().into_iter().collect();
+        let outdated: Vec<_> = self.active.extract_if(|pattern, _| !wanted.remove(pattern)).collect();
+        self.topics = topics;
         // Subscribing first leaves no gap when a pattern is widened. The queue takes a message only once.
         for pattern in wanted {
             let spec = SubscriptionSpec { policy: Policy::Block, ..SubscriptionSpec::new(0, pattern.clone()) };
-            match self.pubsub.subscribe(spec, self.queue.client(), Instant::now(), || {}) {
-                Ok(subscription) => drop(subscriptions.insert(pattern, subscription)),
-                Err(error) => tracing::warn!(%pattern, %error, "only durable publishes are stored for these topics"),
+            match self.pubsub.subscribe(spec, &self.client, Instant::now(), || {}) {
+                Ok(subscription) => drop(self.active.insert(pattern, subscription)),
+                Err(error) => {
+                    tracing::warn!(%pattern, %error, "only durable publishes are stored for these topics");
+                    self.topics.clear();
+                }
             }
         }
         outdated.iter().for_each(|(_, subscription)| self.pubsub.unsubscribe(subscription));
     }
+}
 
-    /// Proposes the queued messages. Never returns.
-    pub(super) async fn run(&self) {
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        self.active.values().for_each(|subscription| self.pubsub.unsubscribe(subscription));
+        self.ended.cancel();
+    }
+}
+
+/// Takes the messages of one stream from its queue to the log.
+struct Inflow {
+    local: Arc<Local>,
+    lane: Lane,
+    queue: SessionQueue,
+    ended: CancellationToken,
+}
+
+impl Inflow {
+    /// Returns after the subscriptions have ended, when each queued message is stored or counted as lost.
+    async fn run(self) {
         let mut proposed = FuturesUnordered::new();
         loop {
             let item = tokio::select! {
                 biased;
                 Some(()) = proposed.next() => continue,
-                item = self.next(), if proposed.len() < MAX_PROPOSED => item,
+                Some(item) = self.next(), if proposed.len() < MAX_PROPOSED => item,
+                else => return,
             };
             match item {
                 Queued::Messages { slice, confirm, .. } if is_too_large(&slice) => self.refuse(&slice, confirm),
@@ -108,11 +172,13 @@ impl Capture {
         confirm.into_iter().for_each(|token| self.queue.client().confirm_except(token, 1));
     }
 
-    async fn next(&self) -> Queued {
+    async fn next(&self) -> Option<Queued> {
+        let pop = || self.queue.pop(MAX_RUN_MESSAGES, RUN_BYTES, Instant::now());
         loop {
-            match self.queue.pop(MAX_RUN_MESSAGES, RUN_BYTES, Instant::now()) {
-                Some(item) => return item,
-                None => self.queue.ready().await,
+            if let Some(item) = pop() {
+                return Some(item);
+            } else if self.ended.run_until_cancelled(self.queue.ready()).await.is_none() {
+                return pop();
             }
         }
     }
@@ -121,9 +187,10 @@ impl Capture {
         let (run, messages) = (slice.run(), slice.messages() as u32);
         let append = Append { topic: run.topic.to_string(), messages, any_id: run.any_id, ..Append::default() };
         let item = Item::Unnumbered(run.origin.peer, Operation::Append(append));
+        let turn = Turn { lane: self.lane, after: None, entries: entries_of(&item) };
         loop {
-            match self.local.propose(&item, slice.block()) {
-                Err(LogError::Busy) => self.local.log.room().await,
+            match self.local.propose_in(turn, &item, slice.block()) {
+                Err(LogError::Busy) => self.local.log.room(self.lane).await,
                 result => return result,
             }
         }
@@ -156,10 +223,4 @@ impl Capture {
 /// A message above [`RUN_BYTES`] leaves the queue alone.
 fn is_too_large(slice: &Slice) -> bool {
     Entries::new(slice.block()).next().is_some_and(|(_, entry)| entry.payload.len() > MAX_PAYLOAD)
-}
-
-impl Drop for Capture {
-    fn drop(&mut self) {
-        self.subscriptions.get_mut().values().for_each(|subscription| self.pubsub.unsubscribe(subscription));
-    }
 }

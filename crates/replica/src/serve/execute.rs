@@ -37,9 +37,9 @@ impl Executor {
         Self { capture: Capture::new(Arc::clone(&local), pubsub), local, pulls: Arc::default(), mesh }
     }
 
-    /// Follows the changes of this node's role and of the streams' topics, and stores plain publishes.
+    /// Follows the changes of this node's role and of the streams' topics.
     pub(super) async fn run(self: Arc<Self>) {
-        let (mut view, mut capture) = (self.local.view.clone(), std::pin::pin!(self.capture.run()));
+        let mut view = self.local.view.clone();
         let mut topics = self.local.topics_changed.subscribe();
         topics.mark_changed();
         loop {
@@ -47,7 +47,7 @@ impl Executor {
                 biased;
                 Ok(()) = view.changed() => self.local.wake_all(),
                 Ok(()) = topics.changed() => self.capture.resubscribe(),
-                () = &mut capture => return,
+                else => return,
             }
         }
     }

@@ -11,13 +11,14 @@ use sinew_wire::stream::{Operation, Rejection, Response};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::errand::Reply;
+use super::lanes::turn_of;
 use super::metrics::StreamMetrics;
 use super::read_ahead::ReadAhead;
 use super::tables::Failure;
 use crate::error::LogError;
 use crate::log::Log;
 use crate::machine::Batch;
-use crate::proposals::Proposal;
+use crate::proposals::{Proposal, Turn};
 use crate::shared::View;
 
 /// How long a fetch or a pull waits for messages. It bounds the life of a request that its client has abandoned.
@@ -95,7 +96,7 @@ impl Local {
     /// Proposes an item, and answers with its outcome.
     pub(super) fn propose_for(&self, item: &Item, entries: &[u8], reply: Reply) {
         let mut proposed = self.proposed.lock();
-        match self.submit(&mut proposed, item, entries) {
+        match self.submit(&mut proposed, item, entries, turn_of(item)) {
             Ok(ticket) => drop(proposed.waiters.insert(ticket, Waiter::Reply(reply))),
             Err(error) => reply.send(Response::NotExecuted(error.into())),
         }
@@ -103,13 +104,23 @@ impl Local {
 
     /// Proposes an item. The receiver fails if this node stops leading before the item is applied.
     pub(super) fn propose(&self, item: &Item, entries: &[u8]) -> Result<oneshot::Receiver<Outcome>, LogError> {
+        self.propose_in(turn_of(item), item, entries)
+    }
+
+    /// Like [`Local::propose`], in a lane that the item does not show.
+    pub(super) fn propose_in(
+        &self,
+        turn: Turn,
+        item: &Item,
+        entries: &[u8],
+    ) -> Result<oneshot::Receiver<Outcome>, LogError> {
         let (mut proposed, (sender, outcome)) = (self.proposed.lock(), oneshot::channel());
-        let ticket = self.submit(&mut proposed, item, entries)?;
+        let ticket = self.submit(&mut proposed, item, entries, turn)?;
         proposed.waiters.insert(ticket, Waiter::Task(sender));
         Ok(outcome)
     }
 
-    fn submit(&self, proposed: &mut Proposed, item: &Item, entries: &[u8]) -> Result<u64, LogError> {
+    fn submit(&self, proposed: &mut Proposed, item: &Item, entries: &[u8], turn: Turn) -> Result<u64, LogError> {
         if !self.check_term(proposed) {
             return Err(LogError::NotLeader);
         }
@@ -120,7 +131,7 @@ impl Local {
         proposed.last_ticket = proposed.last_ticket.wrapping_add(1);
         proposed.buffer.clear();
         item.encode(proposed.last_ticket, entries, &mut proposed.buffer);
-        self.log.propose(&proposed.buffer, kind).map(|()| proposed.last_ticket)
+        self.log.propose(&proposed.buffer, kind, turn).map(|()| proposed.last_ticket)
     }
 
     /// Interrupts the items of a term that this node no longer leads. Returns whether it leads now.

@@ -13,6 +13,7 @@ mod caller;
 mod capture;
 mod errand;
 mod execute;
+mod lanes;
 mod local;
 mod metrics;
 mod outbox;

@@ -1,0 +1,99 @@
+//! Says in which lane an item waits on the leader, and what it costs.
+//!
+//! Lanes follow the sources and not the streams, because a client's writes to several streams have one order.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+use sinew_stream::{ClientId, Item};
+use sinew_topic::is_reserved;
+use sinew_wire::PeerId;
+use sinew_wire::stream::Operation;
+
+use crate::proposals::{Lane, Turn};
+
+#[derive(Hash)]
+pub(super) enum Source<'a> {
+    /// The numbered writes of a client.
+    Client(PeerId, u64),
+    /// The single requests of a client without a connection.
+    Caller(PeerId),
+    /// A worker's pulls, and the release by which its node ends it.
+    Worker(u64),
+    /// The plain publishes on the topics of this stream.
+    Captured(&'a str),
+}
+
+impl Source<'_> {
+    pub(super) fn lane(&self) -> Lane {
+        // Clients choose their numbers, and must not be able to choose another one's lane.
+        static KEYS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        Lane(KEYS.hash_one(self))
+    }
+}
+
+/// The turn of any item that is not a captured publish.
+pub(super) fn turn_of(item: &Item) -> Turn {
+    let released = match item.operation() {
+        Some(Operation::Release { worker, .. }) => Some(Source::Worker(*worker).lane()),
+        _ => None,
+    };
+    let lane = match item {
+        Item::Write { client: ClientId { peer, instance }, .. } | Item::Closed(ClientId { peer, instance }) => {
+            Source::Client(*peer, *instance).lane()
+        }
+        Item::Unnumbered(peer, _) => released.unwrap_or_else(|| Source::Caller(*peer).lane()),
+        Item::Pull(pull) => Source::Worker(pull.worker).lane(),
+    };
+    Turn { lane, after: released, entries: entries_of(item) }
+}
+
+pub(super) fn entries_of(item: &Item) -> usize {
+    let length = |first: u64, last: u64| last.saturating_sub(first).saturating_add(1);
+    let entries = match (item, item.operation()) {
+        (Item::Pull(pull), _) => pull.max.into(),
+        // Buckets and queues, whose topics are reserved, index each message. Other streams index a run as one.
+        (_, Some(Operation::Append(append))) if append.any_id || is_reserved(&append.topic) => append.messages.into(),
+        (_, Some(Operation::Ack { ranges, .. })) => {
+            ranges.iter().map(|(first, last)| length(*first, *last)).fold(0, u64::saturating_add)
+        }
+        (_, Some(Operation::Purge(purge))) => purge.limit.min(length(purge.from, purge.through)),
+        _ => 1,
+    };
+    usize::try_from(entries).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use sinew_wire::stream::{Append, ConsumerRef, Pull, Sequence};
+
+    use super::*;
+
+    const CLIENT: ClientId = ClientId { peer: PeerId::from_public_key([1; 32]), instance: 1 };
+
+    fn write(operation: Operation) -> Turn {
+        let sequence = Sequence { number: 1, previous: 0, oldest: 1 };
+        turn_of(&Item::Write { client: CLIENT, session: rand::random(), sequence, operation })
+    }
+
+    fn append(topic: &str) -> Turn {
+        write(Operation::Append(Append { topic: topic.to_owned(), messages: 500, ..Append::default() }))
+    }
+
+    #[test]
+    fn a_client_has_one_lane_for_all_streams_and_sessions() {
+        let (run, jobs) = (append("orders.new"), append("$queue.jobs.5"));
+        assert_eq!([jobs.lane, turn_of(&Item::Closed(CLIENT)).lane], [run.lane; 2]);
+        assert_eq!((run.entries, jobs.entries), (1, 500));
+    }
+
+    #[test]
+    fn a_release_follows_the_pulls_of_its_worker() {
+        let consumer = ConsumerRef { stream: "s".to_owned(), stream_id: 1, name: "c".to_owned(), topics: Vec::new() };
+        let pull = turn_of(&Item::Pull(Pull { consumer: consumer.clone(), worker: 7, number: 1, max: 1 }));
+        let release = Operation::Release { consumer, worker: 7, failed: false };
+        assert_eq!(turn_of(&Item::Unnumbered(CLIENT.peer, release.clone())).lane, pull.lane);
+        let by_client = write(release);
+        assert_eq!((by_client.lane, by_client.after), (append("a").lane, Some(pull.lane)));
+    }
+}
