@@ -33,7 +33,7 @@ impl Shared {
             if !welcome.features.contains(Features::EVERY) {
                 unsupported.extend(state.inboxes.extract_if(|_, inbox| !inbox.every().is_zero()));
             }
-            state.streams.attach(welcome.features.contains(Features::STREAMS));
+            state.streams.attach(welcome.features);
             let window = state.link_window();
             let mut resuming = 0;
             for inbox in state.inboxes.values() {

@@ -94,6 +94,10 @@ impl Network for Others {
         all.filter(|(info, ..)| has_streams(info)).map(|(info, name, up)| peer(info.peer, name, up)).collect()
     }
 
+    fn features(&self, node: PeerId) -> Option<Features> {
+        self.mesh.peers().into_iter().find(|peer| peer.info.peer == node).map(|peer| Features(peer.info.features))
+    }
+
     fn tagged(&self) -> Vec<(Peer, String)> {
         self.mesh.tagged(NAME).into_iter().map(|node| (peer(node.peer, node.name, node.up), node.value)).collect()
     }

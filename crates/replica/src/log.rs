@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_observe::{Health, Readings};
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
@@ -101,6 +101,12 @@ impl Log {
     /// Whether another node has a replica, or had one when it was last seen.
     pub(crate) fn has_other_replicas(&self) -> bool {
         !self.shared.other_replicas().is_empty()
+    }
+
+    /// Whether the release of another node is known to lack a feature.
+    pub(crate) fn lacks(&self, node: PeerId, feature: Features) -> bool {
+        let features = self.shared.network.as_ref().and_then(|network| network.features(node));
+        features.is_some_and(|features| !features.contains(feature))
     }
 
     pub(crate) fn why_unavailable(&self) -> LogError {

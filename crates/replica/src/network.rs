@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use sinew_store::Vote;
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId};
 
 /// The other nodes of the realm.
 pub trait Network: Debug + Send + Sync + 'static {
@@ -13,6 +13,8 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn open(&self, node: PeerId) -> BoxFuture<'_, Result<sinew_connection::Channel, String>>;
     /// The members whose release supports the log, including those that have failed.
     fn peers(&self) -> Vec<Peer>;
+    /// The features of a member that is up.
+    fn features(&self, node: PeerId) -> Option<Features>;
     /// The members that have a tag, including those that have failed.
     fn tagged(&self) -> Vec<(Peer, String)>;
     /// Signals changes of the members and their tags.

@@ -356,6 +356,9 @@ impl Features {
     /// Accepts messages of up to [`crate::MAX_LARGE_PAYLOAD`], whatever it may publish itself.
     pub const LARGE_PAYLOADS: Self = Self(1 << 10);
 
+    /// Supports the stream requests that read single messages, list topics and purge.
+    pub const STREAM_TOPICS: Self = Self(1 << 11);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
@@ -383,6 +386,7 @@ impl Features {
         .with(Self::EVERY)
         .with(Self::FIND)
         .with(Self::STREAMS)
+        .with(Self::STREAM_TOPICS)
         .with(Self::LARGE_HEADERS)
         .with(Self::LARGE_PAYLOADS)
         .with(Self::BEHIND)

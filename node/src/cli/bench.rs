@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use sinew_node::{parse_duration, parse_size};
 
 use super::messages::{Level, Policy};
@@ -27,6 +27,73 @@ pub(crate) enum Bench {
         /// Name of the stream
         stream: String,
     },
+    /// Store messages that each take an entry in the index, and measure
+    Fill(BenchFill),
+    /// Read stored messages at random, one at a time, and measure
+    Read(BenchRead),
+}
+
+const BENCH_FILL_HELP: &str = "\
+Example:
+  sinew kv create big
+  sinew bench fill big --with keys --count 1000000
+  sinew bench read big --by key";
+
+#[derive(Debug, Args)]
+#[command(after_help = BENCH_FILL_HELP)]
+pub(crate) struct BenchFill {
+    /// A stream on NAME.>, a bucket or a queue
+    pub(crate) name: String,
+    /// What to store
+    #[arg(long, default_value = "topics")]
+    pub(crate) with: Filling,
+    /// Messages to store. Their topics, keys and ids continue those of an earlier fill
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = parse_count)]
+    pub(crate) count: u64,
+    /// With topics and ids: different topics
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = parse_count)]
+    pub(crate) spread: u64,
+    /// Bytes per payload, at least 16
+    #[arg(long, value_name = "SIZE", default_value = "100", value_parser = parse_payload_size)]
+    pub(crate) size: usize,
+    /// Unacknowledged messages, with one connection per 1,024
+    #[arg(long, value_name = "N", default_value_t = 4_096, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) in_flight: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Filling {
+    /// Messages that change their topic each time
+    Topics,
+    /// The same, each with a new id
+    Ids,
+    /// Values of new, random keys
+    Keys,
+    /// Jobs that are due in a day
+    DelayedJobs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = BENCH_FILL_HELP)]
+pub(crate) struct BenchRead {
+    /// A stream, or a bucket that only `bench fill` has written to
+    pub(crate) name: String,
+    /// How to read
+    #[arg(long, default_value = "number")]
+    pub(crate) by: Reading,
+    /// Reads to make. They are the same ones as long as the stream does not change
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = parse_count)]
+    pub(crate) count: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Reading {
+    /// Get one message by its number
+    Number,
+    /// Open a reader at a number, and take its first message
+    Reader,
+    /// Get the value of a key
+    Key,
 }
 
 const BENCH_PUB_HELP: &str = "\

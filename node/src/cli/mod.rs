@@ -24,7 +24,9 @@ pub(crate) use self::access::{
     AccessCommand, AclCommand, Grant, HostFlags, NewInvite, NewRealm, OperatorFlags, RealmCommand, Recover, RuleFlags,
     Side,
 };
-pub(crate) use self::bench::{Bench, BenchCall, BenchPublish, BenchServe, BenchSubscribe};
+pub(crate) use self::bench::{
+    Bench, BenchCall, BenchFill, BenchPublish, BenchRead, BenchServe, BenchSubscribe, Filling, Reading,
+};
 pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
 pub(crate) use self::common::{AdminFlags, Common, Token};
 pub(crate) use self::context::ContextCommand;
@@ -35,7 +37,8 @@ pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
 pub(crate) use self::store::{Store, StoreCommand};
 pub(crate) use self::streams::{
-    Full, KeyChange, KeyPath, KvCommand, Push, QueueCommand, Redelivery, StreamCommand, StreamSettings, Work,
+    Full, KeyChange, KeyPath, KvCommand, Letters, Matching, Push, QueueCommand, Redelivery, StreamCommand, StreamGet,
+    StreamPurge, StreamSettings, Work,
 };
 
 /// What `sinew --help` prints. clap's own layout does not fit on 80 x 24.

@@ -15,7 +15,9 @@ Examples:
   sinew stream create orders --topics 'orders.>' --keep 30d --replicas 3
   sinew pub orders.new '{\"id\":7}' --level durable    returns when the message is on disk
   sinew sub 'orders.>' --from first                  replay, then follow
-  sinew sub 'orders.>' --consumer billing            continue where billing stopped";
+  sinew sub 'orders.>' --consumer billing            continue where billing stopped
+  sinew stream get orders --match 'orders.new'       the last message on a topic
+  sinew stream purge orders --keep-newest 1000";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = STREAM_HELP)]
@@ -63,9 +65,52 @@ pub(crate) enum StreamCommand {
         /// Name of the stream, bucket or queue
         name: String,
         /// Where to start, as for `sub --from`
-        #[arg(long, value_name = "START", default_value = "first", value_parser = parse_start)]
+        #[arg(long, value_name = "START", default_value = "first", value_parser = parse_from)]
         from: Start,
     },
+    /// Print one message, by its number or else the last; exit code 4 if there is none
+    Get(StreamGet),
+    /// Count the messages of each topic
+    Topics(Matching),
+    /// Remove messages: all, unless flags spare some. Consumers and settings stay
+    Purge(StreamPurge),
+}
+
+/// Some topics of a stream.
+#[derive(Debug, Args)]
+pub(crate) struct Matching {
+    /// Name of the stream, bucket or queue
+    pub(crate) name: String,
+    /// Only the messages on these topics or patterns, comma separated
+    #[arg(long = "match", value_name = "PATTERN", value_delimiter = ',', value_parser = parse_listed)]
+    pub(crate) patterns: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StreamGet {
+    #[command(flatten)]
+    pub(crate) matching: Matching,
+    /// Sequence number of the message
+    #[arg(value_name = "NUMBER")]
+    pub(crate) seq: Option<u64>,
+    /// Print the exact bytes, without a newline
+    #[arg(long)]
+    pub(crate) raw: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StreamPurge {
+    #[command(flatten)]
+    pub(crate) matching: Matching,
+    /// Spare the messages before this sequence number
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) from_seq: Option<u64>,
+    /// Spare the messages after this sequence number
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) to_seq: Option<u64>,
+    /// Spare the newest N of the messages that would be removed
+    #[arg(long, value_name = "N", value_parser = parse_count)]
+    pub(crate) keep_newest: Option<u64>,
 }
 
 /// A retention limit, or `None` for the word `unlimited`.
@@ -156,6 +201,8 @@ pub(crate) enum KvCommand {
     /// Delete a key
     #[command(aliases = ["del", "rm"])]
     Delete(KeyChange),
+    /// Delete a key and remove its history
+    Purge(KeyChange),
     /// List the buckets, or the keys of one
     #[command(alias = "list")]
     Ls {
@@ -205,6 +252,7 @@ Examples:
   ls *.png | sinew queue push jobs --lines
   sinew queue work jobs --exec 'gzip \"$(cat)\"' --parallel 4
   sinew sub '$dead.jobs.>' --from first              the jobs that failed too often
+  sinew queue requeue jobs                           try them again
   sinew stream rm jobs                               remove the queue";
 
 #[derive(Debug, Subcommand)]
@@ -219,6 +267,19 @@ pub(crate) enum QueueCommand {
     Ls,
     /// Create a queue with other settings than the defaults
     Create(Create),
+    /// Put dead letters back into their queue or stream
+    Requeue(Letters),
+    /// Remove dead letters
+    DropDead(Letters),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Letters {
+    /// Name of the queue or stream that they came from
+    pub(crate) queue: String,
+    /// Only the letter with this sequence number in the stream dead-letters; exit code 4 if there is none [default: all]
+    #[arg(value_name = "NUMBER")]
+    pub(crate) seq: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -276,8 +337,8 @@ const LIVE_ONLY: [&str; 5] = ["queue", "policy", "buffer", "last", "every"];
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Stored messages")]
 pub(crate) struct Replay {
-    /// Start with stored messages: first, new, a sequence number, an age (10m) or a UTC time (2026-03-01 08:00)
-    #[arg(long, value_name = "START", value_parser = parse_start, conflicts_with_all = LIVE_ONLY)]
+    /// Start with stored messages: first, last (of each topic), new, a sequence number, an age (10m) or a UTC time (2026-03-01 08:00)
+    #[arg(long, value_name = "START", value_parser = parse_from, conflicts_with_all = LIVE_ONLY)]
     pub(crate) from: Option<Start>,
     /// Stop at the end of the stored messages
     #[arg(long, requires = "from", conflicts_with = "consumer")]
@@ -288,6 +349,10 @@ pub(crate) struct Replay {
     pub(crate) consumer: Option<String>,
     #[command(flatten)]
     pub(crate) redelivery: Redelivery,
+}
+
+fn parse_from(text: &str) -> Result<Start, String> {
+    if text.trim() == "last" { Ok(Start::Last) } else { parse_start(text).map_err(|error| format!("{error}, or last")) }
 }
 
 /// People write a space after the comma.

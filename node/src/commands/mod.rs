@@ -71,6 +71,8 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Kv(command) => block_on(streams::kv::run(command, common, output)),
         Command::Queue(command) => block_on(streams::queue::run(command, common, output)),
         Command::Bench(Bench::Replay { stream }) => block_on(bench::streams::replay(&stream, &common, output)),
+        Command::Bench(Bench::Fill(fill)) => block_on(bench::growth::fill(&fill, &common, output)),
+        Command::Bench(Bench::Read(read)) => block_on(bench::growth::read(&read, &common, output)),
         Command::Bench(Bench::Call(call)) => block_on(bench::call::run(&call, &common, output)),
         Command::Bench(Bench::Serve(serve)) => block_on(bench::serve::run(&serve, &common, output)),
         Command::Bench(Bench::Pub(publish)) => block_on(with_node(publish.embed.as_deref(), common, async |common| {

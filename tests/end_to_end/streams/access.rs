@@ -1,11 +1,11 @@
 //! Permissions for stored messages.
 
 use anyhow::Result;
-use sinew_client::streams::{Rejection, Start, StreamError};
+use sinew_client::streams::{DEAD_LETTERS, Rejection, Start, StreamConfig, StreamError};
 use sinew_client::{Client, Identity};
 use sinew_tests::{PATIENCE, Place, Site, User, soon};
 
-use super::support::read;
+use super::support::{read, take};
 
 #[tokio::test]
 async fn stored_messages_need_the_permissions_of_live_ones() -> Result<()> {
@@ -66,5 +66,50 @@ async fn stored_messages_need_the_permissions_of_live_ones() -> Result<()> {
     applied?;
     assert!(is_denied(message.unwrap_err().downcast().ok()));
     assert!(job?.is_none() && is_denied(worker.end_reason()));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_index_hides_denied_topics_and_only_managers_purge() -> Result<()> {
+    let (user, site) = (User::at(&Place::Host)?, Site::loopback(1).remove(0));
+    user.ok(&format!("sinew realm new shop --dir secrets --at {}", site.address)).await?;
+    let node =
+        site.launch(&[], &["--set", &format!("join_file={}", user.path("secrets/join").display())])?.start().await?;
+    user.ok("sinew grant admin --manage > --publish > --subscribe > --publish $queue.> --subscribe $queue.>").await?;
+    user.ok("sinew grant clerk --manage jobs --subscribe orders.> --subscribe $dead.> --deny subscribe=orders.m.>")
+        .await?;
+    let connect = async |name: &str| {
+        let builder = Client::builder().identity(Identity::load(&user.path(name))?).server(node.url("tls"));
+        anyhow::Ok(builder.stream_timeout(PATIENCE).connect().await?)
+    };
+    let (admin, clerk) = (connect("admin.id").await?, connect("clerk.id").await?);
+    admin.create_stream(StreamConfig::new("orders", ["orders.>"])).await?;
+    // The hidden topics fill several pages, and the last messages are theirs.
+    let (mut receipts, hidden) = (Vec::new(), (0..4_000).map(|number| format!("orders.m.{number:0200}")));
+    for topic in ["orders.a".to_owned(), "orders.z".to_owned()].into_iter().chain(hidden) {
+        receipts.push(admin.message(topic).send_durable().await?);
+    }
+    futures::future::try_join_all(receipts).await?;
+
+    let orders = clerk.stream("orders");
+    assert_eq!(orders.topics().await?.iter().map(|row| &row.topic).collect::<Vec<_>>(), ["orders.a", "orders.z"]);
+    assert!(orders.get(3).await?.is_none());
+    let mut reader = orders.read(Start::Last).await?;
+    assert_eq!([read(&mut reader).await?.seq(), read(&mut reader).await?.seq()], [1, 2]);
+    admin.stream("orders").purge().from_seq(6).await?;
+    assert_eq!(orders.last().await?.map(|last| last.seq()), Some(2));
+
+    let is_denied = |error| matches!(error, Some(StreamError::Rejected(Rejection::Denied(_))));
+    assert!(is_denied(orders.purge().await.err()));
+    assert!(is_denied(orders.clone().filter("hr.>").topics().await.err()));
+    for name in ["jobs", "mails"] {
+        let queue = admin.queue(name).await?;
+        queue.push("a").await?;
+        take(&mut queue.messages().await?).await?.term().await?;
+    }
+    assert!(is_denied(clerk.dead_letters("mails").discard().await.err()));
+    assert!(is_denied(clerk.stream(DEAD_LETTERS).filter("$dead.*.workers").purge().await.err()));
+    assert_eq!(clerk.dead_letters("jobs").requeue().await?, 0, "it may not read the job");
+    assert_eq!(clerk.dead_letters("jobs").discard().await?, 1);
     Ok(())
 }

@@ -87,3 +87,56 @@ async fn keys_and_jobs_survive_a_kill() -> Result<()> {
     ];
     script(&user, &node.kill_and_restart(&[]).await?, &after).await
 }
+
+#[tokio::test]
+async fn messages_keys_and_dead_letters_are_found_and_removed() -> Result<()> {
+    let steps = [
+        ("stream create orders", 0, ""),
+        ("stream get orders", 4, "orders has no message"),
+        ("pub orders.new n{{n}} --template --count 3 --level durable", 0, ""),
+        ("pub orders.paid p{{n}} --template --count 2 --level durable", 0, ""),
+        ("stream get orders", 0, "p2\n"),
+        ("stream get orders 2 --json", 0, r#""payload":"n2""#),
+        ("stream get orders --match *.new --raw", 0, "n3"),
+        ("stream get orders 4 --match *.new", 4, "no message 4 on *.new"),
+        ("stream topics orders", 0, "orders.new   3         3\norders.paid  2         5"),
+        ("sub orders.> --from last --no-follow", 0, "n3\np2\n"),
+        ("sub orders.> --from last --consumer billing", 2, "only a reader"),
+        ("stream purge orders --match orders.new --keep-newest 1", 0, "removed 2 messages"),
+        ("stream purge orders --from-seq 4 --to-seq 4 --json", 0, r#""messages":1"#),
+        ("sub orders.> --from first --no-follow", 0, "n3\np2\n"),
+        ("stream purge orders", 0, "removed 2 messages"),
+        ("stream purge nothing", 4, "named nothing"),
+        ("kv put config/a on", 0, ""),
+        ("kv purge config/a --if-revision 7", 1, "the current revision is 1"),
+        ("kv purge config/a", 0, "purged, revision 2"),
+        ("kv purge orders/a", 1, "orders is a stream, not a bucket"),
+        ("queue push jobs a", 0, ""),
+        ("queue work jobs --exec false --max-deliveries 1 --count 1", 0, ""),
+        ("queue requeue jobs 2", 4, "jobs has no dead letter 2"),
+        ("queue requeue jobs", 0, "requeued 1 dead letter"),
+        ("queue work jobs --exec false --count 1", 0, "job 2 failed"),
+        ("queue drop-dead jobs 2 --json", 0, r#""letters":1"#),
+        ("stream topics dead-letters", 0, "no messages"),
+    ];
+    script(&User::at(&Place::Host)?, &Node::start(&[]).await?, &steps).await
+}
+
+#[tokio::test]
+async fn the_benchmark_reads_what_it_has_filled_in() -> Result<()> {
+    let steps = [
+        ("stream create big", 0, ""),
+        ("bench fill big --count 50 --spread 10", 0, r#""sent":50"#),
+        ("bench fill big --count 50 --spread 10 --with ids", 0, r#""sent":50"#),
+        ("stream topics big --json", 0, r#""messages":10"#),
+        ("bench read big --count 20", 0, r#""reads":20"#),
+        ("bench read big --count 20 --by reader", 0, r#""reads":20"#),
+        ("kv create keys", 0, ""),
+        ("bench fill keys --count 50 --with keys", 0, ""),
+        ("bench read keys --count 20 --by key", 0, r#""reads":20"#),
+        ("queue create jobs", 0, ""),
+        ("bench fill jobs --count 50 --with delayed-jobs", 0, ""),
+        ("queue ls --json", 0, r#""pending":50"#),
+    ];
+    script(&User::at(&Place::Host)?, &Node::start(&[]).await?, &steps).await
+}

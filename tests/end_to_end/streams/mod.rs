@@ -4,5 +4,6 @@ mod access;
 mod checkers;
 mod commands;
 mod failures;
+mod index;
 mod sdk;
 mod support;

@@ -13,6 +13,7 @@ use super::manage::check_kind;
 use super::message::{StoredMessage, Unread};
 use super::publish::{StoreOptions, long_millis};
 use super::reader::{ReadEvent, Reader, first_fetch};
+use super::scope::scope_of;
 use crate::client::Client;
 use crate::publisher::plain_entry;
 
@@ -88,12 +89,19 @@ impl Bucket {
             key: key.to_owned(),
             value: value.as_ref().to_vec(),
             options: StoreOptions::default(),
+            purges: false,
         }
     }
 
     /// Deletes the key when the result is awaited. Its history is kept for another hour.
     pub fn delete(&self, key: &str) -> Put {
         Put { options: StoreOptions { delete: true, ..StoreOptions::default() }, ..self.put(key, []) }
+    }
+
+    /// Deletes the key and removes its history, when the result is awaited. Only the deletion remains, for watches. Needs
+    /// the permission `manage` for the bucket. After an error the key may be deleted and still have its history.
+    pub fn purge(&self, key: &str) -> Put {
+        Put { purges: true, ..self.delete(key) }
     }
 
     /// Yields the current values of the keys that match `pattern`, and then every change.
@@ -134,13 +142,14 @@ impl Bucket {
     }
 }
 
-/// A change of a key that is not yet stored. Created by [`Bucket::put`] and [`Bucket::delete`].
+/// A change of a key that is not yet stored. Created by [`Bucket::put`], [`Bucket::delete`] and [`Bucket::purge`].
 #[must_use = "does nothing until awaited"]
 pub struct Put {
     bucket: Bucket,
     key: String,
     value: Vec<u8>,
     options: StoreOptions,
+    purges: bool,
 }
 
 impl Put {
@@ -164,9 +173,17 @@ impl IntoFuture for Put {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let topic = self.bucket.topic(&self.key)?;
-            let receipt = self.bucket.client.shared().store(&topic, &plain_entry(&self.value), self.options).await?;
-            Ok(receipt.await?.seq)
+            let (client, topic, mut history) = (&self.bucket.client, self.bucket.topic(&self.key)?, None);
+            if self.purges {
+                let info = client.stream_info(&self.bucket.name).await?;
+                check_kind(&info, StreamKind::Bucket)?;
+                client.check_purge(history.insert(scope_of(&info, std::slice::from_ref(&topic)))).await?;
+            }
+            let revision = client.shared().store(&topic, &plain_entry(&self.value), self.options).await?.await?.seq;
+            if let Some(history) = history {
+                client.purge_range(&history, 1..=revision.saturating_sub(1), u64::MAX).await?;
+            }
+            Ok(revision)
         })
     }
 }

@@ -5,7 +5,9 @@
 //! | store a message | [`Draft::durable`](crate::Draft::durable); [`Publisher::send_durable`](crate::Publisher::send_durable) for high rates |
 //! | create, list and change streams | [`Client::create_stream`](crate::Client::create_stream), [`Client::streams`](crate::Client::streams), [`Stream`] |
 //! | replay messages | [`Stream::read`] |
+//! | get one message, count messages per topic, remove messages | [`Stream::get`], [`Stream::last`], [`Stream::topics`], [`Stream::purge`] |
 //! | share messages among workers | [`Stream::consumer`], [`Client::queue`](crate::Client::queue) |
+//! | requeue or drop dead letters | [`Client::dead_letters`](crate::Client::dead_letters) |
 //! | read and write keys | [`Client::bucket`](crate::Client::bucket) |
 //!
 //! The client repeats each request after a reconnect or a change of leader, until
@@ -15,14 +17,17 @@
 //! A write whose future is dropped may still be executed. All reads are cancel safe.
 
 mod bucket;
+mod dead;
 pub(crate) mod error;
 mod manage;
 mod message;
 mod publish;
+mod purge;
 mod queue;
 mod reader;
 mod receipt;
 mod requests;
+mod scope;
 mod staleness;
 mod stream;
 pub(crate) mod table;
@@ -30,15 +35,17 @@ mod worker;
 mod writes;
 
 pub use bucket::{Bucket, Entry, Put, Watch, WatchEvent};
+pub use dead::DeadLetters;
 pub use error::{StreamError, UnknownOutcome};
 pub use manage::Replicas;
 pub use message::StoredMessage;
+pub use purge::Purge;
 pub use queue::{Push, Queue};
 pub use reader::{ReadEvent, Reader};
 pub use receipt::{Confirmation, Receipt, Stored};
 pub use sinew_wire::stream::{
     ConsumerConfig, ConsumerInfo, DEAD_LETTERS, Rejection, Start, StreamConfig, StreamInfo, StreamKind, StreamLimit,
-    WhenFull,
+    TopicInfo, WhenFull,
 };
 pub use stream::Stream;
 pub use worker::{Consumer, Delivery, Worker};

@@ -1,7 +1,9 @@
 //! Reads a stream in order.
 
+use std::collections::VecDeque;
+
 use futures::future::OptionFuture;
-use sinew_wire::stream::{Fetch, Request, Start, StreamInfo};
+use sinew_wire::stream::{Fetch, Request, Scope, Start, StreamInfo, Which};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
@@ -9,6 +11,9 @@ use super::message::{StoredMessage, Unread};
 use super::requests::Answer;
 use super::staleness::next_change;
 use crate::client::Client;
+
+/// The sequence numbers in one request. They fit its head together with the longest filter.
+const SELECT_NUMBERS: usize = 2_048;
 
 /// What a [`Reader`] yields.
 #[derive(Debug, Clone)]
@@ -32,6 +37,8 @@ pub enum ReadEvent {
 /// It holds at most two pages of 256 KiB. The rest stays on the node's disk, so a slow reader delays nobody.
 pub struct Reader {
     client: Client,
+    /// The messages to yield before those of `fetch`, ascending.
+    selected: VecDeque<u64>,
     fetch: Fetch,
     /// Whether a replica must answer within the client's timeout.
     finite: bool,
@@ -75,15 +82,36 @@ pub(super) fn first_fetch(info: StreamInfo, filter: Vec<String>, start: Start) -
     }
 }
 
+fn next_request(selected: &VecDeque<u64>, fetch: &Fetch) -> Request {
+    if selected.is_empty() {
+        return Request::Fetch(fetch.clone());
+    }
+    let Fetch { stream, stream_id, topics, filtered, .. } = fetch.clone();
+    let numbers = selected.iter().copied().take(SELECT_NUMBERS).collect();
+    Request::Select(Scope { stream, stream_id, topics, filtered }, Which::Numbers(numbers))
+}
+
 impl Reader {
     /// Fetches the first page, so that a missing permission is reported at once.
     pub(super) async fn open(client: Client, fetch: Fetch, finite: bool, is_stale: bool) -> Result<Self, StreamError> {
-        let first = client.shared().ask(&Request::Fetch(fetch.clone())).await;
+        Self::open_after(client, VecDeque::new(), fetch, finite, is_stale).await
+    }
+
+    /// Like [`Reader::open`], but begins with the messages of the `selected` numbers.
+    pub(super) async fn open_after(
+        client: Client,
+        selected: VecDeque<u64>,
+        fetch: Fetch,
+        finite: bool,
+        is_stale: bool,
+    ) -> Result<Self, StreamError> {
+        let first = client.shared().ask(&next_request(&selected, &fetch)).await;
         let mut reader = Self {
             is_stale,
             reported_stale: false,
             stale_changed: next_change(client.shared(), &fetch.stream, is_stale),
             client,
+            selected,
             fetch,
             finite,
             request: None,
@@ -144,12 +172,21 @@ impl Reader {
     }
 
     fn request(&mut self) {
-        self.request.get_or_insert_with(|| self.client.shared().poll(Request::Fetch(self.fetch.clone()), self.finite));
+        self.request
+            .get_or_insert_with(|| self.client.shared().poll(next_request(&self.selected, &self.fetch), self.finite));
     }
 
     fn accept(&mut self, answer: Answer) -> Result<(), StreamError> {
         let (unread, page) = Unread::decode(answer?)?;
-        (self.unread, self.missed, self.fetch.from) = (unread, page.missed, page.next);
+        (self.unread, self.missed) = (unread, page.missed);
+        if !self.selected.is_empty() {
+            let done =
+                if page.at_end { self.selected.len() } else { self.selected.partition_point(|seq| *seq < page.next) };
+            self.selected.drain(..done.min(SELECT_NUMBERS));
+            self.request();
+            return Ok(());
+        }
+        self.fetch.from = page.next;
         // The replica that answers may be behind the one that reported `live_after`.
         let is_behind = page.next <= self.fetch.live_after;
         if self.phase == Phase::Replaying && page.at_end && !is_behind {

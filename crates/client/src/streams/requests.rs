@@ -75,6 +75,9 @@ impl Shared {
             if state.phase != LinkPhase::Up {
                 return Err(StreamError::from(Rejection::Unavailable(NOT_CONNECTED.to_owned())));
             }
+            if state.streams.outdated && matches!(request, Request::Select(..) | Request::Topics(..)) {
+                return Err(Rejection::outdated("the node").into());
+            }
             state.streams.last_read += 1;
             state.streams.reads.insert(state.streams.last_read, sender);
             state.batch.frames(|out| stream::encode_frame(state.streams.last_read, request, entries, out));
@@ -159,7 +162,7 @@ impl State {
 }
 
 /// The node would close the connection on a much larger request.
-fn check_size(head: &impl serde::Serialize) -> Result<(), Rejection> {
+pub(super) fn check_size(head: &impl serde::Serialize) -> Result<(), Rejection> {
     let fits = sinew_wire::codec::encode(head).len() <= MAX_REQUEST_HEAD / 2;
     if fits { Ok(()) } else { Err(Rejection::Invalid("the names and patterns in the request are too long".to_owned())) }
 }

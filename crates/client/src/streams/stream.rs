@@ -1,9 +1,12 @@
 //! The handle of one stream.
 
-use sinew_wire::stream::{ConsumerInfo, Operation, Start, StreamInfo};
+use sinew_wire::stream::{ConsumerInfo, Operation, Start, StreamInfo, TopicInfo, Which};
 
 use super::error::StreamError;
+use super::message::StoredMessage;
+use super::purge::Purge;
 use super::reader::{Reader, first_fetch};
+use super::scope::scope_of;
 use super::worker::Consumer;
 use crate::client::Client;
 
@@ -25,18 +28,48 @@ impl Client {
 }
 
 impl Stream {
-    /// Limits readers and consumers to the topics that match `pattern`. Call it up to 16 times to add patterns.
+    /// Limits reads, consumers and purges to the topics that match `pattern`. Call it up to 16 times to add patterns.
     #[must_use]
     pub fn filter(mut self, pattern: impl Into<String>) -> Self {
         self.filter.push(pattern.into());
         self
     }
 
-    /// Reads the messages from `start` on, and then the new ones. Works while any one replica is running.
+    /// Reads the messages from `start` on, and then the new ones. Works while any one replica is running, except that
+    /// [`Start::Last`] needs a leader to begin. It also holds 8 bytes for each topic.
     #[doc(alias = "replay")]
     pub async fn read(&self, start: Start) -> Result<Reader, StreamError> {
         let (info, is_stale) = self.client.find_stream(&self.name).await?;
-        Reader::open(self.client.clone(), first_fetch(info, self.filter.clone(), start), false, is_stale).await
+        let (scope, mut numbers) = (scope_of(&info, &self.filter), Vec::new());
+        if start == Start::Last {
+            self.client.visit_topics(&scope, info.last_seq, false, |row| numbers.push(row.last_seq)).await?;
+            numbers.sort_unstable();
+        }
+        let fetch = first_fetch(info, self.filter.clone(), start);
+        Reader::open_after(self.client.clone(), numbers.into(), fetch, false, is_stale).await
+    }
+
+    /// The message with this sequence number, if it is stored and matches the filter.
+    pub async fn get(&self, seq: u64) -> Result<Option<StoredMessage>, StreamError> {
+        self.client.select(scope_of(&self.info().await?, &self.filter), Which::Numbers(vec![seq])).await
+    }
+
+    /// The newest message that matches the filter.
+    pub async fn last(&self) -> Result<Option<StoredMessage>, StreamError> {
+        self.client.select(scope_of(&self.info().await?, &self.filter), Which::Last(u64::MAX)).await
+    }
+
+    /// The topics that match the filter and have messages, sorted. Counting takes time in proportion to the messages.
+    #[doc(alias = "subjects")]
+    pub async fn topics(&self) -> Result<Vec<TopicInfo>, StreamError> {
+        let (info, mut topics) = (self.info().await?, Vec::new());
+        self.client.visit_topics(&scope_of(&info, &self.filter), u64::MAX, true, |row| topics.push(row)).await?;
+        Ok(topics)
+    }
+
+    /// Removes the messages that match the filter when the result is awaited. Needs the permission `manage`.
+    pub fn purge(&self) -> Purge {
+        Purge::new(self.client.clone(), self.name.clone(), self.filter.clone())
     }
 
     /// Names a consumer: a stored position that workers share. [`Consumer::messages`] creates it if necessary.

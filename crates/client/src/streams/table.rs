@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
+use sinew_wire::Features;
 use sinew_wire::stream::{Rejection, Response};
 use tokio::sync::{Notify, oneshot};
 
@@ -24,6 +25,8 @@ pub(crate) struct StreamTable {
     pub(crate) due: bool,
     /// Whether the node supports streams; `None` while disconnected.
     pub(super) supported: Option<bool>,
+    /// The node lacks [`Features::STREAM_TOPICS`], and would close the connection on such a request.
+    pub(super) outdated: bool,
     pub(super) writes: Writes,
     pub(super) signals: Arc<WriteSignals>,
     /// A task runs the timers of the writes.
@@ -37,8 +40,9 @@ pub(crate) struct StreamTable {
 }
 
 impl StreamTable {
-    pub(crate) fn attach(&mut self, supported: bool) {
-        self.supported = Some(supported);
+    pub(crate) fn attach(&mut self, features: Features) {
+        self.supported = Some(features.contains(Features::STREAMS));
+        self.outdated = !features.contains(Features::STREAM_TOPICS);
         self.update_due();
     }
 
@@ -62,7 +66,7 @@ impl StreamTable {
     /// Encodes the writes that are due. The writer calls it as late as possible, so that runs grow meanwhile.
     pub(crate) fn send(&mut self, out: &mut BytesMut) {
         self.due = false;
-        self.writes.send(out);
+        self.writes.send(out, self.outdated);
     }
 
     /// Encodes the last writes before the link's goodbye.

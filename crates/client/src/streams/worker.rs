@@ -63,6 +63,9 @@ impl Consumer {
     /// # Errors
     /// The stream does not exist, the consumer has another filter, or the client may not subscribe to all its topics.
     pub async fn messages(self) -> Result<Worker, StreamError> {
+        if self.start == Start::Last {
+            return Err(Rejection::consumer_from_last().into());
+        }
         let (consumer, filtered) = self.resolve().await?;
         let Self { start, ack_wait, max_deliveries, .. } = self;
         let create = Operation::Consume { consumer: consumer.clone(), filtered, start, ack_wait, max_deliveries };

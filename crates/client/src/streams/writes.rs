@@ -47,6 +47,8 @@ struct Write {
     entries: BytesMut,
     created: Instant,
     result: oneshot::Sender<Result<Appended, StreamError>>,
+    /// Gets a successful response that says more than `result` can.
+    response: Option<oneshot::Sender<Response>>,
     in_flight: bool,
     /// A copy was sent and never answered.
     uncertain: bool,
@@ -101,10 +103,30 @@ impl Writes {
         self.growing = may_grow.then(|| ticket.clone());
         self.bytes += entries.len();
         self.last_number += 1;
-        let write =
-            Write { operation, entries, created: now, result, in_flight: false, uncertain: false, overdue: false };
+        let write = Write {
+            operation,
+            entries,
+            created: now,
+            result,
+            response: None,
+            in_flight: false,
+            uncertain: false,
+            overdue: false,
+        };
         self.open.insert(self.last_number, write);
         Receipt { ticket, position: 0 }
+    }
+
+    /// Adds a write without a message. If it succeeds, `response` gets the node's answer.
+    pub(super) fn push_asking(
+        &mut self,
+        operation: Operation,
+        response: oneshot::Sender<Response>,
+        now: Instant,
+    ) -> Receipt {
+        let receipt = self.push(operation, None, false, now);
+        self.open.entry(self.last_number).and_modify(|write| write.response = Some(response));
+        receipt
     }
 
     /// Adds a message without options to the last write, if that is an unsent run on the same topic.
@@ -154,10 +176,15 @@ impl Writes {
         (!held).then(|| Sequence { number, previous: previous(), oldest })
     }
 
-    pub(super) fn send(&mut self, out: &mut BytesMut) {
+    /// Fails the purges instead if the node is `outdated`.
+    pub(super) fn send(&mut self, out: &mut BytesMut, outdated: bool) {
         while let Some(sequence) = self.sendable()
             && let Some(write) = self.open.get_mut(&sequence.number)
         {
+            if outdated && matches!(write.operation, Operation::Purge(_)) {
+                self.abandon(sequence.number, Rejection::outdated("the node").into());
+                continue;
+            }
             let request = Request::Write(sequence, write.operation.clone());
             encode_frame(WRITE_ID | sequence.number, &request, &write.entries, out);
             write.in_flight = true;
@@ -182,7 +209,10 @@ impl Writes {
             Response::NotExecuted(rejection) => self.abandon(number, rejection.into()),
             Response::Rejected(rejection) => self.finish(number, Err(rejection.into())),
             Response::Appended(appended) => self.finish(number, Ok(appended)),
-            _ => self.finish(number, Ok(Appended { messages: 1, ..Appended::default() })),
+            other => {
+                let _cancelled = write.response.take().map(|asking| asking.send(other));
+                self.finish(number, Ok(Appended { messages: 1, ..Appended::default() }));
+            }
         }
         (self.failures, self.problem) = (0, None);
     }

@@ -5,7 +5,8 @@ use sinew_access::{Denied, Permit, Verb};
 use sinew_stream::parse_patterns;
 use sinew_topic::{is_reserved, overlaps, validate_topic};
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_PREFIX, Operation, Rejection, Request, Response, StreamConfig, StreamInfo, check_name,
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Operation, Rejection, Request, Response, Scope, Start, StreamConfig,
+    StreamInfo, TopicQuery, Which, check_name,
 };
 
 use super::errand::Answer;
@@ -22,7 +23,7 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
     match request {
         Request::Write(_, operation) => check_operation(permit, operation),
         Request::Fetch(fetch) => check_patterns(permit, &fetch.topics, false),
-        Request::Select(scope, _) | Request::Topics(scope, _) => check_patterns(permit, &scope.topics, true),
+        Request::Select(scope, _) | Request::Topics(scope, _) => check_patterns(permit, &scope.topics, false),
         Request::Pull(pull) => check_consumer(permit, &pull.consumer),
         Request::Get { topic, .. } => check_topic(permit, Verb::Subscribe, topic),
         Request::List(list) => list.name.as_deref().map_or(Ok(()), check_name),
@@ -40,9 +41,10 @@ fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejecti
         }
         Operation::Append(append) => check_topic(permit, Verb::Publish, &append.topic),
         Operation::Create(config) | Operation::Update(config) => check_config(permit, config),
-        Operation::Purge(purge) => check_manage(permit, &purge.scope.stream),
         Operation::Remove(stream) => check_manage(permit, stream),
         Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),
+        Operation::Purge(purge) => check_purge(permit, &purge.scope),
+        Operation::Consume { start: Start::Last, .. } => Err(Rejection::consumer_from_last()),
         Operation::Consume { consumer, .. } | Operation::Ack { consumer, .. } | Operation::Release { consumer, .. } => {
             check_consumer(permit, consumer)
         }
@@ -52,6 +54,18 @@ fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejecti
 fn check_manage(permit: &Permit, stream: &str) -> Result<(), Rejection> {
     check_name(stream)?;
     permit.check(Verb::Manage, stream).map_err(denied)
+}
+
+/// Whoever manages a stream may also remove its dead letters.
+fn check_purge(permit: &Permit, scope: &Scope) -> Result<(), Rejection> {
+    parse_patterns(&scope.topics)?;
+    if scope.stream != DEAD_LETTERS || !scope.filtered || permit.may(Verb::Manage, DEAD_LETTERS) {
+        return check_manage(permit, &scope.stream);
+    }
+    scope.topics.iter().try_for_each(|pattern| {
+        let source = pattern.strip_prefix(DEAD_PREFIX).and_then(|rest| rest.split('.').next());
+        check_manage(permit, source.filter(|name| check_name(name).is_ok()).unwrap_or(DEAD_LETTERS))
+    })
 }
 
 /// A stream receives every message on its topics, so no `deny` may overlap them.
@@ -84,13 +98,20 @@ fn check_patterns(permit: &Permit, patterns: &[String], as_group: bool) -> Resul
         .try_for_each(|pattern| permit.check_subscription(pattern, as_group).map_err(denied))
 }
 
-pub(super) fn filter_answer(permit: &Permit, request: &Request, answer: &mut Answer) -> Result<(), Rejection> {
+/// Returns a request to make in place of answering, if the answer could only tell the client to continue at a topic that
+/// it may not see.
+pub(super) fn filter_answer(
+    permit: &Permit,
+    request: &Request,
+    answer: &mut Answer,
+) -> Result<Option<Request>, Rejection> {
     if permit.is_unrestricted() {
-        return Ok(());
+        return Ok(None);
     }
     match (&mut answer.response, request) {
         (Response::Page(page), _) => {
             let (mut allowed, rest) = (BytesMut::new(), &mut answer.entries);
+            let found = page.runs.first().map(|run| run.first_seq);
             page.runs.retain(|run| {
                 let entries = rest.split_to(rest.len().min(run.bytes as usize));
                 // A dead letter has the content of its original, so it needs the permission for both topics.
@@ -101,6 +122,19 @@ pub(super) fn filter_answer(permit: &Permit, request: &Request, answer: &mut Ans
                     .is_some()
             });
             answer.entries = allowed.freeze();
+            if let (Request::Select(_, Which::Last(_)), Some(hidden), []) = (request, found, page.runs.as_slice()) {
+                (page.next, page.at_end) = (hidden.saturating_sub(1), hidden <= 1);
+            }
+        }
+        (Response::Topics(rows, next), Request::Topics(scope, query)) => {
+            rows.retain(|row| permit.may(Verb::Subscribe, &row.topic));
+            if let Some(hidden) = next.take_if(|(topic, _)| !permit.may(Verb::Subscribe, topic)) {
+                let Some(last) = rows.last() else {
+                    let query = TopicQuery { after: Some(hidden), ..*query };
+                    return Ok(Some(Request::Topics(scope.clone(), query)));
+                };
+                *next = Some((last.topic.clone(), u64::MAX));
+            }
         }
         (Response::Streams(streams, _), Request::List(list)) if list.name.is_none() && list.pattern.is_none() => {
             streams.retain(|stream| may_see(permit, stream));
@@ -116,7 +150,7 @@ pub(super) fn filter_answer(permit: &Permit, request: &Request, answer: &mut Ans
         }
         _ => {}
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Whether the client may manage the stream, or use some of its topics.

@@ -3,6 +3,7 @@
 //! Its writes have no numbers, so the log keeps nothing for the client. Its workers outlive their requests, and hold a
 //! message until they acknowledge it or time out.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -34,9 +35,20 @@ impl Caller {
     /// Reads, pulls or prepares the log. Returns the response and its entries. Cancel safe; after cancelling a pull,
     /// [release](Self::release) its worker.
     pub async fn ask(&self, request: &Request) -> Result<(Response, Bytes), Rejection> {
+        let mut request = Cow::Borrowed(request);
+        loop {
+            let mut answer = self.answer(&request).await?;
+            match filter_answer(&self.permit, &request, &mut answer)? {
+                Some(further) => request = Cow::Owned(further),
+                None => return Ok((accepted(answer.response)?, answer.entries)),
+            }
+        }
+    }
+
+    async fn answer(&self, request: &Request) -> Result<Answer, Rejection> {
         check_request(&self.permit, request)?;
         let generation = self.permit.generation();
-        let mut answer = match request.clone() {
+        let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
                 Response::Replicas(self.context.local.log.ensure(replicas, &without).await?).into()
             }
@@ -46,8 +58,7 @@ impl Caller {
         if self.permit.generation() != generation {
             check_request(&self.permit, request)?;
         }
-        filter_answer(&self.permit, request, &mut answer)?;
-        Ok((accepted(answer.response)?, answer.entries))
+        Ok(answer)
     }
 
     /// Executes an operation that carries no message.

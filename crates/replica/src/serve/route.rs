@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_stream::Item;
-use sinew_wire::PeerId;
-use sinew_wire::stream::{self, Rejection, Response};
+use sinew_wire::stream::{self, Operation, Rejection, Request, Response};
+use sinew_wire::{Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -86,6 +86,13 @@ fn defer(local: &Local, reply: Reply) {
     reply.send(Response::unavailable("the node has too many open requests"));
 }
 
+fn uses_topic_index(errand: &Errand) -> bool {
+    match errand {
+        Errand::Read(request) => matches!(request, Request::Select(..) | Request::Topics(..)),
+        Errand::Propose(item) => matches!(item.operation(), Some(Operation::Purge(_))),
+    }
+}
+
 /// Keeps one channel to its target, from the first errand on.
 struct Forwarder {
     local: Arc<Local>,
@@ -146,6 +153,11 @@ impl Forwarder {
         let send = async {
             for id in 0.. {
                 let (errand, entries, reply) = if first.is_some() { first.take() } else { self.errands.recv().await }?;
+                // An earlier release would close the channel, and interrupt the requests of all clients.
+                if uses_topic_index(&errand) && self.local.log.lacks(peer, Features::STREAM_TOPICS) {
+                    reply.send(Rejection::outdated(&format!("the replica on node {}", peer.short())));
+                    continue;
+                }
                 if open.lock().len() >= MAX_CHANNEL_ERRANDS {
                     defer(&self.local, reply);
                     continue;

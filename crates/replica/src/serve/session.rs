@@ -239,10 +239,17 @@ impl Task {
     }
 
     fn answer(&mut self, errand: u64, mut answer: Answer) {
-        let Some(open) = self.open.remove(&errand) else { return };
+        let Some(mut open) = self.open.remove(&errand) else { return };
         let allowed =
             still_allowed(&self.permit, &open).and_then(|()| filter_answer(&self.permit, &open.request, &mut answer));
-        let answer = allowed.map_or_else(Answer::from, |()| answer);
+        let answer = match allowed {
+            Ok(None) => answer,
+            Ok(Some(further)) => {
+                open.request = further;
+                return self.request(open);
+            }
+            Err(rejection) => rejection.into(),
+        };
         self.outbox.send(open.id, &answer.response, answer.entries);
         let Request::Write(_, operation) = &open.request else { return };
         self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
@@ -307,6 +314,9 @@ impl Task {
 
 /// Checks a read again if the permissions have changed since it arrived.
 fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
-    let is_read = matches!(open.request, Request::Fetch(_) | Request::Pull(_) | Request::Get { .. });
+    let is_read = matches!(
+        open.request,
+        Request::Fetch(_) | Request::Pull(_) | Request::Get { .. } | Request::Select(..) | Request::Topics(..)
+    );
     if is_read && open.generation != permit.generation() { check_request(permit, &open.request) } else { Ok(()) }
 }

@@ -20,6 +20,12 @@ pub const DURABLE_INSTANCE: u64 = u64::from_be_bytes(*b"durable!");
 /// The name of a queue's only consumer.
 pub const QUEUE_CONSUMER: &str = "workers";
 
+/// The id under which a dead letter is stored again, so that a repeated request does not store it twice. It includes the
+/// id of the stream of dead letters, because a new one counts from 1 again.
+pub fn requeue_id(stream_id: u64, seq: u64) -> String {
+    format!("dead-letter.{stream_id}.{seq}")
+}
+
 /// Checks the name of a stream or a consumer, which must be usable as one token of a topic.
 pub fn check_name(name: &str) -> Result<(), Rejection> {
     if (1..=64).contains(&name.len()) && name.chars().all(|c| c.is_alphanumeric() || c == '-' || c == '_') {
@@ -130,6 +136,8 @@ pub enum Start {
     Seq(u64),
     /// At the first message stored at or after this time, in milliseconds since 1970.
     TimeMs(u64),
+    /// With the last message of each topic, and then at the next one that will be stored. Not for consumers.
+    Last,
 }
 
 /// The settings of a consumer.

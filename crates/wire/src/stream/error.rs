@@ -38,7 +38,7 @@ pub enum Rejection {
     #[error("{0} has no room for this message: it is limited by keep-count or keep-bytes")]
     Full(String),
     /// A fixed limit was reached.
-    #[error("the limit of {allowed} {limit} is reached")]
+    #[error("the limit of {allowed} {limit} is reached{}", .limit.remedy())]
     Limit {
         /// Which limit.
         limit: StreamLimit,
@@ -67,6 +67,18 @@ impl Rejection {
             "the consumer {consumer} receives {}: use that filter, or another name",
             topics.join(" ")
         ))
+    }
+
+    /// This node lacks [`crate::Features::STREAM_TOPICS`].
+    #[doc(hidden)]
+    pub fn outdated(node: &str) -> Self {
+        Self::Store(format!("{node} is too old to get single messages, list topics or purge: upgrade it"))
+    }
+
+    /// A consumer was to start at [`super::Start::Last`], which the log does not know.
+    #[doc(hidden)]
+    pub fn consumer_from_last() -> Self {
+        Self::Invalid("only a reader can start with the last message of each topic, and no consumer".to_owned())
     }
 }
 
@@ -100,6 +112,14 @@ impl StreamLimit {
             Self::Clients => 100_000,
             Self::OpenWrites => 1_024,
             Self::Runs => 20_000_000,
+        }
+    }
+
+    /// Only logs of an earlier format have the limits on keys, ids and runs.
+    const fn remedy(self) -> &'static str {
+        match self {
+            Self::Keys | Self::Ids | Self::Runs => ": `sinew store upgrade` lifts it",
+            _ => "",
         }
     }
 

@@ -17,7 +17,7 @@ mod response;
 use bytes::{BufMut, Bytes, BytesMut};
 pub use config::{
     ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, DURABLE_INSTANCE, QUEUE_CONSUMER, Start, StreamConfig, StreamKind,
-    WhenFull, check_name,
+    WhenFull, check_name, requeue_id,
 };
 pub use error::{Rejection, StreamLimit};
 pub use request::{

@@ -3,6 +3,7 @@
 mod arrivals;
 pub(super) mod call;
 pub(super) mod embedded;
+pub(super) mod growth;
 mod pace;
 mod payload;
 pub(super) mod publish;

@@ -30,6 +30,9 @@ pub(crate) async fn run(command: KvCommand, common: Common, output: Output) -> R
             write(Bucket::existing(client, &change.key.bucket).delete(&change.key.key), &change, "deleted", output)
                 .await
         }
+        KvCommand::Purge(change) => {
+            write(Bucket::existing(client, &change.key.bucket).purge(&change.key.key), &change, "purged", output).await
+        }
         KvCommand::Get { key, stale, raw } => get(client, &key, stale, raw, output).await,
         KvCommand::Ls { keys: None } => manage::list(client, Some(StreamKind::Bucket), output).await,
         KvCommand::Ls { keys: Some(keys) } => {

@@ -8,6 +8,7 @@ use sinew_client::Client;
 use sinew_client::streams::{ConsumerInfo, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
 use sinew_node::{format_duration, format_size};
 
+use super::messages;
 use super::session::with_client;
 use crate::cli::{Common, Full, StreamCommand, StreamSettings};
 use crate::commands::subscribe::stored::export;
@@ -27,6 +28,9 @@ pub(crate) async fn run(command: StreamCommand, common: Common, output: Output) 
         StreamCommand::Info { name } => info(client, &name, output).await,
         StreamCommand::Rm { name, consumer } => remove(client, &name, consumer.as_deref(), output).await,
         StreamCommand::Export { name, from } => export(client.stream(name).read(from).await?, output).await,
+        StreamCommand::Get(flags) => messages::get(client, &flags, output).await,
+        StreamCommand::Topics(matching) => messages::topics(client, &matching, output).await,
+        StreamCommand::Purge(flags) => messages::purge(client, &flags, output).await,
     })
     .await
 }

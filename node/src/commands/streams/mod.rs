@@ -2,6 +2,7 @@
 
 pub(super) mod kv;
 pub(super) mod manage;
+mod messages;
 pub(super) mod queue;
 pub(super) mod receipts;
 pub(super) mod session;

@@ -1,22 +1,25 @@
-//! `sinew queue`: adds jobs and lists queues.
+//! `sinew queue`: adds jobs, lists queues, and deals with dead letters.
 
 use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, future, stream};
+use serde_json::json;
 use sinew_client::Client;
-use sinew_client::streams::{StreamConfig, StreamKind};
+use sinew_client::streams::{DeadLetters, StreamConfig, StreamKind};
 
 use super::session::with_client;
 use super::{manage, receipts, work};
-use crate::cli::{Common, Push, QueueCommand};
+use crate::cli::{Common, Letters, Push, QueueCommand};
 use crate::commands::table::Listing;
 use crate::commands::{lines, payload};
-use crate::exit::Code;
+use crate::exit::{Code, failure};
 use crate::output::Output;
 
 pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -> Result<Code> {
     with_client(&common, "sinew queue", async |client| match command {
         QueueCommand::Push(flags) => push(client, &flags, output).await,
         QueueCommand::Work(flags) => work::run(client, &flags, output).await,
+        QueueCommand::Requeue(flags) => report(&flags, "requeued", letters(client, &flags).requeue().await?, output),
+        QueueCommand::DropDead(flags) => report(&flags, "dropped", letters(client, &flags).discard().await?, output),
         QueueCommand::Ls => list(client, output).await,
         QueueCommand::Create(new) => {
             manage::create(client, StreamConfig::queue(&new.name), &new.settings, output).await
@@ -43,6 +46,19 @@ async fn push(client: &Client, flags: &Push, output: Output) -> Result<()> {
         Ok(push.send().await?)
     });
     receipts::report(sent, ("queue", &flags.queue), output).await
+}
+
+fn letters(client: &Client, flags: &Letters) -> DeadLetters {
+    flags.seq.into_iter().fold(client.dead_letters(&flags.queue), DeadLetters::only)
+}
+
+fn report(Letters { queue, seq }: &Letters, event: &str, letters: u64, output: Output) -> Result<()> {
+    if let (Some(seq), 0) = (seq, letters) {
+        return Err(failure(Code::NobodyThere, format!("{queue} has no dead letter {seq}")));
+    }
+    let (json, plural) =
+        (json!({ "event": event, "queue": queue, "letters": letters }), if letters == 1 { "" } else { "s" });
+    Ok(output.result(&json, format_args!("{queue}: {event} {letters} dead letter{plural}"))?)
 }
 
 async fn list(client: &Client, output: Output) -> Result<()> {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use futures::stream::{BoxStream, SelectAll};
 use futures::{FutureExt, StreamExt, stream};
 use sinew_client::Client;
-use sinew_client::streams::{Confirmation, Delivery, ReadEvent, Reader, Start, StreamError, Worker};
+use sinew_client::streams::{Confirmation, Delivery, ReadEvent, Reader, Start, StoredMessage, StreamError, Worker};
 
 use super::print::Printer;
 use crate::cli::Subscribe;
@@ -99,6 +99,13 @@ async fn flush(printer: &mut Printer, unwritten: &mut Vec<Delivery>) -> Result<O
 
 pub(crate) async fn export(reader: Reader, output: Output) -> Result<()> {
     Stored(stream::select_all([events(reader, false)])).print(&mut Printer::json(output)).await
+}
+
+pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Result<()> {
+    let mut printer = Printer::json(output);
+    printer.stored(message, None)?;
+    printer.finish().await?;
+    Ok(())
 }
 
 fn events(reader: Reader, follow: bool) -> Items {

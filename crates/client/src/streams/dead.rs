@@ -1,0 +1,109 @@
+//! Requeues and drops dead letters.
+
+use std::ops::RangeInclusive;
+
+use futures::future::try_join_all;
+use sinew_wire::stream::{DEAD_LETTERS, DEAD_PREFIX, Rejection, Scope, Start, StreamInfo, check_name, requeue_id};
+
+use super::error::StreamError;
+use super::message::StoredMessage;
+use super::reader::{ReadEvent, Reader, first_fetch};
+use super::receipt::Receipt;
+use super::scope::scope_of;
+use crate::client::Client;
+
+/// The letters that are stored again before they are removed together.
+const BATCH: usize = 256;
+
+/// The dead letters of one queue or stream. Created by [`Client::dead_letters`].
+///
+/// Its requests need the permission `manage` for that queue or stream, and leave alone the letters that arrive meanwhile.
+/// After an error or a cancellation some letters may be done; repeat the request for the rest.
+#[derive(Clone)]
+pub struct DeadLetters {
+    client: Client,
+    source: String,
+    numbers: RangeInclusive<u64>,
+}
+
+impl Client {
+    /// Returns a handle for the dead letters of the queue or stream of this name, which need no longer exist.
+    pub fn dead_letters(&self, source: impl Into<String>) -> DeadLetters {
+        DeadLetters { client: self.clone(), source: source.into(), numbers: 1..=u64::MAX }
+    }
+}
+
+impl DeadLetters {
+    /// Only the letter with this sequence number in the stream [`DEAD_LETTERS`].
+    #[must_use]
+    pub fn only(self, seq: u64) -> Self {
+        Self { numbers: seq..=seq, ..self }
+    }
+
+    /// Removes the letters, and returns their number.
+    #[doc(alias = "drop", alias = "purge")]
+    pub async fn discard(&self) -> Result<u64, StreamError> {
+        let Some((_, scope, numbers)) = self.find().await? else { return Ok(0) };
+        self.client.purge_range(&scope, numbers, u64::MAX).await
+    }
+
+    /// Stores each letter again on its original topic, for all consumers, and then removes it. Returns their number. This
+    /// also needs the permissions to read the letters and to publish them.
+    ///
+    /// Within the stream's `dedup` time a letter is stored once, even if the request is repeated or made by two clients.
+    #[doc(alias = "redrive", alias = "retry")]
+    pub async fn requeue(&self) -> Result<u64, StreamError> {
+        let Some((info, scope, numbers)) = self.find().await? else { return Ok(0) };
+        self.client.check_purge(&scope).await?;
+        let fetch = first_fetch(info, scope.topics.clone(), Start::Seq(*numbers.start()));
+        let mut reader = Reader::open(self.client.clone(), fetch, true, false).await?;
+        let (mut batch, mut requeued) = (Vec::new(), 0);
+        loop {
+            match reader.next().await? {
+                ReadEvent::Message(letter) if numbers.contains(&letter.seq()) => {
+                    batch.push((letter.seq(), self.store_again(&letter, scope.stream_id).await?));
+                }
+                ReadEvent::Message(_) | ReadEvent::CaughtUp => return Ok(requeued + self.remove(&scope, batch).await?),
+                _ => {}
+            }
+            if batch.len() == BATCH {
+                requeued += self.remove(&scope, std::mem::take(&mut batch)).await?;
+            }
+        }
+    }
+
+    /// `None` if the realm has never had a consumer.
+    async fn find(&self) -> Result<Option<(StreamInfo, Scope, RangeInclusive<u64>)>, StreamError> {
+        check_name(&self.source)?;
+        let info = match self.client.stream_info(DEAD_LETTERS).await {
+            Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => return Ok(None),
+            info => info?,
+        };
+        let scope = scope_of(&info, &[format!("{DEAD_PREFIX}{}.>", self.source)]);
+        let numbers = info.first_seq.max(*self.numbers.start())..=info.last_seq.min(*self.numbers.end());
+        Ok(Some((info, scope, numbers)))
+    }
+
+    async fn store_again(&self, letter: &StoredMessage, stream_id: u64) -> Result<Receipt, StreamError> {
+        let (topic, _) = letter.source().ok_or(StreamError::Protocol)?;
+        let draft = self.client.message(topic).payload(letter.payload()).id(requeue_id(stream_id, letter.seq()));
+        letter.headers().iter().fold(draft, |draft, (key, value)| draft.header(key, value)).send_durable().await
+    }
+
+    /// Removes exactly the letters that were stored again. Between them may be some that the client cannot see.
+    async fn remove(&self, scope: &Scope, batch: Vec<(u64, Receipt)>) -> Result<u64, StreamError> {
+        let (mut ranges, mut failure) = (Vec::<(u64, u64)>::new(), None);
+        for (seq, receipt) in batch {
+            match (receipt.await, ranges.last_mut()) {
+                (Err(error), _) => failure = failure.or(Some(error)),
+                (Ok(_), Some((_, last))) if *last + 1 == seq => *last = seq,
+                (Ok(_), _) => ranges.push((seq, seq)),
+            }
+        }
+        let purges = ranges.into_iter().map(|(first, last)| self.client.purge_range(scope, first..=last, u64::MAX));
+        let removed = try_join_all(purges).await?.into_iter().sum();
+        failure.map_or(Ok(removed), Err)
+    }
+}
+
+debug_fields!(DeadLetters, source, numbers);
