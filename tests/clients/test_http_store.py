@@ -91,7 +91,7 @@ def test_a_job_is_retried_given_up_requeued_and_done(mesh, name):
         assert (job["payload"], job["deliveries"]) == ("job", deliveries)
         assert curl(mesh[2], f"/ack/{job['receipt']}?as={outcome}", *POST).status == 204
     [letter] = wait_until(lambda: curl(mesh[0], f"/dead?stream={name}").json()["messages"], "the letter is there")
-    assert [curl(mesh[2], f"/dead/{letter['seq']}/requeue", *POST).status for _ in range(2)] == [200, 409]
+    assert [curl(mesh[2], f"/dead/{letter['seq']}/requeue", *POST).status for _ in range(2)] == [200, 404]
     assert curl(mesh[0], f"/dead?stream={name}").json()["messages"] == []
     job = take()
     assert job["headers"]["size"] == "large"

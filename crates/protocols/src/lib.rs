@@ -33,7 +33,6 @@ mod websocket;
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use http::Console;
 pub use http::origin::check_origin_entry;
-pub use http::store::CLOSED_LETTERS;
 pub use listener::{Listener, TlsConfig};
 pub use mqtt::SessionFileError;
 pub use server::{Server, ServerConfig};

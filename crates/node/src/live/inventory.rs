@@ -1,7 +1,6 @@
 use std::cmp::Reverse;
 
 use sinew_peers::ClientInfo;
-use sinew_protocols::CLOSED_LETTERS;
 use sinew_pubsub::TopicInfo;
 use sinew_replica::ReplicaStatus;
 use sinew_wire::live::{Client, Consumer, Inventory, Replica, Storage, Stream, Thinned, Unheard};
@@ -29,10 +28,8 @@ impl Handles {
         for Stream { name, .. } in &streams {
             consumers.extend(stored.consumers(name).into_iter().map(|info| consumer(name, info)));
         }
-        // Viewers count the open dead letters by these two.
-        streams.sort_by_key(|stream| {
-            Reverse(([DEAD_LETTERS, CLOSED_LETTERS].contains(&stream.name.as_str()), stream.bytes))
-        });
+        // Viewers count the dead letters by their stream.
+        streams.sort_by_key(|stream| Reverse((stream.name == DEAD_LETTERS, stream.bytes)));
         streams.truncate(Inventory::MAX_ROWS);
         consumers.sort_by_key(|consumer| Reverse(consumer.lag));
         consumers.truncate(Inventory::MAX_ROWS);

@@ -5,8 +5,6 @@ import { address } from './pages.js';
 
 /** @typedef {{ key: string, level: 'warning' | 'critical', text: string, href: string }} Alarm */
 
-export const CLOSED_LETTERS = 'dead-letters-closed';
-
 /** The shares of failed calls for a warning, and for a critical alarm. */
 const [FAILING, BROKEN] = [0.05, 0.5];
 /** A consumer is behind if this many messages wait, and no fewer than this long ago. */
@@ -52,8 +50,7 @@ function failing(windows) {
 
 /** @param {{ name: string, messages: number }[]} streams @returns {Alarm[]} */
 function dead(streams) {
-  const messages = (name) => streams.find((stream) => stream.name === name)?.messages ?? 0;
-  const open = messages('dead-letters') - messages(CLOSED_LETTERS);
+  const open = streams.find((stream) => stream.name === 'dead-letters')?.messages ?? 0;
   const text = `${counted(open, 'dead letter')} to requeue or drop`;
   return open > 0 ? [{ key: 'dead', level: 'warning', text, href: address('dead') }] : [];
 }

@@ -114,7 +114,7 @@ pub(super) static ROUTES: &[Route] = {
         POST "/take/{queue}", Store(Take), "wait consumer from ack-wait max-deliveries", Job,
             "Wait for a job, or for a message of a consumer";
         POST "/ack/{receipt}", Store(Acknowledge), "as delay", Done, "Report the outcome of a job";
-        GET "/dead", Store(ListDeadLetters), "stream before limit preview", Page, "List the open dead letters";
+        GET "/dead", Store(ListDeadLetters), "stream before limit preview", Page, "List the dead letters";
         POST "/dead/{seq}/requeue", Store(Requeue), "", Stored, "Store a dead letter again on its original topic";
         DELETE "/dead/{seq}", Store(DropDeadLetter), "", Done, "Drop a dead letter";
 

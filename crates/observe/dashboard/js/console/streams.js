@@ -2,7 +2,6 @@
 
 import { bytes, count, duration } from '../format.js';
 import { address } from '../pages.js';
-import { CLOSED_LETTERS } from '../problems.js';
 import { get, may, path, send } from './api.js';
 import { messages } from './messages.js';
 import { editor } from './payload.js';
@@ -30,7 +29,7 @@ export const listing = (kind, open) => (host, signal) => {
     const rows = [];
     for (let after = ''; after !== null && rows.length <= MAX_ROWS; ) {
       const page = await get('/streams', { after }, signal);
-      const isOwn = (row) => row.kind === kind && !['dead-letters', CLOSED_LETTERS].includes(row.name);
+      const isOwn = (row) => row.kind === kind && row.name !== 'dead-letters';
       rows.push(...page.streams.filter((row) => isOwn(row) && row.name.includes(filter.value.trim())));
       after = page.next;
     }

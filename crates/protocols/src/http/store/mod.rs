@@ -13,7 +13,6 @@ mod streams;
 use axum::response::Response;
 
 pub(super) use self::append::{is_store_topic, publish};
-pub use self::dead::CLOSED_LETTERS;
 use self::log::Log;
 pub(super) use self::replay::{replay, watch};
 use super::asked::Asked;
