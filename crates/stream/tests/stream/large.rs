@@ -30,7 +30,8 @@ fn messages(log: &TestLog) -> u64 {
 
 #[test]
 fn tighter_retention_takes_several_batches_and_survives_a_restart() {
-    let changes: [(fn(&mut StreamConfig), u64); 3] = [
+    type Change = fn(&mut StreamConfig);
+    let changes: [(Change, u64); 3] = [
         (|config| config.keep = Some(Duration::from_secs(1)), 0),
         (|config| config.keep_count = Some(5), 5),
         (|config| config.keep_last = Some(2), 4),
