@@ -91,7 +91,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
           resources:
-            requests: { cpu: 250m, memory: 256Mi }
+            requests: { cpu: 250m, memory: 512Mi }
             # Queues and caches are sized by it.
             limits: { memory: 1Gi }
           securityContext:
