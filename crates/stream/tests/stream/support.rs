@@ -182,7 +182,7 @@ impl TestLog {
 }
 
 pub(crate) fn scope(pattern: &str) -> Scope {
-    Scope { stream: String::new(), stream_id: 1, topics: vec![pattern.to_owned()], filtered: true }
+    Scope { stream: "s".to_owned(), stream_id: 1, topics: vec![pattern.to_owned()], filtered: true }
 }
 
 pub(crate) fn fetch(stream_id: u64) -> Fetch {
