@@ -7,6 +7,7 @@ import signal
 import subprocess
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -335,10 +336,8 @@ def test_sessions_survive_when_all_nodes_stop_at_once(nodes, mqtt):
         node.settle()
     mqtt(mesh[0]).publish("t", "before")
     wait_until(lambda: all((node.directory / "members").exists() for node in mesh), "the nodes remember each other")
-    for node in mesh:
-        node.process.terminate()
-    for node in mesh:
-        node.stop()
+    with ThreadPoolExecutor(len(mesh)) as pool:
+        list(pool.map(Node.stop, mesh))
     mesh[0].start()
     for node in mesh[1:]:
         node.start("--bootstrap", mesh[0].ready["mesh"][0])
