@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sinew_stream::{Piece, Selection};
-use sinew_wire::stream::{Fetch, List, Page, Rejection, Request, Response};
+use sinew_wire::stream::{Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response};
 use tokio::time::{Instant, timeout_at};
 
 use super::errand::Answer;
 use super::local::{Local, POLL_TIME};
 use crate::error::LogError;
+
+/// A reader's first page is small, so that its first message comes soon. Many readers want only a few.
+const FIRST_PAGE_BYTES: usize = PAGE_BYTES / 16;
 
 /// Whether a replica may answer without asking the leader.
 pub(super) const fn may_be_stale(request: &Request) -> bool {
@@ -45,8 +48,10 @@ impl Local {
 
     async fn fetch(self: &Arc<Self>, mut fetch: Fetch) -> Result<Answer, Rejection> {
         let (mut changes, deadline) = (self.changes(fetch.stream_id), Instant::now() + POLL_TIME);
+        let continues = self.read_ahead.was_page_end(fetch.stream_id, fetch.from);
+        let max_bytes = if continues { PAGE_BYTES } else { FIRST_PAGE_BYTES };
         loop {
-            let selection = self.checked(|state| state.fetch(&fetch))?;
+            let selection = self.checked(|state| state.fetch_up_to(&fetch, max_bytes))?;
             let page = &selection.page;
             let catches_up = (fetch.from..page.next).contains(&fetch.live_after);
             if fetch.wait && selection.pieces.is_empty() && page.missed == 0 && page.at_end && !catches_up {
@@ -55,7 +60,8 @@ impl Local {
                 self.check_replica()?;
                 continue;
             }
-            if !page.at_end {
+            self.read_ahead.note_page_end(fetch.stream_id, page.next);
+            if continues && !page.at_end {
                 self.start_read_ahead(&Fetch { from: page.next, ..fetch });
             }
             return match self.take_read_ahead(&selection).await {
