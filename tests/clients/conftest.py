@@ -8,6 +8,8 @@ import pytest
 from mqtt_client import Client
 from nodes import Nodes
 
+pytest_plugins = ["jetstream_support"]
+
 
 def pytest_configure():
     with open("/proc/net/route") as routes:

@@ -70,11 +70,10 @@ async def test_a_new_inbox_gets_messages_from_every_node(mesh, connect, name):
 async def test_requests_without_responders_fail_at_once(mesh, connect, name):
     client = await connect(mesh[0], no_echo=True)
     await client.subscribe(name, cb=upper)
-    for subject in (name, f"{name}.nobody", "$SYS.REQ.SERVER.PING"):
+    for subject in (name, f"{name}.nobody", "$SYS.REQ.SERVER.PING", "$JS.domain.API.INFO"):
         with pytest.raises(nats.errors.NoRespondersError):
             await client.request(subject, timeout=PATIENCE)
-    with pytest.raises(nats.js.errors.ServiceUnavailableError):
-        await client.jetstream().account_info()
+    assert (await client.jetstream(timeout=PATIENCE).account_info()).api.level == 1
     assert client.errors.empty()
 
 

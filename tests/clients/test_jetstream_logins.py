@@ -1,0 +1,129 @@
+"""JetStream under an access list: the permissions are those of streams, and `$JS.` needs none."""
+
+import asyncio
+import json
+import uuid
+from collections.abc import Iterator
+
+import pytest
+from nats.js.errors import APIError
+
+from jetstream_support import HOUR, Connect, JetStream, fill, finish, numbers, puller, refused, stored, take
+from nats_support import flush
+from nodes import PATIENCE, Node, Nodes, sinew
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    """A node that enforces an access list. The realm's key names its address, so its port is fixed."""
+    with Nodes(tmp_path_factory.mktemp("realm")) as nodes:
+        sinew(nodes.home, "realm", "new", "plant", "--at", "127.0.0.1:4463", "--dir", nodes.home / "realm")
+        yield nodes.node(f"--set=join_file={nodes.home}/realm/join", listen=("quic://127.0.0.1:4463", "nats"))
+
+
+@pytest.fixture
+def login(node: Node, connect: Connect) -> Connect:
+    """Connects nats-py as a new client with these permissions."""
+
+    async def connected(*permissions: str) -> object:
+        granted = sinew(node.home, "grant", "c" + uuid.uuid4().hex[:8], "--secret", *permissions, "--json", "--yes")
+        return await connect(node, token=json.loads(granted.stdout)["token"])
+
+    return connected
+
+
+async def allowed(login: Connect, *permissions: str) -> JetStream:
+    return (await login(*permissions)).jetstream(timeout=PATIENCE)
+
+
+async def owner(login: Connect, name: str, topics: str) -> JetStream:
+    return await allowed(login, "--manage", name, "--publish", topics, "--subscribe", topics)
+
+
+async def test_each_operation_needs_its_permission(login: Connect, name: str) -> None:
+    admin = await owner(login, name, f"{name}.>")
+    await fill(admin, name, "ab")
+    await puller(admin, name)
+    writer, reader = await allowed(login, "--publish", f"{name}.a"), await allowed(login, "--subscribe", f"{name}.>")
+    assert (await writer.publish(f"{name}.a")).seq == 3
+    assert (await reader.get_msg(name, 1)).data == b"1"
+    assert await finish(await take(await puller(reader, name, "own"), 3)) == [1, 2, 3]
+    blind = await allowed(login, "--manage", f"{name}-2")
+    for attempt in (
+        lambda: writer.publish(f"{name}.b"),
+        lambda: writer.add_consumer(name, durable_name="spy"),
+        lambda: reader.publish(f"{name}.a"),
+        lambda: reader.add_stream(name=f"{name}-2"),
+        lambda: reader.update_stream(name=name, subjects=[f"{name}.>"], max_msgs=1),
+        lambda: reader.purge_stream(name),
+        lambda: reader.delete_msg(name, 1),
+        lambda: reader.delete_consumer(name, "worker"),
+        lambda: reader.delete_stream(name),
+        lambda: blind.add_stream(name=f"{name}-2", subjects=[f"{name}-2.>"]),
+    ):
+        with refused(10003, code=403):
+            await attempt()
+    with pytest.raises(APIError):
+        await writer.get_msg(name, 1)
+    assert await stored(admin, name) == 3
+    assert {consumer.name for consumer in await admin.consumers_info(name)} == {"worker", "own"}
+
+
+async def test_a_consumer_serves_only_those_who_may_read_its_topics(login: Connect, name: str) -> None:
+    admin = await owner(login, name, f"{name}.>")
+    await fill(admin, name, "ab")
+    pull = await puller(admin, name)
+    [held] = await take(pull, 1)
+    outsider = await login("--subscribe", f"{name}.>", "--deny", f"subscribe={name}.b")
+    reply = await outsider.request(f"$JS.API.CONSUMER.MSG.NEXT.{name}.worker", b'{"batch":1,"no_wait":true}', PATIENCE, old_style=True)
+    assert not reply.reply and reply.data != b"2"
+    await outsider.publish(held.reply, b"+ACK")
+    await flush(outsider)
+    # A request waits for the earlier writes of its connection.
+    with refused(10003, code=403):
+        await outsider.jetstream(timeout=PATIENCE).add_consumer(name, durable_name="spy")
+    assert (await pull.consumer_info()).num_ack_pending == 1
+    assert numbers(await take(pull, 1)) == [2]
+
+
+async def test_a_reader_may_remove_an_ephemeral_consumer(login: Connect, name: str) -> None:
+    await fill(await owner(login, name, f"{name}.>"), name)
+    reader = await allowed(login, "--subscribe", f"{name}.>")
+    for policy in ("none", "explicit"):
+        consumer = await reader.add_consumer(name, ack_policy=policy, inactive_threshold=HOUR)
+        assert await reader.delete_consumer(name, consumer.name)
+
+
+async def test_publish_permits_purging_one_topic_where_rollups_are_allowed(login: Connect, name: str) -> None:
+    admin = await owner(login, name, f"{name}.>")
+    await fill(admin, name, "aabb", allow_rollup_hdrs=True)
+    writer = await allowed(login, "--publish", f"{name}.a")
+    await writer.publish(f"{name}.a", headers={"Nats-Rollup": "sub"})
+    assert await stored(admin, name) == 3
+    await writer.purge_stream(name, subject=f"{name}.a")
+    with refused(10003, code=403):
+        await writer.purge_stream(name, subject=f"{name}.b")
+    with refused(10003, code=403):
+        await writer.publish(f"{name}.a", headers={"Nats-Rollup": "all"})
+    assert await stored(admin, name) == 2
+
+
+async def test_a_deny_hides_keys_and_their_count(login: Connect, name: str) -> None:
+    bucket = await (await owner(login, name, f"$kv.{name}.>")).create_key_value(bucket=name)
+    for key in ("open.1", "secret.1", "open.2", "secret.2"):
+        await bucket.put(key, b"x")
+    js = await allowed(login, "--subscribe", f"$kv.{name}.>", "--deny", f"subscribe=$kv.{name}.secret.>")
+    limited = await js.key_value(name)
+    assert await asyncio.wait_for(limited.keys(), PATIENCE) == ["open.1", "open.2"]
+    watcher = await limited.watchall()
+    assert [(await watcher.updates(PATIENCE)).delta for _ in range(2)] == [1, 0]
+    assert await watcher.updates(PATIENCE) is None
+    assert set((await js.stream_info(f"KV_{name}", subjects_filter=">")).state.subjects) == {f"$KV.{name}.open.1", f"$KV.{name}.open.2"}
+    for attempt in (lambda: limited.get("secret.1"), lambda: js.get_msg(f"KV_{name}", 2)):
+        with pytest.raises(APIError):
+            await attempt()
+    with refused(10003, code=403):
+        await limited.put("open.1", b"y")
+    await bucket.put("secret.3", b"x")
+    await bucket.put("open.3", b"x")
+    assert (await watcher.updates(PATIENCE)).key == "open.3"
