@@ -1,4 +1,4 @@
-"""Sinew and JetStream behind one interface, for benches/streams. The stream NAME stores the topics NAME.>."""
+"""Sinew and JetStream behind one interface, for benches/streams and benches/jetstream-faults. The stream NAME stores the topics NAME.>."""
 
 import json
 import socket
@@ -30,11 +30,14 @@ class Store(Servers):
             raise Failed(f"{result['errors']} messages were not acknowledged")
         return {"msg/s": result.get("msgs_per_s") or result["calls_per_s"], "p99, ms": result["p99_us"] / 1000}
 
-    def replay(self, stream, expected):
-        result = self.run.start([*self.driver, "replay", stream, "--server", self.servers[self.used]]).result(WAIT_SECS)
+    def read(self, expected, *command):
+        result = self.run.start([*self.driver, *command, "--server", self.servers[self.used]]).result(WAIT_SECS)
         if result["received"] != expected:
             raise Failed(f"read {result['received']} of {expected} messages")
-        return {"msg/s": result["msgs_per_s"]}
+        return result
+
+    def replay(self, stream, expected):
+        return {"msg/s": self.read(expected, "replay", stream)["msgs_per_s"]}
 
 
 class SinewStore(Store):
@@ -105,8 +108,8 @@ class JetStream(Store):
         wait_until(f"an answer on {subject}", attempt, WAIT_SECS)
         return replies[-1]
 
-    def create(self, stream):
-        config = {"name": stream, "subjects": [f"{stream}.>"], "storage": "file", "num_replicas": len(self.servers)}
+    def create(self, stream, **settings):
+        config = {"name": stream, "subjects": [f"{stream}.>"], "storage": "file", "num_replicas": len(self.servers), **settings}
         self.request(f"$JS.API.STREAM.CREATE.{stream}", config)
 
     def add_consumer(self, stream):
@@ -122,3 +125,37 @@ class JetStream(Store):
 
     def restart(self, index):
         self.processes[index] = self.run.start(self.processes[index].command)
+
+
+class SinewJetStream(JetStream):
+    """Sinew, used only through JetStream's API. A node keeps its ports when it restarts."""
+
+    def __init__(self, binary, driver, run, replicas):
+        self.run, self.binary, self.driver, self.publisher = run, binary, [driver], [driver, "pub"]
+        self.servers, self.native = ([f"127.0.0.1:{free_port()}" for _ in range(replicas)] for _ in range(2))
+        meshes = [f"/ip4/127.0.0.1/udp/{free_port()}/quic-v1" for _ in range(replicas)]
+        self.processes = [run.start([
+            binary, "up", "--json", "--name", f"n{number}", "--data-dir", run.scratch / f"n{number}", "--admin", "127.0.0.1:0",
+            "--listen", "quic://127.0.0.1:0", "--listen", f"tls://{self.native[number]}", "--listen", f"nats://{self.servers[number]}",
+            "--mesh", mesh, "--set", "mesh.mdns=false", *(f"--bootstrap={other}" for other in meshes if other != mesh),
+        ]) for number, mesh in enumerate(meshes)]
+        for process in self.processes:
+            process.wait_for(READY)
+
+    def leader(self, stream):
+        """Waits until all replicas vote and have caught up."""
+        roles = {}
+
+        def settled():
+            command = [self.binary, "store", "--json", "--server", f"tls://{self.native[self.used]}"]
+            status = json.loads(subprocess.run(command, capture_output=True, text=True, check=False).stdout or "{}")
+            roles.clear()
+            roles.update((one["name"], one["role"]) for one in status.get("replicas", ()) if one["up"] and one["behind"] < 64)
+            return sorted(roles.values()) == ["follower"] * (len(self.servers) - 1) + ["leader"]
+
+        wait_until("all replicas to vote", settled, WAIT_SECS, every=0.2)
+        return next(int(name[1:]) for name, role in roles.items() if role == "leader")
+
+    def restart(self, index):
+        super().restart(index)
+        self.processes[index].wait_for(READY, WAIT_SECS)
