@@ -20,6 +20,9 @@ use crate::output::Output;
 /// How often a change is signed again after another operator's list has won.
 const MAX_ATTEMPTS: usize = 16;
 
+/// A lost list that is older than this was not displaced by a running command. It waits for `sinew acl merge`.
+const CONCURRENT_SECONDS: u64 = 120;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A session together with the realm key.
@@ -130,12 +133,13 @@ impl Operator {
         if edit.merges.is_empty() && next.to_string() == current.list().to_string() {
             return Ok(Outcome::new(&self.session, current.head(), changes));
         }
+        let base = current.head().clone();
         let head = self.distribute(&mut edit).await?;
         if !edit.confirmed && !changes.text.is_empty() {
             self.output.say(changes.text.trim_end());
         }
         let outcome = Outcome::new(&self.session, &head, changes);
-        if let Err(error) = self.restore_displaced(head).await {
+        if let Err(error) = self.restore_displaced(&base, head).await {
             self.output.say_always(format_args!("a concurrent change may be lost ({error}); check: sinew realm"));
         }
         Ok(outcome)
@@ -199,11 +203,14 @@ impl Operator {
     }
 
     /// Restores the changes of lists that `winner` has displaced. Their operators may have seen success already.
-    async fn restore_displaced(&mut self, mut winner: Head) -> Result<()> {
+    async fn restore_displaced(&mut self, base: &Head, mut winner: Head) -> Result<()> {
         loop {
             let mut edit = self.edit("acl merge")?;
             let lost = History::fetch(&mut self.session).await?.lost(&mut self.session).await?;
-            for lost in lost.iter().filter(|lost| lost.head.version() >= winner.version()) {
+            // A list may have replaced `base` on all nodes just before the winner, which derives from `base`, came.
+            let is_recent = |head: &Head| clock::now().unix().abs_diff(head.note().at.unix()) <= CONCURRENT_SECONDS;
+            let floor = |head: &Head| if is_recent(head) { base.version() } else { winner.version() };
+            for lost in lost.iter().filter(|lost| lost.head.version() >= floor(&lost.head)) {
                 edit.list = lost.restore(&edit.list, None)?;
                 edit.merges.push(lost.head.id());
             }
