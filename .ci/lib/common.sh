@@ -6,6 +6,11 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
 export CARGO_TARGET_DIR=${SINEW_CI_TARGET:-${HOME:-/root}/.cache/sinew-ci/target}
+# Cargo goes by file times, and would take the products of another clone, with that clone's paths, for this one's.
+if [ "$(cat "$CARGO_TARGET_DIR/clone" 2>/dev/null)" != "$repository" ]; then
+  rm -rf "$CARGO_TARGET_DIR"/{,*/}{debug,release}/.fingerprint/sinew*
+  mkdir -p "$CARGO_TARGET_DIR" && echo "$repository" >"$CARGO_TARGET_DIR/clone"
+fi
 export CARGO_TERM_COLOR=never GIT_TERMINAL_PROMPT=0
 # CI checks that a release installs and works, not how fast it is, so it is built without optimisation.
 export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
