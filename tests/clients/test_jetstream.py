@@ -185,7 +185,7 @@ async def test_a_refused_stream_setting_is_named(mesh: Mesh, connect: Connect, n
         (10052, "allow_atomic", True),
         (10052, "allow_msg_counter", True),
         (10052, "allow_msg_schedules", True),
-        (10052, "subjects", ["$OTHER.a"]),
+        (10052, "subjects", ["$SYS.a"]),
         (10074, "num_replicas", 5),
         (10003, "subjects", ["long." * 400 + "a"]),
         (10025, "colour", "red"),

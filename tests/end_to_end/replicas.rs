@@ -436,7 +436,7 @@ async fn the_switch_waits_for_all_replicas_and_a_new_one_copies_the_index() -> R
     let second = second.start().await?;
     sinew_tests::join(&[&first, &second, &third]).await?;
     roles(&first, &["leader", "spare"]).await?;
-    ensure!(ok(&third, "store upgrade").await?[0]["format"] == 3);
+    ensure!(ok(&third, "store upgrade").await?[0]["format"] == 4);
 
     ok(&first, &format!("store add {}", third.id())).await?;
     roles(&third, THREE).await?;

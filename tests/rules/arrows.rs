@@ -16,7 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store"],
     &["sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
     &["sinew-replica", "sinew-ledger"],
-    &["sinew-peers"],
+    &["sinew-peers", "sinew-jetstream"],
     &["sinew-protocols"],
     &["sinew-node"],
     &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],

@@ -147,6 +147,11 @@ impl Permissions {
         self.rules(Effect::Allow, verb).map(|(line, rule)| (*line, &rule.pattern))
     }
 
+    /// The patterns that the client is kept from.
+    pub fn denied(&self, verb: Verb) -> impl Iterator<Item = &Pattern> {
+        self.rules(Effect::Deny, verb).filter(|_| self.is_enforced()).map(|(_, rule)| &rule.pattern)
+    }
+
     /// The name of the client's line or certificate, or `local`.
     pub fn name(&self) -> Option<&Name> {
         if let Grant::Rules { name, .. } = &self.grant { Some(name) } else { None }

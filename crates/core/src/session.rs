@@ -136,11 +136,28 @@ pub struct Messages<'a> {
     pub confirm: Option<u64>,
 }
 
+/// A message in the form of NATS, for a subscription that need not match its subject.
+#[derive(Debug, Clone, Copy)]
+pub struct Direct<'a> {
+    /// The subscription's number.
+    pub subscription: u32,
+    /// Its subject.
+    pub subject: &'a str,
+    /// Its reply subject.
+    pub reply: Option<&'a str>,
+    /// A whole block of headers, or nothing.
+    pub headers: &'a [u8],
+    /// Its payload.
+    pub payload: &'a [u8],
+}
+
 /// Something to send to a client.
 #[derive(Debug, Clone, Copy)]
 pub enum Item<'a> {
     /// Messages.
     Messages(Messages<'a>),
+    /// A message of JetStream. Only NATS clients get these.
+    Direct(Direct<'a>),
     /// Messages of a subscription were dropped at this point.
     Gap {
         /// The subscription's number.

@@ -315,7 +315,7 @@ impl Codec for MqttCodec {
                 self.session_expiry = Duration::ZERO;
                 self.lost_subscription = Some(reason.clone());
             }
-            Item::Ended { .. } | Item::Barrier(_) => {}
+            Item::Ended { .. } | Item::Barrier(_) | Item::Direct(_) => {}
         }
     }
 

@@ -167,8 +167,8 @@ impl NatsCodec {
             Err(Refusal::InvalidName(_)) if self.options.pedantic => write_error("Invalid Publish Subject", output),
             // As on nats-server, an invalid subject matches no subscription.
             Ok(_) | Err(Refusal::InvalidName(_)) => self.acknowledge(output),
-            // A request on a reserved subject, such as JetStream's `$JS.API.INFO`, is not an error. The session replies
-            // with status 503 (no responders), from which the client learns that there is no JetStream.
+            // A request on a reserved subject, such as that of a JetStream domain, is not an error. The session replies
+            // with status 503 (no responders).
             Err(Refusal::Reserved) if reply.is_some() => self.acknowledge(output),
             Err(refusal) => refuse_publish(topic, refusal, output),
         }
@@ -205,6 +205,9 @@ impl Codec for NatsCodec {
         match item {
             Item::Messages(messages) => {
                 self.subscriptions.write(&messages, self.options.headers, &self.meter, session, output, now)
+            }
+            Item::Direct(message) => {
+                self.subscriptions.write_direct(&message, self.options.headers, &self.meter, session, output, now)
             }
             Item::Gap { subscription, missed } => self.subscriptions.missed(subscription, missed),
             Item::Barrier(PONG) => {

@@ -1,7 +1,7 @@
 //! Writes `MSG` and `HMSG`.
 
 use bytes::BytesMut;
-use sinew_core::session::Session;
+use sinew_core::session::{Direct, Session};
 use sinew_wire::Headers;
 use sinew_wire::entry::Entry;
 
@@ -61,6 +61,20 @@ impl Encoder {
             output.extend_from_slice(b"\r\n");
         }
         bytes
+    }
+
+    /// Returns the bytes of its headers and payload.
+    pub(crate) fn write_direct(&mut self, to: Target<'_>, message: &Direct<'_>, output: &mut BytesMut) -> usize {
+        self.block.clear();
+        if to.headers != HeaderSupport::None {
+            self.block.extend_from_slice(message.headers);
+        }
+        if to.headers == HeaderSupport::Ascii {
+            headers::make_ascii(&mut self.block);
+        }
+        write_line(to, message.reply, self.block.len(), message.payload.len(), output);
+        [&self.block[..], message.payload, b"\r\n"].iter().for_each(|part| output.extend_from_slice(part));
+        self.block.len() + message.payload.len()
     }
 }
 

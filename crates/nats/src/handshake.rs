@@ -10,8 +10,12 @@ use crate::error::Violation;
 use crate::headers::HeaderSupport;
 use crate::parse::{self, Operation};
 
-/// The server version that clients see. They need strict semver with the major version 2.
-pub const VERSION: &str = concat!("2.10.0-sinew.", env!("CARGO_PKG_VERSION"));
+/// The server version that clients see. They need strict semver with the major version 2, and some use a time to
+/// live per message only from 2.11 on.
+pub const VERSION: &str = concat!("2.11.0-sinew.", env!("CARGO_PKG_VERSION"));
+
+/// The level of JetStream's API. nats.go needs 1 for a time to live per key.
+pub const API_LEVEL: u8 = 1;
 
 /// What a node tells a client about itself, at the start and after changes.
 #[derive(Debug, Clone, Serialize)]
@@ -80,9 +84,12 @@ impl Info {
             go: &'a str,
             proto: u8,
             headers: bool,
+            jetstream: bool,
+            api_lvl: u8,
         }
         output.put_slice(b"INFO ");
-        let line = Line { info: self, version: VERSION, go: "", proto: 1, headers: true };
+        let line =
+            Line { info: self, version: VERSION, go: "", proto: 1, headers: true, jetstream: true, api_lvl: API_LEVEL };
         serde_json::to_writer(output.writer(), &line).expect("texts and numbers can be written to memory");
         output.put_slice(b"\r\n");
     }

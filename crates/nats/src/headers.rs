@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use sinew_core::session::{CORRELATION_ID, MISSED, MQTT_FIELDS, REPLY_TO, STATUS};
 use sinew_topic::validate_topic;
 use sinew_wire::{Headers, encode_header};
@@ -64,20 +64,53 @@ pub(crate) fn encode<'a>(headers: Headers<'a>, missed: u64, block: &mut BytesMut
                 continue;
             }
         }
-        let key = if key == OWN_REPLY_TO { REPLY_TO } else { key };
-        if let Some(text) = header_text(key, value) {
-            [key, ": ", &text, "\r\n"].iter().for_each(|part| block.extend_from_slice(part.as_bytes()));
-        }
+        write_header(key, value, block);
     }
     if missed > 0 {
         write!(block, "{MISSED}: {missed}\r\n").expect("the buffer grows");
     }
+    finish(block);
+    reply
+}
+
+/// The block of a message from JetStream: a status unless that is empty, the stored headers without a reply subject, and
+/// further ones. Empty if none is visible.
+pub fn header_block(status: &str, stored: Headers<'_>, more: &[(&str, &str)]) -> Bytes {
+    let mut block = BytesMut::from(VERSION);
+    if !status.is_empty() {
+        write!(block, " {}", one_line(status.as_bytes())).expect("the buffer grows");
+    }
+    block.extend_from_slice(b"\r\n");
+    // A stored message may have been the reply to a direct get, with the headers of that.
+    let is_kept = |key: &str| key != REPLY_TO && more.iter().all(|(other, _)| *other != key);
+    for (key, value) in
+        stored.iter().filter(|(key, _)| is_kept(key)).chain(more.iter().map(|(key, value)| (*key, value.as_bytes())))
+    {
+        write_header(key, value, &mut block);
+    }
+    finish(&mut block);
+    block.freeze()
+}
+
+/// A block of headers in Sinew's encoding. The error is for people.
+pub fn read_header_block(block: &[u8]) -> Result<Bytes, String> {
+    let mut headers = BytesMut::new();
+    decode(block, &mut headers).map(|()| headers.freeze())
+}
+
+fn write_header(key: &str, value: &[u8], block: &mut BytesMut) {
+    let key = if key == OWN_REPLY_TO { REPLY_TO } else { key };
+    if let Some(text) = header_text(key, value) {
+        [key, ": ", &text, "\r\n"].iter().for_each(|part| block.extend_from_slice(part.as_bytes()));
+    }
+}
+
+fn finish(block: &mut BytesMut) {
     if block.len() == VERSION.len() + 2 {
         block.clear();
     } else {
         block.extend_from_slice(b"\r\n");
     }
-    reply
 }
 
 /// Percent-encodes the bytes of a block that are not ASCII.

@@ -11,8 +11,8 @@ const STAR: &str = "~2a~";
 const GREATER: &str = "~3e~";
 const DOLLAR: &str = "~24~";
 
-/// The interfaces of nats-server that Sinew lacks. They stay reserved, so that their clients get an error.
-const UNSUPPORTED: [&str; 4] = ["$JS", "$KV", "$O", "$SYS"];
+/// The interfaces of nats-server. They stay reserved, so that clients get an error for the parts that Sinew lacks.
+const INTERFACES: [&str; 4] = ["$JS", "$KV", "$O", "$SYS"];
 
 /// The Sinew name of a subject. With `has_wildcards`, a token that is just `*` or `>` stays as it is.
 #[inline]
@@ -32,19 +32,25 @@ pub fn escape(subject: &str, has_wildcards: bool) -> String {
     let name = tokens.collect::<Vec<_>>().join(".");
     let first = subject.split('.').next().unwrap_or_default();
     match name.strip_prefix('$') {
-        Some(rest) if !is_system_token(first) && !UNSUPPORTED.contains(&first) => format!("{DOLLAR}{rest}"),
+        Some(rest) if rest.starts_with("KV.") => format!("$kv{}", &rest[2..]),
+        Some(rest) if !is_system_token(first) && !INTERFACES.contains(&first) => format!("{DOLLAR}{rest}"),
         _ => name,
     }
 }
 
 /// Whether a name is beyond Sinew's limits, although nats-server would deliver it.
-pub(crate) fn is_too_long(name: &[u8]) -> bool {
+pub fn is_too_long(name: &[u8]) -> bool {
     name.len() > sinew_topic::MAX_NAME_BYTES || memchr::memchr_iter(b'.', name).count() >= sinew_topic::MAX_TOKENS
+}
+
+/// Spells the subject of a bucket's key as JetStream does.
+pub fn as_jetstream_key(subject: Cow<'_, str>) -> Cow<'_, str> {
+    subject.strip_prefix("$kv.").map(|key| format!("$KV.{key}").into()).unwrap_or(subject)
 }
 
 /// The subject of a Sinew name.
 #[inline]
-pub(crate) fn to_nats(name: &str) -> Cow<'_, str> {
+pub fn to_nats(name: &str) -> Cow<'_, str> {
     if memchr::memchr(b'~', name.as_bytes()).is_none() {
         return name.into();
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use hashbrown::HashMap;
 use sinew_core::Interval;
-use sinew_core::session::{Messages, Session, Subscribe};
+use sinew_core::session::{Direct, Messages, Session, Subscribe};
 use sinew_wire::Refusal;
 use sinew_wire::entry::Entries;
 
@@ -126,6 +126,25 @@ impl Subscriptions {
         }
     }
 
+    pub(crate) fn write_direct(
+        &mut self,
+        message: &Direct<'_>,
+        headers: HeaderSupport,
+        meter: &TrafficMeter,
+        session: &mut impl Session,
+        output: &mut BytesMut,
+        now: Instant,
+    ) {
+        let found = self.all.get_mut(&message.subscription).filter(|subscription| subscription.sent < subscription.max);
+        let Some(subscription) = found else { return session.count_dropped(1) };
+        let to = Target { subject: message.subject, sid: &subscription.sid, headers };
+        meter.outbound.count(1, self.encoder.write_direct(to, message, output));
+        subscription.sent += 1;
+        if subscription.sent >= subscription.max {
+            self.end(message.subscription, session, now);
+        }
+    }
+
     pub(crate) fn write(
         &mut self,
         messages: &Messages<'_>,
@@ -139,7 +158,10 @@ impl Subscriptions {
         let Some((number, subscription)) = found else { return session.decline(messages.count) };
         let wanted = subscription.max.saturating_sub(subscription.sent).min(messages.count as u64) as usize;
         let entries = Entries::new(messages.entries).map(|(_, entry)| entry).take(wanted);
-        let subject = subjects::to_nats(messages.topic);
+        let mut subject = subjects::to_nats(messages.topic);
+        if subscription.subject.starts_with("$KV.") {
+            subject = subjects::as_jetstream_key(subject);
+        }
         let to = Target { subject: &subject, sid: &subscription.sid, headers };
         let bytes = self.encoder.write(to, entries, std::mem::take(&mut subscription.missed), session, output);
         meter.outbound.count(wanted, bytes);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_core::{Budget, Reservation};
+use sinew_jetstream::JetStream;
 use sinew_mqtt::MqttConfig;
 use sinew_observe::{Counter, Metrics};
 use sinew_peers::{Gateway, GatewayConfig, HandshakeLimiter};
@@ -34,6 +35,8 @@ pub(crate) struct Context {
     pub(crate) max_payload: usize,
     budget: Arc<Budget>,
     pub(crate) pubsub: PubSub,
+    /// `None` on a node without streams.
+    pub(crate) jetstream: Option<JetStream>,
     pub(crate) calls: Calls,
     pub(crate) discovery: Discovery,
     pub(crate) metrics: Metrics,
@@ -56,7 +59,11 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(gateway: &Gateway, mqtt: &MqttConfig, expected_peers: usize) -> Self {
         let services = gateway.services();
+        let jetstream = |streams| {
+            JetStream::new(streams, services.pubsub.clone(), Arc::clone(&mqtt.budget), gateway.metrics().clone())
+        };
         Self {
+            jetstream: services.streams.map(jetstream),
             gateway: gateway.clone(),
             limits: gateway.config().clone(),
             max_payload: gateway.config().message.payload.max(mqtt.message.payload),

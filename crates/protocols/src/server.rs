@@ -76,6 +76,7 @@ impl Server {
         let refused = self.context.refused_messages.clone();
         let help = "Messages of NATS and MQTT clients that were refused for their topic, size or permissions";
         readings.counter("protocol_refused", help, move || refused.get());
+        self.context.jetstream.iter().for_each(|jetstream| jetstream.export(readings));
         self.mqtt.export(readings);
         self.http.export(readings);
     }

@@ -176,6 +176,13 @@ impl PubSub {
         self.0.find(topic).route.matched() > 0
     }
 
+    /// Whether anyone in the realm subscribes to a topic without a wildcard.
+    pub fn is_wanted_by_name(&self, topic: &Topic) -> bool {
+        let matched = self.0.shards[self.0.shard_index(topic.as_str())].matching(topic);
+        matched.local.iter().any(|local| local.pattern().is_literal())
+            || matched.remote.iter().any(|other| other.pattern.is_literal() && !other.remote.is_away())
+    }
+
     /// The other nodes with a subscriber for a topic.
     pub fn interested_nodes(&self, topic: &Topic) -> Vec<sinew_wire::PeerId> {
         self.0.find(topic).route.remotes.iter().map(|to| to.remote.node()).collect()

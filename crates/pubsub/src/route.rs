@@ -12,7 +12,7 @@ use sinew_core::{Batch, share};
 use sinew_observe::Counter;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::forward::{GroupList, MAX_GROUPS};
-use sinew_wire::stream::DURABLE_INSTANCE;
+use sinew_wire::stream::is_stored_by_sender;
 
 use crate::group::{Group, GroupNode};
 use crate::node::Remote;
@@ -230,7 +230,7 @@ impl Route {
             self.counts.unheard.fetch_add(messages, Ordering::Relaxed);
         }
         if let Some(unstored) = &self.unstored
-            && origin.instance != DURABLE_INSTANCE
+            && !is_stored_by_sender(origin.instance)
         {
             self.count_unstored(unstored, messages);
         }

@@ -86,6 +86,11 @@ impl SessionQueue {
         route.of_client(&self.client).for_each(|subscription| subscription.push([slice.clone()]));
     }
 
+    /// The numbers of this client's subscriptions that match a topic.
+    pub fn matching(&self, topic: &sinew_topic::Topic) -> Vec<u32> {
+        self.pubsub.0.find(topic).route.of_client(&self.client).map(|subscription| subscription.spec.number).collect()
+    }
+
     /// Returns popped messages of an ended subscription. They go to another member of its queue group, if there is
     /// one, and otherwise count as dropped. `confirm` is the token that they came with.
     pub fn give_back(&self, ended: &Subscription, slice: Slice, confirm: Option<u64>) {

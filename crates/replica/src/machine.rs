@@ -40,8 +40,8 @@ pub trait Application: Send + Sync + 'static {
     fn restore(&self, snapshot: Option<&[u8]>, tables: Arc<Tables>, pause: &mut dyn FnMut()) -> Result<()>;
     /// Applies the next committed batch.
     fn apply(&self, batch: &Batch) -> Result<()>;
-    /// The later batches have the newest format. It may be told so again after a restore.
-    fn switch_format(&self);
+    /// The later batches have this format, which is 3 or later. It may be told so again after a restore.
+    fn switch_format(&self, format: u8);
     /// Called by a forced recovery, with the wall clock in milliseconds. Clients may have seen batches that are gone.
     fn recovered(&self, _clock: u64) {}
     /// Encodes the part of the state that is not in the tables. The result must not be empty.

@@ -11,11 +11,12 @@ use bytes::Bytes;
 
 use crate::error::{LogError, Result};
 
-const BATCH_BYTES: usize = 4 << 20;
+/// A write waits for the sync of the batch before its own, so this bounds its delay beside a flood.
+const BATCH_BYTES: usize = 2 << 20;
 /// An index entry takes about 3 µs to apply, so a full batch delays the next one by about 12 ms.
 const BATCH_ENTRIES: usize = 4_096;
 const MAX_ITEM: usize = 17 << 20;
-/// With the four batches in flight, about 64 MiB are uncommitted at most.
+/// With the four batches in flight, about 56 MiB are uncommitted at most.
 const QUEUE_BYTES: usize = 48 << 20;
 
 /// Whether an item needs free disk space.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sinew_wire::entry::Entries;
-use sinew_wire::stream::{Append, Appended, Label, Rejection, StreamKind, StreamLimit, WhenFull};
+use sinew_wire::stream::{Append, Appended, Label, Put, Rejection, Retention, StreamKind, StreamLimit, WhenFull};
 use sinew_wire::{MAX_RUN_MESSAGES, PeerId};
 
 use crate::consumer::millis;
@@ -23,6 +23,7 @@ impl State {
     pub(crate) fn append(
         &mut self,
         append: Append,
+        put: Option<&Put>,
         publisher: PeerId,
         block: Block<'_>,
     ) -> Result<Appended, Rejection> {
@@ -36,12 +37,14 @@ impl State {
         {
             return Err(Rejection::Invalid(format!("{} is not a bucket", stream.config.name)));
         }
+        stream.check_rules(put, ttl_ms, block.entries)?;
+        let keeps_runs = stream.rules().is_none_or(|rules| rules.retention == Retention::Limits);
         // The common case takes one step and one index entry for the whole run, without reading its entries.
-        let (id, as_run) = (stream.id, !any_id && stream.config.kind == StreamKind::Stream);
-        let ttl_ms = if delete { MARKER_TTL_MS } else { ttl_ms };
+        let (id, as_run) = (stream.id, !any_id && stream.config.kind == StreamKind::Stream && keeps_runs);
+        let ttl_ms = if delete && stream.ruled.is_none() { MARKER_TTL_MS } else { ttl_ms };
         let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: delete, source: None });
         if as_run {
-            match self.append_span(id, Span::whole(block.at, messages), &label, if_revision, &[]) {
+            match self.append_span(id, Span::whole(block.at, messages), &label, if_revision, put, &[]) {
                 Err(Rejection::Full(_)) => {}
                 result => return result,
             }
@@ -49,7 +52,7 @@ impl State {
         let mut total: Option<Appended> = None;
         for (offset, entry) in Entries::new(block.entries) {
             let at = Location { offset: block.at.offset + offset as u32, len: entry.encoded_len() as u32, ..block.at };
-            match (self.append_span(id, Span::whole(at, 1), &label, if_revision, entry.id), &mut total) {
+            match (self.append_span(id, Span::whole(at, 1), &label, if_revision, put, entry.id), &mut total) {
                 (first, None) => total = Some(first?),
                 (Ok(_), Some(total)) => total.messages += 1,
                 (Err(_), Some(_)) => break,
@@ -64,11 +67,16 @@ impl State {
         span: Span,
         label: &Arc<Label>,
         if_revision: Option<u64>,
-        id: &[u8],
+        put: Option<&Put>,
+        mut id: &[u8],
     ) -> Result<Appended, Rejection> {
+        let original = put.and_then(|put| put.original);
         if !id.is_empty() {
             let owner = self.streams[&stream_id].index.owner;
-            if let Some(first_seq) = self.ids.get(owner, id, self.common.now, &mut *self.common.tables) {
+            let known = self.ids.get(owner, id, self.common.now, &mut *self.common.tables);
+            if known.is_some() && original.is_some() {
+                id = &[];
+            } else if let Some(first_seq) = known {
                 return Ok(Appended { first_seq, messages: 1, duplicate: true, ..Appended::default() });
             }
             self.admit(StreamLimit::Ids)?;
@@ -80,14 +88,19 @@ impl State {
                 return Err(Rejection::WrongRevision { expected, current });
             }
         }
+        put.map_or(Ok(()), |put| stream.check_conditions(put, tables))?;
         // Deleting a value must work at the limits, because that is how to get below them.
         if !(label.deleted && stream.current(&label.topic, tables).is_some()) {
             self.check_room(stream, &label.topic, span)?;
         }
         let (stream, common) = self.edit(stream_id);
-        let first_seq = stream.store(span, label, common);
+        let time = original.map_or(common.now, |(seq, time)| stream.skip_to(seq, time, common));
+        let first_seq = stream.store_at(time, span, label, common);
+        if let Some(rollup) = put.and_then(|put| put.rollup.as_ref()) {
+            stream.roll_up(rollup, &label.topic, first_seq, common);
+        }
         if !id.is_empty() {
-            let expires = common.now.saturating_add(millis(stream.config.dedup));
+            let expires = time.saturating_add(millis(stream.config.dedup));
             let position = [expires, stream.index.owner, first_seq];
             self.ids.insert(position, id, &mut *self.common.tables);
         }

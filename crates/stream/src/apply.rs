@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sinew_wire::PeerId;
-use sinew_wire::stream::{Operation, Rejection, Response};
+use sinew_wire::stream::{Breach, Operation, Rejection, Response};
 
 use crate::append::Block;
 use crate::common::STEP;
@@ -11,6 +11,7 @@ use crate::item::{FormatError, Item, take_record};
 use crate::read::Selection;
 use crate::run::Location;
 use crate::state::State;
+use crate::tally::Exhausted;
 
 /// What a batch has done.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -19,10 +20,12 @@ pub struct Effects {
     pub outcomes: Vec<(u64, Outcome)>,
     /// The ids of the streams whose messages, consumers or settings may have changed.
     pub changed: Vec<u64>,
-    /// Whether [`State::patterns`] may have changed.
+    /// Whether [`State::patterns`] or [`State::catalog`] may have changed.
     pub topics_changed: bool,
     /// The number of messages stored.
     pub stored: u64,
+    /// The messages that consumers with rules have given up.
+    pub exhausted: Vec<Exhausted>,
 }
 
 /// The result of one item.
@@ -60,6 +63,7 @@ impl State {
             changed: std::mem::take(&mut self.changed).into_iter().collect(),
             topics_changed: std::mem::take(&mut self.topics_changed),
             stored: std::mem::take(&mut self.common.stored).0,
+            exhausted: std::mem::take(&mut self.exhausted),
         }
     }
 
@@ -76,6 +80,9 @@ impl State {
                 })
             }
             Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
+            Item::Pull(pull) if !self.has_rules() && pull.consumer.needs_rules() => {
+                Response::Rejected(Breach::Format.into())
+            }
             Item::Pull(pull) => match self.pull(&pull) {
                 Ok(selection) => return Outcome::Leased(selection),
                 Err(rejection) => Response::Rejected(rejection),
@@ -89,10 +96,22 @@ impl State {
 
     fn execute(&mut self, operation: Operation, peer: PeerId, block: Block<'_>) -> Response {
         let result = match operation {
+            // A leader of an earlier release proposes these, and refuses them when it applies them.
+            operation if !self.has_rules() && operation.needs_rules() => Err(Breach::Format.into()),
             Operation::Append(append) => {
-                return self.append(append, peer, block).map_or_else(Response::Rejected, Response::Appended);
+                return self.append(append, None, peer, block).map_or_else(Response::Rejected, Response::Appended);
             }
+            Operation::Put(append, put) => {
+                return self
+                    .append(append, Some(&put), peer, block)
+                    .map_or_else(Response::Rejected, Response::Appended);
+            }
+            Operation::Define(definition) => self.define(*definition),
+            Operation::DefineConsumer(consumer, definition) => self.define_consumer(&consumer, *definition),
+            Operation::Dismiss(consumer) => self.dismiss(&consumer),
+            Operation::Return { consumer, worker, seqs } => self.take_back(&consumer, worker, &seqs),
             Operation::Purge(purge) => return self.purge(purge).unwrap_or_else(Response::Rejected),
+            Operation::Clear(purge) => return self.clear(purge).unwrap_or_else(Response::Rejected),
             Operation::Create(config) => self.create(config),
             Operation::Update(config) => self.update(config),
             Operation::Remove(name) => self.remove(&name),

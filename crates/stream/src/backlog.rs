@@ -49,8 +49,12 @@ impl Consumer {
         while let Some(&seq) = taken.again.front().filter(|seq| **seq < end || taken.is_repeat) {
             taken.again.pop_front();
             let open = self.open.get(seq, tables)?;
+            if open.deliveries == 0 && self.tally.as_ref().is_some_and(|tally| tally.room() == 0) {
+                return None;
+            }
             let deliveries = open.deliveries.saturating_add(u32::from(!taken.is_repeat));
             taken.add(&taken.index.get(seq, tables)?, seq, deliveries)?;
+            self.tally.iter_mut().filter(|_| !taken.is_repeat).for_each(|tally| tally.deliver(seq));
             self.open.change(
                 seq,
                 open,
@@ -64,7 +68,7 @@ impl Consumer {
     /// Returns `None` if the response is full.
     fn take_backlog(&mut self, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {
         let (mut steps, mut limit) = (common.steps(MAX_SCAN), taken.room + 1);
-        while steps > 0 && !(common.is_unbounded && self.has_no_backlog()) {
+        while steps > 0 && self.picking().is_none() && !(common.is_unbounded && self.has_no_backlog()) {
             let runs = taken.index.chunk(self.progress.next, limit, &*common.tables);
             if runs.is_empty() {
                 break;
@@ -103,6 +107,7 @@ impl Consumer {
                 Open { deliveries: 0, phase: Phase::Delayed { until } }
             } else {
                 taken.add(run, seq, 1)?;
+                self.tally.iter_mut().for_each(|tally| tally.deliver(seq));
                 self.lease(1, taken.pull.worker, taken.pull.number, common.now)
             };
             self.open.insert(seq, open, &mut *common.tables);

@@ -8,6 +8,9 @@ use crate::tables::Tables;
 /// The format of the log from which the disk is the only limit of runs, keys and ids, and large jobs are done in steps.
 pub const UNBOUNDED_FORMAT: u8 = 3;
 
+/// The format of the log from which streams and consumers can have rules.
+pub const RULES_FORMAT: u8 = 4;
+
 /// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
 pub(crate) const STEP: usize = 2_048;
 
@@ -24,6 +27,8 @@ pub(crate) struct Common {
     /// Whether the log has switched to [`UNBOUNDED_FORMAT`]. Until then each item must have the effect that it has in
     /// earlier releases.
     pub(crate) is_unbounded: bool,
+    /// Whether the log has switched to [`RULES_FORMAT`].
+    pub(crate) has_rules: bool,
     /// The time of the last batch, in milliseconds since 1970.
     pub(crate) now: u64,
     pub(crate) runs: u64,
@@ -34,14 +39,25 @@ pub(crate) struct Common {
     /// Runs that were removed because a key got a new value or a job was finished, by stream id and last sequence
     /// number. Readers that follow the stream still get them. Otherwise, if a key were written twice in quick
     /// succession, a watcher would miss the first value. They affect only reads, and are not in snapshots.
-    pub(crate) recent: BTreeMap<(u64, u64), Run>,
+    /// Each comes with its stream's last number at the time of its removal.
+    pub(crate) recent: BTreeMap<(u64, u64), (Run, u64)>,
     recent_order: VecDeque<(u64, u64)>,
 }
 
 impl Common {
     pub(crate) fn new(tables: Box<dyn Tables>) -> Self {
         let (recent, recent_order) = Default::default();
-        Self { tables, is_unbounded: false, now: 0, runs: 0, keys: 0, stored: (0, 0), recent, recent_order }
+        Self {
+            tables,
+            is_unbounded: false,
+            has_rules: false,
+            now: 0,
+            runs: 0,
+            keys: 0,
+            stored: (0, 0),
+            recent,
+            recent_order,
+        }
     }
 
     /// How much of a job may be done now. Before the switch, that is all of it.
@@ -49,13 +65,13 @@ impl Common {
         if self.is_unbounded { steps } else { usize::MAX }
     }
 
-    pub(crate) fn remember(&mut self, stream: u64, run: Run) {
+    pub(crate) fn remember(&mut self, stream: u64, run: Run, last_seq: u64) {
         if self.recent_order.len() >= MAX_RECENT
             && let Some(oldest) = self.recent_order.pop_front()
         {
             self.recent.remove(&oldest);
         }
         self.recent_order.push_back((stream, run.last));
-        self.recent.insert((stream, run.last), run);
+        self.recent.insert((stream, run.last), (run, last_seq));
     }
 }

@@ -13,6 +13,7 @@ use crate::open::{MAX_OPEN, Open, OpenMessages, Phase};
 use crate::pairs::Pairs;
 use crate::run::Run;
 use crate::tables::Tables;
+use crate::tally::{Failure, Tally};
 
 /// Unacknowledged messages per worker. At the limit its pulls wait.
 const MAX_PER_WORKER: usize = 1_000;
@@ -56,11 +57,13 @@ pub(crate) struct Consumer {
     /// The numbers whose runs a new consumer has yet to add to its backlog.
     pub(crate) uncounted: Option<(u64, u64)>,
     pub(crate) aside: Option<SetAside>,
+    /// Only a consumer with rules has one.
+    pub(crate) tally: Option<Box<Tally>>,
 }
 
 impl Consumer {
     pub(crate) fn new(config: ConsumerConfig, filter: Vec<Pattern>, progress: Progress, owner: u64) -> Self {
-        Self { config, filter, progress, open: OpenMessages::new(owner), uncounted: None, aside: None }
+        Self { config, filter, progress, open: OpenMessages::new(owner), uncounted: None, aside: None, tally: None }
     }
 
     pub(crate) fn set_delayed_aside(&mut self, from: u64) {
@@ -120,7 +123,61 @@ impl Consumer {
         }
         let open = if unseen < run.messages() { self.open.between(run.first(), run.last, tables) } else { Vec::new() };
         self.progress.missed += unseen + open.len() as u64;
-        open.into_iter().for_each(|(seq, open)| self.open.remove(seq, open, tables));
+        open.into_iter().for_each(|(seq, open)| self.close(seq, open, tables));
+    }
+
+    /// Ends an open message for good.
+    pub(crate) fn close(&mut self, seq: u64, open: Open, tables: &mut dyn Tables) {
+        self.open.remove(seq, open, tables);
+        if let Some(tally) = &mut self.tally {
+            tally.unacknowledged.remove(&seq);
+        }
+    }
+
+    /// Whether it has yet to deliver this message of a run, or waits for its acknowledgement.
+    pub(crate) fn needs(&self, run: &Run, seq: u64, tables: &dyn Tables) -> bool {
+        let unseen_from = self.picking().map_or(self.progress.next, |(from, _)| from);
+        self.wants(run) && (seq >= unseen_from || self.open.get(seq, tables).is_some())
+    }
+
+    /// The messages that it has never delivered.
+    pub(crate) fn undelivered(&self) -> u64 {
+        let held = self.tally.as_ref().map_or_else(|| self.open.len(), |tally| tally.unacknowledged.len() as u64);
+        self.progress.backlog + self.open.len().saturating_sub(held)
+    }
+
+    pub(crate) fn picking(&self) -> Option<(u64, u64)> {
+        self.tally.as_ref()?.picking
+    }
+
+    /// Goes on setting aside the last message of each topic, for a new consumer that starts with these.
+    pub(crate) fn pick_last_messages(&mut self, index: &Index, steps: usize, tables: &mut dyn Tables) {
+        let Some((from, through)) = self.picking() else { return };
+        let runs: Vec<_> = index.from(from, tables).take_while(|run| run.last <= through).take(steps).collect();
+        for run in &runs {
+            let is_last = || index.next_on(&run.label.topic, run.last + 1, tables).is_none_or(|later| later > through);
+            if self.wants(run) && is_last() {
+                self.open.insert(run.last, Open { deliveries: 0, phase: Phase::Ready }, tables);
+            }
+        }
+        let rest = runs.last().filter(|_| runs.len() == steps).map(|run| (run.last + 1, through));
+        self.tally.iter_mut().for_each(|tally| tally.picking = rest);
+    }
+
+    fn idle_at(&self) -> Option<u64> {
+        self.tally.as_ref()?.idle_at(self.open.deadlines.last().map(|(until, _)| *until))
+    }
+
+    /// Whether it is to be removed, because nobody uses it.
+    pub(crate) fn is_idle(&mut self, now: u64) -> bool {
+        let Some((due, tally)) = self.idle_at().filter(|due| *due <= now).zip(self.tally.as_mut()) else {
+            return false;
+        };
+        // The log has stood still, so nobody could use the consumer.
+        if now - due > 1_000 {
+            tally.active = now;
+        }
+        tally.active != now
     }
 
     /// Goes on counting the stored messages that a new consumer has to deliver.
@@ -139,51 +196,79 @@ impl Consumer {
     }
 
     pub(crate) fn room_of(&self, worker: u64) -> usize {
-        MAX_PER_WORKER.saturating_sub(self.open.held_by(worker).count())
+        if self.tally.is_some() { MAX_OPEN } else { MAX_PER_WORKER.saturating_sub(self.open.held_by(worker).count()) }
     }
 
     pub(crate) fn is_full(&self, common: &Common) -> bool {
+        if let Some(tally) = &self.tally {
+            return tally.room() == 0;
+        }
         (if common.is_unbounded { self.open.leased.len() as u64 } else { self.open.len() }) >= MAX_OPEN as u64
     }
 
     /// An upper bound of the messages that pulls would get now. Those in the backlog may turn out to be delayed.
     pub(crate) fn available(&self, common: &Common) -> u64 {
-        self.open.ready.len + if self.is_full(common) { 0 } else { self.progress.backlog }
+        let Some(tally) = &self.tally else {
+            return self.open.ready.len + if self.is_full(common) { 0 } else { self.progress.backlog };
+        };
+        let new = if tally.picking.is_some() { 0 } else { self.progress.backlog };
+        let oldest = self.open.ready.take(u64::MAX, 1, &*common.tables).pop();
+        if oldest.is_some_and(|(seq, _)| tally.unacknowledged.contains_key(&seq)) {
+            self.open.ready.len + new.min(tally.room())
+        } else {
+            (self.open.ready.len + new).min(tally.room())
+        }
     }
 
     pub(crate) fn next_due(&mut self, tables: &dyn Tables) -> Option<u64> {
         let timers = self.open.deadlines.first().copied().into_iter().chain(self.open.delays.first(tables));
-        timers.map(|(due, _)| due).chain(self.uncounted.map(|_| 0)).min()
+        timers
+            .map(|(due, _)| due)
+            .chain(self.uncounted.or_else(|| self.picking()).map(|_| 0))
+            .chain(self.idle_at())
+            .min()
     }
 
     pub(crate) fn lease(&self, deliveries: u32, worker: u64, pull: u64, now: u64) -> Open {
-        Open {
-            deliveries,
-            phase: Phase::Leased { until: now.saturating_add(millis(self.config.ack_wait)), worker, pull },
-        }
+        let backoff = self.tally.as_ref().map_or(&[][..], |tally| &tally.rules.backoff_ms);
+        let wait = backoff
+            .iter()
+            .take(deliveries as usize)
+            .next_back()
+            .map_or_else(|| millis(self.config.ack_wait), |wait| *wait);
+        Open { deliveries, phase: Phase::Leased { until: now.saturating_add(wait), worker, pull } }
     }
 
     /// Schedules the redelivery of an open message, or adds it to `dead` if that was its last delivery.
-    pub(crate) fn fail(&mut self, seq: u64, open: Open, delay: Option<u64>, common: &mut Common, dead: &mut Vec<u64>) {
+    pub(crate) fn fail(
+        &mut self,
+        seq: u64,
+        open: Open,
+        delay: Option<u64>,
+        common: &mut Common,
+        dead: &mut Vec<Failure>,
+    ) {
         if open.deliveries >= self.config.max_deliveries {
-            return self.give_up(seq, open, &mut *common.tables, dead);
+            return dead.push(self.give_up(seq, open, false, &mut *common.tables));
         }
         let backoff = BACKOFF_MS[(open.deliveries as usize).clamp(1, BACKOFF_MS.len()) - 1];
-        let phase = match delay.unwrap_or(backoff) {
+        let phase = match delay.unwrap_or_else(|| if self.tally.is_some() { 0 } else { backoff }) {
             0 => Phase::Ready,
             delay => Phase::Delayed { until: common.now.saturating_add(delay) },
         };
         self.open.change(seq, open, Open { phase, ..open }, &mut *common.tables);
     }
 
-    pub(crate) fn give_up(&mut self, seq: u64, open: Open, tables: &mut dyn Tables, dead: &mut Vec<u64>) {
-        self.open.remove(seq, open, tables);
+    pub(crate) fn give_up(&mut self, seq: u64, open: Open, was_refused: bool, tables: &mut dyn Tables) -> Failure {
+        let delivery =
+            self.tally.as_ref().and_then(|tally| tally.unacknowledged.get(&seq)).map_or(0, |(_, last)| *last);
+        self.close(seq, open, tables);
         self.progress.dead += 1;
-        dead.push(seq);
+        Failure { seq, delivery, deliveries: open.deliveries, was_refused }
     }
 
     /// Ends the leases and delays that are over. Returns the new dead letters.
-    pub(crate) fn expire(&mut self, steps: usize, common: &mut Common) -> Vec<u64> {
+    pub(crate) fn expire(&mut self, steps: usize, common: &mut Common) -> Vec<Failure> {
         let mut dead = Vec::new();
         let ended: Vec<_> = self.open.deadlines.range(..=(common.now, u64::MAX)).take(steps).copied().collect();
         ended.into_iter().for_each(|(_, seq)| self.fail(seq, self.open.leased[&seq], None, common, &mut dead));

@@ -22,13 +22,18 @@ impl State {
             let share = (steps / busy.filter(|due| *due <= now).count().max(1)).max(MIN_STEPS);
             let mut dead = Vec::new();
             for (name, consumer) in &mut stream.consumers {
+                consumer.pick_last_messages(&stream.index, share, &mut *common.tables);
                 consumer.count_backlog(&stream.index, share, &*common.tables);
                 let seqs = consumer.expire(share, common);
                 dead.extend((!seqs.is_empty()).then(|| (name.clone(), seqs)));
             }
+            let idle =
+                stream.consumers.iter_mut().filter_map(|(name, consumer)| consumer.is_idle(now).then(|| name.clone()));
+            let idle: Vec<_> = idle.collect();
             for (consumer, seqs) in dead {
                 self.move_to_dead_letters(id, &consumer, &seqs);
             }
+            idle.iter().for_each(|consumer| self.drop_consumer(id, consumer));
         }
     }
 

@@ -1,6 +1,6 @@
 //! Finds the runs of one stream by number, by time and by topic.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -101,6 +101,12 @@ impl Index {
             self.front = self.read(self.floor, FRONT.min(self.runs as usize), tables).into();
             self.floor = self.oldest().map_or(self.floor, |oldest| oldest.last);
         }
+    }
+
+    /// The number of topics, if all runs are in memory.
+    pub(crate) fn few_topics(&self) -> Option<u64> {
+        let topics = || self.front.iter().map(|run| &run.label.topic).collect::<BTreeSet<_>>().len() as u64;
+        (self.front.len() as u64 == self.runs).then(topics)
     }
 
     pub(crate) fn oldest(&self) -> Option<&Run> {

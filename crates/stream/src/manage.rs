@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sinew_topic::{Pattern, is_reserved, overlaps};
+use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, is_reserved, overlaps};
 use sinew_wire::stream::{
-    ConsumerConfig, DEAD_LETTERS, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit, check_name,
+    Breach, ConsumerConfig, DEAD_LETTERS, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit, check_name,
 };
 
 use crate::common::STEP;
@@ -42,6 +42,9 @@ impl State {
 
     pub(crate) fn update(&mut self, config: StreamConfig) -> Result<(), Rejection> {
         let stream = self.named(&config.name)?;
+        if stream.rules().is_some_and(|rules| rules.sealed) && stream.config != config {
+            return Err(Breach::Sealed.into());
+        }
         if stream.config.kind != config.kind {
             return Err(Rejection::Conflict(format!(
                 "{} is a {}, not a {}",
@@ -92,7 +95,8 @@ impl State {
 
     fn check(&self, config: &StreamConfig) -> Result<Vec<Pattern>, Rejection> {
         check_name(&config.name)?;
-        check_settings(config).map_err(|problem| Rejection::Invalid(format!("{}: {problem}", config.name)))?;
+        check_settings(config, self.has_rules())
+            .map_err(|problem| Rejection::Invalid(format!("{}: {problem}", config.name)))?;
         let patterns = parse_patterns(&config.topics)?;
         for (at, pattern) in patterns.iter().enumerate() {
             let others = self.streams.values().filter(|other| other.config.name != config.name);
@@ -116,10 +120,19 @@ fn dead_letter_config() -> StreamConfig {
     config
 }
 
-fn check_settings(config: &StreamConfig) -> Result<(), &'static str> {
+fn check_settings(config: &StreamConfig, has_rules: bool) -> Result<(), &'static str> {
+    let is_storable = |topic: &String| {
+        !is_reserved(topic)
+            || (has_rules && [OBJECT_PREFIX, ADVISORY_PREFIX].iter().any(|open| topic.starts_with(open)))
+    };
     let fixed = match config.kind {
         _ if config.name == DEAD_LETTERS => Some(dead_letter_config()),
-        StreamKind::Bucket => Some(StreamConfig::bucket(&config.name)),
+        // A bucket whose name a stream has taken goes by its name in JetStream.
+        StreamKind::Bucket => Some(
+            (config.name.strip_prefix("KV_").filter(|_| has_rules).map(StreamConfig::bucket))
+                .filter(|short| short.topics == config.topics)
+                .unwrap_or_else(|| StreamConfig::bucket(&config.name)),
+        ),
         StreamKind::Queue => Some(StreamConfig::queue(&config.name)),
         _ => None,
     };
@@ -127,7 +140,7 @@ fn check_settings(config: &StreamConfig) -> Result<(), &'static str> {
         Some(fixed) if (&fixed.topics, fixed.kind) != (&config.topics, config.kind) => {
             Err("the topics of buckets, queues and dead letters cannot be chosen")
         }
-        None if config.topics.iter().any(|topic| is_reserved(topic)) => Err("topics that start with $ are reserved"),
+        None if !config.topics.iter().all(is_storable) => Err("topics that start with $ are reserved"),
         _ if [config.keep.map(millis), config.keep_bytes, config.keep_count, config.keep_last].contains(&Some(0)) => {
             Err("a retention limit of 0 would keep nothing")
         }

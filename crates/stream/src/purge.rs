@@ -1,6 +1,6 @@
 //! Removes messages on request, one step per operation.
 
-use sinew_wire::stream::{Purge, Rejection, Response, StreamKind};
+use sinew_wire::stream::{Breach, Purge, Rejection, Response, StreamKind};
 
 use crate::common::{MAX_SCAN, STEP};
 use crate::read::Filter;
@@ -14,6 +14,11 @@ impl State {
         if self.common.is_unbounded { Ok(()) } else { Err(Rejection::Invalid(advice.to_owned())) }
     }
 
+    pub(crate) fn clear(&mut self, purge: Purge) -> Result<Response, Rejection> {
+        let rules = self.with_id(purge.scope.stream_id, &purge.scope.stream)?.rules();
+        if rules.is_some_and(|rules| rules.allow_rollup) { self.purge(purge) } else { Err(Breach::Rollup.into()) }
+    }
+
     pub(crate) fn purge(&mut self, Purge { scope, from, through, limit }: Purge) -> Result<Response, Rejection> {
         self.check_purge()?;
         let (named, filter) =
@@ -22,6 +27,7 @@ impl State {
         if named.config.name != scope.stream {
             return Err(Rejection::NoSuchStream(scope.stream));
         }
+        named.check_removal(from == through && !scope.filtered)?;
         let (stream, common) = self.edit(scope.stream_id);
         let (mut runs, mut next, mut messages) = (Vec::new(), None, 0);
         for (seen, run) in filter.candidates(&stream.index, from, &*common.tables).enumerate() {
@@ -36,7 +42,7 @@ impl State {
         for mut run in runs {
             if messages >= limit {
                 break;
-            } else if stream.config.kind == StreamKind::Bucket {
+            } else if stream.config.kind == StreamKind::Bucket && stream.ruled.is_none() {
                 messages += stream.remove_older(&run, common);
             }
             if run.first() < from {

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use sinew_topic::{Pattern, overlaps};
-use sinew_wire::stream::{ConsumerInfo, Fetch, List, PAGE_BYTES, Page, Rejection, Response, StreamInfo};
+use sinew_wire::stream::{ConsumerInfo, Counts, Fetch, List, PAGE_BYTES, Page, Rejection, Response, StreamInfo};
 
 use crate::common::MAX_SCAN;
 use crate::consumer::Consumer;
@@ -58,6 +58,15 @@ pub struct Selection {
     pub pieces: Vec<Piece>,
     /// The response, without runs.
     pub page: Page,
+    /// The counts of a pull or a scan.
+    pub counts: Counts,
+}
+
+impl Selection {
+    /// Without counts.
+    pub fn new(pieces: Vec<Piece>, page: Page) -> Self {
+        Self { pieces, page, counts: Counts::default() }
+    }
 }
 
 impl State {
@@ -73,28 +82,33 @@ impl State {
 
     /// One page of the streams.
     pub fn list(&self, list: &List) -> Result<Response, Rejection> {
-        if let Some(name) = &list.name {
-            return Ok(Response::Streams(vec![self.named(name)?.info()], None));
-        }
-        let wanted = if list.pattern.is_some() { parse_patterns(list.pattern.as_slice())? } else { Vec::new() };
-        let streams = self.names.range::<str, _>(after(&list.after)).map(|(_, id)| &self.streams[id]);
-        let streams = streams.filter(|stream| wanted.iter().all(|a| stream.patterns.iter().any(|b| overlaps(a, b))));
-        let (streams, more) = page_of(streams.map(Stream::info), |info| (&info.config.name, &info.config.topics));
+        let streams = self.listed(list)?.map(Stream::info);
+        let (streams, more) = page_of(streams, |info| (&info.config.name, size_of_texts(&info.config.topics)));
         Ok(Response::Streams(streams, more))
+    }
+
+    pub(crate) fn listed(&self, list: &List) -> Result<impl Iterator<Item = &Stream>, Rejection> {
+        let (names, pattern) = match list.name.as_deref() {
+            Some(name) => (self.named(name).map(|_| (Bound::Included(name), Bound::Included(name)))?, &None),
+            None => (after(&list.after), &list.pattern),
+        };
+        let wanted = if pattern.is_some() { parse_patterns(pattern.as_slice())? } else { Vec::new() };
+        let streams = self.names.range::<str, _>(names).map(|(_, id)| &self.streams[id]);
+        Ok(streams.filter(move |stream| wanted.iter().all(|a| stream.patterns.iter().any(|b| overlaps(a, b)))))
     }
 
     /// One page of a stream's consumers.
     pub fn list_consumers(&self, stream: &str, last: &str) -> Result<Response, Rejection> {
         let stream = self.named(stream)?;
         let consumers = stream.consumers.range::<str, _>(after(last)).map(|(_, consumer)| consumer.info());
-        let (consumers, more) = page_of(consumers, |info| (&info.config.name, &info.config.filter));
+        let (consumers, more) = page_of(consumers, |info| (&info.config.name, size_of_texts(&info.config.filter)));
         Ok(Response::Consumers(Box::new(stream.info()), consumers, more))
     }
 
     /// Selects the current value of a key, if it has one.
     pub fn get(&self, topic: &str) -> Result<Selection, Rejection> {
         let value = self.storing(topic)?.current(topic, &*self.common.tables).map(|run| Piece::single(&run, run.last));
-        Ok(Selection { pieces: value.into_iter().collect(), page: Page::default() })
+        Ok(Selection::new(value.into_iter().collect(), Page::default()))
     }
 
     /// Selects a reader's next page. It includes live messages that were just replaced or acknowledged.
@@ -108,7 +122,7 @@ impl State {
         let mut page = Page { next: fetch.from.max(1), at_end: true, ..Page::default() };
         if fetch.stream_id > self.last_id {
             // This replica has not applied the stream's creation yet.
-            return Ok(Selection { pieces: Vec::new(), page });
+            return Ok(Selection::new(Vec::new(), page));
         }
         let stream = self.with_id(fetch.stream_id, &fetch.stream)?;
         let (filter, tables) = (Filter::new(&fetch.topics, fetch.filtered)?, &*self.common.tables);
@@ -122,7 +136,8 @@ impl State {
         let earlier = (page.next < first_live).then(|| filter.candidates(&stream.index, page.next, tables));
         let earlier = earlier.into_iter().flatten().take_while(|run| run.last < first_live);
         let recent = self.common.recent.range((stream.id, live_from)..=(stream.id, u64::MAX));
-        let mut runs = earlier.chain(merged(stream.index.from(live_from, tables), recent.map(|(_, run)| run.clone())));
+        let mut runs =
+            earlier.chain(merged(stream.index.from(live_from, tables), recent.map(|(_, (run, _))| run.clone())));
         let (mut pieces, mut bytes, mut steps) = (Vec::new(), 0, 0);
         while steps < MAX_SCAN {
             let run = runs.next();
@@ -144,7 +159,7 @@ impl State {
             }
         }
         page.at_end = page.next > stream.last_seq;
-        Ok(Selection { pieces, page })
+        Ok(Selection::new(pieces, page))
     }
 }
 
@@ -154,22 +169,26 @@ fn missed_between(from: u64, to: u64, first_kept: u64, first_live: u64) -> u64 {
     to - from - to.min(first_live).saturating_sub(from.max(first_kept))
 }
 
-fn merged(a: impl Iterator<Item = Run>, b: impl Iterator<Item = Run>) -> impl Iterator<Item = Run> {
+pub(crate) fn merged(a: impl Iterator<Item = Run>, b: impl Iterator<Item = Run>) -> impl Iterator<Item = Run> {
     let (mut a, mut b) = (a.peekable(), b.peekable());
     std::iter::from_fn(move || a.next_if(|a| b.peek().is_none_or(|b| a.last < b.last)).or_else(|| b.next()))
 }
 
-const fn after(name: &str) -> (Bound<&str>, Bound<&str>) {
+pub(crate) const fn after(name: &str) -> (Bound<&str>, Bound<&str>) {
     (Bound::Excluded(name), Bound::Unbounded)
 }
 
+pub(crate) fn size_of_texts(texts: &[String]) -> usize {
+    texts.iter().map(|text| text.len() + 8).sum()
+}
+
 /// Takes the rows that fit into a response, and the last one's name if more may follow. `texts` gives a row's name and
-/// patterns.
-fn page_of<T>(rows: impl Iterator<Item = T>, texts: fn(&T) -> (&String, &[String])) -> (Vec<T>, Option<String>) {
+/// the size of its other texts.
+pub(crate) fn page_of<T>(rows: impl Iterator<Item = T>, texts: fn(&T) -> (&String, usize)) -> (Vec<T>, Option<String>) {
     let (mut page, mut bytes) = (Vec::new(), 0);
     for row in rows {
-        let (name, patterns) = texts(&row);
-        bytes += 256 + patterns.iter().map(|pattern| pattern.len() + 8).sum::<usize>();
+        let (name, size) = texts(&row);
+        bytes += 256 + name.len() + size;
         let more = (bytes > PAGE_BYTES).then(|| name.clone());
         page.push(row);
         if more.is_some() {

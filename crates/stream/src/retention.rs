@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sinew_wire::stream::{Label, StreamKind, WhenFull};
+use sinew_wire::stream::{Label, Retention, StreamKind, WhenFull};
 
 use crate::common::Common;
 use crate::consumer::millis;
@@ -21,11 +21,19 @@ const EXTRA_STEPS: usize = 8;
 impl Stream {
     /// Numbers and stores messages, and applies retention. Returns the first sequence number.
     pub(crate) fn store(&mut self, span: Span, label: &Arc<Label>, common: &mut Common) -> u64 {
+        self.store_at(common.now, span, label, common)
+    }
+
+    pub(crate) fn store_at(&mut self, time: u64, span: Span, label: &Arc<Label>, common: &mut Common) -> u64 {
         let first = self.last_seq + 1;
         self.last_seq += u64::from(span.messages);
         common.stored = (common.stored.0 + u64::from(span.messages), common.stored.1 + 1);
-        let run = Run { last: self.last_seq, time: common.now, span, label: Arc::clone(label) };
+        let run = Run { last: self.last_seq, time, span, label: Arc::clone(label) };
         self.consumers.values_mut().for_each(|consumer| consumer.on_stored(&run, &mut *common.tables));
+        if self.retention() == Retention::Interest && !self.is_needed(&run, first, &*common.tables) {
+            common.remember(self.id, run, self.last_seq);
+            return first;
+        }
         let steps = common.steps(span.messages as usize + EXTRA_STEPS);
         if let Some(key) = self.insert(run, common) {
             self.trim_key(&label.topic, key, &mut { steps }, common);
@@ -83,13 +91,15 @@ impl Stream {
 
     /// Applies the limits of count and size to the stored messages.
     pub(crate) fn trim(&mut self, steps: usize, common: &mut Common) {
+        self.do_chores(steps, common);
         self.sweep_keys(steps, common);
         self.trim_to_size(steps, common);
     }
 
     /// When [`Stream::trim`], [`Stream::expire`] or a consumer has something to do.
     pub(crate) fn next_due(&mut self, common: &Common) -> Option<u64> {
-        let unfinished = (self.sweep.is_some() || self.excess().is_some()).then_some(0);
+        let has_chores = self.ruled.as_ref().is_some_and(|ruled| !ruled.chores.is_empty());
+        let unfinished = (has_chores || self.sweep.is_some() || self.excess().is_some()).then_some(0);
         let expiry = self.expiries.first(&*common.tables).map(|(due, _)| due);
         let messages =
             self.oldest_expiry().into_iter().chain(expiry).map(|due| due.div_ceil(STEP_MS).saturating_mul(STEP_MS));
@@ -125,8 +135,15 @@ impl Stream {
         if is_bucket {
             self.remove_older(run, common);
         }
-        if was_current {
-            let marker = Arc::new(Label { deleted: true, ttl_ms: MARKER_TTL_MS, ..Label::clone(&run.label) });
+        let ttl_ms = match self.rules() {
+            None if was_current => MARKER_TTL_MS,
+            Some(rules) if !run.label.deleted && rules.marker_ttl_ms > 0 && !rules.importing => {
+                self.index.next_on(&run.label.topic, 0, &*common.tables).map_or(rules.marker_ttl_ms, |_| 0)
+            }
+            _ => 0,
+        };
+        if ttl_ms > 0 {
+            let marker = Arc::new(Label { deleted: true, ttl_ms, ..Label::clone(&run.label) });
             self.store(Span::whole(Location::default(), 1), &marker, common);
         }
     }

@@ -30,7 +30,7 @@ impl State {
             Which::Numbers(numbers) => by_number(index, &filter, numbers, tables),
             Which::Last(through) => last(index, &filter, index.last_seq.min(*through), tables),
         };
-        Ok(Selection { pieces, page: Page { next: next.unwrap_or(0), at_end: next.is_none(), ..Page::default() } })
+        Ok(Selection::new(pieces, Page { next: next.unwrap_or(0), at_end: next.is_none(), ..Page::default() }))
     }
 
     /// One page of a stream's topics.
@@ -149,7 +149,7 @@ fn common_prefix(patterns: &[Pattern]) -> &[u8] {
     prefixes.reduce(|a, b| &a[..a.iter().zip(b).take_while(|(a, b)| a == b).count()]).unwrap_or_default()
 }
 
-fn last_message_on(index: &Index, topic: &str, through: u64, tables: &dyn Tables) -> Option<u64> {
+pub(crate) fn last_message_on(index: &Index, topic: &str, through: u64, tables: &dyn Tables) -> Option<u64> {
     let inside = index.get(through, tables).filter(|run| run.label.topic == topic);
     inside.map(|_| through).or_else(|| index.last_on(topic, through, tables))
 }
@@ -167,7 +167,7 @@ fn by_number(index: &Index, filter: &Filter, numbers: &[u64], tables: &dyn Table
     (pieces, None)
 }
 
-fn last(index: &Index, filter: &Filter, through: u64, tables: &dyn Tables) -> (Vec<Piece>, Option<u64>) {
+pub(crate) fn last(index: &Index, filter: &Filter, through: u64, tables: &dyn Tables) -> (Vec<Piece>, Option<u64>) {
     let single = |seq: u64| index.get(seq, tables).map(|run| Piece::single(&run, seq));
     if let Some(topics) = filter.literal_topics() {
         let seq = topics.filter_map(|topic| last_message_on(index, topic, through, tables)).max();

@@ -27,6 +27,11 @@ const LEASES: u8 = 2;
 const RESPONSE: u8 = 3;
 const TRASH: u8 = 4;
 const END: u8 = 5;
+/// These occur from format 4 of the log on.
+const STREAM_RULES: u8 = 6;
+const CHORE: u8 = 7;
+const TALLY: u8 = 8;
+const UNACKNOWLEDGED: u8 = 9;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -55,6 +60,11 @@ fn decode<T: DeserializeOwned>(record: &[u8]) -> Option<T> {
     codec::decode(record).ok()
 }
 
+/// Consumers are written in the order of their names.
+fn last_added(stream: &mut Stream) -> Option<&mut Consumer> {
+    stream.consumers.values_mut().next_back()
+}
+
 impl State {
     /// Encodes what is not in the tables.
     pub fn snapshot(&self) -> Vec<u8> {
@@ -63,9 +73,18 @@ impl State {
             let Stream { id, last_seq, trimmed, keys, config, index, sweep, expiries, .. } = stream;
             let numbers = StreamNumbers { id: *id, last_seq: *last_seq, trimmed: *trimmed, keys: *keys };
             put(out, STREAM, &(numbers, config, index, sweep, expiries));
-            for Consumer { config, progress, open, uncounted, aside, .. } in stream.consumers.values() {
+            if let Some(ruled) = &stream.ruled {
+                put(out, STREAM_RULES, ruled);
+                ruled.chores.iter().for_each(|chore| put(out, CHORE, chore));
+            }
+            for Consumer { config, progress, open, uncounted, aside, tally, .. } in stream.consumers.values() {
                 put(out, CONSUMER, &(config, progress, open, uncounted, aside));
                 open.leased.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|leases| put(out, LEASES, &leases));
+                if let Some(tally) = tally {
+                    put(out, TALLY, tally);
+                    let unacknowledged: Vec<_> = tally.unacknowledged.iter().collect();
+                    unacknowledged.chunks(CHUNK).for_each(|chunk| put(out, UNACKNOWLEDGED, &chunk));
+                }
             }
         }
         for (client, known) in &self.clients.known {
@@ -134,16 +153,23 @@ impl State {
                     Option<SetAside>,
                 ) = decode(record)?;
                 let filter = if config.filter.is_empty() { Vec::new() } else { parse_patterns(&config.filter).ok()? };
-                stream?
-                    .consumers
-                    .insert(config.name.clone(), Consumer { config, filter, progress, open, uncounted, aside });
+                stream?.consumers.insert(
+                    config.name.clone(),
+                    Consumer { config, filter, progress, open, uncounted, aside, tally: None },
+                );
             }
             LEASES => {
-                let consumer = stream?.consumers.values_mut().next_back()?;
+                let consumer = last_added(stream?)?;
                 for (seq, open) in decode::<Vec<(u64, Open)>>(record)? {
                     matches!(open.phase, Phase::Leased { .. })
                         .then(|| consumer.open.insert(seq, open, &mut *self.common.tables))?;
                 }
+            }
+            STREAM_RULES => stream?.ruled = Some(decode(record)?),
+            CHORE => stream?.ruled.as_mut()?.chores.push_back(decode(record)?),
+            TALLY => last_added(stream?)?.tally = Some(decode(record)?),
+            UNACKNOWLEDGED => {
+                last_added(stream?)?.tally.as_mut()?.unacknowledged.extend(decode::<Vec<(u64, (u64, u64))>>(record)?);
             }
             RESPONSE => {
                 let (client, expires, number, response): (ClientId, u64, u64, Response) = decode(record)?;

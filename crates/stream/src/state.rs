@@ -6,10 +6,11 @@ use sinew_topic::{Pattern, PatternTrie};
 use sinew_wire::stream::{Rejection, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
-use crate::common::Common;
+use crate::common::{Common, RULES_FORMAT};
 use crate::ids::Ids;
 use crate::stream::Stream;
 use crate::tables::{MemoryTables, Tables};
+use crate::tally::Exhausted;
 use crate::trash::Trash;
 
 /// The bits of a stream id above these hold the time of the last forced recovery.
@@ -32,8 +33,10 @@ pub struct State {
     pub(crate) timers: BTreeSet<(u64, u64)>,
     /// The streams that the current batch has touched.
     pub(crate) changed: BTreeSet<u64>,
-    /// Whether the current batch has changed `routes`.
+    /// Whether the current batch has changed `routes`, or a consumer that pushes.
     pub(crate) topics_changed: bool,
+    /// The messages that consumers with rules have given up in the current batch.
+    pub(crate) exhausted: Vec<Exhausted>,
 }
 
 impl Default for State {
@@ -60,16 +63,23 @@ impl State {
             timers,
             changed,
             topics_changed: false,
+            exhausted: Vec::new(),
         }
     }
 
-    /// Applies all later batches under the rules of `UNBOUNDED_FORMAT`. Every replica must do so after the same batch.
-    pub fn switch_format(&mut self) {
+    /// Applies all later batches in this format, from `UNBOUNDED_FORMAT` on. Every replica must do so after the same batch.
+    pub fn switch_format(&mut self, format: u8) {
+        self.common.has_rules = format >= RULES_FORMAT;
         if !std::mem::replace(&mut self.common.is_unbounded, true) {
             for stream in self.streams.values_mut().filter(|stream| stream.config.kind == StreamKind::Queue) {
                 stream.consumers.values_mut().for_each(|consumer| consumer.set_delayed_aside(stream.last_seq + 1));
             }
         }
+    }
+
+    /// Whether the log's format has rules. If not, the leader must propose nothing that needs them.
+    pub const fn has_rules(&self) -> bool {
+        self.common.has_rules
     }
 
     /// Its tables.

@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 
 use sinew_topic::Pattern;
-use sinew_wire::stream::{Rejection, Start, StreamConfig, StreamInfo};
+use sinew_wire::stream::{MAX_PATTERNS, Rejection, Start, StreamConfig, StreamInfo, StreamRules};
 
 use crate::common::Common;
 use crate::consumer::Consumer;
 use crate::index::Index;
 use crate::key::{Fields, Reader, Section};
 use crate::pairs::Pairs;
+use crate::ruled::Ruled;
 use crate::run::Run;
 use crate::tables::Tables;
-
-const MAX_PATTERNS: usize = 16;
 
 /// Parses the topics of a stream, or a filter.
 pub fn parse_patterns(texts: &[String]) -> Result<Vec<Pattern>, Rejection> {
@@ -31,7 +30,7 @@ pub(crate) struct Key {
     runs: u64,
     /// The last number of its first run.
     pub(crate) oldest: u64,
-    newest: u64,
+    pub(crate) newest: u64,
     /// Whether the tables have an entry for it.
     is_stored: bool,
 }
@@ -59,6 +58,7 @@ pub(crate) struct Stream {
     /// Expiry and last sequence number of the runs with a time to live.
     pub(crate) expiries: Pairs,
     pub(crate) consumers: BTreeMap<String, Consumer>,
+    pub(crate) ruled: Option<Box<Ruled>>,
     /// The deadline under which this stream is listed in `State::timers`, if any.
     pub(crate) due: Option<u64>,
 }
@@ -75,6 +75,7 @@ impl Stream {
             sweep: None,
             expiries: Pairs::new(Section::Expiries, id),
             consumers: BTreeMap::new(),
+            ruled: None,
             due: None,
             config,
         }
@@ -86,6 +87,10 @@ impl Stream {
         (info.messages, info.bytes) = (self.index.messages, self.index.bytes);
         (info.first_seq, info.last_seq) = (self.index.oldest().map_or(self.last_seq + 1, Run::first), self.last_seq);
         info
+    }
+
+    pub(crate) fn rules(&self) -> Option<&StreamRules> {
+        self.ruled.as_ref().map(|ruled| &ruled.rules)
     }
 
     pub(crate) fn seq_of(&self, start: Start, tables: &dyn Tables) -> u64 {
@@ -202,7 +207,7 @@ impl Stream {
     pub(crate) fn retire(&mut self, seq: u64, messages: u64, common: &mut Common) -> Option<u64> {
         let removed = self.remove(&self.index.get(seq, &*common.tables)?, messages, common);
         let messages = removed.messages();
-        common.remember(self.id, removed);
+        common.remember(self.id, removed, self.last_seq);
         Some(messages)
     }
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_topic::{covers, overlaps};
+use sinew_topic::{MAX_NAME_BYTES, Pattern, covers, overlaps};
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_PREFIX, Label, Page, Pull, Rejection, Start, StreamKind, StreamLimit, Verdict, check_name,
+    Acks, ConsumerRef, Counts, DEAD_PREFIX, Label, Page, Pull, Rejection, Retention, Start, StreamKind, StreamLimit,
+    Verdict, check_name,
 };
 
 use crate::common::{Common, STEP};
@@ -14,6 +15,10 @@ use crate::open::{self, Open, Phase};
 use crate::read::Selection;
 use crate::state::State;
 use crate::stream::parse_patterns;
+use crate::tally::{Exhausted, Failure};
+
+/// From format 4 of the log on, a verdict of this worker counts as that of the message's holder.
+pub const ANY_WORKER: u64 = u64::MAX;
 
 /// What a pull would get now. The leader adds a pull to the log only if it would get something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,20 +51,37 @@ impl State {
         if stream.consumers.contains_key(&named.name) {
             return Ok(());
         }
-        if stream.config.kind == StreamKind::Queue {
-            return Err(Rejection::Invalid(format!("{} is a queue, which has only one consumer", named.stream)));
-        }
-        StreamLimit::Consumers.admit(stream.consumers.len())?;
-        let filter = parse_patterns(&named.topics)?;
+        let filter = self.admit_consumer(named)?;
         if let Some(stray) = filter.iter().find(|wanted| !stream.patterns.iter().any(|stored| overlaps(stored, wanted)))
         {
             return Err(Rejection::Invalid(format!("{} stores nothing that matches {stray}", named.stream)));
         }
+        self.insert_consumer(named, filtered.then_some(filter), start)
+    }
+
+    /// Checks that the stream can have one more consumer, and returns its patterns.
+    pub(crate) fn admit_consumer(&self, named: &ConsumerRef) -> Result<Vec<Pattern>, Rejection> {
+        let stream = self.with_id(named.stream_id, &named.stream)?;
+        if stream.config.kind == StreamKind::Queue {
+            return Err(Rejection::Invalid(format!("{} is a queue, which has only one consumer", named.stream)));
+        }
+        StreamLimit::Consumers.admit(stream.consumers.len())?;
+        let patterns = parse_patterns(&named.topics)?;
+        stream.check_consumer(&named.name, &patterns).map(|()| patterns)
+    }
+
+    pub(crate) fn insert_consumer(
+        &mut self,
+        named: &ConsumerRef,
+        filter: Option<Vec<Pattern>>,
+        start: Start,
+    ) -> Result<(), Rejection> {
+        let (stream, filtered) = (self.with_id(named.stream_id, &named.stream)?, filter.is_some());
         if !filtered && named.topics != stream.config.topics {
             return Err(Rejection::Conflict(format!("the topics of {} have changed", named.stream)));
         }
         let (next, index) = (stream.seq_of(start, &*self.common.tables), &stream.index);
-        let filter = if filtered { filter } else { Vec::new() };
+        let filter = filter.unwrap_or_default();
         let mut consumer = Consumer::new(
             named.config(filtered),
             filter,
@@ -95,16 +117,35 @@ impl State {
         if stream.config.kind == StreamKind::Queue {
             return Err(Rejection::Invalid("the consumer of a queue can only be removed with the queue".to_owned()));
         }
-        let consumer = stream.consumers.remove(name).ok_or_else(|| Rejection::NoSuchConsumer(name.to_owned()))?;
-        self.trash.add(consumer.open.owner, &open::SECTIONS);
+        let id =
+            stream.consumers.get(name).map(|_| stream.id).ok_or_else(|| Rejection::NoSuchConsumer(name.to_owned()))?;
+        self.drop_consumer(id, name);
         Ok(())
+    }
+
+    pub(crate) fn drop_consumer(&mut self, stream_id: u64, name: &str) {
+        let (stream, common) = self.edit(stream_id);
+        let Some(consumer) = stream.consumers.remove(name) else { return };
+        stream.drop_unneeded(common);
+        self.topics_changed |= consumer.tally.is_some_and(|tally| tally.rules.push.is_some());
+        self.trash.add(consumer.open.owner, &open::SECTIONS);
     }
 
     pub(crate) fn pull(&mut self, pull: &Pull) -> Result<Selection, Rejection> {
         let page = Page { ack_wait_ms: millis(self.consumer(&pull.consumer)?.config.ack_wait), ..Page::default() };
         let (stream, common) = self.edit(pull.consumer.stream_id);
         let consumer = stream.consumers.get_mut(&pull.consumer.name).expect("was looked up above");
-        Ok(Selection { pieces: consumer.pull(pull, &stream.index, common), page })
+        let pieces = consumer.pull(pull, &stream.index, common);
+        let mut counts = Counts { messages: consumer.undelivered(), last_seq: stream.last_seq, ..Counts::default() };
+        let Some(tally) = &mut consumer.tally else { return Ok(Selection { pieces, page, counts }) };
+        tally.active = common.now;
+        let first = pieces.first().and_then(|piece| tally.unacknowledged.get(&piece.run.first()));
+        counts.first_delivery = first.map_or(0, |(_, last)| *last);
+        if tally.rules.acks == Acks::None {
+            let ranges = pieces.iter().map(|piece| (piece.run.first(), piece.run.last)).collect();
+            self.ack(&pull.consumer, pull.worker, Verdict::Done, ranges)?;
+        }
+        Ok(Selection { pieces, page, counts })
     }
 
     pub(crate) fn ack(
@@ -115,7 +156,13 @@ impl State {
         mut ranges: Vec<(u64, u64)>,
     ) -> Result<(), Rejection> {
         let (consumer, common) = self.consumer_mut(named)?;
-        let (mut done, mut dead) = (Vec::new(), Vec::new());
+        let (mut done, mut dead, is_any) = (Vec::new(), Vec::new(), from == ANY_WORKER && common.has_rules);
+        if let Some(tally) = &mut consumer.tally {
+            tally.active = common.now;
+            if (tally.rules.acks, verdict) == (Acks::All, Verdict::Done) {
+                ranges = tally.ranges_through(ranges.iter().map(|(_, last)| *last).max().unwrap_or(0));
+            }
+        }
         // Overlaps are skipped, so that one request cannot visit the same messages thousands of times.
         ranges.sort_unstable();
         let mut unvisited = 0;
@@ -128,14 +175,14 @@ impl State {
                 match (verdict, open.phase) {
                     _ if open.deliveries == 0 => {}
                     (Verdict::Done, _) => {
-                        consumer.open.remove(seq, open, &mut *common.tables);
+                        consumer.close(seq, open, &mut *common.tables);
                         done.push(seq);
                     }
-                    (Verdict::Dead, _) => consumer.give_up(seq, open, &mut *common.tables, &mut dead),
-                    (Verdict::Retry(delay), Phase::Leased { worker, .. }) if worker == from => {
+                    (Verdict::Dead, _) => dead.push(consumer.give_up(seq, open, true, &mut *common.tables)),
+                    (Verdict::Retry(delay), Phase::Leased { worker, .. }) if worker == from || is_any => {
                         consumer.fail(seq, open, delay, common, &mut dead);
                     }
-                    (Verdict::Progress, Phase::Leased { worker, pull, .. }) if worker == from => {
+                    (Verdict::Progress, Phase::Leased { worker, pull, .. }) if worker == from || is_any => {
                         let renewed = consumer.lease(open.deliveries, worker, pull, common.now);
                         consumer.open.change(seq, open, renewed, &mut *common.tables);
                     }
@@ -150,37 +197,58 @@ impl State {
 
     pub(crate) fn release(&mut self, named: &ConsumerRef, worker: u64, failed: bool) -> Result<(), Rejection> {
         let (consumer, common) = self.consumer_mut(named)?;
-        let mut dead = Vec::new();
-        for (seq, _) in consumer.open.held_by(worker).collect::<Vec<_>>() {
-            let open = consumer.open.leased[&seq];
-            if failed {
-                consumer.fail(seq, open, None, common, &mut dead);
-            } else {
-                let unseen = Open { deliveries: open.deliveries.saturating_sub(1), phase: Phase::Ready };
-                consumer.open.change(seq, open, unseen, &mut *common.tables);
-            }
+        let (held, mut dead): (Vec<_>, _) = (consumer.open.held_by(worker).map(|(seq, _)| seq).collect(), Vec::new());
+        if !failed {
+            return self.take_back(named, worker, &held);
         }
+        held.into_iter().for_each(|seq| consumer.fail(seq, consumer.open.leased[&seq], None, common, &mut dead));
         self.move_to_dead_letters(named.stream_id, &named.name, &dead);
         Ok(())
     }
 
+    /// Makes messages ready again, as if the worker had never got them.
+    pub(crate) fn take_back(&mut self, named: &ConsumerRef, from: u64, seqs: &[u64]) -> Result<(), Rejection> {
+        let (consumer, common) = self.consumer_mut(named)?;
+        for &seq in seqs.iter().rev() {
+            if let Some(&open @ Open { phase: Phase::Leased { worker, .. }, .. }) = consumer.open.leased.get(&seq)
+                && worker == from
+            {
+                let unseen = Open { deliveries: open.deliveries.saturating_sub(1), phase: Phase::Ready };
+                consumer.open.change(seq, open, unseen, &mut *common.tables);
+                consumer.tally.iter_mut().for_each(|tally| tally.take_back(seq, unseen.deliveries));
+            }
+        }
+        Ok(())
+    }
+
     /// A dead letter refers to the bytes of the original, so nothing is copied.
-    pub(crate) fn move_to_dead_letters(&mut self, stream_id: u64, consumer: &str, seqs: &[u64]) {
-        for &seq in seqs {
+    pub(crate) fn move_to_dead_letters(&mut self, stream_id: u64, consumer: &str, failures: &[Failure]) {
+        for &failure @ Failure { seq, .. } in failures {
             let stream = &self.streams[&stream_id];
+            if failure.delivery > 0 {
+                let stream = stream.rules().map_or(&stream.config.name, |rules| &rules.alias).clone();
+                self.exhausted.push(Exhausted { stream, consumer: consumer.to_owned(), failure });
+            }
             // A dead letter that fails again stays where it is. Moving it would deliver it forever.
             let Some(run) = stream.index.get(seq, &*self.common.tables).filter(|run| run.label.source.is_none()) else {
                 continue;
             };
             let span = run.part(seq, seq).span;
-            let topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
+            let mut topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
+            while topic.len() > MAX_NAME_BYTES {
+                topic.pop();
+            }
             let source = Some(Box::new((run.label.topic.clone(), seq)));
             let label = Arc::new(Label { topic, source, ttl_ms: 0, delay_ms: 0, ..*run.label });
             let dead_letters = self.dead_letters();
             let (dead_letters, common) = self.edit(dead_letters);
             dead_letters.store(span, &label, common);
         }
-        self.delete_jobs(stream_id, seqs);
+        // JetStream's applications fetch a message by its number after its last delivery.
+        let is_queue = self.streams[&stream_id].config.kind == StreamKind::Queue;
+        let seqs: Vec<_> =
+            failures.iter().filter(|failure| is_queue || failure.was_refused).map(|failure| failure.seq).collect();
+        self.delete_jobs(stream_id, &seqs);
     }
 
     fn delete_jobs(&mut self, stream_id: u64, seqs: &[u64]) {
@@ -188,11 +256,13 @@ impl State {
         if stream.config.kind == StreamKind::Queue {
             // In a queue, each message is a run of its own.
             seqs.iter().for_each(|seq| _ = stream.retire(*seq, 1, common));
+        } else if stream.retention() != Retention::Limits {
+            seqs.iter().for_each(|seq| stream.remove_if_unneeded(*seq, common));
         }
     }
 
     /// Finds a consumer, and checks that the client's permissions were checked for all topics that it receives.
-    fn consumer(&self, named: &ConsumerRef) -> Result<&Consumer, Rejection> {
+    pub(crate) fn consumer(&self, named: &ConsumerRef) -> Result<&Consumer, Rejection> {
         let stream = self.with_id(named.stream_id, &named.stream)?;
         let consumer =
             stream.consumers.get(&named.name).ok_or_else(|| Rejection::NoSuchConsumer(named.name.clone()))?;
@@ -206,7 +276,7 @@ impl State {
         Ok(consumer)
     }
 
-    fn consumer_mut(&mut self, named: &ConsumerRef) -> Result<(&mut Consumer, &mut Common), Rejection> {
+    pub(crate) fn consumer_mut(&mut self, named: &ConsumerRef) -> Result<(&mut Consumer, &mut Common), Rejection> {
         self.consumer(named)?;
         let (stream, common) = self.edit(named.stream_id);
         Ok((stream.consumers.get_mut(&named.name).expect("was looked up above"), common))

@@ -56,7 +56,9 @@ pub use error::NameError;
 pub use name::{Topic, is_reserved};
 pub use pattern::Pattern;
 pub use relation::{covers, overlaps};
-pub use special::{DEMAND_PREFIX, EVENTS_PREFIX, inbox, is_inbox, is_internal, is_read_only};
+pub use special::{
+    ADVISORY_PREFIX, DEMAND_PREFIX, EVENTS_PREFIX, OBJECT_PREFIX, inbox, is_inbox, is_internal, is_read_only,
+};
 pub use trie::PatternTrie;
 
 /// Longest topic or pattern, in bytes.

@@ -8,11 +8,18 @@ pub const DEMAND_PREFIX: &str = "$demand.";
 /// The nodes report under this prefix when NATS clients connect and disconnect.
 pub const EVENTS_PREFIX: &str = "$SYS.ACCOUNT.";
 
+/// The nodes report under this prefix what JetStream calls advisories.
+pub const ADVISORY_PREFIX: &str = "$JS.EVENT.";
+
+/// Object stores keep their chunks and descriptions under this prefix.
+pub const OBJECT_PREFIX: &str = "$O.";
+
 /// NATS clients receive their replies on names with this prefix.
 const INBOX_PREFIX: &str = "_INBOX.";
 
-/// The reserved prefixes that are open to clients: NATS service discovery, demand, buckets, work queues, dead letters.
-const OPEN: [&str; 5] = ["$SRV.", DEMAND_PREFIX, "$kv.", "$queue.", "$dead."];
+/// The reserved prefixes that are open to clients: NATS service discovery, demand, buckets, work queues, dead letters,
+/// objects.
+const OPEN: [&str; 6] = ["$SRV.", DEMAND_PREFIX, "$kv.", "$queue.", "$dead.", OBJECT_PREFIX];
 
 /// Whether only nodes may use a name or pattern.
 #[inline]
@@ -26,7 +33,7 @@ fn is_open(name: &str) -> bool {
 }
 
 fn is_event(name: &str) -> bool {
-    name.starts_with(EVENTS_PREFIX) || name == "$SYS.>"
+    name.starts_with(EVENTS_PREFIX) || name.starts_with(ADVISORY_PREFIX) || name == "$SYS.>"
 }
 
 /// Whether only nodes may publish on a name.
@@ -60,6 +67,9 @@ mod tests {
             ("$demand.a", false, true),
             ("$SYS.ACCOUNT.*.CONNECT", false, true),
             ("$SYS.>", false, true),
+            ("$O.files.M.a", false, false),
+            ("$JS.EVENT.ADVISORY.>", false, true),
+            ("$JS.API.INFO", true, true),
             ("$SYS.REQ.SERVER.PING", true, true),
             ("$kv", true, true),
             ("$kvx.a", true, true),

@@ -359,6 +359,9 @@ impl Features {
     /// Supports the stream requests that read single messages, list topics and purge.
     pub const STREAM_TOPICS: Self = Self(1 << 11);
 
+    /// Supports streams and consumers with rules.
+    pub const STREAM_RULES: Self = Self(1 << 12);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
@@ -387,6 +390,7 @@ impl Features {
         .with(Self::FIND)
         .with(Self::STREAMS)
         .with(Self::STREAM_TOPICS)
+        .with(Self::STREAM_RULES)
         .with(Self::LARGE_HEADERS)
         .with(Self::LARGE_PAYLOADS)
         .with(Self::BEHIND)
@@ -437,7 +441,7 @@ impl Hello {
         if self.version < PROTOCOL_VERSION {
             return Err(Refusal::Version { node: PROTOCOL_VERSION });
         }
-        if self.instance == crate::stream::DURABLE_INSTANCE {
+        if crate::stream::is_stored_by_sender(self.instance) {
             return Err(Refusal::Protocol("this instance number is reserved".to_owned()));
         }
         if self.realm != realm {

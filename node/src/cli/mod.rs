@@ -9,6 +9,7 @@ mod find;
 mod import;
 mod messages;
 mod node;
+mod objects;
 mod operate;
 pub(crate) mod secrets;
 mod store;
@@ -34,11 +35,12 @@ pub(crate) use self::find::Find;
 pub(crate) use self::import::{Import, Server};
 pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
+pub(crate) use self::objects::{ObjectCommand, ObjectPath};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
 pub(crate) use self::store::{Store, StoreCommand};
 pub(crate) use self::streams::{
     Full, KeyChange, KeyPath, KvCommand, Letters, Matching, Push, QueueCommand, Redelivery, StreamCommand, StreamGet,
-    StreamPurge, StreamSettings, Work,
+    StreamImport, StreamPurge, StreamSettings, Work,
 };
 
 /// What `sinew --help` prints. clap's own layout does not fit on 80 x 24.
@@ -57,7 +59,7 @@ Commands:
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
   also:    req  invite  role  key  context  config  healthcheck  check  drain
-           import  bench  completions  man  version  help COMMAND
+           object  import  bench  completions  man  version  help COMMAND
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --timeout TIME  --quiet  --verbose  (as variables: SINEW_SERVER, ...)
@@ -110,6 +112,9 @@ pub(crate) enum Command {
     /// Read and write the keys of buckets
     #[command(subcommand)]
     Kv(KvCommand),
+    /// Store and fetch files of any size
+    #[command(subcommand)]
+    Object(ObjectCommand),
     /// Share stored jobs among workers
     #[command(subcommand)]
     Queue(QueueCommand),

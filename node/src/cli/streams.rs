@@ -24,7 +24,7 @@ Examples:
 pub(crate) enum StreamCommand {
     /// Store all messages on some topics from now on
     Create {
-        /// Name: letters, digits, - and _
+        /// Name, without spaces, dots, wildcards or slashes
         name: String,
         /// Topics or patterns to store, comma separated [default: NAME.>]
         #[arg(long, alias = "topic", value_name = "PATTERN", value_delimiter = ',', value_parser = parse_listed)]
@@ -74,6 +74,23 @@ pub(crate) enum StreamCommand {
     Topics(Matching),
     /// Remove messages: all, unless flags spare some. Consumers and settings stay
     Purge(StreamPurge),
+    /// Copy streams, buckets, objects and durable consumers from a running JetStream server
+    Import(StreamImport),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StreamImport {
+    /// The server: nats://HOST:PORT, with USER:PASSWORD@ or TOKEN@ if it needs a login
+    pub(crate) url: String,
+    /// Its streams, such as ORDERS or KV_config [default: all]
+    #[arg(value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+    /// Only list the streams, their sizes, and the settings that Sinew refuses
+    #[arg(long, conflicts_with = "finish")]
+    pub(crate) dry_run: bool,
+    /// After stopping the applications: copy the rest, compare all messages, add the consumers and open the streams
+    #[arg(long)]
+    pub(crate) finish: bool,
 }
 
 /// Some topics of a stream.
@@ -153,7 +170,7 @@ pub(crate) enum Full {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Name: letters, digits, - and _
+    /// Name, without spaces, dots, wildcards or slashes
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) settings: StreamSettings,

@@ -68,6 +68,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Call(call) => block_on(call::run(call, common, output)),
         Command::Serve(serve) => block_on(serve::run(serve, common, output)),
         Command::Stream(command) => block_on(streams::manage::run(command, common, output)),
+        Command::Object(command) => block_on(streams::object::run(command, common, output)),
         Command::Kv(command) => block_on(streams::kv::run(command, common, output)),
         Command::Queue(command) => block_on(streams::queue::run(command, common, output)),
         Command::Bench(Bench::Replay { stream }) => block_on(bench::streams::replay(&stream, &common, output)),

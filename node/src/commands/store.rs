@@ -66,7 +66,7 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
         output.say(format_args!("{} replicas are wanted; the others are added when nodes join", status.wanted));
     }
     if status.may_upgrade() {
-        output.say("the log has an earlier format, with limits for the whole realm; `sinew store upgrade` lifts them");
+        output.say("the log has an earlier format, with limits that `sinew store upgrade` lifts");
     }
     Ok(())
 }

@@ -1,15 +1,22 @@
 //! Creates and lists streams.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use sinew_topic::validate_topic;
+use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    ConsumerInfo, List, Operation, Rejection, Request, Response, StreamConfig, StreamInfo, StreamKind, check_name,
+    ConsumerInfo, List, Operation, Rejection, Request, Response, StreamConfig, StreamDetails, StreamInfo, StreamKind,
+    check_name,
 };
 
 use super::error::StreamError;
+use super::receipt::Receipt;
+use super::requests::check_size;
 use super::writes::NO_ANSWER;
 use crate::client::Client;
 use crate::clock::deadline_in;
+use crate::error::messages::PublishError;
+use crate::publisher::check_entry;
 
 /// How long a listing waits for the leader before it asks any replica.
 pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
@@ -95,6 +102,28 @@ impl Client {
             Ok(Err(error)) => Err(error),
             _ => Err(StreamError::unknown(NO_ANSWER, None)),
         }
+    }
+
+    /// A stream with its rules.
+    #[doc(hidden)]
+    pub async fn stream_details(&self, name: &str) -> Result<StreamDetails, StreamError> {
+        let request =
+            Request::ConsumerDetails { stream: name.to_owned(), name: Some(String::new()), after: String::new() };
+        match self.shared().ask(&request).await? {
+            (Response::ConsumerDetails(stream, ..), _) => Ok(*stream),
+            _ => Err(StreamError::Protocol),
+        }
+    }
+
+    /// Queues any write, with the one message that it describes.
+    #[doc(hidden)]
+    pub async fn send_operation(&self, operation: Operation, entry: Option<Entry<'_>>) -> Result<Receipt, StreamError> {
+        check_size(&operation)?;
+        if let Some((entry, append)) = entry.as_ref().zip(operation.append()) {
+            check_entry(entry, &self.shared().state.lock().limits.for_streams())?;
+            validate_topic(&append.topic).map_err(PublishError::from)?;
+        }
+        self.shared().write_when_room(|writes| writes.push(operation, entry.as_ref(), false, Instant::now())).await
     }
 
     pub(super) async fn stream_info(&self, name: &str) -> Result<StreamInfo, StreamError> {

@@ -9,6 +9,7 @@
 //! | share messages among workers | [`Stream::consumer`], [`Client::queue`](crate::Client::queue) |
 //! | requeue or drop dead letters | [`Client::dead_letters`](crate::Client::dead_letters) |
 //! | read and write keys | [`Client::bucket`](crate::Client::bucket) |
+//! | store files | [`Client::objects`](crate::Client::objects) |
 //!
 //! The client repeats each request after a reconnect or a change of leader, until
 //! [`Builder::stream_timeout`](crate::Builder::stream_timeout). Writes are still executed once, and in order. Readers
@@ -21,6 +22,7 @@ mod dead;
 pub(crate) mod error;
 mod manage;
 mod message;
+mod objects;
 mod publish;
 mod purge;
 mod queue;
@@ -39,6 +41,7 @@ pub use dead::DeadLetters;
 pub use error::{StreamError, UnknownOutcome};
 pub use manage::Replicas;
 pub use message::StoredMessage;
+pub use objects::{ObjectError, ObjectInfo, Objects};
 pub use purge::Purge;
 pub use queue::{Push, Queue};
 pub use reader::{ReadEvent, Reader};

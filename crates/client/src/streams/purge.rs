@@ -88,9 +88,19 @@ impl Client {
         numbers: RangeInclusive<u64>,
         limit: u64,
     ) -> Result<u64, StreamError> {
+        self.purge_with(Operation::Purge, scope, numbers, limit).await
+    }
+
+    pub(super) async fn purge_with(
+        &self,
+        operation: fn(wire::Purge) -> Operation,
+        scope: &Scope,
+        numbers: RangeInclusive<u64>,
+        limit: u64,
+    ) -> Result<u64, StreamError> {
         let ((mut from, through), mut removed) = (numbers.into_inner(), 0_u64);
         loop {
-            let step = Operation::Purge(wire::Purge { scope: scope.clone(), from, through, limit: limit - removed });
+            let step = operation(wire::Purge { scope: scope.clone(), from, through, limit: limit - removed });
             check_size(&step)?;
             let (sender, response) = oneshot::channel();
             self.shared().write_when_room(|writes| writes.push_asking(step, sender, Instant::now())).await?.await?;

@@ -75,8 +75,8 @@ impl Shared {
             if state.phase != LinkPhase::Up {
                 return Err(StreamError::from(Rejection::Unavailable(NOT_CONNECTED.to_owned())));
             }
-            if state.streams.outdated && matches!(request, Request::Select(..) | Request::Topics(..)) {
-                return Err(Rejection::outdated("the node").into());
+            if !state.streams.features.contains(request.needs()) {
+                return Err(Rejection::lacks("the node", request.needs()).into());
             }
             state.streams.last_read += 1;
             state.streams.reads.insert(state.streams.last_read, sender);
@@ -163,6 +163,6 @@ impl State {
 
 /// The node would close the connection on a much larger request.
 pub(super) fn check_size(head: &impl serde::Serialize) -> Result<(), Rejection> {
-    let fits = sinew_wire::codec::encode(head).len() <= MAX_REQUEST_HEAD / 2;
+    let fits = sinew_wire::codec::encode(head).len() <= MAX_REQUEST_HEAD - 64;
     if fits { Ok(()) } else { Err(Rejection::Invalid("the names and patterns in the request are too long".to_owned())) }
 }

@@ -28,7 +28,7 @@ impl Client {
 }
 
 impl Stream {
-    /// Limits reads, consumers and purges to the topics that match `pattern`. Call it up to 16 times to add patterns.
+    /// Limits reads, consumers and purges to the topics that match `pattern`. Call it again to add patterns.
     #[must_use]
     pub fn filter(mut self, pattern: impl Into<String>) -> Self {
         self.filter.push(pattern.into());

@@ -25,8 +25,8 @@ pub(crate) struct StreamTable {
     pub(crate) due: bool,
     /// Whether the node supports streams; `None` while disconnected.
     pub(super) supported: Option<bool>,
-    /// The node lacks [`Features::STREAM_TOPICS`], and would close the connection on such a request.
-    pub(super) outdated: bool,
+    /// Those of the node, which would close the connection on a request that it does not know.
+    pub(super) features: Features,
     pub(super) writes: Writes,
     pub(super) signals: Arc<WriteSignals>,
     /// A task runs the timers of the writes.
@@ -42,7 +42,7 @@ pub(crate) struct StreamTable {
 impl StreamTable {
     pub(crate) fn attach(&mut self, features: Features) {
         self.supported = Some(features.contains(Features::STREAMS));
-        self.outdated = !features.contains(Features::STREAM_TOPICS);
+        self.features = features;
         self.update_due();
     }
 
@@ -66,7 +66,7 @@ impl StreamTable {
     /// Encodes the writes that are due. The writer calls it as late as possible, so that runs grow meanwhile.
     pub(crate) fn send(&mut self, out: &mut BytesMut) {
         self.due = false;
-        self.writes.send(out, self.outdated);
+        self.writes.send(out, self.features);
     }
 
     /// Encodes the last writes before the link's goodbye.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures::FutureExt;
+use sinew_wire::Features;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
     Appended, ConsumerRef, Operation, Rejection, Request, Response, Sequence, StreamLimit, Verdict, encode_frame,
@@ -176,13 +177,14 @@ impl Writes {
         (!held).then(|| Sequence { number, previous: previous(), oldest })
     }
 
-    /// Fails the purges instead if the node is `outdated`.
-    pub(super) fn send(&mut self, out: &mut BytesMut, outdated: bool) {
+    /// Fails the writes instead that need more than the node's `features`.
+    pub(super) fn send(&mut self, out: &mut BytesMut, features: Features) {
         while let Some(sequence) = self.sendable()
             && let Some(write) = self.open.get_mut(&sequence.number)
         {
-            if outdated && matches!(write.operation, Operation::Purge(_)) {
-                self.abandon(sequence.number, Rejection::outdated("the node").into());
+            if !features.contains(write.operation.needs()) {
+                let refusal = Rejection::lacks("the node", write.operation.needs());
+                self.abandon(sequence.number, refusal.into());
                 continue;
             }
             let request = Request::Write(sequence, write.operation.clone());

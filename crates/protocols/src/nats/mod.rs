@@ -128,6 +128,7 @@ impl NatsServer {
         let mut session = opened.inspect_err(|reason| write_goodbye(reason, &mut connection.output))?;
         session.requests().report_no_responders = no_responders;
         session.settles = true;
+        session.serve_jetstream().await;
         if let Some(login) = session.login_name() {
             client.user = login;
         }

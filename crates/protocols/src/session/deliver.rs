@@ -44,7 +44,10 @@ impl ClientSession {
         for report in std::mem::take(&mut self.requests.reports) {
             codec.write(Item::Published(&report), self, output, now);
         }
-        while output.len() < WRITE_BYTES && !matches!(self.payloads, Payloads::Shared(_)) {
+        let has_direct = self.deliver_direct(WRITE_BYTES, codec, output, now);
+        // The queue has room of its own, so that a long read of a stream does not keep its messages back.
+        let limit = if has_direct { output.len().min(2 * WRITE_BYTES) + WRITE_BYTES } else { WRITE_BYTES };
+        while output.len() < limit && !matches!(self.payloads, Payloads::Shared(_)) {
             if let Some((slice, subscription, confirm)) = self.copies.as_mut().and_then(Copies::next) {
                 self.write_messages(slice, &[subscription], confirm, codec, output, now);
                 continue;
@@ -62,7 +65,10 @@ impl ClientSession {
                     self.warn_once(Loss::Delivery, None, "it reads too slowly, they expired, or a node was cut off");
                     codec.write(Item::Gap { subscription, missed }, self, output, now);
                 }
-                Some(Queued::Barrier(token)) => codec.write(Item::Barrier(token), self, output, now),
+                Some(Queued::Barrier(token)) => {
+                    self.deliver_direct(usize::MAX, codec, output, now);
+                    codec.write(Item::Barrier(token), self, output, now);
+                }
                 Some(Queued::Published(result)) => {
                     self.runs.reported();
                     if result.refusal == Some(RefusedRun::QueueMemory) {
@@ -74,7 +80,7 @@ impl ClientSession {
                     if codec.room() > 0 && !self.queue.is_searching() {
                         self.subscriptions.former_members.clear();
                     }
-                    return false;
+                    return has_direct;
                 }
             }
         }

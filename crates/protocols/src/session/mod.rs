@@ -2,6 +2,7 @@
 
 mod copies;
 mod deliver;
+mod jetstream;
 mod login;
 mod overlap;
 mod pace;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use sinew_connection::End;
 use sinew_core::Limits;
 use sinew_core::session::{Publish, PublishOptions, Session, Subscribe};
@@ -63,6 +65,8 @@ pub(crate) struct ClientSession {
     subscriptions: Subscriptions,
     runs: Runs,
     requests: Requests,
+    /// Only for NATS clients.
+    jetstream: Option<Box<sinew_jetstream::Connection>>,
     queue: Arc<SessionQueue>,
     copies: Option<Copies>,
     /// How many messages of the current item the codec did not write, because their subscription had ended.
@@ -128,6 +132,7 @@ impl ClientSession {
             unblocked: publisher.woken(),
             runs: Runs::new(Arc::clone(context), publisher),
             requests: Requests::new(Arc::clone(context), permit.clone()),
+            jetstream: None,
             queue,
             copies: None,
             declined: 0,
@@ -197,17 +202,19 @@ impl ClientSession {
     /// Submits the messages that were published since the last call.
     pub(crate) fn flush(&mut self, now: Instant) {
         self.runs.flush(now);
+        self.jetstream.iter_mut().for_each(|jetstream| jetstream.flush());
     }
 
     /// The most bytes of the client's input to read now.
     pub(crate) fn input_room(&mut self) -> usize {
-        self.runs.input_room()
+        if self.jetstream.as_ref().is_some_and(|jetstream| jetstream.is_full()) { 0 } else { self.runs.input_room() }
     }
 
     /// Waits until there may be something to deliver. An error means that the session must end now. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<(), Refusal> {
         tokio::select! {
             () = self.queue.ready() => {}
+            Some(()) = OptionFuture::from(self.jetstream.as_mut().map(|jetstream| jetstream.changed())) => {}
             event = self.presence.changed() => self.apply(event)?,
             () = self.unblocked.notified(), if self.runs.publisher.is_blocked() => {
                 self.runs.publisher.advance(Instant::now());
@@ -228,6 +235,9 @@ impl ClientSession {
         match event {
             ClientEvent::Permissions => {
                 self.subscriptions.recheck();
+                if let Some(jetstream) = &mut self.jetstream {
+                    self.subscriptions.revoked.iter().for_each(|(number, _)| jetstream.unsubscribed(*number));
+                }
                 // If the new list denies the will's topic, this check adds a row to `sinew acl denied`.
                 if let Some(topic) = &self.will_topic {
                     let _ = self.runs.allowed_topic(topic.as_bytes());
@@ -266,7 +276,13 @@ impl ClientSession {
             }
             Phase::LeavingAt(at) if at <= now => {
                 self.phase = Phase::Flushing;
-                self.subscriptions.end_all();
+                match &mut self.jetstream {
+                    Some(jetstream) => {
+                        jetstream.start_closing();
+                        self.subscriptions.end_all_but_inboxes();
+                    }
+                    None => self.subscriptions.end_all(),
+                }
             }
             Phase::FlushingUntil(at) if at <= now => self.phase = Phase::Leaving,
             _ => {}
@@ -282,7 +298,8 @@ impl ClientSession {
         match self.phase {
             Phase::Serving | Phase::LeavingAt(_) => false,
             Phase::Flushing | Phase::FlushingUntil(_) => {
-                self.copies.is_none() && self.queue.is_empty() && !self.runs.awaits_reports()
+                let is_answered = self.jetstream.as_ref().is_none_or(|jetstream| jetstream.is_idle());
+                self.copies.is_none() && self.queue.is_empty() && !self.runs.awaits_reports() && is_answered
             }
             Phase::Leaving => true,
         }
@@ -305,6 +322,7 @@ impl ClientSession {
     /// Frees the buffers of an idle session.
     pub(crate) fn shrink(&mut self) {
         self.runs.shrink();
+        self.jetstream.iter_mut().for_each(|jetstream| jetstream.shrink());
     }
 
     /// Records why the connection is over, for the log and the metrics.
@@ -328,7 +346,8 @@ impl ClientSession {
         self.runs.flush_all(Instant::now());
         drop(self.queue);
         let abort = &self.context.abort;
-        abort.run_until_cancelled(self.runs.publisher.drain()).await;
+        let stored = OptionFuture::from(self.jetstream.map(|jetstream| jetstream.finish()));
+        abort.run_until_cancelled(async { tokio::join!(self.runs.publisher.drain(), stored) }).await;
     }
 
     fn warn_once(&mut self, loss: Loss, topic: Option<&str>, reason: impl Display) {
@@ -336,7 +355,7 @@ impl ClientSession {
     }
 
     /// Counts a refused publish, and logs the first. The access list logs its own denials, and NATS clients ask for
-    /// JetStream by a request on a reserved subject.
+    /// a JetStream domain by a request on a reserved subject.
     #[cold]
     fn note_refused(&mut self, message: &Publish<'_>, reason: &Refusal) {
         if !matches!((reason, message.reply), (Refusal::Denied(_), _) | (Refusal::Reserved, Some(_))) {
@@ -351,6 +370,9 @@ impl Session for ClientSession {
     fn publish(&mut self, message: Publish<'_>, now: Instant) -> Result<u64, Refusal> {
         let Publish { topic, reply, headers, payload, options } = message;
         self.runs.settling.note_message(reply);
+        if let Some(published) = self.offer_to_jetstream(&message) {
+            return published.inspect_err(|reason| self.note_refused(&message, reason));
+        }
         let published = match reply {
             None => self.runs.append(topic, options, Entry { id: &[], headers, payload }, now),
             Some(reply_to) => self.requests.send(&message, reply_to, &mut self.runs, &self.queue, now),
@@ -368,9 +390,17 @@ impl Session for ClientSession {
         if self.phase == Phase::Flushing {
             return Ok(());
         }
+        if self.jetstream.as_mut().is_some_and(|jetstream| jetstream.start_trace(subscribe.number, subscribe.pattern)) {
+            return Ok(());
+        }
         let started = self.subscriptions.start(subscribe, &self.queue, now);
         match &started {
-            Ok(()) => self.start_statistics(subscribe.pattern, subscribe.last, now),
+            Ok(()) => {
+                self.start_statistics(subscribe.pattern, subscribe.last, now);
+                self.jetstream
+                    .iter_mut()
+                    .for_each(|jetstream| jetstream.subscribed(subscribe.number, subscribe.pattern, subscribe.group));
+            }
             Err(Refusal::Denied(_)) => {}
             Err(reason) => self.warn_once(Loss::Subscription, Some(subscribe.pattern), reason),
         }
@@ -387,9 +417,11 @@ impl Session for ClientSession {
     fn unsubscribe(&mut self, number: u32, now: Instant) {
         self.runs.flush_before(|| self.subscriptions.pattern(number), now);
         self.subscriptions.end(number);
+        self.jetstream.iter_mut().for_each(|jetstream| jetstream.unsubscribed(number));
     }
 
     fn barrier(&mut self, token: u64, now: Instant) {
+        self.jetstream.iter_mut().for_each(|jetstream| jetstream.flush());
         self.runs.barrier(token, now);
     }
 

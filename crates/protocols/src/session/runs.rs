@@ -112,6 +112,11 @@ impl Runs {
         self.allowed_topic(name).is_ok_and(|topic| !self.publisher.has_subscribers(&topic))
     }
 
+    /// Whether anyone but its stream subscribes to a stored topic.
+    pub(super) fn has_other_subscribers(&mut self, name: &str) -> bool {
+        self.publisher.topic(name).is_ok_and(|topic| self.publisher.subscribers(&topic) > 1)
+    }
+
     /// Uses up a sequence number without publishing.
     pub(super) fn skip(&mut self, now: Instant) -> u64 {
         self.flush(now);

@@ -96,6 +96,16 @@ impl Subscriptions {
         numbers.into_iter().for_each(|number| self.end(number));
     }
 
+    /// The inboxes stay, for the answers to open writes.
+    pub(super) fn end_all_but_inboxes(&mut self) {
+        let is_ended = |subscription: &Subscription| {
+            subscription.group().is_some() || !sinew_topic::is_inbox(subscription.pattern().as_str())
+        };
+        let numbers: Vec<u32> =
+            self.active.lock().iter().filter(|(_, active)| is_ended(active)).map(|(number, _)| *number).collect();
+        numbers.into_iter().for_each(|number| self.end(number));
+    }
+
     /// Ends the subscriptions that the access list no longer allows.
     pub(super) fn recheck(&mut self) {
         self.active.lock().retain(|number, subscription| {

@@ -13,12 +13,17 @@ use crate::{inbox, reply};
 impl Publisher {
     /// Whether a message of this publisher on the topic would have a subscriber anywhere in the realm.
     pub fn has_subscribers(&mut self, topic: &Topic) -> bool {
+        self.subscribers(topic) > 0
+    }
+
+    /// The number of those subscribers. A queue group counts as one, and so does a stream.
+    pub fn subscribers(&mut self, topic: &Topic) -> u64 {
         let route = match reply::parse(topic) {
             Some((node, address)) => self.reply_route(node, &address).unwrap_or_else(|| self.find_route(&address)),
             None => self.find_route(topic),
         };
         let route = self.without_echo(route);
-        self.last_route.insert(route).matched() > 0
+        self.last_route.insert(route).matched()
     }
 
     /// The route of a reply to another node. `None` if the usual route of the address reaches that node.

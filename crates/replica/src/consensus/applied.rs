@@ -41,10 +41,10 @@ impl Flush {
 
 impl Applied {
     pub(crate) fn apply(&mut self, record: &Record, application: &dyn Application) -> Result<()> {
-        let had_switched = self.summary.members.has_switched();
+        let format = self.summary.members.format;
         self.summary.apply(record)?;
-        if self.summary.members.has_switched() && !had_switched {
-            application.switch_format();
+        if self.summary.members.has_switched() && self.summary.members.format > format {
+            application.switch_format(self.summary.members.format);
         }
         Batch::of(record).map_or(Ok(()), |batch| application.apply(&batch))
     }

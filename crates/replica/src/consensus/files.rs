@@ -98,7 +98,7 @@ fn restore(
         }
     })?;
     if applied.summary.members.has_switched() {
-        application.switch_format();
+        application.switch_format(applied.summary.members.format);
         return Ok(());
     }
     // The snapshot included the tables. Compaction needs them as they are now.

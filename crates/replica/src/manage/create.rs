@@ -50,7 +50,8 @@ async fn attempt(shared: &Shared, without: &[String]) -> Result<bool> {
     }
     let Some(obstacle) = Info::of(shared).obstacle(shared) else {
         // Any member may be given a replica later.
-        let format = if answers.iter().all(|(_, info)| info.format >= FORMAT) { FORMAT } else { 0 };
+        let known = answers.iter().map(|(_, info)| info.format).fold(FORMAT, u8::min);
+        let format = if known >= sinew_stream::UNBOUNDED_FORMAT { known } else { 0 };
         return shared.command(|reply| Command::Create { format, reply }).await.map(|()| true);
     };
     drop(creating);

@@ -3,10 +3,10 @@
 use bytes::BytesMut;
 use sinew_access::{Denied, Permit, Verb};
 use sinew_stream::parse_patterns;
-use sinew_topic::{is_reserved, overlaps, validate_topic};
+use sinew_topic::{overlaps, validate_topic};
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Operation, Rejection, Request, Response, Scope, Start, StreamConfig,
-    StreamInfo, TopicQuery, Which, check_name,
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, List, Operation, Put, Rejection, Request, Response, Rollup, Scope, Start,
+    StreamConfig, StreamDefinition, TopicQuery, Which, check_name,
 };
 
 use super::errand::Answer;
@@ -24,31 +24,65 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
         Request::Write(_, operation) => check_operation(permit, operation),
         Request::Fetch(fetch) => check_patterns(permit, &fetch.topics, false),
         Request::Select(scope, _) | Request::Topics(scope, _) => check_patterns(permit, &scope.topics, false),
+        Request::Scan(scan) => check_patterns(permit, &scan.scope.topics, false),
         Request::Pull(pull) => check_consumer(permit, &pull.consumer),
         Request::Get { topic, .. } => check_topic(permit, Verb::Subscribe, topic),
-        Request::List(list) => list.name.as_deref().map_or(Ok(()), check_name),
-        Request::Consumers { stream, .. } => check_name(stream),
+        Request::List(list) | Request::StreamDetails { list, .. } => list.name.as_deref().map_or(Ok(()), check_name),
+        Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
         Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => check_manage(permit, stream),
         // Replicas belong to the whole realm.
         Request::Prepare { .. } | Request::Store => permit.check(Verb::Manage, STORE).map_err(denied),
     }
 }
 
-fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejection> {
+pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejection> {
     match operation {
-        Operation::Append(append) if append.topic.starts_with(DEAD_PREFIX) => {
+        Operation::Append(append) | Operation::Put(append, _) if append.topic.starts_with(DEAD_PREFIX) => {
             Err(Rejection::Denied("only consumers add dead letters".to_owned()))
         }
         Operation::Append(append) => check_topic(permit, Verb::Publish, &append.topic),
+        Operation::Put(append, put) => check_put(permit, &append.topic, put),
+        Operation::Clear(purge)
+            if purge.is_of_one_topic() && purge.scope.topics.iter().all(|topic| permit.may(Verb::Publish, topic)) =>
+        {
+            Ok(())
+        }
+        Operation::Define(definition) => check_definition(permit, definition),
+        Operation::DefineConsumer(consumer, definition) => {
+            check_consumer(permit, consumer)?;
+            definition.replaces.iter().try_for_each(|topics| check_patterns(permit, topics, true))
+        }
+        Operation::Dismiss(consumer) | Operation::Return { consumer, .. } => check_consumer(permit, consumer),
         Operation::Create(config) | Operation::Update(config) => check_config(permit, config),
         Operation::Remove(stream) => check_manage(permit, stream),
         Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),
-        Operation::Purge(purge) => check_purge(permit, &purge.scope),
+        Operation::Purge(purge) | Operation::Clear(purge) => check_purge(permit, &purge.scope),
         Operation::Consume { start: Start::Last, .. } => Err(Rejection::consumer_from_last()),
         Operation::Consume { consumer, .. } | Operation::Ack { consumer, .. } | Operation::Release { consumer, .. } => {
             check_consumer(permit, consumer)
         }
     }
+}
+
+fn check_put(permit: &Permit, topic: &str, put: &Put) -> Result<(), Rejection> {
+    check_topic(permit, Verb::Publish, topic)?;
+    if let Some((pattern, _)) = put.if_last_on.as_ref().filter(|(pattern, _)| pattern != topic) {
+        check_patterns(permit, std::slice::from_ref(pattern), true)?;
+    }
+    match &put.rollup {
+        Some(Rollup::Stream(stream)) => check_manage(permit, stream),
+        _ => Ok(()),
+    }
+}
+
+/// NATS clients find a stream by its alias, so that name needs the permission too.
+fn check_definition(
+    permit: &Permit,
+    StreamDefinition { config, rules, .. }: &StreamDefinition,
+) -> Result<(), Rejection> {
+    check_config(permit, config)?;
+    let is_own = rules.alias == config.name || rules.alias.strip_prefix("KV_") == Some(&config.name);
+    if is_own { Ok(()) } else { check_manage(permit, &rules.alias) }
 }
 
 fn check_manage(permit: &Permit, stream: &str) -> Result<(), Rejection> {
@@ -71,8 +105,12 @@ fn check_purge(permit: &Permit, scope: &Scope) -> Result<(), Rejection> {
 /// A stream receives every message on its topics, so no `deny` may overlap them.
 fn check_config(permit: &Permit, config: &StreamConfig) -> Result<(), Rejection> {
     check_manage(permit, &config.name)?;
-    // The state accepts reserved topics only if they follow from the name, as those of buckets and queues do.
-    for pattern in parse_patterns(&config.topics)?.iter().filter(|pattern| !is_reserved(pattern.as_str())) {
+    let name = &config.name;
+    let own = [format!("$kv.{name}.>"), format!("$queue.{name}.>"), format!("{DEAD_PREFIX}>")];
+    // The state accepts each of these only for its kind of stream.
+    for pattern in
+        parse_patterns(&config.topics)?.iter().filter(|pattern| !own.iter().any(|own| own == pattern.as_str()))
+    {
         permit.check_subscription(pattern, true).map_err(|Denied(reason)| {
             Rejection::Denied(format!("storing {pattern} needs the permission to subscribe to all of it: {reason}"))
         })?;
@@ -109,7 +147,7 @@ pub(super) fn filter_answer(
         return Ok(None);
     }
     match (&mut answer.response, request) {
-        (Response::Page(page), _) => {
+        (Response::Page(page) | Response::Counted(page, _), _) => {
             let (mut allowed, rest) = (BytesMut::new(), &mut answer.entries);
             let found = page.runs.first().map(|run| run.first_seq);
             page.runs.retain(|run| {
@@ -136,16 +174,16 @@ pub(super) fn filter_answer(
                 *next = Some((last.topic.clone(), u64::MAX));
             }
         }
-        (Response::Streams(streams, _), Request::List(list)) if list.name.is_none() && list.pattern.is_none() => {
-            streams.retain(|stream| may_see(permit, stream));
+        (Response::Streams(streams, _), Request::List(list)) => {
+            filter_streams(permit, list, streams, |stream| &stream.config)?
         }
-        (Response::Streams(streams, _), _) => match streams.first() {
-            Some(first) if !streams.iter().any(|stream| may_see(permit, stream)) => {
-                check_patterns(permit, &first.config.topics, false)?
-            }
-            _ => streams.retain(|stream| may_see(permit, stream)),
-        },
-        (Response::Consumers(stream, ..), _) if !may_see(permit, stream) => {
+        (Response::StreamDetails(streams, _), Request::StreamDetails { list, .. }) => {
+            filter_streams(permit, list, streams, |stream| &stream.config)?;
+        }
+        (Response::Consumers(stream, ..), _) if !may_see(permit, &stream.config) => {
+            check_patterns(permit, &stream.config.topics, false)?
+        }
+        (Response::ConsumerDetails(stream, ..), _) if !may_see(permit, &stream.config) => {
             check_patterns(permit, &stream.config.topics, false)?
         }
         _ => {}
@@ -153,10 +191,29 @@ pub(super) fn filter_answer(
     Ok(None)
 }
 
+/// A client that has asked for certain streams, and may see none of them, is told why.
+fn filter_streams<T>(
+    permit: &Permit,
+    list: &List,
+    streams: &mut Vec<T>,
+    config: fn(&T) -> &StreamConfig,
+) -> Result<(), Rejection> {
+    let is_visible = |stream: &T| may_see(permit, config(stream));
+    match streams.first() {
+        Some(first) if (list.name.is_some() || list.pattern.is_some()) && !streams.iter().any(is_visible) => {
+            check_patterns(permit, &config(first).topics, false)
+        }
+        _ => {
+            streams.retain(is_visible);
+            Ok(())
+        }
+    }
+}
+
 /// Whether the client may manage the stream, or use some of its topics.
-fn may_see(permit: &Permit, stream: &StreamInfo) -> bool {
-    let (permissions, topics) = (permit.permissions(), parse_patterns(&stream.config.topics).unwrap_or_default());
+fn may_see(permit: &Permit, config: &StreamConfig) -> bool {
+    let (permissions, topics) = (permit.permissions(), parse_patterns(&config.topics).unwrap_or_default());
     let mut allowed = permissions.allowed(Verb::Subscribe).chain(permissions.allowed(Verb::Publish));
-    permit.may(Verb::Manage, &stream.config.name)
+    permit.may(Verb::Manage, &config.name)
         || allowed.any(|(_, pattern)| topics.iter().any(|topic| overlaps(pattern, topic)))
 }

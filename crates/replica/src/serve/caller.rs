@@ -1,4 +1,4 @@
-//! Serves single requests, for a client that keeps no connection: one of HTTP.
+//! Serves single requests, for a client of HTTP or of JetStream.
 //!
 //! Its writes have no numbers, so the log keeps nothing for the client. Its workers outlive their requests, and hold a
 //! message until they acknowledge it or time out.
@@ -12,16 +12,14 @@ use sinew_access::Permit;
 use sinew_stream::Item;
 use sinew_wire::PeerId;
 use sinew_wire::entry::{Entry, Summary};
-use sinew_wire::stream::{Append, ConsumerRef, Operation, Rejection, Request, Response, Sequence};
-use tokio::sync::{mpsc, oneshot};
+use sinew_wire::stream::{Append, ConsumerRef, Operation, Pull, Rejection, Request, Response};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::authorize::{check_request, filter_answer};
-use super::errand::{Answer, Errand, Reply};
+use super::authorize::{check_operation, check_request, filter_answer};
+use super::errand::{Answer, Errand};
 use super::republish::Republisher;
 use super::session::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
-
-const UNNUMBERED: Sequence = Sequence { number: 0, previous: 0, oldest: 0 };
 
 /// Makes requests in the name of one client. It repeats none: after [`Response::Interrupted`] a write may be executed.
 #[derive(Debug, Clone)]
@@ -35,9 +33,18 @@ impl Caller {
     /// Reads, pulls or prepares the log. Returns the response and its entries. Cancel safe; after cancelling a pull,
     /// [release](Self::release) its worker.
     pub async fn ask(&self, request: &Request) -> Result<(Response, Bytes), Rejection> {
+        self.ask_with(request, None).await
+    }
+
+    /// Like a pull, but it waits at most `wait_ms`, and its response has counts. A pull of no messages ends the wait.
+    pub async fn take(&self, pull: Pull, wait_ms: u32) -> Result<(Response, Bytes), Rejection> {
+        self.ask_with(&Request::Pull(pull), Some(wait_ms)).await
+    }
+
+    async fn ask_with(&self, request: &Request, wait_ms: Option<u32>) -> Result<(Response, Bytes), Rejection> {
         let mut request = Cow::Borrowed(request);
         loop {
-            let mut answer = self.answer(&request).await?;
+            let mut answer = self.answer(&request, wait_ms).await?;
             match filter_answer(&self.permit, &request, &mut answer)? {
                 Some(further) => request = Cow::Owned(further),
                 None => return Ok((accepted(answer.response)?, answer.entries)),
@@ -45,14 +52,17 @@ impl Caller {
         }
     }
 
-    async fn answer(&self, request: &Request) -> Result<Answer, Rejection> {
+    async fn answer(&self, request: &Request, wait_ms: Option<u32>) -> Result<Answer, Rejection> {
         check_request(&self.permit, request)?;
         let generation = self.permit.generation();
         let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
                 Response::Replicas(self.context.local.log.ensure(replicas, &without).await?).into()
             }
-            Request::Pull(pull) => self.send(Errand::Propose(Item::Pull(pull)), Bytes::new()).await,
+            Request::Pull(pull) => match wait_ms {
+                Some(wait_ms) => self.send(Errand::Take(pull, wait_ms), Bytes::new()).await,
+                None => self.send(Errand::Propose(Item::Pull(pull)), Bytes::new()).await,
+            },
             read => self.send(Errand::Read(read), Bytes::new()).await,
         };
         if self.permit.generation() != generation {
@@ -63,7 +73,7 @@ impl Caller {
 
     /// Executes an operation that carries no message.
     pub async fn execute(&self, operation: Operation) -> Result<Response, Rejection> {
-        if matches!(operation, Operation::Append(_)) {
+        if operation.append().is_some() {
             return Err(Rejection::Invalid("an append needs a message".to_owned()));
         }
         self.write(operation, Bytes::new()).await
@@ -106,14 +116,12 @@ impl Caller {
     }
 
     async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
-        check_request(&self.permit, &Request::Write(UNNUMBERED, operation.clone()))?;
+        check_operation(&self.permit, &operation)?;
         accepted(self.send(Errand::Propose(Item::Unnumbered(self.peer, operation)), entries).await.response)
     }
 
     async fn send(&self, errand: Errand, entries: Bytes) -> Answer {
-        let (answers, mut answered) = mpsc::channel(1);
-        self.context.router.send(errand, entries, Reply::new(0, &answers));
-        answered.recv().await.map_or_else(|| Response::Interrupted.into(), |(_, answer)| answer)
+        self.context.router.ask(errand, entries).await
     }
 }
 

@@ -17,7 +17,7 @@ use sinew_pubsub::{ClientState, PubSub, Queued, SessionQueue, Slice, Subscriptio
 use sinew_stream::{Item, Outcome, parse_patterns};
 use sinew_topic::Pattern;
 use sinew_wire::entry::Entries;
-use sinew_wire::stream::{Append, DEAD_LETTERS, DURABLE_INSTANCE, Operation, Response};
+use sinew_wire::stream::{Append, DEAD_LETTERS, Operation, Response, is_stored_by_sender};
 use sinew_wire::{MAX_PAYLOAD, MAX_RUN_MESSAGES, Policy};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -155,7 +155,7 @@ impl Inflow {
             };
             match item {
                 Queued::Messages { slice, confirm, .. } if is_too_large(&slice) => self.refuse(&slice, confirm),
-                Queued::Messages { slice, confirm, .. } if slice.run().origin.instance != DURABLE_INSTANCE => {
+                Queued::Messages { slice, confirm, .. } if !is_stored_by_sender(slice.run().origin.instance) => {
                     proposed.push(self.conclude(self.propose(&slice).await, slice.messages() as u64, confirm));
                 }
                 Queued::Gap { missed, .. } => _ = self.local.metrics.lost_queue_full.inc_by(missed),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sinew_stream::Item;
-use sinew_wire::stream::{Rejection, Request, Response};
+use sinew_wire::stream::{Counts, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::error::LogError;
@@ -16,6 +16,12 @@ pub(super) const WRONG_NODE: &str = "the leader has changed";
 pub(super) enum Errand {
     Propose(Item),
     Read(Request),
+    /// A pull that waits at most this many milliseconds, and is answered with counts.
+    Take(Pull, u32),
+    Catalog {
+        known: Option<u64>,
+        offset: u64,
+    },
 }
 
 #[derive(Debug)]
@@ -29,6 +35,12 @@ pub(super) struct Answer {
 impl Answer {
     pub(super) const fn new(response: Response, entries: Bytes) -> Self {
         Self { response, entries, _slot: None }
+    }
+
+    /// Adds counts to a page.
+    pub(super) fn counted(self, counts: Counts) -> Self {
+        let Response::Page(page) = self.response else { return self };
+        Self { response: Response::Counted(page, counts), ..self }
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome};
-use sinew_wire::stream::{self, Operation, Response};
+use sinew_wire::stream::{self, Breach, Operation, Response};
 use tokio::sync::mpsc;
 
 use super::capture::{Capture, Settle};
@@ -56,11 +56,21 @@ impl Executor {
     pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
         let item = match errand {
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
+            Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
             Errand::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
+            Errand::Take(pull, wait_ms) => return reply.spawn(self.pulls.open(&self.local, pull).take(wait_ms)),
             Errand::Propose(item) => item,
         };
         match item.operation() {
-            Some(Operation::Create(_) | Operation::Update(_)) => return self.change_topics(&item, reply),
+            // A replica of an earlier release would stop at it.
+            Some(operation)
+                if operation.needs_rules() && self.local.is_leading() && !self.local.state.read().has_rules() =>
+            {
+                return reply.send(Response::NotExecuted(Breach::Format.into()));
+            }
+            Some(Operation::Create(_) | Operation::Update(_) | Operation::Define(_)) => {
+                return self.change_topics(&item, reply);
+            }
             Some(Operation::Release { consumer, worker, .. }) => self.pulls.cancel(consumer, *worker),
             Some(Operation::Purge(_)) if self.local.is_leading() => {
                 if let Err(too_old) = self.local.state.read().check_purge() {

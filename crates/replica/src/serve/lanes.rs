@@ -57,7 +57,10 @@ pub(super) fn entries_of(item: &Item) -> usize {
         (_, Some(Operation::Ack { ranges, .. })) => {
             ranges.iter().map(|(first, last)| length(*first, *last)).fold(0, u64::saturating_add)
         }
-        (_, Some(Operation::Purge(purge))) => purge.limit.min(length(purge.from, purge.through)),
+        (_, Some(Operation::Return { seqs, .. })) => seqs.len() as u64,
+        (_, Some(Operation::Purge(purge) | Operation::Clear(purge))) => {
+            purge.limit.min(length(purge.from, purge.through))
+        }
         _ => 1,
     };
     usize::try_from(entries).unwrap_or(usize::MAX)

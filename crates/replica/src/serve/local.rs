@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::{Mutex, RwLock};
+use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome, State};
 use sinew_wire::stream::{Operation, Rejection, Response};
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use super::advisories::Advisories;
 use super::errand::Reply;
 use super::lanes::turn_of;
 use super::metrics::StreamMetrics;
@@ -54,16 +56,20 @@ pub(super) struct Local {
     pub(super) metrics: StreamMetrics,
     pub(super) read_slots: Arc<Semaphore>,
     pub(super) read_ahead: ReadAhead,
-    /// Also signals a change of the leader.
-    pub(super) topics_changed: watch::Sender<()>,
+    /// The version of the catalog. It also changes with the leader.
+    pub(super) topics_changed: watch::Sender<u64>,
+    /// Like `topics_changed`, but also without a replica.
+    pub(super) topics_learned: watch::Sender<()>,
+    advisories: Advisories,
     proposed: Mutex<Proposed>,
     /// By the id of the stream.
     changes: Mutex<HashMap<u64, watch::Sender<()>>>,
 }
 
 impl Local {
-    pub(super) fn new(log: Log) -> Self {
+    pub(super) fn new(log: Log, pubsub: &PubSub) -> Self {
         Self {
+            advisories: Advisories::new(pubsub, log.node()),
             view: log.view(),
             log,
             state: RwLock::default(),
@@ -71,7 +77,8 @@ impl Local {
             metrics: StreamMetrics::default(),
             read_slots: Arc::new(Semaphore::new(READ_SLOTS)),
             read_ahead: ReadAhead::default(),
-            topics_changed: watch::Sender::default(),
+            topics_changed: watch::Sender::new(rand::random()),
+            topics_learned: watch::Sender::default(),
             proposed: Mutex::new(Proposed { last_ticket: rand::random(), ..Proposed::default() }),
             changes: Mutex::default(),
         }
@@ -124,8 +131,8 @@ impl Local {
         if !self.check_term(proposed) {
             return Err(LogError::NotLeader);
         }
-        let kind = match item.operation() {
-            Some(Operation::Append(append)) if !append.delete => Proposal::Data,
+        let kind = match item.operation().and_then(Operation::append) {
+            Some(append) if !append.delete => Proposal::Data,
             _ => Proposal::Control,
         };
         proposed.last_ticket = proposed.last_ticket.wrapping_add(1);
@@ -149,7 +156,10 @@ impl Local {
         let effects = effects.map_err(|error| LogError::Refused(error.to_string()))?;
         self.metrics.stored.inc_by(effects.stored);
         if effects.topics_changed {
-            self.topics_changed.send_replace(());
+            self.note_new_topics();
+        }
+        if self.is_leading() {
+            effects.exhausted.iter().for_each(|exhausted| self.advisories.publish(exhausted, batch.time));
         }
         let voters = self.view.borrow().voters;
         let mut proposed = self.proposed.lock();
@@ -172,7 +182,11 @@ impl Local {
     pub(super) fn wake_all(&self) {
         self.check_term(&mut self.proposed.lock());
         self.changes.lock().retain(|_, change| change.send(()).is_ok());
-        self.topics_changed.send_replace(());
+        self.note_new_topics();
+    }
+
+    fn note_new_topics(&self) {
+        self.topics_changed.send_modify(|version| *version = version.wrapping_add(1));
     }
 
     pub(super) fn wake(&self, stream: u64) {

@@ -8,6 +8,7 @@
 //! The *session* runs on the client's node and checks permissions. Writes and pulls are executed on the leader, and
 //! reads on any replica. No node repeats a client's request: after a failure it says so, and the SDK sends it again.
 
+mod advisories;
 mod authorize;
 mod caller;
 mod capture;
@@ -26,8 +27,11 @@ mod session;
 mod streams;
 mod tables;
 mod topics;
+mod writer;
 
 pub use caller::Caller;
 pub use capture::Settle;
 pub use session::StreamSession;
+pub use sinew_stream::ANY_WORKER;
 pub use streams::Streams;
+pub use writer::Writer;

@@ -55,8 +55,16 @@ impl Outbox {
         let prefix = frame_prefix(id, response, entries.len());
         let len = prefix.len() + entries.len();
         let (mut queue, mut memory) = (self.frames.0.lock(), None);
-        if len > SMALL_BYTES && matches!(response, Response::Page(_) | Response::Streams(..) | Response::Consumers(..))
-        {
+        let is_read = matches!(
+            response,
+            Response::Page(_)
+                | Response::Counted(..)
+                | Response::Streams(..)
+                | Response::Consumers(..)
+                | Response::StreamDetails(..)
+                | Response::ConsumerDetails(..)
+        );
+        if len > SMALL_BYTES && is_read {
             memory = self.budget.try_reserve(len).filter(|_| queue.bytes < SOFT_BYTES.min(self.budget.free()));
             if memory.is_none() {
                 drop(queue);

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_stream::{Item, Outcome, Supply};
-use sinew_wire::stream::{ConsumerRef, Page, Pull, Rejection, Response};
+use sinew_stream::{Item, Outcome, Selection, Supply};
+use sinew_wire::stream::{ConsumerRef, Counts, Page, Pull, Rejection, Response};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -67,9 +68,23 @@ pub(super) struct OpenPull {
 }
 
 impl OpenPull {
-    pub(super) async fn serve(mut self) -> Result<Answer, Rejection> {
-        let (nothing, cancelled) = (Response::Page(Page::default()).into(), self.cancelled.clone());
-        match timeout(POLL_TIME, cancelled.run_until_cancelled(self.reserve())).await {
+    pub(super) async fn serve(self) -> Result<Answer, Rejection> {
+        Ok(self.lease(POLL_TIME).await?.0)
+    }
+
+    /// Like [`OpenPull::serve`], with counts. A pull of no messages only ends its worker's earlier one.
+    pub(super) async fn take(self, wait_ms: u32) -> Result<Answer, Rejection> {
+        if self.pull.max == 0 {
+            return Ok(Response::Counted(Page::default(), Counts::default()).into());
+        }
+        let (answer, counts) = self.lease(POLL_TIME.min(Duration::from_millis(wait_ms.into()))).await?;
+        Ok(answer.counted(counts))
+    }
+
+    async fn lease(mut self, wait: Duration) -> Result<(Answer, Counts), Rejection> {
+        let (nothing, cancelled) =
+            ((Response::Page(Page::default()).into(), Counts::default()), self.cancelled.clone());
+        match timeout(wait, cancelled.run_until_cancelled(self.reserve())).await {
             Ok(Some(reserved)) => reserved?,
             _ => return Ok(nothing),
         }
@@ -78,9 +93,9 @@ impl OpenPull {
         let (outcome, local) = (outcome?.await, Arc::clone(&self.local));
         drop(self);
         Ok(match outcome {
-            Ok(Outcome::Leased(selection)) => local.load(selection).await?,
-            Ok(Outcome::Response(response)) => response.into(),
-            Err(_) => Response::Interrupted.into(),
+            Ok(Outcome::Leased(selection @ Selection { counts, .. })) => (local.load(selection).await?, counts),
+            Ok(Outcome::Response(response)) => (response.into(), Counts::default()),
+            Err(_) => (Response::Interrupted.into(), Counts::default()),
         })
     }
 
@@ -93,7 +108,7 @@ impl OpenPull {
                 return Err(LogError::NotLeader.into());
             }
             let reserved = group.reserved.load(Ordering::Relaxed);
-            let supply = self.local.state.read().supply(&self.pull)?;
+            let supply = self.local.checked(|state| state.supply(&self.pull))?;
             match supply {
                 Supply::Repeat => return Ok(()),
                 Supply::WorkerFull => turn = None,

@@ -1,11 +1,12 @@
 //! Answers reads from this node's replica.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sinew_stream::{Piece, Selection};
-use sinew_wire::stream::{Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response};
-use tokio::time::{Instant, timeout_at};
+use sinew_wire::stream::{CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, Start};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::errand::Answer;
 use super::local::{Local, POLL_TIME};
@@ -16,7 +17,13 @@ const FIRST_PAGE_BYTES: usize = PAGE_BYTES / 16;
 
 /// Whether a replica may answer without asking the leader.
 pub(super) const fn may_be_stale(request: &Request) -> bool {
-    matches!(request, Request::Fetch(_) | Request::Get { stale: true, .. } | Request::List(List { stale: true, .. }))
+    matches!(
+        request,
+        Request::Fetch(_)
+            | Request::Get { stale: true, .. }
+            | Request::List(List { stale: true, .. })
+            | Request::Scan(Scan { wait_ms: 1.., .. })
+    )
 }
 
 impl Local {
@@ -32,7 +39,44 @@ impl Local {
             Request::Consumers { stream, after } => self.state.read().list_consumers(&stream, &after).map(Answer::from),
             Request::Select(scope, which) => Ok(self.load(self.checked(|state| state.select(&scope, &which))?).await?),
             Request::Topics(scope, query) => self.checked(|state| state.topics(&scope, &query)).map(Answer::from),
+            Request::StreamDetails { list, gaps } => {
+                self.checked(|state| state.stream_details(&list, gaps)).map(Answer::from)
+            }
+            Request::ConsumerDetails { stream, name, after } => {
+                self.checked(|state| state.consumer_details(&stream, name.as_deref(), &after)).map(Answer::from)
+            }
+            Request::Scan(scan) => self.scan(scan).await,
             _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
+        }
+    }
+
+    pub(super) async fn catalog(self: Arc<Self>, known: Option<u64>, offset: u64) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        let mut version = self.topics_changed.subscribe();
+        match known {
+            Some(known) => _ = timeout(POLL_TIME, version.wait_for(|version| *version != known)).await.is_ok(),
+            None => self.log.read_index().await?,
+        }
+        self.check_replica()?;
+        // A change is in the state before it is in the version. So a page is at least as new as it says.
+        let version = *version.borrow();
+        let page =
+            if known == Some(version) { CatalogPage::default() } else { self.state.read().catalog(offset as usize) };
+        Ok(Response::Catalog(CatalogPage { version, ..page }).into())
+    }
+
+    async fn scan(&self, scan: Scan) -> Result<Answer, Rejection> {
+        let wait = POLL_TIME.min(Duration::from_millis(scan.wait_ms.into()));
+        let (mut changes, deadline) = (self.changes(scan.scope.stream_id), Instant::now() + wait);
+        loop {
+            let selection @ Selection { counts, .. } = self.checked(|state| state.scan(&scan))?;
+            // A reader that has skipped much goes on from there with its next request.
+            let is_idle = selection.page.next == 0 || (selection.page.at_end && selection.pieces.is_empty());
+            let has_skipped = matches!(scan.from, Start::Seq(from) if selection.page.next > from.saturating_add(64));
+            if !is_idle || has_skipped || wait.is_zero() || timeout_at(deadline, changes.changed()).await.is_err() {
+                return Ok(self.load(selection).await?.counted(counts));
+            }
+            self.check_replica()?;
         }
     }
 
@@ -76,13 +120,13 @@ impl Local {
         if pieces.iter().find_map(Piece::location).is_none_or(|oldest| self.log.cached(oldest).is_some()) {
             return;
         }
-        let (this, selection) = (Arc::clone(self), Selection { pieces: pieces.clone(), page: Page::default() });
+        let (this, selection) = (Arc::clone(self), Selection::new(pieces.clone(), Page::default()));
         // The page may never be requested, so it must not keep its read slot.
         let load = async move { this.load(selection).await.ok().map(|answer| Answer { _slot: None, ..answer }) };
         self.read_ahead.start(pieces, Instant::now().into_std(), load);
     }
 
-    async fn take_read_ahead(&self, Selection { pieces, page }: &Selection) -> Option<Answer> {
+    async fn take_read_ahead(&self, Selection { pieces, page, .. }: &Selection) -> Option<Answer> {
         let Answer { response, entries, .. } = self.read_ahead.take(pieces)?.await.ok()??;
         let Response::Page(Page { runs, missed: 0, .. }) = response else { return None };
         let slot = Arc::clone(&self.read_slots).try_acquire_owned().ok()?;
@@ -90,7 +134,7 @@ impl Local {
     }
 
     /// Reads the selected messages from the log. Those that it no longer has count as missed.
-    pub(super) async fn load(&self, Selection { mut pieces, mut page }: Selection) -> Result<Answer, LogError> {
+    pub(super) async fn load(&self, Selection { mut pieces, mut page, .. }: Selection) -> Result<Answer, LogError> {
         if pieces.is_empty() {
             return Ok(Response::Page(page).into());
         }

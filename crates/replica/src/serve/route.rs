@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_stream::Item;
-use sinew_wire::stream::{self, Operation, Rejection, Request, Response};
+use sinew_wire::stream::{self, Operation, Rejection, Response};
 use sinew_wire::{Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -52,13 +52,18 @@ impl Router {
         Self { executor, remote }
     }
 
+    /// Cancel safe.
+    pub(super) async fn ask(&self, errand: Errand, entries: Bytes) -> Answer {
+        let (answers, mut answered) = mpsc::channel(1);
+        self.send(errand, entries, Reply::new(0, &answers));
+        answered.recv().await.map_or_else(|| Response::Interrupted.into(), |(_, answer)| answer)
+    }
+
     /// Repeats an idempotent item while the log is unavailable.
     pub(super) async fn propose_until_applied(&self, item: Item) {
-        let (answers, mut answered) = mpsc::channel(1);
         loop {
-            self.send(Errand::Propose(item.clone()), Bytes::new(), Reply::new(0, &answers));
-            match answered.recv().await.map(|(_, answer)| answer.response) {
-                Some(Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_))) => {}
+            match self.ask(Errand::Propose(item.clone()), Bytes::new()).await.response {
+                Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_)) => {}
                 _ => return,
             }
             tokio::time::sleep(CONNECT_WAIT).await;
@@ -69,9 +74,9 @@ impl Router {
     pub(super) fn send(&self, errand: Errand, entries: Bytes, reply: Reply) {
         let local = &self.executor.local;
         let (is_here, target) = match &errand {
-            Errand::Propose(_) => (local.is_leading(), Target::Leader),
+            Errand::Propose(_) | Errand::Take(..) => (local.is_leading(), Target::Leader),
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
-            Errand::Read(_) => (local.has_replica(), Target::Leader),
+            Errand::Read(_) | Errand::Catalog { .. } => (local.has_replica(), Target::Leader),
         };
         if is_here {
             self.executor.execute(errand, &entries, reply);
@@ -86,10 +91,12 @@ fn defer(local: &Local, reply: Reply) {
     reply.send(Response::unavailable("the node has too many open requests"));
 }
 
-fn uses_topic_index(errand: &Errand) -> bool {
+/// What a replica must support in order to read an errand.
+fn needed_by(errand: &Errand) -> Features {
     match errand {
-        Errand::Read(request) => matches!(request, Request::Select(..) | Request::Topics(..)),
-        Errand::Propose(item) => matches!(item.operation(), Some(Operation::Purge(_))),
+        Errand::Read(request) => request.needs(),
+        Errand::Propose(item) => item.operation().map(Operation::needs).unwrap_or_default(),
+        Errand::Take(..) | Errand::Catalog { .. } => Features::STREAM_RULES,
     }
 }
 
@@ -154,8 +161,9 @@ impl Forwarder {
             for id in 0.. {
                 let (errand, entries, reply) = if first.is_some() { first.take() } else { self.errands.recv().await }?;
                 // An earlier release would close the channel, and interrupt the requests of all clients.
-                if uses_topic_index(&errand) && self.local.log.lacks(peer, Features::STREAM_TOPICS) {
-                    reply.send(Rejection::outdated(&format!("the replica on node {}", peer.short())));
+                let needed = needed_by(&errand);
+                if needed != Features::default() && self.local.log.lacks(peer, needed) {
+                    reply.send(Rejection::lacks(&format!("the replica on node {}", peer.short()), needed));
                     continue;
                 }
                 if open.lock().len() >= MAX_CHANNEL_ERRANDS {
@@ -163,7 +171,9 @@ impl Forwarder {
                     continue;
                 }
                 open.lock().insert(id, reply);
-                if self.target == Target::Leader && !matches!(errand, Errand::Propose(Item::Pull(_))) {
+                let may_wait =
+                    matches!(errand, Errand::Propose(Item::Pull(_)) | Errand::Take(..) | Errand::Catalog { .. });
+                if self.target == Target::Leader && !may_wait {
                     prompt.lock().insert(id);
                 }
                 tx.send(channel_message(id, &errand, &entries)).await.ok()?;

@@ -156,11 +156,12 @@ impl StreamSession {
 /// Validates the entries of a request. The state trusts an append's description of them.
 fn entry_summary(request: &Request, entries: &[u8], limits: &EntryLimits) -> Result<Option<Summary>, DecodeError> {
     match request {
-        Request::Write(_, Operation::Append(append)) => {
+        Request::Write(_, operation @ (Operation::Append(append) | Operation::Put(append, _))) => {
+            let is_put = matches!(operation, Operation::Put(..));
             let summary = entry::validate(entries, limits)?;
             let is_described = (summary.messages, summary.any_id) == (append.messages as usize, append.any_id)
-                && (summary.messages == 1 || (!append.any_id && append.if_revision.is_none()))
-                && (!append.delete || entries.len() == entry::FIXED_LEN);
+                && (summary.messages == 1 || (!append.any_id && append.if_revision.is_none() && !is_put))
+                && (!append.delete || is_put || entries.len() == entry::FIXED_LEN);
             is_described
                 .then_some(Some(summary))
                 .ok_or(DecodeError::Invalid { field: "append", problem: "does not match its entries" })
@@ -254,10 +255,11 @@ impl Task {
         let Request::Write(_, operation) = &open.request else { return };
         self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
         match (operation, answer.response, open.summary) {
-            (Operation::Append(append), Response::Appended(stored), Some(summary)) => {
+            (Operation::Append(append) | Operation::Put(append, _), Response::Appended(stored), Some(summary)) => {
+                let is_import = matches!(operation, Operation::Put(_, put) if put.original.is_some());
                 let (now, metrics) = (Instant::now(), &self.context.local.metrics);
                 metrics.durable.observe(now.saturating_duration_since(open.received), stored.messages.into());
-                if stored.session == self.session && !stored.duplicate {
+                if stored.session == self.session && !stored.duplicate && !is_import {
                     self.republisher.publish(append, stored, open.entries, summary, now);
                 }
             }
@@ -316,7 +318,12 @@ impl Task {
 fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
     let is_read = matches!(
         open.request,
-        Request::Fetch(_) | Request::Pull(_) | Request::Get { .. } | Request::Select(..) | Request::Topics(..)
+        Request::Fetch(_)
+            | Request::Pull(_)
+            | Request::Get { .. }
+            | Request::Select(..)
+            | Request::Topics(..)
+            | Request::Scan(_)
     );
     if is_read && open.generation != permit.generation() { check_request(permit, &open.request) } else { Ok(()) }
 }

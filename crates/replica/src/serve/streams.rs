@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use sinew_access::Permit;
 use sinew_connection::Outgoing;
 use sinew_core::Budget;
@@ -12,12 +13,14 @@ use sinew_store::Tables;
 use sinew_stream::{ClientId, State};
 use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::stream::{ConsumerInfo, StreamInfo};
+use sinew_wire::stream::{CatalogPage, ConsumerInfo, Rejection, Response, StreamInfo};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::caller::Caller;
 use super::capture::Settle;
+use super::errand::Errand;
 use super::execute::Executor;
 use super::local::Local;
 use super::metrics::{consumer_lag, table_limits, table_sizes};
@@ -40,7 +43,7 @@ pub struct Streams {
 impl Streams {
     /// Needs a tokio runtime. Open requests and unsent responses count against `budget`.
     pub fn start(log: Log, pubsub: PubSub, budget: Arc<Budget>, mesh: Option<Box<dyn Settle>>) -> Self {
-        let executor = Arc::new(Executor::new(Arc::new(Local::new(log)), pubsub.clone(), mesh));
+        let executor = Arc::new(Executor::new(Arc::new(Local::new(log, &pubsub)), pubsub.clone(), mesh));
         let stopped = CancellationToken::new();
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
         let tracker = TopicTracker::new(Arc::clone(&executor.local), pubsub.clone());
@@ -72,6 +75,21 @@ impl Streams {
     /// Serves a client that makes single requests. Its messages are stored under the id `peer`.
     pub fn caller(&self, peer: PeerId, permit: Permit) -> Caller {
         Caller { context: Arc::clone(&self.context), peer, permit }
+    }
+
+    /// Waits up to 10 s until the catalog differs from the version `known`, and returns its rows from `offset` on.
+    /// Without `known` it answers at once, with all changes that any client has been told of.
+    pub async fn catalog(&self, known: Option<u64>, offset: u64) -> Result<CatalogPage, Rejection> {
+        match self.context.router.ask(Errand::Catalog { known, offset }, Bytes::new()).await.response {
+            Response::Catalog(page) => Ok(page),
+            Response::Rejected(rejection) | Response::NotExecuted(rejection) => Err(rejection),
+            _ => Err(Rejection::Unavailable("the replica was lost".to_owned())),
+        }
+    }
+
+    /// Signals when this node learns of other streams, or of another leader.
+    pub fn topics_learned(&self) -> watch::Receiver<()> {
+        self.local().topics_learned.subscribe()
     }
 
     /// The streams in this node's replica, sorted by name. Empty without a replica.
@@ -168,8 +186,8 @@ impl Application for Applier {
         self.running()?.apply(batch)
     }
 
-    fn switch_format(&self) {
-        self.local().inspect(|local| local.state.write().switch_format());
+    fn switch_format(&self, format: u8) {
+        self.local().inspect(|local| local.state.write().switch_format(format));
     }
 
     fn recovered(&self, clock: u64) {

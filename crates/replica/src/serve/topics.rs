@@ -71,6 +71,7 @@ impl TopicTracker {
                 () = self.pubsub.remote_blocking_changed() => true,
                 () = sleep(RETRY), if retries => false,
             };
+            self.local.topics_learned.send_replace(());
         }
     }
 
@@ -103,6 +104,7 @@ impl TopicTracker {
             self.pubsub.set_stored_topics(StoredTopics::new(&patterns, leader, metrics.lost_no_leader.clone()));
             metrics.patterns.store(patterns.len() as u64, Ordering::Relaxed);
             (self.patterns, self.leader) = (patterns, leader);
+            self.local.topics_learned.send_replace(());
         }
     }
 }

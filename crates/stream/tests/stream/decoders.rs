@@ -14,7 +14,10 @@ pub(crate) fn restarted(state: &State, has_switched: bool) -> State {
         tables.insert(key, value);
         true
     });
-    let copy = State::restore(&state.snapshot(), Box::new(tables), &mut || {}).expect("a snapshot can be restored");
+    let mut copy = State::restore(&state.snapshot(), Box::new(tables), &mut || {}).expect("a snapshot can be restored");
+    if state.has_rules() {
+        copy.switch_format(sinew_stream::RULES_FORMAT);
+    }
     if has_switched { copy } else { restore_whole(&copy.whole_snapshot()).expect("a whole snapshot can be restored") }
 }
 
@@ -23,7 +26,7 @@ pub(crate) fn exercise(input: &[u8]) {
     for has_switched in [false, true] {
         let mut state = State::default();
         if has_switched {
-            state.switch_format();
+            state.switch_format(sinew_stream::RULES_FORMAT);
         }
         if state.apply(1, 1, input).is_err() {
             return;

@@ -8,7 +8,7 @@ use sinew_wire::stream::{Append, Operation, Sequence, StreamConfig, Verdict};
 use crate::decoders::{exercise, restore_whole};
 use crate::support::{CLIENT, TestLog, entries, on};
 
-fn stored(name: &str) -> Vec<u8> {
+pub(crate) fn stored(name: &str) -> Vec<u8> {
     std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
 }
 
@@ -64,7 +64,7 @@ fn unknown_versions_and_truncated_snapshots_are_refused() {
 
 #[test]
 fn no_changed_byte_causes_a_panic() {
-    for original in [stored("batch-1"), stored("snapshot-1")] {
+    for original in [stored("batch-1"), stored("snapshot-1"), stored("batch-4")] {
         for at in 0..original.len() {
             let mut changed = original.clone();
             changed[at] ^= [0xff, 1, 2][at % 3];

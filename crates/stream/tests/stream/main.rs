@@ -4,5 +4,6 @@ mod decoders;
 mod formats;
 mod large;
 mod model;
+mod ruled;
 mod rules;
 mod support;

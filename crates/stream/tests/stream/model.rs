@@ -68,7 +68,7 @@ proptest! {
         let mut model = Vec::<(u64, u64, u64, u64)>::new();
         for (number, (step, topic, count, [keep_count, keep_size, keep_last, keep_secs])) in steps.into_iter().enumerate() {
             if number == switch_at {
-                log.state.switch_format();
+                log.state.switch_format(sinew_stream::RULES_FORMAT);
             }
             match step {
                 10 | 11 if log.has_switched() => {
@@ -120,7 +120,7 @@ proptest! {
         log.consume(3);
         for (number, (step, worker, count)) in (1..).zip(steps) {
             if number == switch_at {
-                log.state.switch_format();
+                log.state.switch_format(sinew_stream::RULES_FORMAT);
             }
             let now = log.now;
             let held = jobs.iter_mut().filter(|(_, job)| job.worker.is_some()).nth(count as usize - 1);

@@ -32,7 +32,7 @@ fn invalid_settings_are_rejected() {
         ("t", &["*.a"][..], "overlaps s.>"),
         ("t", &["t.*", "t.a"], "overlaps t.*"),
         ("t", &["$kv.t.>"], "reserved"),
-        ("t", &[], "1 to 16"),
+        ("t", &[], "1 to 1024"),
         ("t", &["t..a"], "invalid pattern"),
         ("t u", &["t"], "invalid name"),
         ("dead-letters", &["t"], "cannot be chosen"),

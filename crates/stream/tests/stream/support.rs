@@ -44,7 +44,7 @@ impl TestLog {
         };
         let mut log = Self { state: State::default(), batches: Vec::new(), now: 1_000, consumer };
         if has_switched {
-            log.state.switch_format();
+            log.state.switch_format(sinew_stream::RULES_FORMAT);
         }
         assert_eq!(log.execute(Operation::Create(config), &[]), Response::Done);
         log

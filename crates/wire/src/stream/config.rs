@@ -13,9 +13,8 @@ pub const DEAD_LETTERS: &str = "dead-letters";
 /// The start of the topics of dead letters.
 pub const DEAD_PREFIX: &str = "$dead.";
 
-/// The instance under which live subscribers get durable messages. It keeps the leader from storing them again, so no
-/// client may use it.
-pub const DURABLE_INSTANCE: u64 = u64::from_be_bytes(*b"durable!");
+/// The most patterns of a stream or a filter.
+pub const MAX_PATTERNS: usize = 1_024;
 
 /// The name of a queue's only consumer.
 pub const QUEUE_CONSUMER: &str = "workers";
@@ -28,11 +27,18 @@ pub fn requeue_id(stream_id: u64, seq: u64) -> String {
 
 /// Checks the name of a stream or a consumer, which must be usable as one token of a topic.
 pub fn check_name(name: &str) -> Result<(), Rejection> {
-    if (1..=64).contains(&name.len()) && name.chars().all(|c| c.is_alphanumeric() || c == '-' || c == '_') {
+    let is_allowed = |c: char| !c.is_whitespace() && !c.is_control() && !".*>/\\".contains(c);
+    if (1..=255).contains(&name.len()) && name.chars().all(is_allowed) && !name.starts_with('$') {
         return Ok(());
     }
     let name: String = name.chars().take(80).collect();
-    Err(Rejection::Invalid(format!("invalid name {name:?}: use letters, digits, '-' and '_', at most 64 bytes")))
+    let rule = "use at most 255 bytes, without spaces, '.', '*', '>', slashes or a leading '$'";
+    Err(Rejection::Invalid(format!("invalid name {name:?}: {rule}")))
+}
+
+/// Whether a name or a number of patterns is beyond what a log allows before its format 4.
+pub(super) fn is_wide(name: &str, patterns: &[String]) -> bool {
+    name.len() > 64 || !name.chars().all(|c| c.is_alphanumeric() || c == '-' || c == '_') || patterns.len() > 16
 }
 
 /// What a stream is used as.
@@ -77,7 +83,7 @@ pub struct StreamConfig {
     pub name: String,
     /// Cannot be changed later.
     pub kind: StreamKind,
-    /// 1 to 16 patterns. No topic may match two patterns, in this or any other stream.
+    /// 1 to 1,024 patterns. No topic may match two patterns, in this or any other stream.
     pub topics: Vec<String>,
     /// Messages older than this are removed.
     pub keep: Option<Duration>,

@@ -69,10 +69,14 @@ impl Rejection {
         ))
     }
 
-    /// This node lacks [`crate::Features::STREAM_TOPICS`].
+    /// This node lacks a feature that a request needs.
     #[doc(hidden)]
-    pub fn outdated(node: &str) -> Self {
-        Self::Store(format!("{node} is too old to get single messages, list topics or purge: upgrade it"))
+    pub fn lacks(node: &str, feature: crate::Features) -> Self {
+        let what = match feature {
+            crate::Features::STREAM_TOPICS => "to get single messages, list topics or purge",
+            _ => "for JetStream, objects, long names or over 16 patterns",
+        };
+        Self::Store(format!("{node} is too old {what}: upgrade it"))
     }
 
     /// A consumer was to start at [`super::Start::Last`], which the log does not know.

@@ -10,20 +10,29 @@
 //! Most of these types are also stored in the log. Never change their fields, and add variants only at the end.
 
 mod config;
+mod details;
 mod error;
+mod instances;
 mod request;
 mod response;
+mod rules;
 
 use bytes::{BufMut, Bytes, BytesMut};
 pub use config::{
-    ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, DURABLE_INSTANCE, QUEUE_CONSUMER, Start, StreamConfig, StreamKind,
-    WhenFull, check_name, requeue_id,
+    ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, MAX_PATTERNS, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull,
+    check_name, requeue_id,
 };
+pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
+pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
 pub use request::{
-    Append, ConsumerRef, Fetch, List, Operation, Pull, Purge, Request, Scope, Sequence, TopicQuery, Verdict, Which,
+    Append, ConsumerRef, Fetch, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, TopicQuery, Verdict,
+    Which,
 };
 pub use response::{Appended, ConsumerInfo, Label, Page, Response, StoredRun, StreamInfo, TopicInfo};
+pub use rules::{
+    Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

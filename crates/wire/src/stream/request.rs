@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::config::{ConsumerConfig, Start, StreamConfig};
+use super::config::{ConsumerConfig, Start, StreamConfig, is_wide};
+use super::rules::{ConsumerDefinition, Put, StreamDefinition};
+use crate::Features;
 
 /// The head of a frame from a client to its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +49,58 @@ pub enum Request {
     Select(Scope, Which),
     /// Lists the topics that have messages, one page at a time.
     Topics(Scope, TopicQuery),
+    /// Lists streams with their rules.
+    StreamDetails {
+        /// Which streams.
+        list: List,
+        /// Whether to fill in [`super::StreamDetails::gaps`].
+        gaps: bool,
+    },
+    /// Lists the consumers of a stream with their rules, one page at a time.
+    ConsumerDetails {
+        /// The stream's name.
+        stream: String,
+        /// Only the consumer of this name. If there is none, the list is empty.
+        name: Option<String>,
+        /// The last name of the previous page, or empty.
+        after: String,
+    },
+    /// Reads messages in order, and counts those that follow.
+    Scan(Scan),
+}
+
+impl Request {
+    /// What a node must support in order to read it, beyond streams.
+    pub fn needs(&self) -> Features {
+        match self {
+            Self::Write(_, operation) => operation.needs(),
+            Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
+            Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
+            _ => Features::default(),
+        }
+    }
+}
+
+/// Asks for the next messages of a reader that has to know how many are left.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scan {
+    /// The messages.
+    pub scope: Scope,
+    /// The messages on these patterns are left out.
+    pub except: Vec<String>,
+    /// The first message to return.
+    pub from: Start,
+    /// The stream's last number when the reader started; `None` for now. The reader still gets the values that have
+    /// been replaced since.
+    pub started_at: Option<u64>,
+    /// Of the messages up to `started_at`, returns only the last one of each topic.
+    pub last_per_topic: bool,
+    /// The most messages to return.
+    pub max: u32,
+    /// Where counting starts; `None` for `from`.
+    pub count_from: Option<u64>,
+    /// How long to wait for a message, at most 10 s. With a wait any replica may answer, without asking the leader.
+    pub wait_ms: u32,
 }
 
 /// The messages of a stream that a request is about.
@@ -94,6 +148,14 @@ pub struct Purge {
     pub through: u64,
     /// The most messages to remove.
     pub limit: u64,
+}
+
+impl Purge {
+    /// Whether its filter is a single topic.
+    pub fn is_of_one_topic(&self) -> bool {
+        self.scope.filtered
+            && matches!(&self.scope.topics[..], [topic] if !topic.split('.').any(|token| matches!(token, "*" | ">")))
+    }
 }
 
 /// The position of a write among those of its client.
@@ -160,6 +222,62 @@ pub enum Operation {
     },
     /// Removes messages. It needs format 3 of the log.
     Purge(Purge),
+    /// Creates or changes a stream with rules. Like all that follow, it needs format 4 of the log.
+    Define(Box<StreamDefinition>),
+    /// Stores the one entry of the frame.
+    Put(Append, Box<Put>),
+    /// Creates or changes a consumer with rules.
+    DefineConsumer(ConsumerRef, Box<ConsumerDefinition>),
+    /// Purges one topic of a stream that allows rollups. Whoever may publish there may do this.
+    Clear(Purge),
+    /// Removes an ephemeral consumer.
+    Dismiss(ConsumerRef),
+    /// Takes back the deliveries of messages that the application never saw.
+    Return {
+        /// Their consumer.
+        consumer: ConsumerRef,
+        /// The worker that holds them.
+        worker: u64,
+        /// Their sequence numbers, in the order of delivery.
+        seqs: Vec<u64>,
+    },
+}
+
+impl Operation {
+    /// The messages that it stores.
+    pub const fn append(&self) -> Option<&Append> {
+        match self {
+            Self::Append(append) | Self::Put(append, _) => Some(append),
+            _ => None,
+        }
+    }
+
+    /// What a node must support in order to read it, beyond streams.
+    pub fn needs(&self) -> Features {
+        match self {
+            _ if self.needs_rules() => Features::STREAM_RULES,
+            Self::Purge(_) => Features::STREAM_TOPICS,
+            _ => Features::default(),
+        }
+    }
+
+    /// Whether it needs format 4 of the log.
+    pub fn needs_rules(&self) -> bool {
+        match self {
+            Self::Append(_) | Self::Remove(_) | Self::RemoveConsumer { .. } => false,
+            Self::Create(config) | Self::Update(config) => is_wide(&config.name, &config.topics),
+            Self::Consume { consumer, .. } | Self::Ack { consumer, .. } | Self::Release { consumer, .. } => {
+                consumer.needs_rules()
+            }
+            Self::Purge(purge) => is_wide("", &purge.scope.topics),
+            Self::Define(_)
+            | Self::Put(..)
+            | Self::Clear(_)
+            | Self::DefineConsumer(..)
+            | Self::Dismiss(_)
+            | Self::Return { .. } => true,
+        }
+    }
 }
 
 /// Describes a run of messages to store.
@@ -196,6 +314,11 @@ pub struct ConsumerRef {
 }
 
 impl ConsumerRef {
+    /// Whether it needs format 4 of the log.
+    pub fn needs_rules(&self) -> bool {
+        is_wide(&self.name, &self.topics)
+    }
+
     /// The default settings for this consumer.
     pub fn config(&self, filtered: bool) -> ConsumerConfig {
         ConsumerConfig {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, StreamConfig};
+use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
 use crate::PeerId;
 
@@ -36,6 +37,14 @@ pub enum Response {
         /// The number at which the next step starts, if one is needed.
         next: Option<u64>,
     },
+    /// Streams, and the name to continue after if there are more.
+    StreamDetails(Vec<StreamDetails>, Option<String>),
+    /// A stream, some of its consumers, and the name to continue after if there are more.
+    ConsumerDetails(Box<StreamDetails>, Vec<ConsumerDetails>, Option<String>),
+    /// Like [`Response::Page`], with counts.
+    Counted(Page, Counts),
+    /// Only nodes ask for this.
+    Catalog(CatalogPage),
 }
 
 /// The stored messages of one topic.

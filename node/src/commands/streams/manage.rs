@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use sinew_client::Client;
 use sinew_client::streams::{ConsumerInfo, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
 use sinew_node::{format_duration, format_size};
+use sinew_wire::stream::{Retention, StreamRules};
 
-use super::messages;
 use super::session::with_client;
+use super::{import, messages};
 use crate::cli::{Common, Full, StreamCommand, StreamSettings};
 use crate::commands::subscribe::stored::export;
 use crate::commands::table::Listing;
@@ -18,7 +19,11 @@ use crate::human;
 use crate::output::Output;
 
 pub(crate) async fn run(command: StreamCommand, common: Common, output: Output) -> Result<Code> {
+    if let StreamCommand::Import(flags) = &command {
+        return import::run(flags, &common, output).await;
+    }
     with_client(&common, "sinew stream", async |client| match command {
+        StreamCommand::Import(_) => unreachable!("a dry run needs no node, so it is handled above"),
         StreamCommand::Create { name, topics, settings } => {
             let topics = if topics.is_empty() { vec![format!("{name}.>")] } else { topics };
             create(client, StreamConfig::new(name, topics), &settings, output).await
@@ -132,14 +137,20 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     let consumers = if info.consumers > 0 { client.stream(name).consumers().await? } else { Vec::new() };
     let range =
         if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };
+    // A node of an earlier release knows no rules.
+    let rules = client.stream_details(name).await.ok().and_then(|details| details.rules).as_ref().map(rule_words);
     let lines = [
         format!("{:<9} {name}", info.config.kind),
         format!("topics    {}", info.config.topics.join(" ")),
         format!("messages  {} ({}){range}", info.messages, human::bytes(info.bytes as f64)),
         format!("keeps     {}", retention(&info.config)),
-        format!("dedup     {}\n", format_duration(info.config.dedup)),
+        format!("dedup     {}\n", format_duration(info.config.dedup))
+            + &rules.as_ref().map(|rules| format!("rules     {}\n", rules.join("; "))).unwrap_or_default(),
     ];
-    let listed = json!({ "consumers": consumers.iter().map(consumer_json).collect::<Value>() });
+    let mut listed = json!({ "consumers": consumers.iter().map(consumer_json).collect::<Value>() });
+    if let Some(rules) = rules {
+        listed["rules"] = rules.into();
+    }
     output.result(&merged(stream_json(&info), listed), lines.join("\n"))?;
     if output.is_json() {
         return Ok(());
@@ -152,11 +163,26 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     })?)
 }
 
+fn rule_words(rules: &StreamRules) -> Vec<String> {
+    let wants_memory = serde_json::from_str::<Value>(&rules.notes).is_ok_and(|notes| notes["storage"] == "memory");
+    let flags = [
+        (rules.importing, "being imported"),
+        (rules.retention == Retention::WorkQueue, "removes acknowledged messages"),
+        (rules.retention == Retention::Interest, "keeps only what a consumer needs"),
+        (rules.sealed, "sealed"),
+        (rules.deny_delete, "no deletes"),
+        (rules.deny_purge, "no purges"),
+        (wants_memory, "on disk, although memory was asked for"),
+    ];
+    let set = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, words)| words.to_owned());
+    [format!("{} in JetStream", rules.alias)].into_iter().chain(set).collect()
+}
+
 fn retention(config: &StreamConfig) -> String {
     let full = if config.full == WhenFull::Refuse { "then refuses more" } else { "then drops the oldest" };
     let limits = [
         config.keep.map(|time| format!("messages for {}", format_duration(time))),
-        config.keep_last.map(|count| {
+        config.keep_last.filter(|count| *count < u64::MAX).map(|count| {
             format!("the last {count} per {}", if config.kind == StreamKind::Bucket { "key" } else { "topic" })
         }),
         config.keep_count.map(|count| format!("up to {count} messages")),

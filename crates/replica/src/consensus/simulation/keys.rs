@@ -89,7 +89,7 @@ impl Application for StoredKeys {
         set(mix(digest, batch), batch.index, tables)
     }
 
-    fn switch_format(&self) {}
+    fn switch_format(&self, _: u8) {}
 
     fn snapshot(&self) -> Result<Vec<u8>> {
         Ok(self.0.lock().0.to_le_bytes().into())

@@ -1,0 +1,269 @@
+//! Stores files of any size, in the layout of JetStream's object store, so that NATS clients share them.
+//!
+//! The stream `OBJ_NAME` has each object's chunks on `$O.NAME.C.ID`, and its description on `$O.NAME.M.NAME64`.
+
+use std::collections::VecDeque;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE;
+use bytes::BytesMut;
+use rand::distr::{Alphanumeric, SampleString};
+use ring::digest::{Context, SHA256};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sinew_wire::encode_header;
+use sinew_wire::entry::Entry;
+use sinew_wire::stream::{
+    Append, Operation, Put, Rejection, Rollup, Start, StreamConfig, StreamDefinition, StreamRules, WhenFull,
+};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use super::error::StreamError;
+use super::manage::Replicas;
+use super::message::StoredMessage;
+use super::reader::ReadEvent;
+use super::scope::scope_of;
+use super::stream::Stream;
+use crate::client::Client;
+
+const CHUNK_BYTES: usize = 128 << 10;
+
+/// Chunks that may wait for their receipt.
+const MAX_OPEN: usize = 32;
+
+/// Describes a stored object.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ObjectInfo {
+    /// Any text, such as a path.
+    pub name: String,
+    /// Its bytes.
+    pub size: u64,
+    /// `SHA-256=` and the hash in Base64 for URLs.
+    pub digest: String,
+    /// When it was stored, in milliseconds since 1970.
+    #[serde(skip)]
+    pub time_ms: u64,
+    bucket: String,
+    nuid: String,
+    chunks: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    deleted: bool,
+    options: serde_json::Value,
+}
+
+/// Why an object was not stored or read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ObjectError {
+    /// A request to its stream has failed.
+    #[error("{0}")]
+    Stream(#[from] StreamError),
+    /// Reading the input or writing the output has failed.
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    /// What was written is not the object: it was replaced meanwhile, or retention has removed some of it.
+    #[error("the chunks of {0} do not match its size and digest: it was replaced meanwhile, or has partly expired")]
+    Incomplete(String),
+}
+
+/// An object store. Created by [`Client::objects`].
+///
+/// Storing needs the permissions `publish` and `subscribe` for `$O.NAME.>`, and reading needs `subscribe`.
+#[derive(Clone)]
+pub struct Objects {
+    client: Client,
+    bucket: String,
+}
+
+impl Client {
+    /// Returns the object store of this name, and creates it if necessary. That needs `manage` for `OBJ_NAME`.
+    ///
+    /// # Errors
+    /// The name is invalid, a permission is missing, or the log awaits `sinew store upgrade`.
+    #[doc(alias = "object_store")]
+    pub async fn objects(&self, name: &str) -> Result<Objects, StreamError> {
+        let objects = Objects::existing(self, name);
+        let name = objects.stream_name();
+        let Err(StreamError::Rejected(Rejection::NoSuchStream(_))) = self.stream_info(&name).await else {
+            return Ok(objects);
+        };
+        let mut config = StreamConfig::new(&name, ["C", "M"].map(|part| objects.topic(part, ">")));
+        config.full = WhenFull::Refuse;
+        let notes = json!({ "max_consumers": -1, "max_msg_size": -1, "num_replicas": 1, "allow_direct": true, "allow_rollup_hdrs": true });
+        let rules = StreamRules {
+            alias: name.clone(),
+            allow_rollup: true,
+            allow_direct: true,
+            notes: notes.to_string(),
+            ..StreamRules::default()
+        };
+        self.replicate(&name, Replicas::default()).await?;
+        match self
+            .shared()
+            .execute(Operation::Define(Box::new(StreamDefinition { config, rules, exists: false, next_seq: 0 })))
+            .await
+        {
+            Err(StreamError::Rejected(Rejection::Conflict(_))) if self.stream_info(&name).await.is_ok() => Ok(objects),
+            created => created.map(|()| objects),
+        }
+    }
+}
+
+impl Objects {
+    /// Returns a handle without checking that the store exists.
+    pub fn existing(client: &Client, name: &str) -> Self {
+        Self { client: client.clone(), bucket: name.to_owned() }
+    }
+
+    fn stream_name(&self) -> String {
+        format!("OBJ_{}", self.bucket)
+    }
+
+    fn topic(&self, part: &str, rest: &str) -> String {
+        format!("$O.{}.{part}.{rest}", self.bucket)
+    }
+
+    fn description_topic(&self, name: &str) -> String {
+        self.topic("M", &URL_SAFE.encode(name))
+    }
+
+    fn matching(&self, pattern: String) -> Stream {
+        self.client.stream(self.stream_name()).filter(pattern)
+    }
+
+    /// Stores all of `input` under a name, in place of any other object. Readers see the old object until the new one is
+    /// whole. If the future is dropped, its chunks stay in the stream.
+    pub async fn put(&self, name: &str, input: impl AsyncRead + Unpin + Send) -> Result<ObjectInfo, ObjectError> {
+        let former = self.info(name).await?;
+        let (nuid, options) =
+            (Alphanumeric.sample_string(&mut rand::rng(), 22), json!({ "max_chunk_size": CHUNK_BYTES }));
+        let mut info =
+            ObjectInfo { name: name.to_owned(), bucket: self.bucket.clone(), nuid, options, ..ObjectInfo::default() };
+        if let Err(error) = self.put_chunks(&mut info, input).await {
+            let _may_fail_too = self.remove_chunks(&info).await;
+            return Err(error);
+        }
+        self.describe(&info).await?;
+        if let Some(former) = former {
+            self.remove_chunks(&former).await?;
+        }
+        Ok(info)
+    }
+
+    async fn put_chunks(
+        &self,
+        info: &mut ObjectInfo,
+        mut input: impl AsyncRead + Unpin + Send,
+    ) -> Result<(), ObjectError> {
+        let publisher = self.client.publisher(self.topic("C", &info.nuid)).map_err(StreamError::from)?;
+        let (mut hash, mut chunk, mut receipts) =
+            (Context::new(&SHA256), Vec::with_capacity(CHUNK_BYTES), VecDeque::new());
+        while (&mut input).take(CHUNK_BYTES as u64).read_to_end(&mut chunk).await? > 0 {
+            hash.update(&chunk);
+            (info.size, info.chunks) = (info.size + chunk.len() as u64, info.chunks + 1);
+            receipts.push_back(publisher.send_durable(&chunk).await?);
+            chunk.clear();
+            if let Some(oldest) = (receipts.len() > MAX_OPEN).then(|| receipts.pop_front()).flatten() {
+                oldest.await?;
+            }
+        }
+        futures::future::try_join_all(receipts).await?;
+        info.digest = format!("SHA-256={}", URL_SAFE.encode(hash.finish()));
+        Ok(())
+    }
+
+    async fn describe(&self, info: &ObjectInfo) -> Result<(), StreamError> {
+        let (mut headers, mut description) = (BytesMut::new(), json!(info));
+        encode_header("Nats-Rollup", b"sub", &mut headers).expect("one short header fits");
+        // Clients need the field, and take the time from the message.
+        description["mtime"] = "0001-01-01T00:00:00Z".into();
+        let append = Append { topic: self.description_topic(&info.name), messages: 1, ..Append::default() };
+        let put = Operation::Put(append, Box::new(Put { rollup: Some(Rollup::Topic), ..Put::default() }));
+        let payload = description.to_string();
+        self.client
+            .send_operation(put, Some(Entry { id: &[], headers: &headers, payload: payload.as_bytes() }))
+            .await?
+            .await
+            .map(drop)
+    }
+
+    async fn remove_chunks(&self, info: &ObjectInfo) -> Result<(), StreamError> {
+        let stream = self.client.stream_info(&self.stream_name()).await?;
+        if !info.nuid.is_empty() {
+            let scope = scope_of(&stream, &[self.topic("C", &info.nuid)]);
+            self.client.purge_with(Operation::Clear, &scope, 0..=u64::MAX, u64::MAX).await?;
+        }
+        Ok(())
+    }
+
+    /// The description of an object, if there is one.
+    pub async fn info(&self, name: &str) -> Result<Option<ObjectInfo>, StreamError> {
+        Ok(self.matching(self.description_topic(name)).last().await?.as_ref().and_then(description_in))
+    }
+
+    /// Writes an object to `output`, and checks its digest. It follows a link that a NATS client has stored.
+    pub async fn get(
+        &self,
+        name: &str,
+        mut output: impl AsyncWrite + Unpin + Send,
+    ) -> Result<Option<ObjectInfo>, ObjectError> {
+        let Some(mut info) = self.info(name).await? else { return Ok(None) };
+        let mut store = self.clone();
+        if let [Some(bucket), Some(name)] = ["bucket", "name"].map(|field| info.options["link"][field].as_str()) {
+            store = Self::existing(&self.client, bucket);
+            let Some(target) = store.info(name).await? else { return Ok(None) };
+            info = target;
+        }
+        let mut reader = store.matching(store.topic("C", &info.nuid)).read(Start::First).await?;
+        let (mut hash, mut size, mut chunks) = (Context::new(&SHA256), 0, 0);
+        while chunks < info.chunks {
+            match reader.next().await? {
+                ReadEvent::Message(chunk) => {
+                    hash.update(chunk.payload());
+                    (size, chunks) = (size + chunk.payload().len() as u64, chunks + 1);
+                    output.write_all(chunk.payload()).await?;
+                }
+                ReadEvent::CaughtUp => break,
+                _ => {}
+            }
+        }
+        output.flush().await?;
+        let digest = format!("SHA-256={}", URL_SAFE.encode(hash.finish()));
+        let is_whole = size == info.size && digest.trim_end_matches('=') == info.digest.trim_end_matches('=');
+        if is_whole { Ok(Some(info)) } else { Err(ObjectError::Incomplete(info.name)) }
+    }
+
+    /// Removes an object. Returns whether there was one.
+    pub async fn delete(&self, name: &str) -> Result<bool, StreamError> {
+        let Some(info) = self.info(name).await? else { return Ok(false) };
+        self.describe(&ObjectInfo { deleted: true, size: 0, chunks: 0, digest: String::new(), ..info.clone() }).await?;
+        self.remove_chunks(&info).await.map(|()| true)
+    }
+
+    /// All objects, sorted by name.
+    pub async fn list(&self) -> Result<Vec<ObjectInfo>, StreamError> {
+        let mut reader = self.matching(self.topic("M", ">")).read(Start::Last).await?;
+        let mut objects = std::collections::BTreeMap::new();
+        loop {
+            match reader.next().await? {
+                ReadEvent::Message(message) => {
+                    drop(objects.insert(message.topic().to_owned(), description_in(&message)))
+                }
+                ReadEvent::CaughtUp => break,
+                _ => {}
+            }
+        }
+        let mut objects: Vec<_> = objects.into_values().flatten().collect();
+        objects.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(objects)
+    }
+}
+
+fn description_in(message: &StoredMessage) -> Option<ObjectInfo> {
+    let info: ObjectInfo = message.json().ok()?;
+    (!info.deleted).then(|| ObjectInfo { time_ms: message.run.time_ms, ..info })
+}
+
+debug_fields!(Objects, bucket);

@@ -1,0 +1,192 @@
+//! Gets and removes stored messages.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::json;
+use sinew_wire::stream::{Breach, Operation, Purge, Rejection, Response, Scope, Start, StreamDetails, Which};
+
+use super::call::{Answer, Call, success};
+use crate::format::error::{ApiError, NO_MESSAGE, NO_STREAM, unsupported};
+use crate::format::message::{Stored, status};
+use crate::format::{json, names, time};
+use crate::log::{scope, scope_in, unexpected};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct GetRequest {
+    seq: u64,
+    last_by_subj: String,
+    next_by_subj: String,
+    start_time: Option<String>,
+    no_hdr: bool,
+}
+
+impl GetRequest {
+    fn parse(payload: &[u8], last_on: Option<&str>) -> Result<Self, ApiError> {
+        let mut object = json::object(payload)?;
+        if let Some(field) =
+            json::take_unsupported(&mut object, &["batch", "max_bytes", "multi_last", "up_to_seq", "up_to_time"])
+        {
+            return Err(ApiError::invalid(10_003, unsupported(field)));
+        }
+        let mut request: Self = json::fields(object)?;
+        let is_twice = last_on.is_some() && !request.last_by_subj.is_empty();
+        request.last_by_subj = last_on.map_or(request.last_by_subj, str::to_owned);
+        let (has_seq, has_time) = (request.seq > 0, request.start_time.is_some());
+        let goes_forward = has_seq || has_time || !request.next_by_subj.is_empty();
+        if is_twice || (has_seq && has_time) || goes_forward != request.last_by_subj.is_empty() {
+            return Err(ApiError::invalid(10_003, "bad request"));
+        }
+        Ok(request)
+    }
+
+    /// `scope` gives the stream's messages on some patterns.
+    async fn find(&self, call: &Call<'_>, scope: impl Fn(Vec<String>) -> Scope) -> Result<Stored, ApiError> {
+        let subject = if self.last_by_subj.is_empty() { &self.next_by_subj } else { &self.last_by_subj };
+        let scope = scope(filter_of(subject).ok_or_else(ApiError::no_message)?);
+        let found = match &self.start_time {
+            _ if !self.last_by_subj.is_empty() => call.log.select(scope, Which::Last(u64::MAX)).await,
+            Some(start) => {
+                call.log
+                    .next(scope, Start::TimeMs(time::parse(start).ok_or_else(|| ApiError::bad_request("start_time"))?))
+                    .await
+            }
+            None if subject.is_empty() => call.log.select(scope, Which::Numbers(vec![self.seq])).await,
+            None => call.log.next(scope, Start::Seq(self.seq)).await,
+        };
+        found?.ok_or_else(ApiError::no_message)
+    }
+}
+
+/// `None` if the subject is invalid, and so matches nothing.
+fn filter_of(subject: &str) -> Option<Vec<String>> {
+    if matches!(subject, "" | ">") { Some(Vec::new()) } else { Some(vec![names::pattern(subject).ok()?.to_string()]) }
+}
+
+pub(super) async fn get(call: &Call<'_>, alias: &str) -> Answer {
+    let (request, stream) = (GetRequest::parse(call.payload, None)?, call.log.stream(alias).await?);
+    let found = request.find(call, |filter| scope_in(&stream, filter)).await?;
+    let mut message = json!({ "subject": &*found.subject, "seq": found.seq, "time": time::text(found.time_ms) });
+    let headers = if request.no_hdr { Bytes::new() } else { found.headers(stream.rules.is_some(), &[]) };
+    for (field, bytes) in
+        [("hdrs", &headers), ("data", &found.payload)].into_iter().filter(|(_, bytes)| !bytes.is_empty())
+    {
+        message[field] = STANDARD.encode(bytes).into();
+    }
+    Ok(json!({ "message": message }))
+}
+
+/// Returns the headers and the payload of the reply.
+pub(super) async fn get_directly(call: &Call<'_>, alias: &str, last_on: Option<&str>) -> (Bytes, Bytes) {
+    let text = match GetRequest::parse(call.payload, last_on) {
+        Ok(request) => match find_directly(call, alias, &request).await {
+            Ok((found, _)) if request.no_hdr => return (Bytes::new(), found.payload),
+            Ok((found, has_rules)) => {
+                let (seq, stamp) = (found.seq.to_string(), time::text(found.time_ms));
+                let about = [
+                    ("Nats-Stream", alias),
+                    ("Nats-Subject", &found.subject),
+                    ("Nats-Sequence", &seq),
+                    ("Nats-Time-Stamp", &stamp),
+                ];
+                return (found.headers(has_rules, &about), found.payload);
+            }
+            Err(ApiError { err_code: NO_MESSAGE, .. }) => "404 Message Not Found".to_owned(),
+            Err(ApiError { err_code: NO_STREAM, .. }) => "503".to_owned(),
+            Err(error) => format!("{} {error}", if error.code == 403 { 403 } else { 500 }),
+        },
+        Err(_)
+            if last_on.is_none()
+                && json::object(call.payload).is_ok_and(|object| object.values().all(json::is_zero)) =>
+        {
+            "408 Empty Request".to_owned()
+        }
+        Err(ApiError { err_code: 10_025, .. }) => "408 Malformed Request".to_owned(),
+        Err(error) if error.description == "bad request" => "408 Bad Request".to_owned(),
+        Err(error) => format!("408 Bad Request - {error}"),
+    };
+    (status(&text, &[]), Bytes::new())
+}
+
+/// Also returns whether the stream has rules. The catalog saves asking for the stream, unless it is outdated.
+async fn find_directly(call: &Call<'_>, alias: &str, request: &GetRequest) -> Result<(Stored, bool), ApiError> {
+    let known = call.log.catalog.current().named(alias).filter(|known| known.row.allow_direct).cloned();
+    if let Some(known) = known {
+        match request.find(call, |filter| scope(&known.row.name, known.row.id, &known.row.topics, filter)).await {
+            Err(error) if error.is_not_found() => {}
+            found => return Ok((found?, known.row.alias.is_some())),
+        }
+    }
+    let stream = call.log.stream(alias).await?;
+    if stream.rules.as_ref().is_some_and(|rules| !rules.allow_direct) {
+        return Err(ApiError::no_stream());
+    }
+    Ok((request.find(call, |filter| scope_in(&stream, filter)).await?, stream.rules.is_some()))
+}
+
+pub(super) async fn delete(call: &Call<'_>, alias: &str) -> Answer {
+    #[derive(Default, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct DeleteRequest {
+        seq: u64,
+        #[serde(rename = "no_erase")]
+        _no_erase: bool,
+    }
+    let (DeleteRequest { seq, .. }, stream) = (json::parse(call.payload)?, call.log.stream(alias).await?);
+    let purge = Purge { scope: scope_in(&stream, Vec::new()), from: seq, through: seq, limit: 1 };
+    match call.log.execute(Operation::Purge(purge)).await? {
+        Response::Purged { messages: 0, .. } if seq > stream.last.0 => {
+            Err(ApiError::new(500, 10_057, "stream store EOF"))
+        }
+        Response::Purged { messages: 0, .. } => Err(ApiError::new(500, 10_057, "no message found")),
+        _ => Ok(success()),
+    }
+}
+
+pub(super) async fn purge(call: &Call<'_>, alias: &str) -> Answer {
+    #[derive(Default, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct PurgeRequest {
+        filter: String,
+        seq: u64,
+        keep: u64,
+    }
+    let (PurgeRequest { filter, seq, keep }, stream) = (json::parse(call.payload)?, call.log.stream(alias).await?);
+    let filter =
+        filter_of(&filter).filter(|_| seq == 0 || keep == 0).ok_or_else(|| ApiError::invalid(10_003, "bad request"))?;
+    check_purge(&stream)?;
+    let through = if seq == 0 { stream.last.0 } else { stream.last.0.min(seq - 1) };
+    let mut purge = Purge { scope: scope_in(&stream, filter), from: 0, through, limit: u64::MAX };
+    if keep > 0 {
+        let (_, counts) = call.log.count(&mut call.log.scan_of(purge.scope.clone(), Start::First)).await?;
+        purge.limit = counts.messages.saturating_sub(keep);
+    }
+    let is_rollup = purge.is_of_one_topic() && stream.rules.as_ref().is_some_and(|rules| rules.allow_rollup);
+    let mut purged = 0;
+    while purge.limit > 0 && purge.from < purge.through {
+        let operation = if is_rollup { Operation::Clear(purge.clone()) } else { Operation::Purge(purge.clone()) };
+        // A repeated step with a limit would remove too much.
+        let response =
+            if keep > 0 { call.log.caller.execute(operation).await? } else { call.log.execute(operation).await? };
+        let (messages, next) = match response {
+            Response::Purged { messages, next } => (messages, next),
+            Response::Interrupted => return Err(Rejection::Unavailable("the leader has changed".to_owned()).into()),
+            _ => return Err(unexpected().into()),
+        };
+        (purged, purge.limit) = (purged + messages, purge.limit.saturating_sub(messages));
+        // A step of one number would count as the deletion of a message.
+        purge.from = next.map_or(u64::MAX, |next| next.min(purge.through - 1));
+    }
+    Ok(json!({ "success": true, "purged": purged }))
+}
+
+/// The log checks this too, but not if there is nothing to remove.
+const fn check_purge(stream: &StreamDetails) -> Result<(), Breach> {
+    match &stream.rules {
+        Some(rules) if rules.sealed => Err(Breach::Sealed),
+        Some(rules) if rules.deny_purge => Err(Breach::Purge),
+        _ => Ok(()),
+    }
+}

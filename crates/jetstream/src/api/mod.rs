@@ -1,0 +1,78 @@
+//! Answers the requests under `$JS.API.`.
+
+mod call;
+mod consumers;
+mod messages;
+mod streams;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use sinew_wire::stream::Rejection;
+
+use self::call::{Answer, Call};
+use crate::format::consumer::ConsumerConfig;
+use crate::format::error::{ApiError, unsupported};
+use crate::format::subject::Endpoint;
+use crate::port::Port;
+use crate::shared::Shared;
+use crate::writes::{Acks, Request};
+
+pub(crate) async fn answer(shared: Arc<Shared>, port: Arc<Port>, Request { path, inbox, payload }: Request) {
+    let (call, endpoint) =
+        (Call { shared: &shared, port: &port, log: &port.log, payload: &payload }, Endpoint::parse(&path));
+    if let Endpoint::DirectGet { stream, last_on } = endpoint {
+        let (headers, payload) = messages::get_directly(&call, stream, last_on).await;
+        return port.reply(&inbox, headers, payload);
+    }
+    shared.requests.inc();
+    // Boxed, so that a direct get does not pay for the size of all other handlers.
+    let mut response = Box::pin(execute(&call, endpoint, &path)).await.unwrap_or_else(|error| {
+        shared.errors.inc();
+        json!({ "error": error })
+    });
+    response["type"] = Value::from(format!("io.nats.jetstream.api.v1.{}_response", endpoint.response_type()));
+    port.reply(&inbox, Bytes::new(), response.to_string());
+}
+
+async fn execute(call: &Call<'_>, endpoint: Endpoint<'_>, path: &str) -> Answer {
+    match endpoint {
+        Endpoint::Account => streams::account(call).await,
+        Endpoint::Streams { names_only } => streams::list(call, names_only).await,
+        Endpoint::CreateStream(name) => streams::create(call, name).await,
+        Endpoint::UpdateStream(name) => streams::update(call, name).await,
+        Endpoint::StreamInfo(name) => streams::info(call, name).await,
+        Endpoint::DeleteStream(name) => streams::delete(call, name).await,
+        Endpoint::Purge(stream) => messages::purge(call, stream).await,
+        Endpoint::GetMessage(stream) => messages::get(call, stream).await,
+        Endpoint::DeleteMessage(stream) => messages::delete(call, stream).await,
+        Endpoint::Consumers { stream, names_only } => consumers::list(call, stream, names_only).await,
+        Endpoint::CreateConsumer(new) => consumers::create(call, new).await,
+        Endpoint::ConsumerInfo(stream, name) => consumers::info(call, stream, name).await,
+        Endpoint::DeleteConsumer(stream, name) => consumers::delete(call, stream, name).await,
+        Endpoint::DirectGet { .. } | Endpoint::Pull(..) | Endpoint::Unsupported => {
+            Err(ApiError::invalid(10_003, unsupported(&format!("$JS.API.{path:.200}"))))
+        }
+    }
+}
+
+/// Stores acknowledgements for a consumer that the connection does not know, as after a reconnect.
+pub(crate) async fn acknowledge(port: Arc<Port>, acks: Acks) {
+    let stored = async {
+        let (stream, consumer) = port.log.consumer(&acks.name.stream, &acks.name.consumer).await?;
+        let config = consumer.as_ref().map(ConsumerConfig::of).filter(ConsumerConfig::needs_acks);
+        let consumer = config.ok_or_else(|| Rejection::NoSuchConsumer(acks.name.consumer.clone()))?.reference(&stream);
+        port.remember(&acks.name, Some(consumer.clone()));
+        port.log.execute(acks.operation(consumer)).await
+    };
+    let result = stored.await;
+    for inbox in &acks.inboxes {
+        match &result {
+            Ok(_) => port.reply(inbox, Bytes::new(), Bytes::new()),
+            Err(Rejection::Unavailable(_)) => {}
+            // Clients take any other reply for success.
+            Err(_) => port.reply_status(inbox, "503"),
+        }
+    }
+}

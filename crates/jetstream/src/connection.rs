@@ -1,0 +1,335 @@
+//! Takes the messages of one NATS client that are for JetStream.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sinew_access::{Denied, Verb};
+use sinew_core::session::Publish;
+use sinew_topic::Pattern;
+use sinew_wire::entry::Entry;
+use sinew_wire::stream::{Breach, StreamKind};
+use sinew_wire::{Headers, MAX_PAYLOAD, Refusal};
+use tokio::task::JoinSet;
+
+use crate::api;
+use crate::catalog;
+use crate::deliver::{Binding, Pulls};
+use crate::format::publish::{Options, check_api_level, is_for_a_stream};
+use crate::format::subject::{ConsumerName, Endpoint, parse_ack};
+use crate::port::{Inbox, Outgoing, Port};
+use crate::shared::Shared;
+use crate::writes::{Next, Request, Writes, refuse};
+
+/// The client's input is not read while it has this many open requests. Further ones of the same read wait their turn.
+const MAX_REQUESTS: usize = 256;
+
+/// Further subscriptions under `$JS.API.` are refused.
+const MAX_TRACES: usize = 64;
+
+/// Whether a message is for JetStream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// It is an ordinary one.
+    No,
+    /// Pass it to [`Connection::publish`].
+    Yes,
+    /// It is a request on the topic of a stream that Sinew's own tools have made. It is for JetStream unless a subscriber
+    /// or a service could answer.
+    IfUnanswered,
+}
+
+/// JetStream for one client. Dropping it ends its pulls and pushes; its unacknowledged messages time out.
+#[derive(Debug)]
+pub struct Connection {
+    shared: Arc<Shared>,
+    port: Arc<Port>,
+    /// The last topic that was published on, the generation of the catalog, and the stream that stores it.
+    last: (Vec<u8>, u64, Option<Arc<catalog::Entry>>),
+    /// Created by the first request or write.
+    active: Option<Box<Active>>,
+    /// By the number of the subscription.
+    bindings: HashMap<u32, Binding>,
+    /// The subscriptions that get copies of this client's requests.
+    traces: Vec<(u32, Pattern)>,
+    is_closing: bool,
+}
+
+#[derive(Debug)]
+struct Active {
+    writes: Writes,
+    pulls: Pulls,
+    requests: JoinSet<()>,
+}
+
+impl Connection {
+    pub(crate) fn new(shared: Arc<Shared>, port: Port) -> Self {
+        Self {
+            shared,
+            port: Arc::new(port),
+            last: Default::default(),
+            active: None,
+            bindings: HashMap::new(),
+            traces: Vec::new(),
+            is_closing: false,
+        }
+    }
+
+    /// Call it for each message of the client.
+    #[inline]
+    pub fn claim(&mut self, message: &Publish<'_>) -> Claim {
+        match message.topic {
+            [b'$', b'J', b'S', b'.', rest @ ..]
+                if [b"API.", b"ACK.", b"FC._"].iter().any(|area| rest.starts_with(*area)) =>
+            {
+                Claim::Yes
+            }
+            _ => match self.port.log.catalog.generation() {
+                0 => Claim::No,
+                generation => self.claim_for_stream(message, generation),
+            },
+        }
+    }
+
+    fn claim_for_stream(&mut self, message: &Publish<'_>, generation: u64) -> Claim {
+        let (topic, known, stream) = &mut self.last;
+        if (&topic[..], *known) != (message.topic, generation) {
+            message.topic.clone_into(topic);
+            let (catalog, name) =
+                (self.port.log.catalog.current(), std::str::from_utf8(message.topic).unwrap_or_default());
+            (*known, *stream) =
+                (generation, catalog.storing(name).filter(|_| sinew_topic::validate_topic(name).is_ok()).cloned());
+        }
+        let Some(row) = stream.as_ref().map(|stream| &stream.row) else { return Claim::No };
+        match (message.reply, &row.alias) {
+            (None, _) if self.is_closing => Claim::No,
+            (None, None) => Claim::No,
+            (Some(_), _) if row.no_ack => Claim::No,
+            (_, Some(_)) => Claim::Yes,
+            _ if row.kind == StreamKind::Bucket
+                || is_for_a_stream(Headers::decode(message.headers).unwrap_or_default()) =>
+            {
+                Claim::Yes
+            }
+            _ => Claim::IfUnanswered,
+        }
+    }
+
+    /// Handles the message that was just claimed. Errors go to its reply address, if it has one.
+    pub fn publish(&mut self, message: &Publish<'_>) -> Result<(), Refusal> {
+        let topic = std::str::from_utf8(message.topic)
+            .map_err(|_| Refusal::InvalidName("the topic is not UTF-8".to_owned()))?;
+        let inbox = message.reply.and_then(Inbox::parse);
+        if self.is_closing && !topic.starts_with("$JS.ACK.") {
+            // Nothing is stored, so the client may try again on its next node.
+            inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
+        } else if let Some(path) = topic.strip_prefix("$JS.API.") {
+            self.trace(topic, message);
+            let (path, payload) = (sinew_nats::subject_of(path).into_owned(), Bytes::copy_from_slice(message.payload));
+            match (inbox, check_api_level(Headers::decode(message.headers).unwrap_or_default())) {
+                (Some(inbox), Ok(())) => self.request(Request { path, inbox, payload }),
+                (Some(inbox), Err(error)) => {
+                    self.port.reply(&inbox, Bytes::new(), serde_json::json!({ "error": error }).to_string())
+                }
+                (None, _) => {}
+            }
+        } else if let Some(path) = topic.strip_prefix("$JS.ACK.") {
+            self.acknowledge(path, message.payload, inbox);
+        } else if let Some(path) = topic.strip_prefix("$JS.FC.") {
+            let token = path.rsplit('.').next().and_then(|token| u64::from_str_radix(token, 16).ok());
+            token.and_then(|token| self.port.flows.lock().remove(&token)?.upgrade()).inspect(|flow| flow.notify_one());
+        } else {
+            return self.store(topic, message, inbox);
+        }
+        Ok(())
+    }
+
+    fn trace(&self, topic: &str, request: &Publish<'_>) {
+        for (number, _) in self.traces.iter().filter(|(_, pattern)| pattern.matches(topic)) {
+            self.port.send(Outgoing {
+                subscriptions: [*number].into(),
+                subject: sinew_nats::subject_of(topic).into(),
+                reply: request.reply.map(|reply| sinew_nats::subject_of(reply).into_owned()),
+                headers: sinew_nats::header_block("", Headers::decode(request.headers).unwrap_or_default(), &[]),
+                payload: Bytes::copy_from_slice(request.payload),
+            });
+        }
+    }
+
+    /// Takes a subscription under `$JS.API.`, with which a client traces its own requests. Returns whether it did.
+    pub fn start_trace(&mut self, number: u32, pattern: &str) -> bool {
+        let is_trace = pattern.starts_with("$JS.API.") && self.traces.len() < MAX_TRACES;
+        let pattern = is_trace.then(|| Pattern::parse(pattern).ok()).flatten();
+        pattern.map(|pattern| self.traces.push((number, pattern))).is_some()
+    }
+
+    fn active(&mut self) -> (&mut Active, &Arc<Port>, &Arc<Shared>) {
+        let new =
+            || Box::new(Active { writes: Writes::new(&self.port), pulls: Pulls::default(), requests: JoinSet::new() });
+        (self.active.get_or_insert_with(new), &self.port, &self.shared)
+    }
+
+    fn store(&mut self, topic: &str, message: &Publish<'_>, inbox: Option<Inbox>) -> Result<(), Refusal> {
+        let Some(stream) = self.last.2.clone() else { return Ok(()) };
+        if inbox.is_none() {
+            self.port.log.permit.check(Verb::Publish, topic).map_err(|Denied(reason)| Refusal::Denied(reason))?;
+        }
+        let options =
+            Options::parse(topic, Headers::decode(message.headers).unwrap_or_default(), &stream.row, &stream.alias);
+        let (active, port, shared) = self.active();
+        let entry = Entry { id: &[], headers: message.headers, payload: message.payload };
+        match (
+            options.and_then(|options| {
+                if entry.payload.len() > MAX_PAYLOAD { Err(Breach::MessageBytes.into()) } else { Ok(options) }
+            }),
+            inbox,
+        ) {
+            (Ok(options), inbox) => active.writes.publish(port, &stream, topic, options, entry, inbox),
+            (Err(error), Some(inbox)) => {
+                shared.errors.inc();
+                refuse(port, &inbox, &stream, &error);
+            }
+            (Err(error), None) => return Err(Refusal::Unavailable(error.description)),
+        }
+        Ok(())
+    }
+
+    fn acknowledge(&mut self, path: &str, payload: &[u8], mut inbox: Option<Inbox>) {
+        let Some(((name, seq), (verdict, pull))) = ConsumerName::parse_ack(path).zip(parse_ack(payload)) else {
+            return inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
+        };
+        let pull = pull.and_then(|payload| {
+            let path = format!("CONSUMER.MSG.NEXT.{}.{}", name.stream, name.consumer);
+            Some(Request { path, inbox: inbox.take()?, payload: Bytes::copy_from_slice(payload) })
+        });
+        let (active, port, _) = self.active();
+        if port.recall(&name) == Some(None) {
+            inbox.iter().for_each(|inbox| port.reply_status(inbox, "503"));
+        } else {
+            active.writes.acknowledge(port, name, seq, verdict, inbox);
+        }
+        pull.into_iter().for_each(|request| self.request(request));
+    }
+
+    /// A request waits for the connection's earlier writes.
+    fn request(&mut self, request: Request) {
+        let (active, port, shared) = self.active();
+        let is_pull = request.path.starts_with("CONSUMER.MSG.NEXT.");
+        let may_overtake = is_pull && !active.writes.has_barriers() && Pulls::waits(&request.payload);
+        if may_overtake || (active.writes.is_empty() && active.requests.len() < MAX_REQUESTS) {
+            active.start(request, port, shared);
+        } else {
+            active.writes.defer(port, request);
+        }
+    }
+
+    /// Notes a subscription, which may be that of a consumer that pushes.
+    pub fn subscribed(&mut self, number: u32, pattern: &str, group: Option<&str>) {
+        if sinew_topic::validate_topic(pattern).is_ok() {
+            self.bindings.insert(number, self.shared.bindings.listen(pattern, group, &self.port, number));
+        }
+    }
+
+    /// Call it after the subscription has ended.
+    pub fn unsubscribed(&mut self, number: u32) {
+        self.bindings.remove(&number);
+        self.traces.retain(|(trace, _)| *trace != number);
+        self.port.unsubscribed.send_replace(());
+    }
+
+    /// Sends the writes that were gathered since the last call.
+    #[inline]
+    pub fn flush(&mut self) {
+        if let Some(active) = &mut self.active {
+            active.writes.flush(&self.port);
+        }
+    }
+
+    /// Works on the open writes. Returns when there may be something to [pop](Self::pop), or room for input. Cancel safe.
+    pub async fn changed(&mut self) {
+        let Some(active) = &mut self.active else { return self.port.filled.notified().await };
+        tokio::select! {
+            () = self.port.filled.notified() => {}
+            Some(_) = active.requests.join_next() => {}
+            () = active.writes.changed(), if active.requests.len() < MAX_REQUESTS => {}
+        }
+        while active.requests.try_join_next().is_some() {}
+        while active.requests.len() < MAX_REQUESTS
+            && let Some(next) = active.writes.pop(&self.port, &self.shared.errors)
+        {
+            match next {
+                Next::Request(request) => active.start(request, &self.port, &self.shared),
+                Next::Acks(acks) => drop(active.requests.spawn(api::acknowledge(Arc::clone(&self.port), acks))),
+            }
+        }
+    }
+
+    /// The next message for the client.
+    #[inline]
+    pub fn pop(&self) -> Option<Outgoing> {
+        self.port.pop()
+    }
+
+    /// Whether the client's input should wait.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| {
+            active.writes.is_full() || active.requests.len() >= MAX_REQUESTS || self.port.is_full()
+        })
+    }
+
+    /// Whether all writes and requests are answered.
+    pub fn is_idle(&self) -> bool {
+        self.port.is_idle()
+            && self.active.as_ref().is_none_or(|active| active.writes.is_empty() && active.requests.is_empty())
+    }
+
+    /// From now on it takes no messages from consumers, and from the client only acknowledgements.
+    pub fn start_closing(&mut self) {
+        self.is_closing = true;
+        self.bindings.clear();
+        self.port.closed.cancel();
+    }
+
+    /// Frees the buffers of an idle connection.
+    pub fn shrink(&mut self) {
+        self.port.shrink();
+        self.active.iter_mut().for_each(|active| active.writes.shrink());
+    }
+
+    /// Waits until the client's writes are in the log.
+    pub async fn finish(mut self) {
+        self.start_closing();
+        self.flush();
+        while !self.is_idle() {
+            while self.pop().is_some() {}
+            if !self.is_idle() {
+                self.changed().await;
+            }
+        }
+        if let Some(active) = self.active.take() {
+            active.writes.close().await;
+        }
+    }
+}
+
+impl Active {
+    fn start(&mut self, request: Request, port: &Arc<Port>, shared: &Arc<Shared>) {
+        match Endpoint::parse(&request.path) {
+            Endpoint::Pull(stream, name) => self.pulls.add(
+                port,
+                &shared.consumers,
+                ConsumerName::new(stream, name),
+                &request.payload,
+                request.inbox,
+            ),
+            _ => drop(self.requests.spawn(api::answer(Arc::clone(shared), Arc::clone(port), request))),
+        }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.port.closed.cancel();
+    }
+}

@@ -1,0 +1,179 @@
+//! A position in a stream, which this node holds for an ordered consumer or a watch. Reading writes nothing.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sinew_wire::stream::{Mark, Rejection, Scan, Scope, Start, StreamDetails};
+use tokio_util::sync::CancellationToken;
+
+use crate::format::consumer::ConsumerConfig;
+use crate::format::message::Stored;
+use crate::format::{names, time};
+use crate::log::{Log, PAUSE, scope_in};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    next: u64,
+    /// The messages from `next` on, as far as they are counted. Some may have been removed since.
+    pub(crate) pending: u64,
+    counted_through: u64,
+    pub(crate) delivered: Mark,
+}
+
+#[derive(Debug)]
+struct State {
+    config: ConsumerConfig,
+    scope: Scope,
+    position: Position,
+    used: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct Reader {
+    /// Its stream's name for NATS clients.
+    pub(crate) stream: String,
+    pub(crate) stream_id: u64,
+    pub(crate) has_rules: bool,
+    pub(crate) name: String,
+    pub(crate) created_ms: u64,
+    started_at: u64,
+    last_per_topic: bool,
+    state: Mutex<State>,
+    pub(crate) removed: CancellationToken,
+}
+
+/// Messages that were read, but are not handed over yet.
+#[derive(Debug)]
+pub(crate) struct Read {
+    pub(crate) messages: Vec<Stored>,
+    before: Position,
+    /// The position after all of them.
+    pub(crate) after: Position,
+}
+
+impl Reader {
+    pub(crate) async fn open(
+        log: &Log,
+        stream: &StreamDetails,
+        config: ConsumerConfig,
+        start: Start,
+    ) -> Result<Self, Rejection> {
+        let (scope, last_per_topic) = (scope_in(stream, config.filter()), start == Start::Last);
+        let mut scan =
+            Scan { last_per_topic, ..log.scan_of(scope.clone(), if last_per_topic { Start::First } else { start }) };
+        let (next, counts) = log.count(&mut scan).await?;
+        let delivered = Mark { delivery: 0, seq: next.saturating_sub(1) };
+        let position = Position { next, pending: counts.messages, counted_through: counts.through, delivered };
+        Ok(Self {
+            stream: names::alias(stream),
+            stream_id: stream.id,
+            has_rules: stream.rules.is_some(),
+            name: config.name.clone(),
+            created_ms: time::now_ms(),
+            started_at: counts.last_seq,
+            last_per_topic,
+            state: Mutex::new(State { config, scope, position, used: Instant::now() }),
+            removed: CancellationToken::new(),
+        })
+    }
+
+    pub(crate) fn config(&self) -> ConsumerConfig {
+        self.state.lock().config.clone()
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        self.state.lock().position
+    }
+
+    pub(crate) fn reconfigure(&self, stream: &StreamDetails, config: ConsumerConfig) {
+        let mut state = self.state.lock();
+        if state.config.filter() != config.filter() {
+            let delivered = state.position.delivered;
+            state.position =
+                Position { next: delivered.seq + 1, pending: 0, counted_through: delivered.seq, delivered };
+        }
+        (state.scope, state.config) = (scope_in(stream, config.filter()), config);
+    }
+
+    pub(crate) fn touch(&self) {
+        self.state.lock().used = Instant::now();
+    }
+
+    /// When it counts as unused. Its users report every third of the idle time, so that much is added.
+    pub(crate) fn idle_at(&self) -> Option<Instant> {
+        let state = self.state.lock();
+        state.config.idle().and_then(|idle| state.used.checked_add(idle + idle / 3))
+    }
+
+    fn scan(&self, log: &Log) -> (Scan, Position) {
+        let State { scope, position, .. } = &*self.state.lock();
+        let scan = log.scan_of(scope.clone(), Start::Seq(position.next));
+        (Scan { started_at: Some(self.started_at), last_per_topic: self.last_per_topic, ..scan }, *position)
+    }
+
+    /// Fails unless the client may read its topics.
+    pub(crate) async fn check_permission(&self, log: &Log) -> Result<(), Rejection> {
+        log.scan(&Scan { from: Start::New, ..self.scan(log).0 }).await.map(drop)
+    }
+
+    /// Makes the pending count exact.
+    pub(crate) async fn recount(&self, log: &Log) -> Result<(), Rejection> {
+        let (mut scan, before) = self.scan(log);
+        let (_, counts) = log.count(&mut scan).await?;
+        let position = &mut self.state.lock().position;
+        if *position == before {
+            (position.pending, position.counted_through) = (counts.messages, counts.through);
+        }
+        Ok(())
+    }
+
+    /// Clients end a listing at the message whose pending count is 0. So that is exact, while others may be too high.
+    pub(crate) async fn read(&self, log: &Log, max: u32, wait: Duration) -> Result<Read, Rejection> {
+        let (scan, before) = self.scan(log);
+        let (mut scan, mut after, mut messages) =
+            (Scan { max, wait_ms: wait.as_millis() as u32, ..scan }, before, Vec::new());
+        loop {
+            scan.count_from = Some(after.counted_through + 1);
+            let (found, page, counts) = log.scan(&scan).await?;
+            if page.next == 0 && messages.is_empty() {
+                return Ok(Read { messages, before, after });
+            } else if page.next == 0 {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            after.pending = (after.pending + counts.messages).saturating_sub(found.len() as u64);
+            (after.next, after.counted_through) = (page.next, counts.through.max(page.next - 1));
+            messages.extend(found);
+            if page.at_end || (counts.has_more && !messages.is_empty()) {
+                after.pending = if page.at_end { 0 } else { after.pending.max(1) };
+                return Ok(Read { messages, before, after });
+            }
+            (scan.from, scan.max) = (Start::Seq(page.next), if messages.is_empty() { max } else { 0 });
+            scan.wait_ms = scan.wait_ms.min(1);
+        }
+    }
+
+    /// Offers each message with the number of its delivery and its pending count, until one is declined. Offers nothing
+    /// if another connection has read on meanwhile.
+    ///
+    /// The position is locked meanwhile, so that no description of the reader overtakes the messages that it counts.
+    pub(crate) fn hand_over(
+        &self,
+        Read { messages, before, mut after }: Read,
+        mut offer: impl FnMut(&Stored, u64, u64) -> bool,
+    ) {
+        let position = &mut self.state.lock().position;
+        if (position.next, position.delivered) != (before.next, before.delivered) {
+            return;
+        }
+        for (at, message) in messages.iter().enumerate() {
+            let (delivery, left) = (after.delivered.delivery + 1, (messages.len() - at) as u64);
+            if !offer(message, delivery, after.pending + left - 1) {
+                (after.next, after.pending) = (message.seq, after.pending + left);
+                break;
+            }
+            after.delivered = Mark { delivery, seq: message.seq };
+        }
+        *position = after;
+    }
+}

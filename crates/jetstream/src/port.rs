@@ -1,0 +1,223 @@
+//! The way back to one client. What is sent here is never dropped, unlike the messages in its session's queue.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sinew_core::{Budget, Reservation};
+use sinew_pubsub::SessionQueue;
+use sinew_topic::Topic;
+use sinew_wire::stream::ConsumerRef;
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::format::message::status;
+use crate::format::subject::ConsumerName;
+use crate::log::Log;
+
+/// Consumers take no more messages while this much waits for the client.
+const ROOM_BYTES: usize = 2 << 20;
+
+/// The client's input is not read while this much waits for it.
+const MAX_BYTES: usize = 16 << 20;
+
+/// Bytes charged for each message in addition to its headers and payload.
+const OVERHEAD: usize = 256;
+
+/// Beyond this many, the known consumers are forgotten and looked up again.
+const MAX_KNOWN: usize = 4_096;
+
+/// A message for some of the client's subscriptions, in the form of NATS.
+#[derive(Debug, Clone)]
+pub struct Outgoing {
+    /// The numbers of the subscriptions.
+    pub subscriptions: Arc<[u32]>,
+    /// Its subject, which need not match them.
+    pub subject: Arc<str>,
+    /// Its reply subject.
+    pub reply: Option<String>,
+    /// A whole block of headers, or nothing.
+    pub headers: Bytes,
+    /// Its payload.
+    pub payload: Bytes,
+}
+
+impl Outgoing {
+    /// As JetStream counts it against a pull's `max_bytes`.
+    pub(crate) fn size(&self) -> usize {
+        self.subject.len() + self.reply.as_ref().map_or(0, String::len) + self.headers.len() + self.payload.len()
+    }
+}
+
+/// The reply address of a request.
+#[derive(Debug, Clone)]
+pub(crate) struct Inbox {
+    topic: Topic,
+}
+
+/// An address with the subscriptions that match it.
+#[derive(Debug, Clone)]
+pub(crate) struct Address {
+    pub(crate) subject: Arc<str>,
+    pub(crate) subscriptions: Arc<[u32]>,
+}
+
+impl Inbox {
+    pub(crate) fn parse(topic: &str) -> Option<Self> {
+        Topic::parse(topic).ok().map(|topic| Self { topic })
+    }
+}
+
+impl Address {
+    pub(crate) fn message(self, headers: Bytes, payload: Bytes) -> Outgoing {
+        Outgoing { subscriptions: self.subscriptions, subject: self.subject, reply: None, headers, payload }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Outbox {
+    messages: VecDeque<Outgoing>,
+    bytes: usize,
+    memory: Option<Reservation>,
+    /// The pull requests that wait for messages.
+    pulls: usize,
+}
+
+/// What the tasks of one connection share.
+#[derive(Debug)]
+pub(crate) struct Port {
+    pub(crate) log: Log,
+    queue: Weak<SessionQueue>,
+    budget: Arc<Budget>,
+    outbox: Mutex<Outbox>,
+    pub(crate) filled: Notify,
+    emptied: Notify,
+    /// Signals that a subscription has ended.
+    pub(crate) unsubscribed: watch::Sender<()>,
+    /// Signals that the client has changed a consumer.
+    pub(crate) reconfigured: watch::Sender<()>,
+    /// The answers to requests for flow control, by their token.
+    pub(crate) flows: Mutex<HashMap<u64, Weak<Notify>>>,
+    /// The consumers whose messages the client has got.
+    known: Mutex<HashMap<ConsumerName, Option<Arc<ConsumerRef>>>>,
+    pub(crate) closed: CancellationToken,
+}
+
+impl Port {
+    pub(crate) fn new(log: Log, queue: &Arc<SessionQueue>, budget: Arc<Budget>) -> Self {
+        let (outbox, filled, emptied, unsubscribed, reconfigured, flows, known, closed) = Default::default();
+        Self {
+            log,
+            queue: Arc::downgrade(queue),
+            budget,
+            outbox,
+            filled,
+            emptied,
+            unsubscribed,
+            reconfigured,
+            flows,
+            known,
+            closed,
+        }
+    }
+
+    /// `None` if the client does not listen there.
+    pub(crate) fn address(&self, inbox: &Inbox) -> Option<Address> {
+        let subscriptions = Some(self.queue.upgrade()?.matching(&inbox.topic)).filter(|numbers| !numbers.is_empty())?;
+        Some(Address {
+            subject: sinew_nats::subject_of(inbox.topic.as_str()).into(),
+            subscriptions: subscriptions.into(),
+        })
+    }
+
+    pub(crate) fn reply(&self, inbox: &Inbox, headers: Bytes, payload: impl Into<Bytes>) {
+        if let Some(address) = self.address(inbox) {
+            self.send(address.message(headers, payload.into()));
+        }
+    }
+
+    pub(crate) fn reply_status(&self, inbox: &Inbox, text: &str) {
+        self.reply(inbox, status(text, &[]), Bytes::new());
+    }
+
+    pub(crate) fn send(&self, message: Outgoing) {
+        let mut outbox = self.outbox.lock();
+        outbox.bytes += message.size() + OVERHEAD;
+        outbox.messages.push_back(message);
+        self.charge(&mut outbox);
+        if outbox.messages.len() == 1 {
+            self.filled.notify_one();
+        }
+    }
+
+    /// In steps, because all connections share the budget. If it is used up, no consumer has room.
+    fn charge(&self, outbox: &mut Outbox) {
+        let bytes = outbox.bytes & !0xFFFF;
+        match &mut outbox.memory {
+            Some(memory) if memory.bytes() != bytes => _ = memory.resize(bytes),
+            None if bytes > 0 => outbox.memory = self.budget.try_reserve(bytes),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn pop(&self) -> Option<Outgoing> {
+        let mut outbox = self.outbox.lock();
+        let (message, before) = (outbox.messages.pop_front()?, outbox.bytes);
+        outbox.bytes -= message.size() + OVERHEAD;
+        self.charge(&mut outbox);
+        if outbox.bytes == 0 || (before >= ROOM_BYTES / 2 && outbox.bytes < ROOM_BYTES / 2) {
+            self.emptied.notify_waiters();
+        }
+        Some(message)
+    }
+
+    fn waiting_bytes(&self) -> usize {
+        self.outbox.lock().bytes
+    }
+
+    pub(crate) fn count_pulls(&self, before: usize, now: usize) {
+        let mut outbox = self.outbox.lock();
+        outbox.pulls = outbox.pulls + now - before;
+        if self.closed.is_cancelled() {
+            self.filled.notify_one();
+        }
+    }
+
+    /// Whether it owes the client no message, and no answer to a pull.
+    pub(crate) fn is_idle(&self) -> bool {
+        matches!(*self.outbox.lock(), Outbox { bytes: 0, pulls: 0, .. })
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.waiting_bytes() > MAX_BYTES.min(self.budget.free())
+    }
+
+    /// Waits until a consumer may send another page. Cancel safe.
+    pub(crate) async fn room(&self) {
+        loop {
+            let emptied = self.emptied.notified();
+            if self.waiting_bytes() <= ROOM_BYTES.min(self.budget.free() / 4) {
+                return;
+            }
+            emptied.await;
+        }
+    }
+
+    pub(crate) fn shrink(&self) {
+        self.outbox.lock().messages.shrink_to_fit();
+    }
+
+    pub(crate) fn remember(&self, name: &ConsumerName, consumer: Option<ConsumerRef>) {
+        let mut known = self.known.lock();
+        if known.len() >= MAX_KNOWN {
+            known.clear();
+        }
+        known.insert(name.clone(), consumer.map(Arc::new));
+    }
+
+    /// `Some(None)` for a consumer that takes no acknowledgements.
+    pub(crate) fn recall(&self, name: &ConsumerName) -> Option<Option<Arc<ConsumerRef>>> {
+        self.known.lock().get(name).cloned()
+    }
+}

@@ -1,0 +1,83 @@
+//! JetStream on one node.
+
+use std::sync::{Arc, Once};
+
+use sinew_access::Permit;
+use sinew_core::Budget;
+use sinew_observe::{Metrics, Readings};
+use sinew_pubsub::{PubSub, SessionQueue};
+use sinew_replica::serve::Streams;
+use sinew_wire::PeerId;
+use tokio_util::sync::CancellationToken;
+
+use crate::catalog::{Catalog, Snapshot};
+use crate::connection::Connection;
+use crate::deliver::{Bindings, Consumers};
+use crate::log::Log;
+use crate::port::Port;
+use crate::shared::Shared;
+
+/// Serves JetStream for the NATS clients of a node. It does nothing before the first one connects.
+#[derive(Debug)]
+pub struct JetStream {
+    shared: Arc<Shared>,
+    streams: Streams,
+    catalog: Arc<Catalog>,
+    budget: Arc<Budget>,
+    started: Once,
+    stopped: CancellationToken,
+}
+
+impl JetStream {
+    /// What waits for clients counts against `budget`.
+    pub fn new(streams: Streams, pubsub: PubSub, budget: Arc<Budget>, metrics: Metrics) -> Self {
+        let (consumers, requests, errors): (Arc<Consumers>, _, _) = Default::default();
+        let shared =
+            Shared { pubsub, metrics, bindings: Bindings::new(Arc::clone(&consumers)), consumers, requests, errors };
+        let (catalog, stopped) = Default::default();
+        Self { shared: Arc::new(shared), streams, catalog, budget, started: Once::new(), stopped }
+    }
+
+    /// Waits, for a second at most, until the node knows the streams. Call it before serving a client.
+    pub async fn ready(&self) {
+        self.started.call_once(|| {
+            let (shared, streams, catalog) =
+                (Arc::clone(&self.shared), self.streams.clone(), Arc::clone(&self.catalog));
+            let changed = move |old: &Snapshot, new: &Snapshot, rows| {
+                let gone =
+                    old.streams.iter().filter(|old| new.named(&old.alias).is_none_or(|new| new.row.id != old.row.id));
+                gone.for_each(|stream| shared.consumers.remove_readers(stream.row.id));
+                shared.bindings.set_stored(new, rows);
+            };
+            tokio::spawn(
+                self.stopped.clone().run_until_cancelled_owned(async move { catalog.follow(&streams, changed).await }),
+            );
+        });
+        self.catalog.loaded().await;
+    }
+
+    /// Serves a client, whose subscriptions feed `queue`. Its messages are stored under the id `peer`.
+    pub fn connection(&self, peer: PeerId, permit: Permit, queue: &Arc<SessionQueue>) -> Connection {
+        let log = Log { caller: self.streams.caller(peer, permit.clone()), permit, catalog: Arc::clone(&self.catalog) };
+        Connection::new(Arc::clone(&self.shared), Port::new(log, queue, Arc::clone(&self.budget)))
+    }
+
+    /// Registers the metrics.
+    pub fn export(&self, readings: &Readings) {
+        let (requests, errors) = (self.shared.requests.clone(), self.shared.errors.clone());
+        readings.counter("jetstream_requests", "Requests to the JetStream API", move || requests.get());
+        readings
+            .counter("jetstream_errors", "JetStream requests and publishes that got an error", move || errors.get());
+        let (readers, pulls) = (Arc::clone(&self.shared.consumers), Arc::clone(&self.shared.consumers));
+        readings.gauge("jetstream_readers", "Ordered consumers and watches that this node holds", move || {
+            readers.readers()
+        });
+        readings.gauge("jetstream_waiting_pulls", "Pull requests that wait for messages", move || pulls.all_waiting());
+    }
+}
+
+impl Drop for JetStream {
+    fn drop(&mut self) {
+        self.stopped.cancel();
+    }
+}

@@ -1,0 +1,18 @@
+//! What the connections of a node share.
+
+use std::sync::Arc;
+
+use sinew_observe::{Counter, Metrics};
+use sinew_pubsub::PubSub;
+
+use crate::deliver::{Bindings, Consumers};
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) pubsub: PubSub,
+    pub(crate) metrics: Metrics,
+    pub(crate) consumers: Arc<Consumers>,
+    pub(crate) bindings: Bindings,
+    pub(crate) requests: Counter,
+    pub(crate) errors: Counter,
+}

@@ -1,0 +1,276 @@
+//! A connection's publishes and acknowledgements on their way to the log, and its requests that wait for them.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use serde_json::json;
+use sinew_replica::serve::{ANY_WORKER, Writer};
+use sinew_wire::entry::Entry;
+use sinew_wire::stream::{Append, ConsumerRef, Operation, Put, Rejection, Response, Verdict};
+
+use crate::catalog;
+use crate::format::error::ApiError;
+use crate::format::publish::Options;
+use crate::format::subject::ConsumerName;
+use crate::port::{Inbox, Port};
+
+/// Consecutive publishes on one topic form a run of up to this size.
+const RUN_BYTES: usize = 64 << 10;
+
+/// The most ranges in one acknowledgement.
+const MAX_RANGES: usize = 1_024;
+
+#[derive(Debug)]
+pub(crate) struct Request {
+    /// It follows `$JS.API.`.
+    pub(crate) path: String,
+    pub(crate) inbox: Inbox,
+    pub(crate) payload: Bytes,
+}
+
+/// Consecutive acknowledgements of one kind.
+#[derive(Debug)]
+pub(crate) struct Acks {
+    pub(crate) name: ConsumerName,
+    verdict: Verdict,
+    ranges: Vec<(u64, u64)>,
+    /// Those who wait to know that they are stored.
+    pub(crate) inboxes: Vec<Inbox>,
+}
+
+impl Acks {
+    pub(crate) fn operation(&self, consumer: ConsumerRef) -> Operation {
+        Operation::Ack { consumer, worker: ANY_WORKER, verdict: self.verdict, ranges: self.ranges.clone() }
+    }
+}
+
+/// Consecutive publishes. Either each has an inbox, or none.
+#[derive(Debug)]
+struct Publishes {
+    stream: Arc<catalog::Entry>,
+    inboxes: Vec<Inbox>,
+}
+
+#[derive(Debug)]
+enum Tag {
+    Publishes(Publishes),
+    Acks(Acks),
+    Request(Request),
+}
+
+/// What is left to do after a write.
+#[derive(Debug)]
+pub(crate) enum Next {
+    /// Answer the request.
+    Request(Request),
+    /// Look the consumer up, and send these again.
+    Acks(Acks),
+}
+
+#[derive(Debug)]
+pub(crate) struct Writes {
+    writer: Writer<Tag>,
+    run: Option<(Append, Publishes)>,
+    entries: BytesMut,
+    acks: Option<Acks>,
+    /// The open writes and requests that a pull may not overtake.
+    barriers: usize,
+}
+
+impl Tag {
+    /// A pull that waits gets the same messages whether or not it overtakes an acknowledgement.
+    fn is_barrier(&self) -> bool {
+        !matches!(self, Self::Acks(Acks { verdict: Verdict::Done | Verdict::Progress, .. }))
+    }
+}
+
+impl Writes {
+    pub(crate) fn new(port: &Port) -> Self {
+        Self {
+            writer: Writer::new(port.log.caller.clone()),
+            run: None,
+            entries: BytesMut::new(),
+            acks: None,
+            barriers: 0,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.writer.is_empty() && self.run.is_none() && self.acks.is_none()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.writer.is_full()
+    }
+
+    /// Waits until [`Writes::pop`] may have work. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        self.writer.changed().await;
+    }
+
+    pub(crate) async fn close(self) {
+        self.writer.close().await;
+    }
+
+    pub(crate) fn has_barriers(&self) -> bool {
+        self.barriers > 0 || self.run.is_some() || self.acks.as_ref().is_some_and(|acks| acks.verdict != Verdict::Done)
+    }
+
+    pub(crate) fn publish(
+        &mut self,
+        port: &Port,
+        stream: &Arc<catalog::Entry>,
+        topic: &str,
+        options: Options<'_>,
+        entry: Entry<'_>,
+        inbox: Option<Inbox>,
+    ) {
+        let Options { marks, put } = options;
+        let (entry, needs_put) = (Entry { id: &marks.id, ..entry }, marks.need_put() || put != Put::default());
+        let is_plain = !needs_put && entry.id.is_empty();
+        let continues = self
+            .run
+            .as_ref()
+            .is_some_and(|(append, run)| append.topic == topic && run.inboxes.is_empty() == inbox.is_none());
+        if !(is_plain && continues && self.entries.len() + entry.encoded_len() <= RUN_BYTES) {
+            self.flush(port);
+        }
+        entry.encode(&mut self.entries);
+        let start = || {
+            (
+                Append { messages: 0, ..marks.append(topic) },
+                Publishes { stream: Arc::clone(stream), inboxes: Vec::new() },
+            )
+        };
+        let (append, run) = self.run.get_or_insert_with(start);
+        append.messages += 1;
+        run.inboxes.extend(inbox);
+        if !is_plain {
+            self.seal(needs_put.then_some(put));
+        }
+    }
+
+    fn seal(&mut self, put: Option<Put>) {
+        let Some((append, run)) = self.run.take() else { return };
+        let operation = match put {
+            Some(put) => Operation::Put(append, Box::new(put)),
+            None => Operation::Append(append),
+        };
+        let (entries, is_live) = (Bytes::copy_from_slice(&self.entries), run.inboxes.is_empty());
+        self.entries.clear();
+        let tag = self.queued(Tag::Publishes(run));
+        if is_live {
+            self.writer.push_published(operation, entries, tag)
+        } else {
+            self.writer.push(operation, entries, tag)
+        }
+    }
+
+    fn queued(&mut self, tag: Tag) -> Tag {
+        self.barriers += usize::from(tag.is_barrier());
+        tag
+    }
+
+    pub(crate) fn acknowledge(
+        &mut self,
+        port: &Port,
+        name: ConsumerName,
+        seq: u64,
+        verdict: Verdict,
+        inbox: Option<Inbox>,
+    ) {
+        if !self.acks.as_ref().is_some_and(|acks| {
+            (&acks.name, acks.verdict) == (&name, verdict) && acks.ranges.len() + acks.inboxes.len() < MAX_RANGES
+        }) {
+            self.flush(port);
+        }
+        let acks = self.acks.get_or_insert_with(|| Acks { name, verdict, ranges: Vec::new(), inboxes: Vec::new() });
+        match acks.ranges.last_mut() {
+            Some((_, last)) if last.checked_add(1) == Some(seq) => *last = seq,
+            _ => acks.ranges.push((seq, seq)),
+        }
+        acks.inboxes.extend(inbox);
+    }
+
+    /// The request comes back from [`Writes::pop`] after the earlier writes.
+    pub(crate) fn defer(&mut self, port: &Port, request: Request) {
+        self.flush(port);
+        let (held, tag) = (request.payload.clone(), self.queued(Tag::Request(request)));
+        self.writer.mark(tag, held);
+    }
+
+    /// Sends what was gathered.
+    pub(crate) fn flush(&mut self, port: &Port) {
+        self.seal(None);
+        let Some(acks) = self.acks.take() else { return };
+        let operation = port.recall(&acks.name).flatten().map(|consumer| acks.operation(ConsumerRef::clone(&consumer)));
+        let tag = self.queued(Tag::Acks(acks));
+        match operation {
+            Some(operation) => self.writer.push(operation, Bytes::new(), tag),
+            None => self.writer.mark(tag, Bytes::new()),
+        }
+    }
+
+    /// Answers the writes that have ended, until one needs more. Counts the errors.
+    pub(crate) fn pop(&mut self, port: &Port, errors: &sinew_observe::Counter) -> Option<Next> {
+        loop {
+            let (tag, response) = self.writer.pop()?;
+            self.barriers -= usize::from(tag.is_barrier());
+            match (tag, response) {
+                (Tag::Request(request), _) => return Some(Next::Request(request)),
+                // The client repeats what gets no answer, or tells its application that the outcome is unknown.
+                (_, Some(Response::Interrupted)) => {}
+                (Tag::Publishes(run), response) => {
+                    _ = errors.inc_by(run.answer(port, response.unwrap_or(Response::Done)))
+                }
+                (Tag::Acks(acks), Some(Response::Done)) => {
+                    acks.inboxes.iter().for_each(|inbox| port.reply(inbox, Bytes::new(), Bytes::new()))
+                }
+                (Tag::Acks(acks), _) => return Some(Next::Acks(acks)),
+            }
+        }
+    }
+
+    pub(crate) fn shrink(&mut self) {
+        if self.run.is_none() {
+            self.entries = BytesMut::new();
+        }
+    }
+}
+
+impl Publishes {
+    /// Returns the number of errors.
+    fn answer(&self, port: &Port, response: Response) -> u64 {
+        let (stored, rejection) = match response {
+            Response::Appended(stored) => {
+                let end = if stored.duplicate { r#","duplicate":true}"# } else { "}" };
+                for (inbox, seq) in self.inboxes.iter().zip(stored.first_seq..).take(stored.messages as usize) {
+                    port.reply(inbox, Bytes::new(), format!("{}{seq}{end}", self.stream.ack_prefix));
+                }
+                (stored.messages as usize, Rejection::Full(String::new()))
+            }
+            Response::Rejected(rejection) | Response::NotExecuted(rejection) => (0, rejection),
+            _ => return 0,
+        };
+        let refused = self.inboxes.get(stored..).unwrap_or_default();
+        for inbox in refused {
+            let limit = if self.stream.row.has_max_count { "messages" } else { "bytes" };
+            match &rejection {
+                // Nothing was stored, so the client may try again.
+                Rejection::NoStreamFor(_) | Rejection::NoLog | Rejection::Unavailable(_) => {
+                    port.reply_status(inbox, "503")
+                }
+                Rejection::Full(_) => {
+                    refuse(port, inbox, &self.stream, &ApiError::new(503, 10_077, format!("maximum {limit} exceeded")))
+                }
+                other => refuse(port, inbox, &self.stream, &other.clone().into()),
+            }
+        }
+        refused.len() as u64
+    }
+}
+
+/// Answers a publish with an error.
+pub(crate) fn refuse(port: &Port, inbox: &Inbox, stream: &catalog::Entry, error: &ApiError) {
+    port.reply(inbox, Bytes::new(), json!({ "error": error, "stream": stream.alias, "seq": 0 }).to_string());
+}

@@ -1,0 +1,63 @@
+//! Passes a NATS client's messages for JetStream on, and JetStream's messages to the client.
+
+use std::time::Instant;
+
+use bytes::BytesMut;
+use sinew_core::session::{Codec, Direct, Item, Publish};
+use sinew_jetstream::{Claim, Outgoing};
+use sinew_wire::Refusal;
+
+use super::ClientSession;
+
+impl ClientSession {
+    /// Call it before the client's first message.
+    pub(crate) async fn serve_jetstream(&mut self) {
+        let Some(jetstream) = &self.context.jetstream else { return };
+        jetstream.ready().await;
+        self.jetstream = Some(Box::new(jetstream.connection(self.peer(), self.permit().clone(), &self.queue)));
+    }
+
+    /// Returns `None` for an ordinary message.
+    #[inline]
+    pub(super) fn offer_to_jetstream(&mut self, message: &Publish<'_>) -> Option<Result<u64, Refusal>> {
+        let jetstream = self.jetstream.as_mut()?;
+        match jetstream.claim(message) {
+            Claim::No => return None,
+            Claim::IfUnanswered => {
+                let name = std::str::from_utf8(message.topic).ok()?;
+                if self.context.discovery.is_announced(name) || self.runs.has_other_subscribers(name) {
+                    return None;
+                }
+            }
+            Claim::Yes => {}
+        }
+        Some(jetstream.publish(message).map(|()| 0))
+    }
+
+    /// Writes JetStream's messages until `output` has this size. Returns whether more may be waiting.
+    pub(super) fn deliver_direct(
+        &mut self,
+        limit: usize,
+        codec: &mut impl Codec,
+        output: &mut BytesMut,
+        now: Instant,
+    ) -> bool {
+        while let Some(jetstream) = &self.jetstream {
+            if output.len() >= limit {
+                return true;
+            }
+            let Some(Outgoing { subscriptions, subject, reply, headers, payload }) = jetstream.pop() else { break };
+            for &subscription in &*subscriptions {
+                let message = Direct {
+                    subscription,
+                    subject: &subject,
+                    reply: reply.as_deref(),
+                    headers: &headers,
+                    payload: &payload,
+                };
+                codec.write(Item::Direct(message), self, output, now);
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,112 @@
+//! `sinew stream import`: copies the streams, buckets, objects and durable consumers of a running JetStream server.
+
+mod connection;
+mod plan;
+mod source;
+mod target;
+
+use anyhow::{Context, Result, ensure};
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use sinew_client::Client;
+use sinew_wire::MAX_PAYLOAD;
+
+use self::connection::Connection;
+use self::plan::Plan;
+use self::target::Target;
+use super::session::with_client;
+use crate::cli::{Common, StreamImport};
+use crate::exit::Code;
+use crate::human;
+use crate::output::Output;
+
+pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -> Result<Code> {
+    let mut source = Connection::open(&flags.url, common.timeout()).await?;
+    let mut names = flags.names.clone();
+    if names.is_empty() {
+        names.extend(
+            source.list("STREAM.NAMES", "streams").await?.iter().filter_map(|name| name.as_str().map(str::to_owned)),
+        );
+    }
+    let mut plans = Vec::new();
+    for name in &names {
+        sinew_wire::stream::check_name(name)?;
+        plans.push(Plan::read(&mut source, name).await.with_context(|| name.clone())?);
+    }
+    for plan in plans.iter().filter(|plan| flags.dry_run || !plan.refused.is_empty()) {
+        show(plan, output)?;
+    }
+    if flags.dry_run && source.max_payload > MAX_PAYLOAD as u64 {
+        let allowed = human::bytes(source.max_payload as f64);
+        output.say_always(format_args!(
+            "warning: the server allows messages of {allowed}, and the import stops at one above 1 MiB"
+        ));
+    }
+    ensure!(
+        plans.iter().all(|plan| plan.refused.is_empty()),
+        "nothing was copied; change these settings, or name only the other streams"
+    );
+    if flags.dry_run {
+        return Ok(Code::Ok);
+    }
+    with_client(common, "sinew stream import", async |client| {
+        for name in &names {
+            import(client, &mut source, name, flags.finish, output).await.with_context(|| name.clone())?;
+        }
+        if !flags.finish {
+            output.say("next: stop the applications, and repeat this command with --finish");
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn show(Plan { name, messages, bytes, consumers, refused, .. }: &Plan, output: Output) -> Result<()> {
+    let json =
+        json!({ "name": name, "messages": messages, "bytes": bytes, "consumers": consumers.len(), "refused": refused });
+    let (size, problems) = (
+        human::bytes(*bytes as f64),
+        refused.iter().map(|problem| format!("\n  refused: {problem}")).collect::<String>(),
+    );
+    Ok(output.result(
+        &json,
+        format_args!("{name}: {messages} messages, {size}, {} durable consumers{problems}", consumers.len()),
+    )?)
+}
+
+async fn import(client: &Client, source: &mut Connection, name: &str, finish: bool, output: Output) -> Result<()> {
+    let plan = Plan::read(source, name).await?;
+    let config =
+        plan.config.as_ref().filter(|_| plan.refused.is_empty()).context("its settings have changed; see --dry-run")?;
+    let Some(target) = Target::open(client, config).await? else {
+        return Ok(output.result(
+            &json!({ "event": "skipped", "name": name }),
+            format_args!("{name}: skipped, because it exists here and is in use"),
+        )?);
+    };
+    let bar = if output.shows_progress() { ProgressBar::new(plan.last_seq) } else { ProgressBar::hidden() };
+    bar.set_style(ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} {eta}")?);
+    bar.set_message(format!("{name}: copying"));
+    let copied = target.copy(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
+    if !finish {
+        bar.finish_and_clear();
+        return Ok(output.result(
+            &json!({ "event": "copied", "name": name, "copied": copied }),
+            format_args!("{name}: copied {copied} messages"),
+        )?);
+    }
+    bar.set_message(format!("{name}: comparing"));
+    let messages = target.reconcile(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
+    bar.finish_and_clear();
+    let Plan { last_seq, consumers, refused, .. } = Plan::read(source, name).await?;
+    ensure!(
+        last_seq == plan.last_seq && refused.is_empty(),
+        "it is still being written; stop the applications, and repeat the command"
+    );
+    target.finish(&consumers, last_seq).await?;
+    let json = json!({ "event": "imported", "name": name, "copied": copied, "messages": messages, "consumers": consumers.len() });
+    Ok(output.result(
+        &json,
+        format_args!("{name}: imported {messages} messages, each compared, and {} consumers", consumers.len()),
+    )?)
+}

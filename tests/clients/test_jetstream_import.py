@@ -1,0 +1,95 @@
+"""`sinew stream import` from a real JetStream server, and objects that NATS clients and `sinew object` share."""
+
+import asyncio
+import contextlib
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import nats
+import pytest
+from nats.js import api
+
+from jetstream_support import cli, fill, finish, numbers, puller, refused, stored, take
+from nodes import PATIENCE, wait_until
+
+
+@pytest.fixture
+async def old(tmp_path):
+    """The URL of a JetStream server that needs a login, and a client of it."""
+    server = Path(sys.executable).with_name("nats-server")
+    flags = ["-a", "127.0.0.1", "-p", "-1", "-js", "-sd", tmp_path / "old", "--ports_file_dir", tmp_path, "--user", "app", "--pass", "p@ss"]
+    with subprocess.Popen([server, *flags], stderr=subprocess.DEVNULL) as process, contextlib.ExitStack() as stack:
+        stack.callback(process.kill)
+        ports = wait_until(lambda: [text for file in tmp_path.glob("*.ports") if (text := file.read_text())], "the server listens")
+        url = json.loads(ports[0])["nats"][0]
+        client = await nats.connect(url, user="app", password="p@ss")
+        yield url.replace("//", "//app:p%40ss@"), client.jetstream(timeout=PATIENCE)
+        await client.close()
+
+
+async def test_an_application_goes_on_after_its_server_is_imported(old, nodes, jetstream):
+    url, before = old
+    node, blob = nodes.node(), os.urandom(300_000)
+    await fill(before, "orders", "ab" * 150)
+    await before.publish("orders.a", b"once", headers={"Nats-Msg-Id": "7", "Trace": "t"})
+    await finish(await take(await puller(before, "orders", "billing"), 100))
+    await fill(before, "jobs", "aaaa", retention=api.RetentionPolicy.WORK_QUEUE)
+    jobs = await take(await puller(before, "jobs"), 4)
+    await finish([jobs[0]])
+    config = await before.create_key_value(bucket="config", history=2)
+    for key, value in [("lamp", b"1"), ("lamp", b"2"), ("lamp", b"3"), ("gone", b"4")]:
+        await config.put(key, value)
+    await (await before.create_object_store("files")).put("a/b.bin", blob)
+
+    assert [row["copied"] for row in await cli(node, "stream", "import", url)] == [3, 4, 3, 301]
+    js = await jetstream(node)
+    with refused(10003, "being imported"):
+        await js.publish("orders.a", b"early")
+    await config.delete("gone")
+    await finish([jobs[1], jobs[3]])
+    for seq in (150, 151, 299):
+        await before.delete_msg("orders", seq)
+    assert [row["messages"] for row in await cli(node, "stream", "import", url, "--finish")] == [4, 4, 1, 298]
+
+    assert numbers(await take(await js.pull_subscribe_bind("billing", "orders"), 50)) == [*range(101, 150), 152]
+    again = await js.publish("orders.a", b"once", headers={"Nats-Msg-Id": "7"})
+    assert (again.seq, again.duplicate, (await js.get_msg("orders", 301)).headers["Trace"]) == (301, True, "t")
+    assert await finish(await take(await js.pull_subscribe_bind("worker", "jobs"), 1)) == [3]
+    assert (await stored(js, "jobs"), (await js.publish("jobs.a", b"")).seq) == (0, 5)
+    config = await js.key_value("config")
+    assert (await config.keys(), [entry.revision for entry in await config.history("lamp")]) == (["lamp"], [2, 3])
+    assert await config.update("lamp", b"5", last=3) == 6
+    assert (await (await js.object_store("files")).get("a/b.bin")).data == blob
+    assert [row["event"] for row in await cli(node, "stream", "import", url, "orders", "--finish")] == ["skipped"]
+
+
+async def test_a_dry_run_names_what_is_refused_and_a_wrong_login_is_denied(old, nodes):
+    url, before = old
+    node = nodes.node()
+    await fill(before, "orders", "a")
+    await before.add_stream(name="copy", mirror=api.StreamSource(name="orders"))
+    for flags in (["--dry-run"], []):
+        done = await asyncio.to_thread(node.sinew, "stream", "import", url, *flags, check=False)
+        assert done.returncode == 1 and b"refused: mirror" in done.stdout, done
+    assert await cli(node, "stream", "ls") == []
+    done = await asyncio.to_thread(node.sinew, "stream", "import", url.replace("p%40ss", "wrong"), check=False)
+    assert done.returncode == 6 and b"wrong" not in done.stderr, done
+
+
+async def test_nats_clients_and_the_command_share_objects(nodes, jetstream, tmp_path):
+    node, first, second = nodes.node(), os.urandom(1_000_000), os.urandom(200_000)
+    await cli(node, "object", "put", "models/v1/a b", input=first)
+    js = await jetstream(node)
+    models = await js.object_store("models")
+    assert (await models.get("v1/a b")).data == first
+    await models.put("theirs", second)
+    await cli(node, "object", "get", "models/theirs", "--file", tmp_path / "copy")
+    assert (tmp_path / "copy").read_bytes() == second
+    await cli(node, "object", "put", "models/theirs", input=b"")
+    await cli(node, "object", "rm", "models/v1/a b")
+    assert [(row["name"], row["size"]) for row in await cli(node, "object", "ls", "models")] == [("theirs", 0)]
+    assert await stored(js, "OBJ_models") == 2
+    assert node.sinew("object", "get", "models/v1/a b", check=False).returncode == 4
