@@ -18,6 +18,8 @@ use crate::documents::Receipts;
 const OPEN_CALLS: u32 = 1_024;
 /// The ids of this many decided entries are remembered.
 const ID_WINDOW: usize = 100_000;
+/// The header with an entry's id, also as NATS clients write it.
+const ID_HEADERS: [&str; 3] = ["id", "Id", "Nats-Msg-Id"];
 /// Starts the id of an entry whose caller gave none. Such ids are not remembered.
 const GENERATED: char = '~';
 
@@ -55,7 +57,7 @@ fn entry_of(request: &Request) -> Result<Entry, AppError> {
             format!("the entry has {} bytes, and the limit is {MAX_ENTRY}", request.body.len()),
         ));
     }
-    let id = match request.headers().get("id").map(str::from_utf8) {
+    let id = match ID_HEADERS.iter().find_map(|name| request.headers().get(name)).map(str::from_utf8) {
         None => format!("{GENERATED}{:016x}", rand::random::<u64>()),
         Some(Ok(id)) if (1..=MAX_ID).contains(&id.len()) && !id.starts_with(GENERATED) => id.to_owned(),
         Some(_) => {

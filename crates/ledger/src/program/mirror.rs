@@ -16,6 +16,8 @@ use crate::links::RETRY;
 
 /// Messages whose receipts are open.
 const UNCONFIRMED: usize = 1_000;
+/// Without new entries, a removed or changed stream is noticed after this time.
+const IDLE_CHECK: Duration = Duration::from_secs(5);
 const READ_PATIENCE: Duration = Duration::from_secs(10);
 
 pub(crate) fn stream_of(ledger: &str) -> String {
@@ -105,8 +107,12 @@ impl Mirror {
                 let seq = receipt.await?.seq;
                 ensure!(seq == index, "entry {index} became message {seq} of the stream");
                 self.copied.send_modify(|copied| copied.entries = index);
-            } else if self.tip.changed().await.is_err() {
-                return Ok(());
+            } else {
+                match timeout(IDLE_CHECK, self.tip.changed()).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(_ended)) => return Ok(()),
+                    Err(_idle) => sent = self.find_end(&mut shelf).await?,
+                }
             }
         }
     }

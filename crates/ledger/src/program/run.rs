@@ -26,6 +26,8 @@ const PENALTY: Millis = 5;
 /// Well below the time after which an operator counts as silent.
 const MAX_PENALTY: Millis = 500;
 const REPORT: Millis = 250;
+/// An unchanged report is written again after this time, so that its age shows a process that hangs.
+const REWRITE: Millis = 2_000;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -123,6 +125,7 @@ struct Engine {
     reports: watch::Sender<Vec<u8>>,
     warnings: Vec<String>,
     next_report: Millis,
+    next_rewrite: Millis,
     started: Instant,
     liar: Option<Liar>,
     die_at: Option<u64>,
@@ -173,6 +176,7 @@ impl Engine {
             reports,
             warnings: Vec::new(),
             next_report: 0,
+            next_rewrite: 0,
             started: Instant::now(),
             liar,
             die_at: options.die_at,
@@ -267,11 +271,13 @@ impl Engine {
         if self.home.connection().is_none() {
             return Some("the connection to the own node is lost".to_owned());
         }
-        let (roster, silent) = (&self.directory.roster, rows.iter().filter(|row| row.silent_secs.is_some()));
-        let silent: Vec<_> = silent.map(|row| row.name.as_str()).collect();
+        // An operator whose node is down still sends heartbeats, but hears nothing.
+        let away: Vec<_> = rows.iter().filter(|row| row.silent_secs.is_some() || row.link_problem.is_some()).collect();
+        let how = if away.iter().all(|row| row.silent_secs.is_some()) { "are silent" } else { "cannot be reached" };
+        let (roster, names) = (&self.directory.roster, away.iter().map(|row| row.name.as_str()).collect::<Vec<_>>());
         let (size, quorum) = (roster.size(), roster.quorum());
-        (silent.len() > roster.tolerated())
-            .then(|| format!("{quorum} of the {size} operators are needed, but {} are silent", silent.join(", ")))
+        (away.len() > roster.tolerated())
+            .then(|| format!("{quorum} of the {size} operators are needed, but {} {how}", names.join(", ")))
     }
 
     fn report(&mut self) -> Result<()> {
@@ -315,7 +321,10 @@ impl Engine {
             log("enough operators answer again");
         }
         let json = serde_json::to_vec(&status)?;
-        self.reports.send_if_modified(|last| std::mem::replace(last, json) != *last);
+        if *self.reports.borrow() != json || now >= self.next_rewrite {
+            self.reports.send_replace(json);
+            self.next_rewrite = now + REWRITE;
+        }
         (self.warnings, self.next_report) = (warnings, now + REPORT);
         Ok(())
     }

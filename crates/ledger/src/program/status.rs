@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,9 @@ use tokio::sync::watch;
 use crate::directory::Directory;
 use crate::documents::SignedTwice;
 use crate::mirror::{Copied, stream_of};
+
+/// A running operator's report is never this old.
+const STALE: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Status {
@@ -74,6 +78,8 @@ impl Status {
             serde_json::from_slice(&json).with_context(|| format!("cannot use {}", path.display()))?;
         if directory.try_lock()?.is_some() {
             status.stopped = Some("`sinew-ledger run` is not running here, and this was its last report".to_owned());
+        } else if let Some(age) = fs::metadata(&path)?.modified()?.elapsed().ok().filter(|age| *age > STALE) {
+            status.stopped = Some(format!("`sinew-ledger run` hangs: this report is {} s old", age.as_secs()));
         }
         Ok(status)
     }
@@ -83,6 +89,13 @@ impl Status {
         let mut lines: Vec<_> = self.stopped.iter().map(|reason| format!("stopped: {reason}")).collect();
         let stream = stream_of(&self.ledger);
         lines.extend(self.stream.problem.iter().map(|problem| format!("cannot copy entries into {stream}: {problem}")));
+        if 3 * self.operators.iter().filter(|row| row.invalid > 0).count() >= self.operators.len() {
+            lines.push(
+                "more operators seem to lie than the ledger tolerates: check that all have the same names and keys \
+                 in their file `operators`"
+                    .to_owned(),
+            );
+        }
         for Row { name, link_problem, last_invalid, signed_twice, .. } in &self.operators {
             lines.extend(link_problem.iter().map(|problem| format!("no link with {name}: {problem}")));
             lines.extend(last_invalid.iter().map(|problem| format!("{name} has sent an invalid message: {problem}")));
@@ -110,6 +123,7 @@ impl fmt::Display for Status {
             let state = match row.silent_secs {
                 _ if row.signed_twice.is_some() => "SIGNED TWICE".to_owned(),
                 Some(secs) => format!("silent for {secs} s"),
+                None if row.link_problem.is_some() => "no link".to_owned(),
                 None if row.entries < *entries => format!("{} behind", entries - row.entries),
                 None => "ok".to_owned(),
             };

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use sinew_client::{CallError, Client, Identity};
 
@@ -82,8 +83,8 @@ async fn a_forger_a_flood_silence_and_a_stopped_node_change_nothing() {
     append_until(&all, &clients, &mut receipts, |liar| !liar["silent_secs"].is_null()).await;
 
     // A stopped node grants no credit, so the outbox to it fills up.
-    let node = rustix::process::Pid::from_child(&all.processes["d-node"]);
-    rustix::process::kill_process(node, rustix::process::Signal::STOP).unwrap();
+    let node = Pid::from_child(&all.processes["d-node"]);
+    kill_process(node, Signal::STOP).unwrap();
     let mut large = 0;
     until("a full outbox", async || {
         large += 1;
@@ -177,6 +178,28 @@ async fn it_stops_without_a_quorum_and_stores_an_id_once() {
         .await;
     client.stream("ledger-l").remove().await.unwrap();
     assert_eq!(stream(&client, 3).await, [b"x", b"y", b"z"]);
+
+    // So is one that is removed while nothing is appended.
+    all.status("a", "the copy", |status| status["stream"]["entries"] == 3).await;
+    client.stream("ledger-l").remove().await.unwrap();
+    assert_eq!(stream(&client, 3).await, [b"x", b"y", b"z"]);
+}
+
+#[tokio::test]
+async fn status_fails_if_nodes_are_down_or_the_operator_hangs() {
+    let mut all = Consortium::new().await;
+    NAMES.iter().for_each(|name| all.run(name, ""));
+    append(all.client(0).await, "x".to_owned()).await;
+    all.kill("c-node");
+    all.kill("d-node");
+    let reason = "3 of the 4 operators are needed, but c, d cannot be reached";
+    all.status("a", "the stop", |status| status["stopped"] == reason).await;
+
+    kill_process(Pid::from_child(&all.processes["a"]), Signal::STOP).unwrap();
+    let hangs = async || {
+        all.command(LEDGER.as_ref(), "status l --dir a").output().ok().filter(|out| text(out).contains("hangs"))
+    };
+    assert_eq!(until("an old report", hangs).await.status.code(), Some(1));
 }
 
 #[tokio::test]
