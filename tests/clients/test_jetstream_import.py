@@ -45,6 +45,7 @@ async def test_an_application_goes_on_after_its_server_is_imported(old, nodes, j
     await (await before.create_object_store("files")).put("a/b.bin", blob)
 
     assert [row["copied"] for row in await cli(node, "stream", "import", url)] == [3, 4, 3, 301]
+    assert b"--replicas 3" in (await asyncio.to_thread(node.sinew, "stream", "import", url)).stderr
     js = await jetstream(node)
     with refused(10003, "being imported"):
         await js.publish("orders.a", b"early")
@@ -63,7 +64,8 @@ async def test_an_application_goes_on_after_its_server_is_imported(old, nodes, j
     assert (await config.keys(), [entry.revision for entry in await config.history("lamp")]) == (["lamp"], [2, 3])
     assert await config.update("lamp", b"5", last=3) == 6
     assert (await (await js.object_store("files")).get("a/b.bin")).data == blob
-    assert [row["event"] for row in await cli(node, "stream", "import", url, "orders", "--finish")] == ["skipped"]
+    done = await asyncio.to_thread(node.sinew, "stream", "import", url, "orders", "--finish", check=False)
+    assert done.returncode == 1 and b"not imported now: orders" in done.stderr, done
 
 
 async def test_a_dry_run_names_what_is_refused_and_a_wrong_login_is_denied(old, nodes):

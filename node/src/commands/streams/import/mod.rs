@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use sinew_client::Client;
+use sinew_client::streams::Replicas;
 use sinew_wire::MAX_PAYLOAD;
 
 use self::connection::Connection;
@@ -50,8 +51,21 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         return Ok(Code::Ok);
     }
     with_client(common, "sinew stream import", async |client| {
+        let mut skipped = Vec::new();
         for name in &names {
-            import(client, &mut source, name, flags.finish, output).await.with_context(|| name.clone())?;
+            if !import(client, &mut source, name, flags.finish, output).await.with_context(|| name.clone())? {
+                skipped.push(name.as_str());
+            }
+        }
+        ensure!(
+            skipped.is_empty(),
+            "not imported now: {}. Unless an earlier import has made them, remove them with `sinew stream rm` and repeat",
+            skipped.join(", ")
+        );
+        if let Some(name) = names.first()
+            && let [only] = &client.replicate(name, Replicas::at_least(1)).await?[..]
+        {
+            output.say(format_args!("note: only {only} stores this. For more: sinew stream set {name} --replicas 3"));
         }
         if !flags.finish {
             output.say("next: stop the applications, and repeat this command with --finish");
@@ -74,15 +88,17 @@ fn show(Plan { name, messages, bytes, consumers, refused, .. }: &Plan, output: O
     )?)
 }
 
-async fn import(client: &Client, source: &mut Connection, name: &str, finish: bool, output: Output) -> Result<()> {
+/// Returns `false` if a stream of this name is in the way.
+async fn import(client: &Client, source: &mut Connection, name: &str, finish: bool, output: Output) -> Result<bool> {
     let plan = Plan::read(source, name).await?;
     let config =
         plan.config.as_ref().filter(|_| plan.refused.is_empty()).context("its settings have changed; see --dry-run")?;
     let Some(target) = Target::open(client, config).await? else {
-        return Ok(output.result(
+        output.result(
             &json!({ "event": "skipped", "name": name }),
             format_args!("{name}: skipped, because it exists here and is in use"),
-        )?);
+        )?;
+        return Ok(false);
     };
     let bar = if output.shows_progress() { ProgressBar::new(plan.last_seq) } else { ProgressBar::hidden() };
     bar.set_style(ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} {eta}")?);
@@ -90,10 +106,11 @@ async fn import(client: &Client, source: &mut Connection, name: &str, finish: bo
     let copied = target.copy(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
     if !finish {
         bar.finish_and_clear();
-        return Ok(output.result(
+        output.result(
             &json!({ "event": "copied", "name": name, "copied": copied }),
             format_args!("{name}: copied {copied} messages"),
-        )?);
+        )?;
+        return Ok(true);
     }
     bar.set_message(format!("{name}: comparing"));
     let messages = target.reconcile(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
@@ -105,8 +122,9 @@ async fn import(client: &Client, source: &mut Connection, name: &str, finish: bo
     );
     target.finish(&consumers, last_seq).await?;
     let json = json!({ "event": "imported", "name": name, "copied": copied, "messages": messages, "consumers": consumers.len() });
-    Ok(output.result(
+    output.result(
         &json,
         format_args!("{name}: imported {messages} messages, each compared, and {} consumers", consumers.len()),
-    )?)
+    )?;
+    Ok(true)
 }
