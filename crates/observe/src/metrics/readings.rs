@@ -116,11 +116,7 @@ impl Source {
         labels: [&'static str; N],
         read: impl Fn() -> Vec<([String; N], u64)> + Send + Sync + 'static,
     ) -> Self {
-        let row = move |(values, n): ([String; N], u64)| {
-            // The library writes values as they are.
-            let escaped = values.map(|value| value.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n"));
-            (labels.into_iter().zip(escaped).collect(), n)
-        };
+        let row = move |(values, n): ([String; N], u64)| (labels.into_iter().zip(values).collect(), n);
         Self::Labelled(Box::new(move || read().into_iter().map(row).collect()))
     }
 }
