@@ -63,9 +63,13 @@ function noteFocus() {
 /** Arrow keys in the mesh, and the keys of the help. */
 export async function shortcuts({ page }) {
   await page.focus('#topology .node[tabindex="0"]');
-  const first = await page.textContent('#detail dd');
+  // Not the detail's text: it is drawn a frame later, and until then may show the very node that comes next.
+  const first = await page.evaluate(() => document.activeElement.dataset.node);
   await page.keyboard.press('ArrowRight');
-  await page.waitForFunction((before) => document.querySelector('#detail dd').textContent !== before, first);
+  await page.waitForFunction((before) => {
+    const { node } = document.activeElement.dataset;
+    return node !== before && document.querySelector('#detail dd').textContent === node;
+  }, first);
   await page.keyboard.press('Escape');
   await page.evaluate(() => document.activeElement.blur());
   await page.keyboard.press('/');
