@@ -170,6 +170,11 @@ async fn it_stops_without_a_quorum_and_stores_an_id_once() {
     assert_eq!((&receipts[0]["index"], &receipts[1]["index"]), (&1.into(), &2.into()));
     assert!(refusal(try_append(&client, "x", b"other", PATIENCE).await).starts_with("409"));
 
+    for header in ["Id", "Nats-Msg-Id"] {
+        let again = client.calling("ledger.l.append").deadline(PATIENCE).header(header, "x").send(b"x".to_vec()).await;
+        assert_eq!(again.unwrap().json::<Value>().unwrap()["index"], 1, "{header}");
+    }
+
     // A foreign message in the stream is reported, and a removed stream is filled again.
     stream(&client, 2).await;
     client.message("ledger.l.entries").payload("foreign").durable().await.unwrap();
