@@ -1,11 +1,13 @@
 //! The log's metrics.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use sinew_observe::Readings;
 use sinew_store::TableSizes;
 
 use crate::consensus::leader::CAUGHT_UP;
+use crate::run::erase::last_deletion;
 use crate::shared::Shared;
 use crate::status::Status;
 
@@ -29,6 +31,12 @@ fn free_bytes(shared: &Shared, status: &Status) -> u64 {
 
 fn index_sizes(shared: &Shared) -> TableSizes {
     shared.running().map(|running| running.tables.sizes()).unwrap_or_default()
+}
+
+/// Whether the files may still have a message that was deleted by its number.
+fn is_erasing(shared: &Shared) -> bool {
+    let last = shared.running().and_then(|running| last_deletion(&running.tables));
+    last.is_ok_and(|last| last > shared.erased_through.load(Ordering::Relaxed))
 }
 
 pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
@@ -70,6 +78,7 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("queued_bytes", queued as u64),
             ("cached_bytes", log.cache.read().bytes as u64),
             ("format", status.format.into()),
+            ("erasing", is_erasing(&log).into()),
             ("index_bytes", index.stored_bytes),
             ("index_files", index.files),
             ("index_unwritten_bytes", index.unwritten_bytes),

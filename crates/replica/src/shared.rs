@@ -73,6 +73,8 @@ pub(crate) enum Event {
     Connected(PeerId, u64),
     Written,
     Flushed,
+    /// Asks to seal the active file.
+    Seal,
     Fetched(Vec<Record>),
     /// Replaces the members, if they are still the first value.
     Change(Box<(Members, Members)>),
@@ -168,6 +170,8 @@ pub(crate) struct Shared {
     /// Whether this node had one of several replicas when it last ran.
     pub(crate) had_replica: bool,
     pub(crate) draining: AtomicBool,
+    /// The messages that were deleted by number up to this batch have left the files.
+    pub(crate) erased_through: AtomicU64,
     pub(crate) stop: CancellationToken,
     pub(crate) counters: Counters,
 }
@@ -193,6 +197,7 @@ impl Shared {
             had_replica: last_seen.own,
             last_seen: Mutex::new(last_seen.replicas),
             draining: AtomicBool::new(false),
+            erased_through: AtomicU64::new(0),
             stop: CancellationToken::new(),
             counters: Counters::default(),
         }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use crate::directory::{TEMPORARY, log_name};
-use crate::error::Result;
+use crate::error::{Result, StoreError};
 use crate::record::{self, Extent, Record};
 use crate::segment::{Builder, SLOT_LEN, Segment};
 use crate::store::Store;
@@ -72,7 +72,7 @@ impl Compaction {
         let Some(segment) = outdated.or_else(|| segments.iter().find(|segment| measure(segment).is_none())) else {
             return Ok(false);
         };
-        let (_, measure) = self.live_in(segment)?;
+        let (_, measure) = self.live_in(segment, &[])?;
         self.measures.insert(segment.file.first, measure);
         Ok(true)
     }
@@ -84,7 +84,7 @@ impl Compaction {
         unused
             .into_iter()
             .filter(|group| group.iter().any(|segment| !segment.is_empty()))
-            .try_for_each(|group| self.replace(group, &mut |_| {}))
+            .try_for_each(|group| self.replace(group, &[], &mut |_| {}))
     }
 
     /// Rewrites the first group of files that is worth it, and returns whether there was one. `pace` is called with
@@ -106,10 +106,27 @@ impl Compaction {
                 }
             }
             if let Some(end) = best {
-                return self.replace(&segments[start..=end], pace).map(|()| true);
+                return self.replace(&segments[start..=end], &[], pace).map(|()| true);
             }
         }
         Ok(false)
+    }
+
+    /// Whether the state file includes this batch, and the disk has room to rewrite its file.
+    pub fn can_erase(&self, index: u64) -> Result<bool> {
+        let room = self.store.directory.space()?.free / 2;
+        Ok(self.file_with(index).is_some_and(|segment| segment.size <= room))
+    }
+
+    /// Rewrites a file without the bytes of `holes`, which are sorted and all in that file. Inside a live extent, they
+    /// become zeros. `pace` is as for [`Compaction::rewrite_next`].
+    pub fn erase(&mut self, holes: &[Extent], pace: &mut dyn FnMut(usize)) -> Result<()> {
+        let Some(hole) = holes.first() else { return Ok(()) };
+        self.replace(&[self.file_with(hole.index).ok_or(StoreError::Removed)?], holes, pace)
+    }
+
+    fn file_with(&self, index: u64) -> Option<Arc<Segment>> {
+        self.segments(u64::MAX).into_iter().find(|segment| segment.trailer.last >= index)
     }
 
     fn segments(&self, through: u64) -> Vec<Arc<Segment>> {
@@ -122,13 +139,17 @@ impl Compaction {
         (self.measures.get(&segment.file.first).map_or(u64::MAX / 2, |measure| measure.rewritten), stored)
     }
 
-    /// The extents of a file that a rewrite keeps, sorted and disjoint.
-    fn live_in(&self, segment: &Segment) -> Result<(Vec<Extent>, Measure)> {
+    /// The extents of a file that a rewrite keeps, sorted and disjoint. They span no gap with a hole.
+    fn live_in(&self, segment: &Segment, holes: &[Extent]) -> Result<(Vec<Extent>, Measure)> {
         let (mut extents, mut referenced) = (Vec::<Extent>::new(), 0);
         (self.live)(segment.file.first..=segment.trailer.last, &mut |next| {
             referenced += u64::from(next.len);
+            let is_near = |kept: &Extent| {
+                let gap = Extent { offset: kept.end(), len: next.offset.saturating_sub(kept.end()), ..next };
+                next.index == kept.index && gap.len <= OVERHEAD && overlaps(holes, gap).all(|hole| hole.is_empty())
+            };
             match extents.last_mut() {
-                Some(kept) if next.index == kept.index && next.offset <= kept.end().saturating_add(OVERHEAD) => {
+                Some(kept) if is_near(kept) => {
                     kept.len = kept.len.max(next.end() - kept.offset);
                 }
                 _ => extents.push(next),
@@ -138,17 +159,18 @@ impl Compaction {
         Ok((extents, Measure { rewritten, referenced, freed: 0 }))
     }
 
-    fn replace(&mut self, group: &[Arc<Segment>], pace: &mut dyn FnMut(usize)) -> Result<()> {
+    fn replace(&mut self, group: &[Arc<Segment>], holes: &[Extent], pace: &mut dyn FnMut(usize)) -> Result<()> {
         let Store { directory, label, files, indexes, .. } = &*self.store;
         let (first, last) = (group[0].file.first, group[group.len() - 1].trailer.last);
         let mut builder = Builder::new(directory, *label, first, TEMPORARY)?;
         let mut total = Measure::default();
         for segment in group.iter().filter(|segment| self.sizes(segment).0 > 0) {
-            let (live, measure) = self.live_in(segment)?;
+            let (live, measure) = self.live_in(segment, holes)?;
             (total.rewritten, total.referenced) =
                 (total.rewritten + measure.rewritten, total.referenced + measure.referenced);
             segment.for_each(|record| {
-                live_parts(&live, &record).try_for_each(|part| builder.push(&part).map(|()| pace(part.data.len())))
+                let mut parts = live_parts(&live, &record).map(|part| zeroed(part, holes));
+                parts.try_for_each(|part| builder.push(&part).map(|()| pace(part.data.len())))
             })?;
         }
         builder.seal(last)?;
@@ -167,14 +189,29 @@ impl Compaction {
     }
 }
 
+/// The parts of `within` that the sorted `extents` cover, counted from its start.
+fn overlaps(extents: &[Extent], within: Extent) -> impl Iterator<Item = Range<usize>> {
+    let start = extents.partition_point(|extent| (extent.index, extent.end()) <= (within.index, within.offset));
+    let from_start = move |offset: u32| (offset.clamp(within.offset, within.end()) - within.offset) as usize;
+    extents[start..]
+        .iter()
+        .take_while(move |extent| extent.index == within.index && extent.offset < within.end())
+        .map(move |extent| from_start(extent.offset)..from_start(extent.end()))
+}
+
 fn live_parts(live: &[Extent], record: &Record) -> impl Iterator<Item = Record> {
-    let stored = record.extent();
-    let live = &live[live.partition_point(|extent| (extent.index, extent.end()) <= (stored.index, stored.offset))..];
-    live.iter().take_while(move |extent| extent.index == stored.index && extent.offset < stored.end()).map(
-        move |extent| {
-            let (base, end) = (extent.offset.max(stored.offset), extent.end().min(stored.end()));
-            let data = record.data.slice((base - stored.offset) as usize..(end - stored.offset) as usize);
-            Record { base, data, ..*record }
-        },
-    )
+    let part = |range: Range<usize>| Record {
+        base: record.base + range.start as u32,
+        data: record.data.slice(range),
+        ..*record
+    };
+    overlaps(live, record.extent()).map(part)
+}
+
+fn zeroed(record: Record, holes: &[Extent]) -> Record {
+    let mut copy = None;
+    for hole in overlaps(holes, record.extent()) {
+        copy.get_or_insert_with(|| record.data.to_vec())[hole].fill(0);
+    }
+    Record { data: copy.map_or(record.data, Into::into), ..record }
 }

@@ -42,8 +42,9 @@ impl Import {
     }
 
     /// Keeps the committed files that are already here, so that they need not be copied. They must be of the same
-    /// generation. With `verify`, each is read completely first.
-    pub fn reuse_files(&mut self, verify: bool) -> Result<()> {
+    /// generation. With `verify`, each is read completely first. Files with a batch in one of the inclusive ranges
+    /// `except` are not kept.
+    pub fn reuse_files(&mut self, verify: bool, except: &[(u64, u64)]) -> Result<()> {
         let Some(own) = if_intact(State::read(&self.directory))? else { return Ok(()) };
         let mut covered = 0;
         for first in self.directory.log_files()? {
@@ -51,7 +52,8 @@ impl Import {
             // A file that was compacted for a later state lacks bytes that the new state refers to.
             let complete = !segment.trailer.compacted || own.index <= self.state.index;
             let usable = complete && first > covered && segment.trailer.last <= own.index.min(self.state.index);
-            if usable && (!verify || if_intact(segment.verify())?.is_some()) {
+            let is_excepted = except.iter().any(|&(from, to)| from <= segment.trailer.last && first <= to);
+            if usable && !is_excepted && (!verify || if_intact(segment.verify())?.is_some()) {
                 covered = segment.trailer.last;
                 self.keep(first, covered);
             }

@@ -31,7 +31,7 @@ pub fn salvage(directory: &Directory, vote: Option<Vote>) -> Result<Salvage> {
     let state = State::read(directory)?;
     let (label, mut next) = (state.label, state.index + 1);
     let mut import = Import::begin(directory, state)?;
-    import.reuse_files(true)?;
+    import.reuse_files(true, &[])?;
     let firsts = directory.log_files()?;
     let mut lost = Vec::new();
     while let Some((first, last)) = import.missing().map(RangeInclusive::into_inner) {

@@ -85,13 +85,17 @@ fn a_batch_whose_fsync_failed_is_durable_after_the_next_start() {
     assert_eq!(stored(&open(&directory).unwrap().store, 9), batch(9, 1, 20));
 }
 
-fn compact(store: &Arc<Store>, extents: &[Extent], through: u64) -> Result<()> {
+fn compaction(store: &Arc<Store>, extents: &[Extent]) -> Compaction {
     let extents = extents.to_vec();
     let live: Live = Box::new(move |batches, visit| {
         extents.iter().copied().filter(|extent| batches.contains(&extent.index)).for_each(visit);
         Ok(())
     });
-    let mut compaction = Compaction::new(Arc::clone(store), live);
+    Compaction::new(Arc::clone(store), live)
+}
+
+fn compact(store: &Arc<Store>, extents: &[Extent], through: u64) -> Result<()> {
+    let mut compaction = compaction(store, extents);
     while compaction.measure_next(through)? {}
     compaction.delete_unused(through)?;
     while compaction.rewrite_next(through, &mut |_| {})? {}
@@ -116,13 +120,28 @@ fn an_interrupted_compaction_keeps_the_live_bytes() {
 }
 
 #[test]
+fn an_interrupted_erasure_keeps_the_live_bytes() {
+    let extent = |(index, offset, len)| Extent { index, offset, len };
+    let live = [(3, 10, 5), (3, 20, 100), (4, 0, 500)].map(extent);
+    let [in_gap, in_live] = [(3, 16, 2), (3, 50, 10)].map(extent);
+    let action = |opened: &mut Opened| compaction(&opened.store, &live).erase(&[in_gap, in_live], &mut |_| {});
+    cut_at_every_sync(action, |Opened { store, .. }, done| {
+        assert_readable(store, &[(3, 10, 5), (3, 20, 30), (3, 60, 60), (4, 0, 500)].map(extent));
+        if done {
+            assert!(matches!(store.read(&[in_gap]), Err(StoreError::Removed)));
+            assert_eq!(store.read(&[in_live]).unwrap()[0], [0; 10][..]);
+        }
+    });
+}
+
+#[test]
 fn a_copy_is_atomic_and_reuses_committed_files() {
     let source = in_memory(500).2.store;
     source.write_state(6, "six".into(), Tables::default()).unwrap();
     let export = source.export().unwrap();
     let copy = |opened: &mut Opened| {
         let mut import = Import::begin(opened.store.directory(), export.state.clone())?;
-        import.reuse_files(true)?;
+        import.reuse_files(true, &[])?;
         assert_eq!(import.missing(), Some(5..=6));
         let (records, through) = export.records(5..=6)?;
         import.add(&records, through)?;

@@ -24,12 +24,16 @@ pub(crate) enum Section {
     Delays = 6,
     /// The numbers after and at the start of many delayed jobs in a row.
     Gaps = 7,
+    /// Without an owner: a deleted message's block, the entries before it, its stream, its number, and 1 for a dead letter.
+    Erasures = 8,
     /// A topic, with its messages, runs, oldest run and newest run as the value.
     Keys = 0x80,
     /// An id, with its message's number and its expiry as the value.
     Ids = 0x81,
     /// The number of a ready or delayed message, with its deliveries and the end of its delay or 0 as the value.
     Waiting = 0x82,
+    /// No other fields, with the batch that added the last erasure as the value.
+    LastErasure = 0x83,
 }
 
 /// Fields that sort as their values do.

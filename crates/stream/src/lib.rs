@@ -19,6 +19,7 @@ mod common;
 mod consumer;
 mod define;
 mod details;
+pub mod erasures;
 mod expire;
 mod ids;
 mod index;

@@ -3,7 +3,9 @@
 use sinew_wire::stream::{Breach, Purge, Rejection, Response, StreamKind};
 
 use crate::common::{MAX_SCAN, STEP};
+use crate::erasures::Erasure;
 use crate::read::Filter;
+use crate::run::Run;
 use crate::state::State;
 
 impl State {
@@ -14,12 +16,18 @@ impl State {
         if self.common.is_unbounded { Ok(()) } else { Err(Rejection::Invalid(advice.to_owned())) }
     }
 
-    pub(crate) fn clear(&mut self, purge: Purge) -> Result<Response, Rejection> {
+    pub(crate) fn clear(&mut self, purge: Purge, batch: u64) -> Result<Response, Rejection> {
         let rules = self.with_id(purge.scope.stream_id, &purge.scope.stream)?.rules();
-        if rules.is_some_and(|rules| rules.allow_rollup) { self.purge(purge) } else { Err(Breach::Rollup.into()) }
+        if rules.is_some_and(|rules| rules.allow_rollup) {
+            self.purge(purge, batch)
+        } else {
+            Err(Breach::Rollup.into())
+        }
     }
 
-    pub(crate) fn purge(&mut self, Purge { scope, from, through, limit }: Purge) -> Result<Response, Rejection> {
+    /// A purge of one number also has the message erased from the files.
+    pub(crate) fn purge(&mut self, purge: Purge, batch: u64) -> Result<Response, Rejection> {
+        let Purge { scope, from, through, limit } = purge;
         self.check_purge()?;
         let (named, filter) =
             (self.with_id(scope.stream_id, &scope.stream)?, Filter::new(&scope.topics, scope.filtered)?);
@@ -39,6 +47,7 @@ impl State {
             }
             runs.extend(filter.matches(&run.label.topic).then_some(run));
         }
+        let (owner, mut single) = (stream.index.owner, None);
         for mut run in runs {
             if messages >= limit {
                 break;
@@ -54,7 +63,20 @@ impl State {
             messages += removed.messages();
             // A reader that has not got this far is told that it has missed messages.
             stream.trimmed = if is_oldest { removed.last } else { stream.trimmed };
+            single = (from == through && removed.span.block.len > 0).then_some(removed);
+        }
+        if let Some(removed) = single {
+            Erasure::add(&removed, owner, batch, &mut *common.tables);
+            self.forget_original(&removed);
         }
         Ok(Response::Purged { messages, next: next.filter(|_| messages < limit) })
+    }
+
+    /// A slow reader must not get the original of a dead letter once its bytes are erased.
+    fn forget_original(&mut self, letter: &Run) -> Option<()> {
+        let (topic, seq) = letter.label.source.as_deref()?;
+        let stream = self.storing(topic).ok()?.id;
+        let (&key, (run, _)) = self.common.recent.range((stream, *seq)..).next()?;
+        (run.span.block == letter.span.block && run.first() <= *seq).then(|| _ = self.common.recent.remove(&key))
     }
 }

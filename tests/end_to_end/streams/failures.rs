@@ -18,7 +18,7 @@ async fn impatient(node: &Node) -> Result<Client> {
 }
 
 /// Waits until three replicas vote. The first node has created the log, and leads it.
-async fn replicated(count: usize) -> Result<Vec<Node>> {
+pub(crate) async fn replicated(count: usize) -> Result<Vec<Node>> {
     let nodes = Cluster::joined(count, &[]).await?.nodes;
     let client = connect(&nodes[0]).await?;
     client.replicate("orders", Replicas::at_least(3)).await?;

@@ -3,6 +3,7 @@
 mod access;
 mod checkers;
 mod commands;
+mod erase;
 mod failures;
 mod index;
 mod sdk;

@@ -32,11 +32,15 @@ pub(crate) struct Summary {
     #[serde(default)]
     pub(super) stamps: BTreeMap<u64, u64>,
     pub(crate) members: Members,
+    /// Inclusive ranges of batches in which messages were erased, and which the tables therefore no longer name. A
+    /// replica that copies this state must not reuse its own files for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) erased: Vec<(u64, u64)>,
 }
 
 impl Summary {
     pub(super) fn new(members: Members) -> Self {
-        Self { index: 0, time: 0, terms: vec![(0, 0)], stamps: BTreeMap::new(), members }
+        Self { index: 0, time: 0, terms: vec![(0, 0)], stamps: BTreeMap::new(), members, erased: Vec::new() }
     }
 
     /// Also returns the application's snapshot, which a new log does not have.

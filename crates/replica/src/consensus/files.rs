@@ -119,12 +119,13 @@ pub(crate) fn mark_damaged(directory: &Directory) -> Result<()> {
 /// behind, otherwise `fresh`.
 pub(crate) fn begin_copy(directory: &Directory, state: State, fresh: Vote) -> Result<(Import, Vote)> {
     let own = sinew_store::inspect(directory)?;
+    let erased = Summary::decode(&state)?.0.erased;
     let mut import = Import::begin(directory, state)?;
     let Some(own) = own.filter(|own| (own.label, own.generation) == (fresh.label, fresh.generation)) else {
         return Ok((import, fresh));
     };
     let intact = own.condition == Condition::Intact;
-    import.reuse_files(!intact)?;
+    import.reuse_files(!intact, &erased)?;
     let keeps_id = intact || Bug::DamagedReplicaKeepsId.is_planted();
     Ok((import, if keeps_id { Vote { condition: Condition::Intact, ..own } } else { fresh }))
 }

@@ -1,16 +1,18 @@
-//! The thread that writes state files, frees space and checks old files. Publishers never wait for it.
+//! The thread that writes state files, erases, frees space and checks old files. Publishers never wait for it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_store::Compaction;
 
+use super::erase::{Eraser, Step};
 use crate::consensus::checkpoint::{Checkpoint, compaction};
 use crate::error::Result;
 use crate::machine::Application;
-use crate::shared::{Running, Shared};
+use crate::shared::{Event, Running, Shared};
 
 const POLL: Duration = Duration::from_millis(250);
 /// The pause between rewrites. Meanwhile, retention often empties a file completely.
@@ -32,6 +34,7 @@ pub(super) struct Maintenance {
     running: Running,
     unsaved: Arc<Mutex<Option<Checkpoint>>>,
     compaction: Compaction,
+    eraser: Eraser,
     state_bytes: u64,
     saved_at: Instant,
     /// Whether a file was measured since the rewrites were last all done.
@@ -48,12 +51,15 @@ impl Maintenance {
         application: Arc<dyn Application>,
         running: Running,
         unsaved: Arc<Mutex<Option<Checkpoint>>>,
+        eraser: Eraser,
     ) -> Self {
+        shared.erased_through.store(0, Ordering::Relaxed);
         let now = Instant::now();
         Self {
             shared,
             application,
             compaction: compaction(&running.store),
+            eraser,
             running,
             unsaved,
             state_bytes: 0,
@@ -71,6 +77,7 @@ impl Maintenance {
         while pause(stopped, POLL) {
             let is_full = self.running.store.directory().space()?.is_low();
             self.save(is_full)?;
+            self.erase(stopped)?;
             self.compact(is_full, stopped)?;
             if self.scrubbed_at.elapsed() >= SCRUB_INTERVAL {
                 self.scrub()?;
@@ -91,9 +98,27 @@ impl Maintenance {
             checkpoint.summary.members.has_switched() || is_full || is_old || new_bytes() > 2 * self.state_bytes
         };
         let Some(checkpoint) = self.unsaved.lock().take_if(is_due) else { return Ok(()) };
-        self.state_bytes = checkpoint.save(store, &*self.application, &mut self.compaction)?;
+        self.state_bytes = self.eraser.complete(checkpoint).save(store, &*self.application, &mut self.compaction)?;
         self.saved_at = Instant::now();
         self.shared.counters.checkpoints.inc();
+        Ok(())
+    }
+
+    /// Like [`Maintenance::rewrite`], it works for a limited time.
+    fn erase(&mut self, stopped: &Receiver<()>) -> Result<()> {
+        let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, Instant::now());
+        let mut pace = pacer(&self.shared, stopped);
+        while started.elapsed() < REWRITE_TIME && pause(stopped, Duration::ZERO) {
+            match self.eraser.step(Instant::now(), applied_by_all, &mut self.compaction, &mut pace)? {
+                Step::Idle => break,
+                Step::Seal => _ = self.running.events.blocking_send(Event::Seal),
+                // The rounds leave small files behind.
+                Step::Erased => self.may_rewrite = true,
+            }
+        }
+        if let Some(batch) = self.eraser.done_through() {
+            self.shared.erased_through.store(batch, Ordering::Relaxed);
+        }
         Ok(())
     }
 
@@ -118,15 +143,7 @@ impl Maintenance {
 
     /// Rewrites files for a limited time, so that the state file does not fall behind. Returns whether all are done.
     fn rewrite(&mut self, limit: u64, stopped: &Receiver<()>) -> Result<bool> {
-        let (started, mut written) = (Instant::now(), 0);
-        let mut pace = |bytes: usize| {
-            written += bytes;
-            self.shared.counters.rewritten_bytes.inc_by(bytes as u64);
-            let due = Duration::from_secs_f64(written as f64 / REWRITE_BYTES_PER_SECOND);
-            if let Some(ahead) = due.checked_sub(started.elapsed()) {
-                pause(stopped, ahead.max(Duration::from_millis(10)));
-            }
-        };
+        let (started, mut pace) = (Instant::now(), pacer(&self.shared, stopped));
         while started.elapsed() < REWRITE_TIME && pause(stopped, Duration::ZERO) {
             if !self.compaction.rewrite_next(limit, &mut pace)? {
                 return Ok(true);
@@ -152,6 +169,19 @@ impl Maintenance {
             self.scrub_from = self.running.store.verify(self.scrub_from)?;
         }
         Ok(())
+    }
+}
+
+/// Counts the bytes of rewrites, and limits their rate.
+fn pacer(shared: &Shared, stopped: &Receiver<()>) -> impl FnMut(usize) {
+    let (started, mut written) = (Instant::now(), 0);
+    move |bytes| {
+        written += bytes;
+        shared.counters.rewritten_bytes.inc_by(bytes as u64);
+        let due = Duration::from_secs_f64(written as f64 / REWRITE_BYTES_PER_SECOND);
+        if let Some(ahead) = due.checked_sub(started.elapsed()) {
+            pause(stopped, ahead.max(Duration::from_millis(10)));
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! A running replica: one task around the consensus core, and threads for the log, the tables and maintenance.
 
 mod backlog;
+pub(crate) mod erase;
 pub(crate) mod links;
 mod maintenance;
 mod task;
@@ -17,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::backlog::{Backlog, MAX_FLUSHES};
+use self::erase::Eraser;
 use self::links::Links;
 use self::maintenance::Maintenance;
 use self::task::Task;
@@ -52,8 +54,10 @@ pub(crate) async fn run(
     // The core has one write in progress at most.
     let (writes, to_write) = sync_channel(1);
     let (keep_maintaining, stopped) = sync_channel(0);
+    let erased = applied.summary.erased.clone();
+    let eraser = Eraser::new(Arc::clone(&running.store), Arc::clone(&running.tables), erased, Instant::now());
     let maintenance =
-        Maintenance::new(Arc::clone(&shared), Arc::clone(&application), running.clone(), Arc::clone(&unsaved));
+        Maintenance::new(Arc::clone(&shared), Arc::clone(&application), running.clone(), Arc::clone(&unsaved), eraser);
     let (flushes, to_flush) = sync_channel(MAX_FLUSHES);
     let for_writer = Arc::clone(&shared);
     let threads = [

@@ -141,6 +141,7 @@ impl Task {
             Event::Connected(node, run) => self.links.connected(node, run),
             Event::Written => self.core.written(),
             Event::Flushed => self.backlog.flushed(),
+            Event::Seal => self.core.seal(),
             Event::Fetched(records) => self.core.fetched(records),
             Event::Change(change) if change.0 == *self.core.members() => self.core.change_members(&change.1),
             Event::Change(_) => {}
