@@ -9,17 +9,9 @@ from jetstream_support import HOUR, Connect, JetStream, Mesh, becomes, cli, fill
 from nodes import PATIENCE, Nodes
 
 
-async def test_a_new_stream_acknowledges_at_once_on_the_node_that_made_it(mesh: Mesh, jetstream: Connect, name: str) -> None:
-    for number, node in enumerate(mesh):
-        js, stream = await jetstream(node), f"{name}-{number}"
-        await fill(js, stream)
-        assert (await js.publish(f"{stream}.a")).seq == 1
-
-
-@pytest.mark.xfail(raises=asyncio.TimeoutError, reason="a known race: creating a stream does not wait for the other nodes' catalogs")
 async def test_a_new_stream_acknowledges_at_once_on_every_node(mesh: Mesh, jetstream: Connect, name: str) -> None:
     contexts = [await jetstream(node) for node in mesh]
-    for number in range(9):
+    for number in range(30):
         stream = f"{name}-{number}"
         await fill(contexts[number % 3], stream)
         acks = await asyncio.gather(*(js.publish(f"{stream}.a") for js in contexts))

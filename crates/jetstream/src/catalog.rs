@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::format::names;
 
-/// How long a client waits for the catalog, at its login and after it has changed a stream.
+/// How long a client waits for the catalog after it has changed a stream.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The pause after a failure. It is short for a while after news of the log, which may be ahead of the log's record.
@@ -95,7 +95,8 @@ impl Catalog {
     }
 
     pub(crate) async fn loaded(&self) {
-        let _timed_out = timeout(PATIENCE, self.served.subscribe().wait_for(Option::is_some)).await.is_err();
+        // The node first settles, which takes a second too while another one fails.
+        let _timed_out = timeout(PATIENCE * 3 / 2, self.served.subscribe().wait_for(Option::is_some)).await.is_err();
     }
 
     /// Waits until the catalog has all changes that are done by now.
@@ -108,10 +109,17 @@ impl Catalog {
 
     /// Keeps the catalog current, and calls `changed` with the former and the new one and its rows. Never returns.
     pub(crate) async fn follow(&self, streams: &Streams, changed: impl Fn(&Snapshot, &Snapshot, Vec<CatalogRow>)) {
+        let reloads = streams.on_catalog_change(|| self.sync()).await;
+        tokio::join!(reloads, self.poll(streams, changed));
+    }
+
+    async fn poll(&self, streams: &Streams, changed: impl Fn(&Snapshot, &Snapshot, Vec<CatalogRow>)) {
         let (mut wanted, mut news) = (self.wanted.subscribe(), streams.topics_learned());
-        let (mut version, mut served, mut generation, mut heard) = (0, 0, 0, Instant::now());
+        let (mut version, mut asked, mut served, mut generation, mut heard) = (0, 0, 0, 0, Instant::now());
         loop {
-            let asked = *wanted.borrow_and_update();
+            if std::mem::replace(&mut asked, *wanted.borrow_and_update()) != asked {
+                heard = Instant::now();
+            }
             let known = (asked == served).then_some(version);
             let loaded = tokio::select! {
                 loaded = load(streams, known) => loaded,
@@ -129,13 +137,12 @@ impl Catalog {
                 self.generation.store(if new.streams.is_empty() { 0 } else { generation }, Ordering::Release);
                 changed(&old, &new, rows);
             }
-            served = asked;
-            self.served.send_replace(Some(served));
             if has_failed {
                 pause = if heard.elapsed() < LONG_PAUSE { SHORT_PAUSE } else { LONG_PAUSE };
             } else {
-                heard = Instant::now();
+                (served, heard) = (asked, Instant::now());
             }
+            self.served.send_replace(Some(served));
             if pause >= Duration::from_millis(1) {
                 tokio::select! {
                     () = sleep(pause) => {}

@@ -38,7 +38,7 @@ impl JetStream {
         Self { shared: Arc::new(shared), streams, catalog, budget, started: Once::new(), stopped }
     }
 
-    /// Waits, for a second at most, until the node knows the streams. Call it before serving a client.
+    /// Waits, for 1.5 s at most, until the node knows the streams. Call it before serving a client.
     pub async fn ready(&self) {
         self.started.call_once(|| {
             let (shared, streams, catalog) =

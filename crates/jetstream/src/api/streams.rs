@@ -114,7 +114,7 @@ async fn define(call: &Call<'_>, config: &StreamConfig, name: &str, exists: bool
     };
     call.log.ask(&Request::Prepare { stream: name.to_owned(), replicas, without: Vec::new() }).await?;
     match call.log.execute(Operation::Define(Box::new(config.definition(name, exists)))).await {
-        Ok(_) => call.log.catalog.sync().await,
+        Ok(_) => {}
         Err(Rejection::Conflict(text)) if text.contains(" overlaps ") => {
             return Err(ApiError::invalid(10_065, "subjects overlap with an existing stream"));
         }

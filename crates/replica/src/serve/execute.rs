@@ -10,6 +10,7 @@ use sinew_wire::stream::{self, Breach, Operation, Response};
 use tokio::sync::mpsc;
 
 use super::capture::{Capture, Settle};
+use super::catalogs::Catalogs;
 use super::errand::{Answer, Errand, Reply};
 use super::local::Local;
 use super::pull::Pulls;
@@ -29,12 +30,20 @@ pub(super) struct Executor {
     pub(super) local: Arc<Local>,
     pulls: Arc<Pulls>,
     capture: Capture,
+    pub(super) catalogs: Catalogs,
     mesh: Option<Box<dyn Settle>>,
 }
 
 impl Executor {
     pub(super) fn new(local: Arc<Local>, pubsub: PubSub, mesh: Option<Box<dyn Settle>>) -> Self {
-        Self { capture: Capture::new(Arc::clone(&local), pubsub), local, pulls: Arc::default(), mesh }
+        let catalogs = Catalogs::new(&pubsub, local.log.node());
+        Self { capture: Capture::new(Arc::clone(&local), pubsub), catalogs, local, pulls: Arc::default(), mesh }
+    }
+
+    pub(super) async fn settle(&self) {
+        if let Some(mesh) = &self.mesh {
+            mesh.settle().await;
+        }
     }
 
     /// Follows the changes of this node's role and of the streams' topics.
@@ -82,14 +91,18 @@ impl Executor {
         self.local.propose_for(&item, entries, reply);
     }
 
-    /// Answers only when the new topics are captured, so that a plain publish after the answer is stored.
+    /// Answers only when the new topics are captured and in all catalogs, so that any publish after the answer is stored.
     fn change_topics(self: &Arc<Self>, item: &Item, reply: Reply) {
         let (outcome, this) = (self.local.propose(item, &[]), Arc::clone(self));
         reply.spawn(async move {
             let Ok(Outcome::Response(response)) = outcome?.await else { return Ok(Response::Interrupted.into()) };
             this.capture.resubscribe();
-            if let (Response::Done, Some(mesh)) = (&response, &this.mesh) {
-                mesh.settle().await;
+            if response == Response::Done {
+                let round = this.catalogs.round();
+                this.settle().await;
+                if let Some(round) = round {
+                    round.run().await;
+                }
             }
             Ok(response.into())
         });

@@ -12,6 +12,7 @@ mod advisories;
 mod authorize;
 mod caller;
 mod capture;
+mod catalogs;
 mod errand;
 mod execute;
 mod lanes;

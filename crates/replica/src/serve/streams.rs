@@ -87,6 +87,18 @@ impl Streams {
         }
     }
 
+    /// For the one copy of the catalog on this node. Once this has returned, a stream is created or changed only after
+    /// `reload` has ended, or after a second. That lasts while the returned future is polled, which never ends.
+    pub async fn on_catalog_change<R: Fn() -> F, F: Future<Output = ()>>(
+        &self,
+        reload: R,
+    ) -> impl Future<Output = ()> + use<R, F> {
+        let executor = Arc::clone(&self.context.router.executor);
+        let requests = executor.catalogs.join();
+        executor.settle().await;
+        async move { executor.catalogs.answer(requests, reload).await }
+    }
+
     /// Signals when this node learns of other streams, or of another leader.
     pub fn topics_learned(&self) -> watch::Receiver<()> {
         self.local().topics_learned.subscribe()
