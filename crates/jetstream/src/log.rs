@@ -66,7 +66,7 @@ where
         if !may_pass(&answer) {
             return answer;
         } else if Instant::now() >= deadline {
-            return Err(Rejection::Unavailable("the log has no leader".to_owned()));
+            return answer.and(Err(Rejection::Unavailable("the log's leader was lost".to_owned())));
         }
         sleep(PAUSE).await;
     }

@@ -34,7 +34,8 @@ const LINGER: Duration = Duration::from_secs(5);
 /// A consumer's settings are read again between two requests, if they are older than this.
 const FRESH: Duration = Duration::from_secs(1);
 
-type Pulled = (PullRequest, Inbox);
+/// With the time of its arrival, from which it expires.
+type Pulled = (PullRequest, Inbox, Instant);
 type Queue = PullQueue<(Inbox, Address)>;
 
 /// The tasks of a connection.
@@ -59,7 +60,7 @@ impl Pulls {
             Ok(request) => request,
             Err(status) => return port.reply_status(&inbox, &status),
         };
-        match self.0.get(&key).map(|task| task.try_send((request, inbox.clone()))) {
+        match self.0.get(&key).map(|task| task.try_send((request, inbox.clone(), Instant::now()))) {
             Some(Ok(())) => return,
             Some(Err(TrySendError::Full(_))) => return port.reply_status(&inbox, TOO_MANY),
             _ => self.0.retain(|_, task| !task.is_closed()),
@@ -69,7 +70,7 @@ impl Pulls {
         }
         let (sender, requests) = mpsc::channel(MAX_WAITING);
         self.0.insert(key.clone(), sender);
-        tokio::spawn(serve(Arc::clone(port), Arc::clone(consumers), key, requests, (request, inbox)));
+        tokio::spawn(serve(Arc::clone(port), Arc::clone(consumers), key, requests, (request, inbox, Instant::now())));
     }
 }
 
@@ -106,7 +107,7 @@ async fn serve(
             }
             Err(rejection) => {
                 let text = if is_gone(&rejection) { "503".to_owned() } else { status_of(&rejection) };
-                next.take().iter().for_each(|(_, inbox)| port.reply_status(inbox, &text));
+                next.take().iter().for_each(|(_, inbox, _)| port.reply_status(inbox, &text));
                 end_all(&port, &mut queue, &rejection);
             }
         }
@@ -262,7 +263,7 @@ impl Puller<'_> {
     }
 
     /// Returns the deadline of a request that is queued.
-    fn admit(&mut self, (request, inbox): Pulled) -> Option<Instant> {
+    fn admit(&mut self, (request, inbox, arrived): Pulled) -> Option<Instant> {
         let (About { name, stream_id, config, .. }, now) = (&self.about, Instant::now());
         let waiting = self.consumers.waiting(*stream_id, &name.consumer) - self.counted + self.queue.len();
         let address = self.port.address(&inbox).filter(|_| !self.port.closed.is_cancelled())?;
@@ -277,7 +278,7 @@ impl Puller<'_> {
             return None;
         }
         self.about.touch(&self.port.log, now);
-        self.queue.push((inbox, address), request, now)
+        self.queue.push((inbox, address), request, arrived)
     }
 
     fn forget_unheard(&mut self) {
