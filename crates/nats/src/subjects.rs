@@ -17,7 +17,8 @@ const INTERFACES: [&str; 4] = ["$JS", "$KV", "$O", "$SYS"];
 /// The Sinew name of a subject. With `has_wildcards`, a token that is just `*` or `>` stays as it is.
 #[inline]
 pub(crate) fn to_sinew(subject: &[u8], has_wildcards: bool) -> Cow<'_, [u8]> {
-    if subject.first() != Some(&b'$') && memchr::memchr2(b'*', b'>', subject).is_none() {
+    let keeps_start = subject.first() != Some(&b'$') || subject.starts_with(b"$JS.") || subject.starts_with(b"$O.");
+    if keeps_start && memchr::memchr2(b'*', b'>', subject).is_none() {
         return subject.into();
     }
     std::str::from_utf8(subject).map_or_else(|_| subject.into(), |text| escape(text, has_wildcards).into_bytes().into())

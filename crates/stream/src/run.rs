@@ -132,6 +132,11 @@ impl Piece {
         Some(self.run.span.block).filter(|block| block.len > 0)
     }
 
+    /// Whether its block has further messages after it.
+    pub const fn has_rest(&self) -> bool {
+        self.run.span.skip + self.run.span.messages < self.run.span.entries
+    }
+
     /// Appends its entries to `out` and describes them. `block` holds the bytes at [`Piece::location`].
     pub fn extract(&self, block: &[u8], out: &mut Vec<u8>) -> StoredRun {
         let Span { entries, skip, messages, .. } = self.run.span;

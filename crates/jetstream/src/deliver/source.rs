@@ -13,7 +13,7 @@ use super::reader::{Read, Reader};
 use super::worker::Worker;
 use crate::format::consumer::ConsumerConfig;
 use crate::format::message::{Stored, status};
-use crate::format::subject::ConsumerName;
+use crate::format::subject::{ConsumerName, ack_subject};
 use crate::log::{Log, PAUSE};
 use crate::port::{Outgoing, Port};
 
@@ -161,7 +161,10 @@ impl Source {
         let nobody: Arc<[u32]> = Arc::new([]);
         let mut offer = |message: &Stored, delivery: u64, pending: u64| {
             let Stored { seq, deliveries, time_ms, .. } = *message;
-            let reply = format!("{}.{deliveries}.{seq}.{delivery}.{time_ms}000000.{pending}", self.ack_prefix);
+            let reply = ack_subject(
+                &self.ack_prefix,
+                [deliveries.into(), seq, delivery, time_ms.saturating_mul(1_000_000), pending],
+            );
             let (headers, payload) = match self.headers_only {
                 true => (
                     message.headers(self.has_rules, &[("Nats-Msg-Size", &message.payload.len().to_string())]),

@@ -106,10 +106,20 @@ impl ConsumerName {
 
     /// `path` follows `$JS.ACK.`. Also returns the message's number.
     pub(crate) fn parse_ack(path: &str) -> Option<(Self, u64)> {
-        let mut tokens = path.split('.');
+        // For short tokens, a closure is faster than a `char`.
+        #[expect(clippy::manual_pattern_char_comparison)]
+        let mut tokens = path.split(|character| character == '.');
         let (name, seq) = (Self::new(tokens.next()?, tokens.next()?), tokens.nth(1)?.parse().ok()?);
         (tokens.count() == 3).then_some((name, seq))
     }
+}
+
+/// The numbers are the message's deliveries, its number, that of this delivery, its time, and the pending messages.
+pub(crate) fn ack_subject(prefix: &str, numbers: [u64; 5]) -> String {
+    let mut subject = String::with_capacity(prefix.len() + 64);
+    subject.push_str(prefix);
+    numbers.into_iter().for_each(|number| subject.extend([".", itoa::Buffer::new().format(number)]));
+    subject
 }
 
 /// The verdict in an acknowledgement's payload, and the pull request that may follow it.
@@ -135,7 +145,8 @@ pub(crate) fn parse_ack(payload: &[u8]) -> Option<(Verdict, Option<&[u8]>)> {
 #[test]
 fn an_acknowledgement_names_its_message_and_its_verdict() {
     let name = ConsumerName::new("S", "c-1");
-    let subject = format!("{}.2.77.5.1700000000000000000.9", name.ack_prefix());
+    let subject = ack_subject(&name.ack_prefix(), [2, 77, 5, 1_700_000_000_000_000_000, 9]);
+    assert_eq!(subject, "$JS.ACK.S.c-1.2.77.5.1700000000000000000.9");
     assert_eq!(ConsumerName::parse_ack(&subject["$JS.ACK.".len()..]), Some((name, 77)));
     for nak in [&b"-NAK {\"delay\": 1500000000}"[..], b"-NAK 1s500ms"] {
         assert_eq!(parse_ack(nak), Some((Verdict::Retry(Some(1_500)), None)));

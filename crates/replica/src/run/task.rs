@@ -89,7 +89,11 @@ impl Task {
             tokio::select! {
                 biased;
                 _ = events.recv_many(&mut received, capacity) => {}
-                () = self.shared.wake.notified() => {}
+                // What a client sends together reaches the queue through several tasks, such as an acknowledgement and the
+                // next pull. If they run first, one sync serves both.
+                () = self.shared.wake.notified() => if self.core.wants_batch() && self.shared.proposals.lock().bytes > 0 {
+                    tokio::task::yield_now().await;
+                },
                 () = &mut timer => {}
                 () = &mut stopped => {}
             }

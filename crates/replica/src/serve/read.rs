@@ -139,7 +139,7 @@ impl Local {
             return Ok(Response::Page(page).into());
         }
         let slot = Arc::clone(&self.read_slots).acquire_owned().await.ok();
-        let blocks = match self.log.read(pieces.iter().filter_map(Piece::location).collect()).await {
+        let blocks = match self.read_blocks(&pieces).await {
             Err(LogError::Removed) => self.read_remaining(&mut pieces, &mut page.missed).await?,
             blocks => blocks?,
         };
@@ -152,6 +152,19 @@ impl Local {
         // A worker may get one message of a large run, and the outbox does not count spare capacity.
         entries.shrink_to_fit();
         Ok(Answer { response: Response::Page(page), entries: entries.into(), _slot: slot })
+    }
+
+    async fn read_blocks(&self, pieces: &[Piece]) -> Result<Vec<Bytes>, LogError> {
+        let locations: Vec<_> = pieces.iter().filter_map(Piece::location).collect();
+        if let Some(kept) = locations.iter().map(|at| self.read_ahead.block(*at)).collect() {
+            return Ok(kept);
+        }
+        let blocks = self.log.read(locations).await?;
+        let unfinished = pieces.last().filter(|piece| piece.has_rest()).and_then(Piece::location);
+        if let Some((at, block)) = unfinished.filter(|at| self.log.cached(*at).is_none()).zip(blocks.last()) {
+            self.read_ahead.keep_block(at, block);
+        }
+        Ok(blocks)
     }
 
     /// Reads the pieces one by one, and drops those that were deleted since their selection or lost to damage.

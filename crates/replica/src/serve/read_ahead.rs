@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use sinew_stream::Piece;
+use sinew_stream::{Location, Piece};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::errand::Answer;
@@ -18,6 +19,10 @@ const KEEP: Duration = Duration::from_secs(1);
 /// Beyond so many readers at once, some are taken for new ones.
 const MAX_PAGE_ENDS: usize = 1_024;
 
+/// Beyond this many, or this size, a run is read again for each of its parts.
+const MAX_BLOCKS: usize = 16;
+const MAX_BLOCK_BYTES: usize = 128 << 10;
+
 type Loading = AbortOnDropHandle<Option<Answer>>;
 
 #[derive(Debug, Default)]
@@ -26,6 +31,8 @@ pub(super) struct ReadAhead {
     pages: Mutex<Vec<(Vec<Piece>, Instant, Loading)>>,
     /// For the pages that were served last, the stream's id and the number at which the next page starts.
     page_ends: Mutex<VecDeque<(u64, u64)>>,
+    /// The runs of which a small pull has taken a part. The next one takes the next part.
+    blocks: Mutex<VecDeque<(Location, Bytes)>>,
 }
 
 impl ReadAhead {
@@ -38,6 +45,18 @@ impl ReadAhead {
     /// Whether a fetch from this number continues a page.
     pub(super) fn was_page_end(&self, stream: u64, from: u64) -> bool {
         self.page_ends.lock().contains(&(stream, from))
+    }
+
+    pub(super) fn keep_block(&self, at: Location, block: &[u8]) {
+        let mut blocks = self.blocks.lock();
+        if block.len() <= MAX_BLOCK_BYTES && blocks.iter().all(|(known, _)| *known != at) {
+            blocks.truncate(MAX_BLOCKS - 1);
+            blocks.push_front((at, Bytes::copy_from_slice(block)));
+        }
+    }
+
+    pub(super) fn block(&self, at: Location) -> Option<Bytes> {
+        self.blocks.lock().iter().find(|(known, _)| *known == at).map(|(_, block)| block.clone())
     }
 
     /// Runs `load` in a new task, if there is room.
@@ -62,6 +81,7 @@ impl ReadAhead {
 
     pub(super) fn clear(&self) {
         self.pages.lock().clear();
+        self.blocks.lock().clear();
     }
 
     pub(super) fn pages(&self) -> usize {
