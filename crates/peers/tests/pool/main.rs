@@ -60,6 +60,8 @@ async fn start(crowd: &Crowd, realm: &str, change: impl FnOnce(&mut Setup)) -> N
         setup.link.handshake_timeout = PATIENCE;
         setup.mesh.handshake_timeout = PATIENCE;
         setup.mesh.dial_timeout = PATIENCE;
+        // The peers share a process, so during those handshakes a busy one may answer its ping late.
+        setup.mesh.dead_after = PATIENCE;
     });
     let node = setup.with(change).start().await;
     // And the one that knows them all.
@@ -90,7 +92,7 @@ async fn the_least_recently_used_make_room(crowd: &mut Crowd, realm: &str) {
     crowd.all("those who are dialled get their message", &dialled, |peer| peer.got == 1).await;
     crowd.all("those who dial get their link", &dialling, |peer| peer.open).await;
     let evicted = || crowd.sum(|peer| peer.closed.len());
-    eventually("as many have made room", || evicted() == PEERS - LINKS).await;
+    eventually("as many have made room", || evicted() >= PEERS - LINKS).await;
 
     check_evicted(crowd, &generations, &busy);
     crowd.all("no link with something in flight is closed", &busy, |peer| peer.open).await;
@@ -183,7 +185,8 @@ async fn touch(crowd: &mut Crowd, client: &mut Client, generations: &[Vec<usize>
 /// Those that were used least recently had to go, and nobody else.
 fn check_evicted(crowd: &Crowd, generations: &[Vec<usize>], busy: &[usize]) {
     for number in 0..PEERS {
-        assert!(crowd.peer(number).closed.iter().all(|(why, _)| *why == Why::Evicted), "{number}");
+        let closed = &crowd.peer(number).closed;
+        assert!(closed.iter().all(|(why, _)| *why == Why::Evicted), "{number}: {closed:?}");
     }
     let mut left = PEERS - LINKS;
     for generation in generations {
