@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use sinew_client::{AppError, Client, Request, Serving};
 use sinew_ledger::{Decided, Entry, MAX_ENTRY, MAX_ID, Operator, Roster};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -22,6 +23,7 @@ const ID_WINDOW: usize = 100_000;
 const ID_HEADERS: [&str; 3] = ["id", "Id", "Nats-Msg-Id"];
 /// Starts the id of an entry whose caller gave none. Such ids are not remembered.
 const GENERATED: char = '~';
+const ENDING: &str = "`sinew-ledger run` is being stopped at this operator";
 
 type Reply = oneshot::Sender<Result<(Arc<Receipts>, u64), AppError>>;
 pub(crate) type Call = (Entry, Reply);
@@ -72,16 +74,23 @@ fn entry_of(request: &Request) -> Result<Entry, AppError> {
 
 async fn append(desk: Desk, request: Request) -> Result<Vec<u8>, AppError> {
     let (entry, (reply, answer)) = (entry_of(&request)?, oneshot::channel());
-    desk.calls.try_send((entry.clone(), reply)).map_err(|_| AppError::new(503, "overloaded: too many calls wait"))?;
+    desk.calls.try_send((entry.clone(), reply)).map_err(|error| match error {
+        TrySendError::Full(_) => AppError::new(503, "overloaded: too many calls wait"),
+        TrySendError::Closed(_) => AppError::new(503, ENDING),
+    })?;
     desk.wake.notify_one();
     // Answer before the deadline, so that the caller learns the reason.
     let patience = request.time_left() - (request.time_left() / 10).min(Duration::from_millis(500));
-    if let Ok(Ok(answer)) = timeout(patience, answer).await {
-        let (receipts, index) = answer?;
-        return Ok(receipts.write(desk.roster.name(), desk.roster.name_of(desk.me), index, &entry));
-    }
-    let reason =
-        desk.stopped.borrow().clone().unwrap_or_else(|| "the operators need longer than the deadline".to_owned());
+    let reason = match timeout(patience, answer).await {
+        Ok(Ok(answer)) => {
+            let (receipts, index) = answer?;
+            return Ok(receipts.write(desk.roster.name(), desk.roster.name_of(desk.me), index, &entry));
+        }
+        Ok(Err(_ended)) => ENDING.to_owned(),
+        Err(_late) => {
+            desk.stopped.borrow().clone().unwrap_or_else(|| "the operators need longer than the deadline".to_owned())
+        }
+    };
     Err(AppError::new(504, format!("the entry is not decided yet, but may still be: {reason}")))
 }
 

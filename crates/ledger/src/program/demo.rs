@@ -172,7 +172,7 @@ async fn tour(stage: &mut Stage, options: &Options) -> Result<()> {
     }
     let at = |number: usize| format!("--server {} --realm {}", servers[number], OPERATORS[number]);
     println!("The operators run until Ctrl-C. In another terminal, try:\n\n  cd {}", stage.files.path().display());
-    println!("  sinew req {} ledger.{LEDGER}.append hello >receipt.json", at(0));
+    println!("  sinew call {} ledger.{LEDGER}.append hello >receipt.json", at(0));
     println!("  sinew sub {} {} --from first --no-follow", at(1), entries_of(LEDGER));
     println!(
         "  sinew-ledger verify receipt.json --operators operators\n  sinew-ledger status {LEDGER} --dir {}",

@@ -9,7 +9,7 @@ use sinew_client::{Client, Identity, Serving};
 use sinew_ledger::{Liar, Lie, Message, Millis, Operator, Output, Tip};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::appends::{self, Appends, Call};
 use crate::directory::{Directory, Shelf, Store};
@@ -28,6 +28,8 @@ const MAX_PENALTY: Millis = 500;
 const REPORT: Millis = 250;
 /// An unchanged report is written again after this time, so that its age shows a process that hangs.
 const REWRITE: Millis = 2_000;
+/// How long an end waits until the open calls are answered.
+const FAREWELL: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -100,8 +102,9 @@ pub(crate) async fn run(directory: Directory, identity: Identity, options: Optio
             () = sleep_until(engine.started + Duration::from_millis(next)) => {}
         }
     }
-    // Open calls fail, and their entries stay in the journal.
-    drop((engine.calls, engine.appends, engine.serving));
+    // Open calls learn why they fail, and their entries stay in the journal.
+    drop((engine.calls, engine.appends));
+    let _unreachable = timeout(FAREWELL, engine.serving.stop()).await;
     let _unreachable = engine.home.close().await;
     Ok(())
 }

@@ -191,6 +191,32 @@ async fn it_stops_without_a_quorum_and_stores_an_id_once() {
 }
 
 #[tokio::test]
+async fn an_operator_with_a_mistyped_key_in_its_file_is_told_to_compare_it() {
+    let mut all = Consortium::new().await;
+    let key = |name: &str| Identity::load_or_create(&all.path(name)).unwrap().peer_id().to_string();
+    let mistyped = fs::read_to_string(all.path("operators")).unwrap().replace(&key("d.id"), &key("other.id"));
+    fs::write(all.path("mistyped"), mistyped).unwrap();
+    fs::remove_dir_all(all.path("a")).unwrap();
+    all.succeeds("new l --dir a --operators mistyped");
+    NAMES.iter().for_each(|name| all.run(name, ""));
+    let (client, mut count) = (all.client(1).await, 0);
+    let hint = "check that all have the same names and keys in their file `operators`";
+    let status = |name| text(&all.command(LEDGER.as_ref(), &format!("status l --dir {name}")).output().unwrap());
+    until("the hint", async || {
+        count += 1;
+        append(client.clone(), count.to_string()).await;
+        (status("a").contains(hint) && all.log("a").contains(hint)).then_some(())
+    })
+    .await;
+
+    // To the others, a is one liar, and that is no reason to doubt their file.
+    let call = tokio::spawn(append(all.client(0).await, "x".to_owned()));
+    all.status("b", "a's invalid entry", |status| status["operators"][0]["invalid"] != 0).await;
+    call.abort();
+    assert!(!status("b").contains(hint), "{}", status("b"));
+}
+
+#[tokio::test]
 async fn status_fails_if_nodes_are_down_or_the_operator_hangs() {
     let mut all = Consortium::new().await;
     NAMES.iter().for_each(|name| all.run(name, ""));
@@ -228,6 +254,18 @@ async fn the_printed_permissions_suffice_under_access_lists() {
     let receipts = [append(app.clone(), "x".to_owned()).await, append(all.client(1).await, "y".to_owned()).await];
     assert_streams(&[app.clone(), all.client(2).await], &receipts).await;
     assert!(app.message("ledger.l.entries").payload("foreign").durable().await.is_err());
+
+    // An operator that is stopped says so to open calls, and later ones are not told that they are denied.
+    all.kill("c");
+    let open = tokio::spawn(async move { try_append(&app, "z", b"z", PATIENCE).await });
+    all.status("a", "the open call", |status| status["waiting"] == 1).await;
+    kill_process(Pid::from_child(&all.processes["a"]), Signal::TERM).unwrap();
+    let told = refusal(open.await.unwrap());
+    assert!(told.starts_with("504") && told.contains("is being stopped"), "{told}");
+    assert!(all.processes.remove("a").unwrap().wait().unwrap().success());
+    let call = format!("call --identity app.id --server {} ledger.l.append z", all.servers[0]);
+    let later = all.command(&SINEW, &call).output().unwrap();
+    assert!(later.status.code() == Some(4) && text(&later).contains("nobody provides it"), "{}", text(&later));
 }
 
 #[test]
