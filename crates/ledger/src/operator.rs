@@ -110,6 +110,11 @@ impl Operator {
         self.pool.waiting()
     }
 
+    /// Whether entries gather for a bundle, which is signed within a few milliseconds.
+    pub fn is_gathering(&self) -> bool {
+        self.pool.next_seal().is_some()
+    }
+
     pub fn waiting_entries(&self) -> impl Iterator<Item = &Entry> {
         self.pool.own_entries()
     }

@@ -16,7 +16,7 @@ const WAITING_BYTES: usize = 16 << 20;
 /// An operator's undecided bundles. Others keep twice as many, because they may be a few batches behind.
 const WINDOW: u64 = 64;
 /// While a bundle is undecided, entries gather for this long. Each bundle costs a sync and a signature.
-const GATHER: Millis = 4;
+const GATHER: Millis = 10;
 /// The oldest bundles are sent again after this time without progress.
 const RESEND: Millis = 1_000;
 const RESENT_BUNDLES: usize = 8;

@@ -5,7 +5,7 @@ use std::io::{BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{iter, thread};
+use std::{iter, mem, thread};
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::fs::{FlockOperation, flock};
@@ -89,12 +89,17 @@ impl Shelf {
 
     /// The batch with this entry, which must be below `tip`.
     pub(crate) fn holding(&mut self, index: u64, tip: &Tip) -> Result<Decided> {
+        let height = self.height_of(index, tip)?;
+        Ok(self.page(height, height + 1)?.remove(0))
+    }
+
+    pub(crate) fn height_of(&mut self, index: u64, tip: &Tip) -> Result<u64> {
         let (mut low, mut high) = (1, tip.height - 1);
         while low < high {
             let middle = (low + high).div_ceil(2);
             if self.look_up(middle)?.1 <= index { low = middle } else { high = middle - 1 }
         }
-        Ok(self.page(low, low + 1)?.remove(0))
+        Ok(low)
     }
 
     /// As many of the batches from `from` to before `end` as fit into a message.
@@ -183,8 +188,10 @@ impl Store {
         output.records.iter().for_each(|record| self.journal.push(&record.encode()));
         if self.journal.length >= self.rewrite_at {
             let needed = operator.journal();
-            self.journal =
-                Writer::create(&self.journal_path, &self.journal_heading, needed.iter().map(Record::encode))?;
+            let new = Writer::create(&self.journal_path, &self.journal_heading, needed.iter().map(Record::encode))?;
+            // Closing the old file frees its blocks, for which no vote should wait.
+            let old = mem::replace(&mut self.journal, new);
+            let _closed_here = thread::Builder::new().spawn(move || drop(old));
             self.rewrite_at = self.journal.length + JOURNAL_GROWTH;
         } else if output.must_sync() {
             self.journal.sync()?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use sinew_client::{Client, Identity, Serving};
-use sinew_ledger::{Liar, Lie, Message, Millis, Operator, Output, Tip};
+use sinew_ledger::{Batch, Liar, Lie, Message, Millis, Operator, Output, Tip};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -15,7 +15,7 @@ use crate::appends::{self, Appends, Call};
 use crate::directory::{Directory, Shelf, Store};
 use crate::documents::{SignedTwice, VERSION};
 use crate::links::{Link, RETRY, client_for};
-use crate::mirror::{Copied, Mirror};
+use crate::mirror::{Copied, Mirror, RECENT_BATCHES};
 use crate::status::{Row, Status};
 
 /// After this time a turn reads no more messages, but stores and sends.
@@ -99,6 +99,8 @@ pub(crate) async fn run(directory: Directory, identity: Identity, options: Optio
             () = &mut end => break,
             error = engine.serving.ended() => return Err(error).context("cannot serve appends any more"),
             () = engine.wake.notified() => {}
+            // A turn for each call is costly, and gains nothing while its entry would wait anyway.
+            () = engine.called.notified(), if !engine.operator.is_gathering() => {}
             () = sleep_until(engine.started + Duration::from_millis(next)) => {}
         }
     }
@@ -121,8 +123,11 @@ struct Engine {
     appends: Appends,
     serving: Serving,
     calls: mpsc::Receiver<Call>,
+    /// Notified of each message, and of each call.
     wake: Arc<Notify>,
+    called: Arc<Notify>,
     stored: watch::Sender<Tip>,
+    recent: mpsc::Sender<Arc<Batch>>,
     copied: watch::Receiver<Copied>,
     stopped: watch::Sender<Option<String>>,
     reports: watch::Sender<Vec<u8>>,
@@ -140,7 +145,7 @@ impl Engine {
         let signer = roster.signer(identity.clone());
         let signer =
             signer.with_context(|| format!("no operator of {} has the key {}", roster.name(), identity.peer_id()))?;
-        let (me, wake) = (signer.number(), Arc::new(Notify::new()));
+        let (me, wake, called) = (signer.number(), Arc::new(Notify::new()), Arc::new(Notify::new()));
         let mut appends = Appends::new(Arc::clone(&roster), me);
         let (store, tip, journal) = Store::open(&directory, me, |decided| appends.on_decided(decided))?;
         let (stored, stopped) = (watch::Sender::new(tip.clone()), watch::Sender::new(None));
@@ -151,11 +156,18 @@ impl Engine {
         for (other, number) in roster.members().iter().zip(0..).filter(|(_, number)| *number != me) {
             links.push((number, Link::open(&roster, me, other, &home, &identity, &wake).await?, 0));
         }
-        let (serving, calls) = appends::serve(&home, &roster, me, &wake, stopped.subscribe()).await?;
-        let (copying, copied) = watch::channel(Copied::default());
-        tokio::spawn(
-            Mirror { home: home.clone(), directory: directory.clone(), tip: stored.subscribe(), copied: copying }.run(),
-        );
+        let (serving, calls) = appends::serve(&home, &roster, me, &called, stopped.subscribe()).await?;
+        let ((copying, copied), (recent, to_copy)) = (watch::channel(Copied::default()), mpsc::channel(RECENT_BATCHES));
+        let mirror = Mirror {
+            home: home.clone(),
+            directory: directory.clone(),
+            tip: stored.subscribe(),
+            recent: to_copy,
+            copied: copying,
+            in_doubt_since: Instant::now().into_std(),
+            in_doubt_through: tip.entries,
+        };
+        tokio::spawn(mirror.run());
         log(&format!("ledger ready: {} as {}, with {} entries", roster.name(), roster.name_of(me), tip.entries));
 
         let liar = options.lie.map(|lie| Liar { lie, signer: signer.clone() });
@@ -174,6 +186,8 @@ impl Engine {
             calls,
             wake,
             stored,
+            recent,
+            called,
             copied,
             stopped,
             reports,
@@ -206,6 +220,7 @@ impl Engine {
         self.maybe_die(&output);
         if !output.decided.is_empty() {
             output.decided.iter().for_each(|decided| self.appends.on_decided(decided));
+            output.decided.iter().for_each(|decided| _ = self.recent.try_send(Arc::clone(&decided.batch)));
             self.stored.send_replace(self.operator.tip().clone());
         }
         if self.now() >= self.next_report {

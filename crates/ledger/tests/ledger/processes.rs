@@ -191,6 +191,35 @@ async fn it_stops_without_a_quorum_and_stores_an_id_once() {
 }
 
 #[tokio::test]
+async fn many_entries_are_copied_as_a_run_and_a_late_run_is_not_repeated() {
+    let mut all = Consortium::new().await;
+    NAMES.iter().for_each(|name| all.run(name, ""));
+    let clients = honest_clients(&all).await;
+    let mut receipts = vec![append(clients[0].clone(), "first".to_owned()).await];
+    stream(&clients[0], 1).await;
+    let many: tokio::task::JoinSet<_> = (0..99).map(|number| append(clients[0].clone(), number.to_string())).collect();
+    receipts.extend(many.join_all().await);
+    all.status("a", "the copy", |status| status["stream"]["entries"] == 100).await;
+    // However the entries were batched, a new stream gets them all at once.
+    clients[0].stream("ledger-l").remove().await.unwrap();
+    assert_streams(&clients, &receipts).await;
+    let message = clients[0].stream("ledger-l").get(50).await.unwrap().unwrap();
+    assert_eq!((message.id(), message.headers().get("operator")), (None, Some(&b"a"[..])));
+
+    // As if a had died just after it sent entry 101 without an id.
+    all.kill("a");
+    receipts.push(append(clients[1].clone(), "late".to_owned()).await);
+    fs::write(all.path("a/copying"), format!("sinew-ledger copying 1 {:020}\n", 101)).unwrap();
+    all.run("a", "");
+    let waits = |status: &Value| status["stream"]["problem"].to_string().contains("may still arrive");
+    all.status("a", "the wait", |status| status["entries"] == 101 && waits(status)).await;
+    let late = clients[0].message("ledger.l.entries").header("operator", "b").payload("late");
+    assert_eq!(late.durable().await.unwrap().seq, 101);
+    receipts.push(append(clients[0].clone(), "last".to_owned()).await);
+    assert_streams(&clients, &receipts).await;
+}
+
+#[tokio::test]
 async fn an_operator_with_a_mistyped_key_in_its_file_is_told_to_compare_it() {
     let mut all = Consortium::new().await;
     let key = |name: &str| Identity::load_or_create(&all.path(name)).unwrap().peer_id().to_string();
