@@ -202,6 +202,16 @@ def test_a_request_reaches_a_service(mesh, mqtt, name):
     assert (reply.payload, reply.properties.CorrelationData) == (b"hello", b"\0\1")
 
 
+def test_a_request_outlives_its_connection(mesh, name, tmp_path):
+    done = tmp_path / "done"
+    with mesh[1].running("serve", f"{name}.slow", "--exec", f"sleep 0.1; echo $(cat) >> {done}"):
+        wait_until(lambda: mesh[0].sinew("call", f"{name}.slow", "first", check=False).returncode == 0, "the service is known")
+        for number in range(10):
+            subprocess.run(["mosquitto_pub", "-h", "127.0.0.1", "-p", str(mesh[0].port("mqtt")), "-V", "5", "-q", "1", "-t", f"{name}/slow",
+                            "-m", str(number), "-D", "publish", "response-topic", f"{name}/replies"], check=True)
+        wait_until(lambda: set("0123456789") <= set(done.read_text().split()), "each request is executed")
+
+
 def test_a_reply_returns_from_another_node(mesh, mqtt, name):
     asker, responder = mqtt(mesh[0]), mqtt(mesh[2])
     responder.subscribe(name)

@@ -345,6 +345,7 @@ impl ClientSession {
         self.subscriptions.end_all();
         self.runs.flush_all(Instant::now());
         drop(self.queue);
+        self.requests.leave_calls();
         let abort = &self.context.abort;
         let stored = OptionFuture::from(self.jetstream.map(|jetstream| jetstream.finish()));
         abort.run_until_cancelled(async { tokio::join!(self.runs.publisher.drain(), stored) }).await;

@@ -138,6 +138,14 @@ impl Requests {
         self.calls.clear();
     }
 
+    /// Lets the open calls run until they end or time out. For its client a request is a message, which a disconnect
+    /// does not take back.
+    pub(super) fn leave_calls(self) {
+        if !self.calls.is_empty() {
+            tokio::spawn(self.context.abort.clone().run_until_cancelled_owned(self.calls.count()));
+        }
+    }
+
     /// Waits for the next call to end. Returns `None` at once if none is open. Cancel safe.
     pub(super) async fn finished(&mut self) -> Option<Finished> {
         self.calls.next().await
