@@ -461,3 +461,20 @@ async fn files_of_format_2_are_read() -> Result<()> {
     ensure!(jobs["messages"] == 2 && jobs["consumers"][0]["retrying"] == 1, "{jobs}");
     Ok(())
 }
+
+/// `tests/store-erasures` is never regenerated. One of its messages is erased, and another is deleted and not erased yet.
+#[tokio::test]
+async fn files_with_erasures_are_read() -> Result<()> {
+    let launch = Launch::new(ALONE)?;
+    copy_files(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-erasures").as_ref(), &files(launch.data.path()))?;
+    let has_secret = |data_dir: &Path| -> Result<bool> {
+        let logs = tables(data_dir, "log")?.into_iter().flat_map(fs::read);
+        Ok(logs.into_iter().any(|bytes| String::from_utf8_lossy(&bytes[..bytes.len().min(65_536)]).contains("secret")))
+    };
+    ensure!(has_secret(launch.data.path())?);
+    let node = launch.start().await?;
+    ensure!(ok(&node, "store recover --force").await?[0]["lost"] == Value::Array(Vec::new()));
+    holds(&node, &["first", "second", "third"]).await?;
+    status_when(&node, |_| has_secret(node.data_dir()).is_ok_and(|has| !has)).await?;
+    Ok(())
+}
