@@ -21,6 +21,7 @@ mod define;
 mod details;
 pub mod erasures;
 mod expire;
+mod filter;
 mod ids;
 mod index;
 mod item;

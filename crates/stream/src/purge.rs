@@ -4,7 +4,7 @@ use sinew_wire::stream::{Breach, Purge, Rejection, Response, StreamKind};
 
 use crate::common::{MAX_SCAN, STEP};
 use crate::erasures::Erasure;
-use crate::read::Filter;
+use crate::filter::Filter;
 use crate::run::Run;
 use crate::state::State;
 

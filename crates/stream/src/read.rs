@@ -2,54 +2,15 @@
 
 use std::ops::Bound;
 
-use sinew_topic::{Pattern, overlaps};
+use sinew_topic::overlaps;
 use sinew_wire::stream::{ConsumerInfo, Counts, Fetch, List, PAGE_BYTES, Page, Rejection, Response, StreamInfo};
 
 use crate::common::MAX_SCAN;
 use crate::consumer::Consumer;
-use crate::index::Index;
+use crate::filter::Filter;
 use crate::run::{Piece, Run};
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
-use crate::tables::Tables;
-
-/// The patterns that a request asks for. Without any, all topics match.
-pub(crate) struct Filter(pub(crate) Vec<Pattern>);
-
-impl Filter {
-    pub(crate) fn new(topics: &[String], filtered: bool) -> Result<Self, Rejection> {
-        Ok(Self(if filtered { parse_patterns(topics)? } else { Vec::new() }))
-    }
-
-    pub(crate) fn matches(&self, topic: &str) -> bool {
-        self.0.is_empty() || self.0.iter().any(|pattern| pattern.matches(topic))
-    }
-
-    /// The topics that match, if no pattern has a wildcard.
-    pub(crate) fn literal_topics(&self) -> Option<impl Iterator<Item = &str>> {
-        (!self.0.is_empty() && self.0.iter().all(Pattern::is_literal)).then(|| self.0.iter().map(Pattern::as_str))
-    }
-
-    /// The runs that end at or after `seq`, among which are all that match.
-    pub(crate) fn candidates<'a>(
-        &'a self,
-        index: &'a Index,
-        mut seq: u64,
-        tables: &'a dyn Tables,
-    ) -> impl Iterator<Item = Run> {
-        let (mut adjacent, mut misses) = (index.from(seq, tables), 0);
-        std::iter::from_fn(move || {
-            // Reading on is faster than the topic index, until the matches become rare.
-            if let Some(topics) = self.literal_topics().filter(|_| misses >= 64) {
-                (adjacent, misses) =
-                    (index.from(topics.filter_map(|topic| index.next_on(topic, seq, tables)).min()?, tables), 48);
-            }
-            let run = adjacent.next()?;
-            (seq, misses) = (run.last + 1, if self.matches(&run.label.topic) { misses * 3 / 4 } else { misses + 1 });
-            Some(run)
-        })
-    }
-}
 
 /// A response whose messages still have to be read from the log.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -133,7 +94,7 @@ impl State {
         }
         // Gaps count as missed among the live messages, so only the ones before them may be skipped by topic.
         let live_from = page.next.max(first_live);
-        let earlier = (page.next < first_live).then(|| filter.candidates(&stream.index, page.next, tables));
+        let earlier = (page.next < first_live).then(|| filter.candidates_to_read(&stream.index, page.next, tables));
         let earlier = earlier.into_iter().flatten().take_while(|run| run.last < first_live);
         let recent = self.common.recent.range((stream.id, live_from)..=(stream.id, u64::MAX));
         let mut runs =

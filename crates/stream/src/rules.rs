@@ -5,7 +5,7 @@ use sinew_wire::entry::Entries;
 use sinew_wire::stream::{Breach, Put, Rejection, Retention, Rollup, StreamKind};
 
 use crate::common::{Common, STEP};
-use crate::read::Filter;
+use crate::filter::Filter;
 use crate::ruled::Chore;
 use crate::run::Run;
 use crate::select;

@@ -3,7 +3,8 @@
 use sinew_wire::stream::{Counts, PAGE_BYTES, Page, Rejection, Scan};
 
 use crate::common::{Common, MAX_SCAN};
-use crate::read::{Filter, Selection, merged};
+use crate::filter::Filter;
+use crate::read::{Selection, merged};
 use crate::run::{Piece, Run};
 use crate::state::State;
 use crate::stream::Stream;
@@ -54,7 +55,7 @@ impl View<'_> {
         let (stream, tables) = (self.stream, &*self.common.tables);
         let recent = self.common.recent.range((stream.id, from)..=(stream.id, u64::MAX));
         let replaced = recent.filter(|(_, (_, at))| *at > self.started_at).map(|(_, (run, _))| run.clone());
-        merged(self.filter.candidates(&stream.index, from, tables), replaced).map(move |run| {
+        merged(self.filter.candidates_to_read(&stream.index, from, tables), replaced).map(move |run| {
             let topic = &run.label.topic;
             if !self.filter.matches(topic) || (!self.except.0.is_empty() && self.except.matches(topic)) {
                 (run.last, 1, None)

@@ -4,9 +4,10 @@ use sinew_topic::Pattern;
 use sinew_wire::stream::{PAGE_BYTES, Page, Rejection, Response, Scope, TopicInfo, TopicQuery, Which};
 
 use crate::common::MAX_SCAN;
+use crate::filter::Filter;
 use crate::index::Index;
 use crate::key::Reader;
-use crate::read::{Filter, Selection};
+use crate::read::Selection;
 use crate::run::Piece;
 use crate::state::State;
 use crate::tables::Tables;
@@ -28,7 +29,7 @@ impl State {
         let (filter, tables) = (Filter::new(&scope.topics, scope.filtered)?, &*self.common.tables);
         let (pieces, next) = match which {
             Which::Numbers(numbers) => by_number(index, &filter, numbers, tables),
-            Which::Last(through) => last(index, &filter, index.last_seq.min(*through), tables),
+            Which::Last(through) => last_to_read(index, &filter, index.last_seq.min(*through), tables),
         };
         Ok(Selection::new(pieces, Page { next: next.unwrap_or(0), at_end: next.is_none(), ..Page::default() }))
     }
@@ -165,6 +166,16 @@ fn by_number(index: &Index, filter: &Filter, numbers: &[u64], tables: &dyn Table
         pieces.extend(run.map(|run| Piece::single(&run, seq)));
     }
     (pieces, None)
+}
+
+/// Like [`last`], which a conditional write uses, and which must therefore give up at the same point in all releases.
+fn last_to_read(index: &Index, filter: &Filter, through: u64, tables: &dyn Tables) -> (Vec<Piece>, Option<u64>) {
+    let (pieces, next) = last(index, filter, through, tables);
+    let Some((end, all)) = next.and_then(|end| Some((end, filter.list(index, 0, tables)?))) else {
+        return (pieces, next);
+    };
+    let run = all.into_iter().rfind(|last| *last <= end).and_then(|last| index.get(last, tables));
+    (run.iter().map(|run| Piece::single(run, run.last)).collect(), None)
 }
 
 pub(crate) fn last(index: &Index, filter: &Filter, through: u64, tables: &dyn Tables) -> (Vec<Piece>, Option<u64>) {

@@ -113,11 +113,36 @@ fn a_rare_topic_is_found_among_many_messages() {
     assert!(page.pieces.len() == 2 && page.page.at_end);
     assert_eq!(log.read(&Fetch { topics: vec!["s.a".to_owned()], ..rare }).len(), 20_000);
 
-    let first = log.state.select(&scope("*.first"), &Which::Last(u64::MAX)).unwrap();
-    assert!(first.pieces.is_empty() && !first.page.at_end);
-    assert_eq!(log.load(&log.state.select(&scope("*.first"), &Which::Last(first.page.next)).unwrap())[0].0, 1);
+    assert_eq!(log.load(&log.state.select(&scope("*.first"), &Which::Last(u64::MAX)).unwrap())[0].0, 1);
     let some = log.state.select(&scope("s.a"), &Which::Numbers(vec![1, 7, 20_001, 30_000])).unwrap();
     assert_eq!(log.load(&some).iter().map(|(seq, _)| *seq).collect::<Vec<_>>(), [7, 20_001]);
+}
+
+#[test]
+fn a_rare_prefix_is_found_in_one_step_and_any_other_wildcard_in_several() {
+    let mut log = TestLog::with(StreamConfig::new("s", ["s.>"]));
+    for (topic, runs) in [("s.w.b", 1), ("s.a", 20_000), ("s.w.c", 1), ("s.x.a", 3_000), ("s.w.a", 2), ("s.a", 20_000)]
+    {
+        fill(&mut log, topic, runs);
+    }
+    let on = |patterns: &[&str]| Fetch {
+        topics: patterns.iter().map(ToString::to_string).collect(),
+        filtered: true,
+        ..fetch(1)
+    };
+    let numbers = |messages: Vec<(u64, String)>| messages.into_iter().map(|(seq, _)| seq).collect::<Vec<_>>();
+    let page = log.state.fetch(&on(&["s.w.>", "s.w.*"])).unwrap();
+    assert_eq!((numbers(log.load(&page)), page.page.at_end), (vec![1, 20_002, 23_003, 23_004], true));
+    assert!(log.state.fetch(&on(&["s.none.>"])).unwrap().page.at_end);
+    assert_eq!(numbers(log.read(&on(&["s.x.>"]))), (20_003..=23_002).collect::<Vec<_>>());
+    assert_eq!(numbers(log.read(&on(&["s.*.c"]))), [20_002]);
+
+    let last = |pattern, through| log.state.select(&scope(pattern), &Which::Last(through)).unwrap();
+    assert_eq!(numbers(log.load(&last("s.w.>", u64::MAX))), [23_004]);
+    assert_eq!(numbers(log.load(&last("s.w.>", 20_001))), [1]);
+    let first = last("s.*.c", u64::MAX);
+    assert!(first.pieces.is_empty() && !first.page.at_end);
+    assert_eq!(numbers(log.load(&last("s.*.c", first.page.next))), [20_002]);
 }
 
 #[test]
