@@ -318,9 +318,12 @@ async fn a_program_talks_to_the_node_that_it_embeds_through_memory() {
     };
     assert!(report.is_complete() && report.matched == 1, "{report:?}");
 
-    let mut events = client.events();
+    let (mut events, mut publishers_events) = (client.events(), publisher.events());
     first.shutdown().await;
     let second = Node::start(embedded()).await.expect("the name is free again");
+    // Until the publisher has noticed, its message would go into the old link.
+    let is_back = |event| matches!(event, Some(ConnectionEvent::Connected { node, .. }) if node == second.peer_id());
+    soon("the publisher", async { while !is_back(publishers_events.next().await) {} }).await;
     soon("the client", async {
         while !matches!(events.next().await, Some(ConnectionEvent::Resubscribed { subscriptions: 1 })) {}
     })
