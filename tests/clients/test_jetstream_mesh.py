@@ -1,6 +1,8 @@
 """JetStream on several nodes, beside the `sinew` command, and through crashes."""
 
 import asyncio
+import json
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from nats.js.errors import KeyNotFoundError
@@ -102,3 +104,13 @@ async def test_a_client_of_a_follower_does_not_notice_the_death_of_the_leader(no
     assert (await js.publish("orders.a")).seq == 3
     assert await finish(held + await take(pull, 1)) == [1, 2, 3]
     assert (await pull.consumer_info()).ack_floor.stream_seq == 3
+
+
+async def test_a_message_is_not_dated_before_its_publish(js: JetStream, name: str) -> None:
+    """A consumer that starts at the time of a publish would skip it."""
+    await fill(js, name)
+    for seq in range(1, 201):
+        before = datetime.now(UTC)
+        await js.publish(f"{name}.a")
+        reply = json.loads((await js._nc.request(f"$JS.API.STREAM.MSG.GET.{name}", json.dumps({"seq": seq}).encode(), PATIENCE)).data)
+        assert datetime.fromisoformat(reply["message"]["time"]) > before - timedelta(milliseconds=1)

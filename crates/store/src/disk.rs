@@ -6,6 +6,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// A long write goes in pieces, so that the disk stores one while the next is copied.
+#[cfg(unix)]
+const PIECE: usize = 256 << 10;
+
 /// One directory without subdirectories.
 pub trait Disk: Debug + Send + Sync {
     /// The names of all files.
@@ -125,7 +129,16 @@ impl DiskFile for File {
 
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         #[cfg(unix)]
-        return std::os::unix::fs::FileExt::write_all_at(self, bytes, offset);
+        return (offset..).step_by(PIECE).zip(bytes.chunks(PIECE)).try_for_each(|(offset, piece)| {
+            std::os::unix::fs::FileExt::write_all_at(self, piece, offset)?;
+            // For dirty pages, this advice starts the writeback and leaves them cached. A sync reports its errors.
+            #[cfg(target_os = "linux")]
+            if piece.len() == PIECE {
+                let len = std::num::NonZeroU64::new(PIECE as u64);
+                let _ = rustix::fs::fadvise(self, offset, len, rustix::fs::Advice::DontNeed);
+            }
+            Ok(())
+        });
         #[cfg(not(unix))]
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -18,6 +18,8 @@ pub(crate) const CAUGHT_UP: u64 = 64;
 const SLOW_WRITE_MS: u64 = 1_000;
 /// No batches are written during a handover, so a failed one is not repeated at once.
 const HANDOVER_INTERVAL_MS: u64 = 1_500;
+/// A follower's clock is late by its report's way here. The leader's own counts if it is at most this far ahead.
+const CLOCKS_AGREE_MS: u64 = 1_000;
 
 impl Core {
     /// Log time starts at the median of the voters' clocks, and then follows the monotonic clock. So one wrong clock
@@ -29,7 +31,9 @@ impl Core {
             clocks.sort_unstable();
             let is_majority = clocks.len() > self.members().voters.len() / 2;
             let median = if is_majority { clocks[(clocks.len() - 1) / 2] } else { 0 };
-            let time = median.max(self.applied().time).max(1);
+            let own = self.report.clock;
+            let clock = if own.abs_diff(median) <= CLOCKS_AGREE_MS { own.max(median) } else { median };
+            let time = clock.max(self.applied().time).max(1);
             self.log_clock = LogClock { term: self.term(), time, started: self.now };
         }
     }

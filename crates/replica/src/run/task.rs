@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use sinew_observe::wall_clock_ms;
@@ -66,7 +66,7 @@ impl Task {
             links,
             writes,
             backlog,
-            started: Instant::now(),
+            started: start_of_millisecond(),
             ticks: 0,
             first_complete: 0,
             sealed: (0, 0),
@@ -79,6 +79,7 @@ impl Task {
         let (mut received, capacity) = (Vec::new(), events.max_capacity());
         let (mut timer, mut stopped) = (pin!(tokio::time::sleep(Duration::ZERO)), pin!(stop.cancelled()));
         let mut last_tick = 0;
+        self.read_clocks();
         self.tick();
         while !stop.is_cancelled() {
             let wake_tick = last_tick + 1 + self.idle_ticks();
@@ -97,8 +98,8 @@ impl Task {
                 () = &mut timer => {}
                 () = &mut stopped => {}
             }
-            self.core.now = self.started.elapsed().as_millis() as u64;
-            let current_tick = self.core.now / TICK_MS;
+            let woken = self.read_clocks();
+            let current_tick = woken / TICK_MS;
             // The ticks of a stall are skipped, or they would start an election before the waiting heartbeats are read.
             (last_tick..current_tick.min(wake_tick)).for_each(|_| self.tick());
             let tick = std::mem::replace(&mut last_tick, current_tick) < current_tick;
@@ -113,7 +114,7 @@ impl Task {
             if tick {
                 self.application.check()?;
             }
-            if !self.backlog.is_empty() || self.started.elapsed().as_millis() as u64 > self.core.now + 1 {
+            if !self.backlog.is_empty() || self.started.elapsed().as_millis() as u64 > woken + 1 {
                 // The tasks that this one has woken would otherwise wait on its thread, for as long as a flood lasts.
                 tokio::task::yield_now().await;
             }
@@ -154,8 +155,14 @@ impl Task {
         Ok(())
     }
 
-    fn tick(&mut self) {
+    /// Reads both clocks together, because the core advances the one by the other. Returns the monotonic one.
+    fn read_clocks(&mut self) -> u64 {
+        self.core.now = self.started.elapsed().as_millis() as u64;
         self.core.report.clock = wall_clock_ms();
+        self.core.now
+    }
+
+    fn tick(&mut self) {
         self.core.report.draining = self.shared.draining.load(Ordering::Relaxed);
         if self.ticks.is_multiple_of(REFRESH_TICKS) {
             self.check_space();
@@ -220,6 +227,8 @@ impl Task {
         else {
             return false;
         };
+        // A reader that starts at a time would miss a message that is dated before its publish.
+        self.read_clocks();
         self.core.propose(batch);
         self.shared.room.notify_waiters();
         true
@@ -294,6 +303,13 @@ impl Task {
             self.shared.set_view(view);
         }
     }
+}
+
+/// When the wall clock's current millisecond began. Whole milliseconds since then advance in step with that clock.
+fn start_of_millisecond() -> Instant {
+    let now = Instant::now();
+    let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().subsec_nanos();
+    now.checked_sub(Duration::from_nanos((nanos % 1_000_000).into())).unwrap_or(now)
 }
 
 async fn fetch(running: Running, range: RangeInclusive<u64>) {
