@@ -231,7 +231,7 @@ impl Inbox {
             return false;
         }
         state.position = state.position.saturating_add(missed);
-        state.push(InboxItem::Lagged(missed));
+        state.push(if missed == 0 { InboxItem::Resumed } else { InboxItem::Lagged(missed) });
         !std::mem::replace(&mut state.touched, true)
     }
 

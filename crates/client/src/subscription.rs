@@ -39,6 +39,8 @@ pub enum Event {
     /// The subscription was restored after a reconnect. Messages published in between are missing. An [`Event::Lagged`]
     /// with their number follows only if the link had gone silent (a stopped process or a network cut) and the client
     /// returned to the same node within 10 minutes.
+    ///
+    /// It also marks a gap of unknown size in what a leaf realm or a hub sends, when their link starts anew.
     Resumed,
 }
 

@@ -11,7 +11,7 @@ use sinew_core::Batch;
 use sinew_topic::{Pattern, covers, overlaps};
 use sinew_wire::Features;
 
-use crate::confirm::{Ack, PendingAck, PendingAcks, Reply, Wants};
+use crate::confirm::{Ack, Outcome, PendingAck, PendingAcks, Reply, Wants};
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
 
@@ -30,6 +30,8 @@ pub struct ClientState {
     pub(crate) silent: AtomicBool,
     /// See [`crate::SessionQueue::filter_wide_patterns`].
     pub(crate) filters_wide_patterns: AtomicBool,
+    /// It stands for [another realm](crate::FarSide).
+    pub(crate) is_far: AtomicBool,
 }
 
 impl ClientState {
@@ -47,6 +49,7 @@ impl ClientState {
             pending_acks: Mutex::new(PendingAcks::after(0)),
             silent: AtomicBool::new(false),
             filters_wide_patterns: AtomicBool::new(false),
+            is_far: AtomicBool::new(false),
         })
     }
 
@@ -80,6 +83,11 @@ impl ClientState {
         allowed().any(|allowed| overlaps(allowed, pattern)) && !allowed().any(|allowed| covers(allowed, pattern))
     }
 
+    /// Tells apart the far sides on this node. 0 for any other client.
+    pub(crate) fn far_number(&self) -> u64 {
+        self.queue.as_ref().filter(|_| self.is_far.load(Ordering::Relaxed)).map_or(0, |queue| queue.key + 1)
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         self.silent.load(Ordering::Relaxed)
     }
@@ -104,6 +112,14 @@ impl ClientState {
         if let Some(PendingAck { ack, expected, .. }) = open {
             ack.dropped(dropped.min(expected));
             ack.delivered(expected.saturating_sub(dropped));
+        }
+    }
+
+    /// Replaces the deliveries of a token with those that they have led to.
+    pub(crate) fn settle(&self, token: u64, outcome: Outcome) {
+        let open = self.pending_acks.lock().close(token);
+        if let Some(PendingAck { ack, expected, .. }) = open {
+            ack.settled_elsewhere(expected, outcome);
         }
     }
 

@@ -76,7 +76,8 @@ pub(crate) struct Outcome {
 #[derive(Debug)]
 pub struct Ack {
     pub(crate) wants: Wants,
-    pub(crate) deadline: Instant,
+    /// When the deliveries that are still open count as unknown.
+    pub deadline: Instant,
     tally: Mutex<Tally>,
 }
 

@@ -289,7 +289,10 @@ impl Inbound {
         let listeners = shard.listeners(pattern);
         let meant = listeners.iter().filter(meant);
         let most = if group.is_some() { 1 } else { usize::MAX };
-        meant.take(most).for_each(|subscription| subscription.missed_elsewhere(messages));
+        meant.take(most).for_each(|subscription| match messages {
+            0 => subscription.missed_some(),
+            _ => subscription.missed_elsewhere(messages),
+        });
     }
 
     /// As [`Publisher::has_searched`], for all publishers of the node.

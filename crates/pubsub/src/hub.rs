@@ -176,6 +176,11 @@ impl PubSub {
         self.0.find(topic).route.matched() > 0
     }
 
+    /// The number of a topic's subscribers in the realm.
+    pub fn subscribers(&self, topic: &Topic) -> u64 {
+        self.0.find(topic).route.matched()
+    }
+
     /// Whether anyone in the realm subscribes to a topic without a wildcard.
     pub fn is_wanted_by_name(&self, topic: &Topic) -> bool {
         let matched = self.0.shards[self.0.shard_index(topic.as_str())].matching(topic);

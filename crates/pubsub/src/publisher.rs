@@ -27,7 +27,7 @@ use crate::dedup::Dedup;
 use crate::delivery::{Delivery, miss_all};
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
-use crate::route::{Audience, Route};
+use crate::route::{Audience, Part, Route};
 use crate::run::{Block, Origin, Run, Slice};
 use crate::trace::TracedRun;
 use crate::verdict::LastVerdict;
@@ -68,6 +68,8 @@ pub struct Publisher {
     sender: Sender,
     /// Whether it may publish on internal topics.
     pub(crate) is_node_itself: bool,
+    /// The only subscribers that it reaches, if it publishes for another realm.
+    pub(crate) part: Option<Part>,
     allowed: LastVerdict,
     /// The denial that the client was last informed of.
     denied: LastVerdict,
@@ -156,6 +158,7 @@ impl Publisher {
             origin,
             sender,
             is_node_itself: false,
+            part: None,
             allowed: LastVerdict::default(),
             denied: LastVerdict::default(),
             last_route: None,
@@ -381,7 +384,8 @@ impl Publisher {
     #[inline]
     fn without_echo(&self, route: Arc<Route>) -> Arc<Route> {
         let Sender::Client(client) = &self.sender else { return route };
-        route.without_echo(client).unwrap_or(route)
+        let part = self.part.as_ref().and_then(|part| route.only(part, client, || self.matching(&route.topic)));
+        part.or_else(|| route.without_echo(client)).unwrap_or(route)
     }
 
     /// The caller puts the route back into `last_route`.

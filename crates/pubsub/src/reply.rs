@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use sinew_core::Budget;
 use sinew_core::request::{ROUTE_PREFIX, route_to};
 use sinew_core::session::REPLY_TO;
-use sinew_core::{Batch, Budget};
 use sinew_topic::{Topic, validate_topic};
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::{Headers, PeerId, encode_header};
@@ -27,23 +27,36 @@ pub(crate) fn address<'a>(entry: &Entry<'a>) -> Option<&'a str> {
     std::str::from_utf8(Headers::decode(entry.headers).ok()?.get(REPLY_TO)?).ok()
 }
 
+pub(crate) fn any_address(entries: &[u8]) -> bool {
+    Entries::new(entries).any(|(_, entry)| address(&entry).is_some())
+}
+
+/// An address without its `_R.NODE.`.
+pub(crate) fn without_route(address: &str) -> &str {
+    let routed = address.strip_prefix(ROUTE_PREFIX).and_then(|rest| rest.split_once('.'));
+    routed.filter(|(tag, _)| tag.len() == 16).map_or(address, |(_, address)| address)
+}
+
 /// Copies requests, with this node's prefix before each reply address that has room for it.
 pub(crate) fn with_prefix(requests: &Slice, node: PeerId, max_headers: usize, budget: &Arc<Budget>) -> Slice {
-    let mut address = route_to(node);
-    let prefix_len = address.len();
-    let mut entries = BytesMut::with_capacity(requests.bytes() + requests.messages() * prefix_len);
-    let mut headers = BytesMut::new();
-    for (_, entry) in Entries::new(requests.block()) {
-        address.truncate(prefix_len);
-        address.push_str(self::address(&entry).unwrap_or_default());
+    let prefix = route_to(node);
+    requests.with_entries(readdress(requests.block(), max_headers, |address| [&prefix, address].concat()), budget)
+}
+
+/// Copies entries, and changes each reply address whose new form is valid and has room.
+pub(crate) fn readdress(block: &[u8], max_headers: usize, change: impl Fn(&str) -> String) -> Bytes {
+    let (mut entries, mut headers) = (BytesMut::with_capacity(block.len() + 32), BytesMut::new());
+    for (_, entry) in Entries::new(block) {
+        let old = address(&entry).unwrap_or_default();
+        let new = change(old);
         headers.clear();
         let copy = |(key, value)| {
-            encode_header(key, if key == REPLY_TO { address.as_bytes() } else { value }, &mut headers).is_ok()
+            encode_header(key, if key == REPLY_TO { new.as_bytes() } else { value }, &mut headers).is_ok()
         };
         let copied = Headers::decode(entry.headers).unwrap_or_default().iter().all(copy);
-        let fits = headers.len() <= max_headers.min(entry.headers.len() + prefix_len);
-        let is_valid = copied && fits && validate_topic(&address).is_ok();
+        let fits = headers.len() <= max_headers.min(entry.headers.len() + new.len() - old.len());
+        let is_valid = copied && fits && validate_topic(&new).is_ok();
         Entry { headers: if is_valid { &headers } else { entry.headers }, ..entry }.encode(&mut entries);
     }
-    requests.with_entries(entries.freeze(), budget)
+    entries.freeze()
 }

@@ -359,6 +359,14 @@ impl Drop for SuspendedMatches {
     }
 }
 
+/// The subscribers that a run from another realm is for. It crosses once for each part.
+#[derive(Debug, Clone)]
+pub(crate) enum Part {
+    /// Those outside of queue groups.
+    Direct,
+    Group(Arc<str>),
+}
+
 /// Which part of a route a run is for.
 #[derive(Debug, Clone)]
 pub(crate) enum Audience {

@@ -166,6 +166,19 @@ impl Shard {
         patterns.trie.get(pattern).iter().filter_map(|key| patterns.subscriptions.get(key).cloned()).collect()
     }
 
+    /// The other nodes that are interested in exactly this pattern.
+    pub(crate) fn interested(&self, pattern: &Pattern) -> Vec<Interested> {
+        let patterns = self.patterns.read();
+        patterns.trie.get(pattern).iter().filter_map(|key| patterns.interests.get(key).cloned()).collect()
+    }
+
+    /// The pattern of each subscription and interest.
+    pub(crate) fn patterns(&self) -> Vec<Pattern> {
+        let Patterns { subscriptions, interests, .. } = &*self.patterns.read();
+        let local = subscriptions.values().map(|subscription| subscription.pattern());
+        local.chain(interests.values().map(|interested| &interested.pattern)).cloned().collect()
+    }
+
     fn change(&self, change: impl FnOnce(&mut Patterns, &ShardState)) {
         let mut patterns = self.patterns.write();
         // Publishers store retained values under this lock, and rely on their route staying current meanwhile.

@@ -195,6 +195,13 @@ impl SharedQueue {
         self.after_push(state);
     }
 
+    /// Reports a gap of unknown size, as one of `u64::MAX` messages.
+    pub(crate) fn missed_some(&self, feed: &Feed) {
+        let mut state = self.state.lock();
+        state.gaps.unreported.extend(feed.numbers.iter().map(|number| (*number, u64::MAX)));
+        self.after_push(state);
+    }
+
     pub(crate) fn barrier(&self, token: u64) {
         let mut state = self.state.lock();
         let after = state.last_serial;

@@ -23,7 +23,7 @@ use sinew_core::{Batch, Overgranted, Queue, SendWindow};
 use sinew_observe::DropReason;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::deliver::{DeliverHeader, Flags};
-use sinew_wire::{Control, Headers, Policy, encode_control};
+use sinew_wire::{Control, Features, Headers, Policy, encode_control};
 use tokio::sync::Notify;
 
 use crate::attention::throttle::Throttle;
@@ -248,6 +248,17 @@ impl Subscription {
         let mut state = self.state.lock();
         self.add_missed(&mut state, messages);
         self.after_push(state);
+    }
+
+    /// Reports a gap of unknown size, if its client can take that.
+    pub(crate) fn missed_some(&self) {
+        match &self.feed {
+            Some((queue, feed)) if self.client.far_number() > 0 => queue.missed_some(feed),
+            None if self.client.features.contains(Features::UNCOUNTED_GAPS) && self.client.outgoing.has_room() => {
+                self.client.outgoing.control(&Control::Lagged { subscription: self.spec.number, missed: 0 });
+            }
+            _ => {}
+        }
     }
 
     fn add_missed(&self, state: &mut State, messages: u64) {

@@ -7,7 +7,6 @@ use sinew_wire::stream::{Append, Appended, Label, Put, Rejection, Retention, Str
 use sinew_wire::{MAX_RUN_MESSAGES, PeerId};
 
 use crate::consumer::millis;
-use crate::retention::MARKER_TTL_MS;
 use crate::run::{Location, Span};
 use crate::state::State;
 use crate::stream::Stream;
@@ -37,14 +36,27 @@ impl State {
         {
             return Err(Rejection::Invalid(format!("{} is not a bucket", stream.config.name)));
         }
+        stream.check_writable()?;
         stream.check_rules(put, ttl_ms, block.entries)?;
-        let keeps_runs = stream.rules().is_none_or(|rules| rules.retention == Retention::Limits);
-        // The common case takes one step and one index entry for the whole run, without reading its entries.
-        let (id, as_run) = (stream.id, !any_id && stream.config.kind == StreamKind::Stream && keeps_runs);
-        let ttl_ms = if delete && stream.ruled.is_none() { MARKER_TTL_MS } else { ttl_ms };
+        let ttl_ms = if delete { stream.marker_ttl(ttl_ms) } else { ttl_ms };
         let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: delete, source: None });
-        if as_run {
-            match self.append_span(id, Span::whole(block.at, messages), &label, if_revision, put, &[]) {
+        self.append_run(stream.id, &label, (messages, Some(any_id)), if_revision, put, block)
+    }
+
+    /// `any_id` says whether a message has an id. With `None`, ids are not looked at.
+    pub(crate) fn append_run(
+        &mut self,
+        id: u64,
+        label: &Arc<Label>,
+        (messages, any_id): (u32, Option<bool>),
+        if_revision: Option<u64>,
+        put: Option<&Put>,
+        block: Block<'_>,
+    ) -> Result<Appended, Rejection> {
+        let stream = &self.streams[&id];
+        // The common case takes one step and one index entry for the whole run, without reading its entries.
+        if any_id != Some(true) && stream.config.kind == StreamKind::Stream && stream.retention() == Retention::Limits {
+            match self.append_span(id, Span::whole(block.at, messages), label, if_revision, put, &[]) {
                 Err(Rejection::Full(_)) => {}
                 result => return result,
             }
@@ -52,7 +64,8 @@ impl State {
         let mut total: Option<Appended> = None;
         for (offset, entry) in Entries::new(block.entries) {
             let at = Location { offset: block.at.offset + offset as u32, len: entry.encoded_len() as u32, ..block.at };
-            match (self.append_span(id, Span::whole(at, 1), &label, if_revision, put, entry.id), &mut total) {
+            let message_id = any_id.map_or(&[][..], |_| entry.id);
+            match (self.append_span(id, Span::whole(at, 1), label, if_revision, put, message_id), &mut total) {
                 (first, None) => total = Some(first?),
                 (Ok(_), Some(total)) => total.messages += 1,
                 (Err(_), Some(_)) => break,

@@ -83,6 +83,10 @@ impl State {
             Item::Pull(pull) if !self.has_rules() && pull.consumer.needs_rules() => {
                 Response::Rejected(Breach::Format.into())
             }
+            Item::Pull(pull) if self.named(&pull.consumer.stream).is_ok_and(|stream| stream.sends_jobs_away()) => {
+                Response::Rejected(Rejection::Conflict(format!("the jobs of {} go to the hub", pull.consumer.stream)))
+            }
+            Item::Copy(peer, step) => self.copy(*step, peer, block).unwrap_or_else(Response::Rejected),
             Item::Pull(pull) => match self.pull(&pull) {
                 Ok(selection) => return Outcome::Leased(selection),
                 Err(rejection) => Response::Rejected(rejection),
@@ -106,6 +110,8 @@ impl State {
                     .append(append, Some(&put), peer, block)
                     .map_or_else(Response::Rejected, Response::Appended);
             }
+            Operation::SetCopy { .. } if !self.has_copies() => Err(Breach::Format.into()),
+            Operation::SetCopy { stream, direction } => self.set_copy(&stream, direction),
             Operation::Define(definition) => self.define(*definition),
             Operation::DefineConsumer(consumer, definition) => self.define_consumer(&consumer, *definition),
             Operation::Dismiss(consumer) => self.dismiss(&consumer),

@@ -11,6 +11,9 @@ pub const UNBOUNDED_FORMAT: u8 = 3;
 /// The format of the log from which streams and consumers can have rules.
 pub const RULES_FORMAT: u8 = 4;
 
+/// The format of the log from which streams can be copied across an uplink.
+pub const COPIES_FORMAT: u8 = 5;
+
 /// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
 pub(crate) const STEP: usize = 2_048;
 
@@ -29,6 +32,8 @@ pub(crate) struct Common {
     pub(crate) is_unbounded: bool,
     /// Whether the log has switched to [`RULES_FORMAT`].
     pub(crate) has_rules: bool,
+    /// Whether the log has switched to [`COPIES_FORMAT`].
+    pub(crate) has_copies: bool,
     /// The time of the last batch, in milliseconds since 1970.
     pub(crate) now: u64,
     pub(crate) runs: u64,
@@ -51,6 +56,7 @@ impl Common {
             tables,
             is_unbounded: false,
             has_rules: false,
+            has_copies: false,
             now: 0,
             runs: 0,
             keys: 0,

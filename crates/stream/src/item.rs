@@ -9,7 +9,9 @@
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{Operation, Pull, Sequence};
-use sinew_wire::{DecodeError, PeerId};
+use sinew_wire::{DecodeError, Features, PeerId};
+
+use crate::copy_step::CopyStep;
 
 /// Identifies a client across its reconnects. Clients that share a key differ in `instance`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,6 +43,8 @@ pub enum Item {
     Pull(Pull),
     /// The client has closed, so its responses need not be kept for long.
     Closed(ClientId),
+    /// A change that the uplink with this id makes. It needs format 5 of the log.
+    Copy(PeerId, Box<CopyStep>),
 }
 
 impl Item {
@@ -48,7 +52,15 @@ impl Item {
     pub const fn operation(&self) -> Option<&Operation> {
         match self {
             Self::Write { operation, .. } | Self::Unnumbered(_, operation) => Some(operation),
-            Self::Pull(_) | Self::Closed(_) => None,
+            Self::Pull(_) | Self::Closed(_) | Self::Copy(..) => None,
+        }
+    }
+
+    /// What a replica must support in order to read it, beyond streams.
+    pub fn needs(&self) -> Features {
+        match self {
+            Self::Copy(..) => Features::STREAM_COPIES,
+            _ => self.operation().map(Operation::needs).unwrap_or_default(),
         }
     }
 

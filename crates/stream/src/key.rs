@@ -34,6 +34,8 @@ pub(crate) enum Section {
     Waiting = 0x82,
     /// No other fields, with the batch that added the last erasure as the value.
     LastErasure = 0x83,
+    /// Without an owner: a leaf and its stream, with the birth, id and last copied number of that stream as the value.
+    Positions = 0x84,
 }
 
 /// Fields that sort as their values do.

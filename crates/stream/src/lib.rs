@@ -17,6 +17,8 @@ mod backlog;
 mod clients;
 mod common;
 mod consumer;
+mod copy;
+mod copy_step;
 mod define;
 mod details;
 pub mod erasures;
@@ -48,7 +50,8 @@ mod whole_snapshot;
 mod work;
 
 pub use apply::{Effects, Outcome};
-pub use common::{RULES_FORMAT, UNBOUNDED_FORMAT};
+pub use common::{COPIES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT};
+pub use copy_step::{CopyStep, CopyTarget};
 pub use item::{ClientId, FormatError, Item};
 pub use read::Selection;
 pub use run::{Location, Piece};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, is_reserved, overlaps};
 use sinew_wire::stream::{
-    Breach, ConsumerConfig, DEAD_LETTERS, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit, check_name,
+    Breach, ConsumerConfig, DEAD_LETTERS, Lineage, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit,
+    check_name,
 };
 
 use crate::common::STEP;
@@ -89,7 +90,8 @@ impl State {
 
     fn add(&mut self, config: StreamConfig, patterns: Vec<Pattern>) -> u64 {
         self.last_id += 1;
-        self.attach(Stream::new(self.last_id, config, patterns));
+        let lineage = self.has_copies().then(|| Lineage { born: self.common.now, ..Lineage::default() });
+        self.attach(Stream { lineage, ..Stream::new(self.last_id, config, patterns) });
         self.last_id
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sinew_wire::stream::{Label, Retention, StreamKind, WhenFull};
+use sinew_wire::stream::{CopyDirection, Label, Retention, StreamKind, WhenFull};
 
 use crate::common::Common;
 use crate::consumer::millis;
@@ -10,7 +10,7 @@ use crate::run::{Location, Run, Span};
 use crate::stream::{Key, Stream};
 
 /// A deleted key keeps its marker and its history for this long.
-pub(crate) const MARKER_TTL_MS: u64 = 3_600_000;
+const MARKER_TTL_MS: u64 = 3_600_000;
 
 /// Messages expire in steps of this length, so that they cause few batches in an otherwise idle log.
 const STEP_MS: u64 = 100;
@@ -19,6 +19,11 @@ const STEP_MS: u64 = 100;
 const EXTRA_STEPS: usize = 8;
 
 impl Stream {
+    /// The time to live of a deletion that asks for `ttl_ms`. The hub must learn of it, however long the outage.
+    pub(crate) fn marker_ttl(&self, ttl_ms: u64) -> u64 {
+        if self.ruled.is_none() && self.copy.is_none() { MARKER_TTL_MS } else { ttl_ms }
+    }
+
     /// Numbers and stores messages, and applies retention. Returns the first sequence number.
     pub(crate) fn store(&mut self, span: Span, label: &Arc<Label>, common: &mut Common) -> u64 {
         self.store_at(common.now, span, label, common)
@@ -142,7 +147,8 @@ impl Stream {
             }
             _ => 0,
         };
-        if ttl_ms > 0 {
+        // A mirror gets the hub's marker, under the hub's number.
+        if ttl_ms > 0 && self.direction() != Some(CopyDirection::FromHub) {
             let marker = Arc::new(Label { deleted: true, ttl_ms, ..Label::clone(&run.label) });
             self.store(Span::whole(Location::default(), 1), &marker, common);
         }

@@ -32,6 +32,8 @@ const STREAM_RULES: u8 = 6;
 const CHORE: u8 = 7;
 const TALLY: u8 = 8;
 const UNACKNOWLEDGED: u8 = 9;
+/// This occurs from format 5 on.
+const LINEAGE: u8 = 10;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -73,6 +75,9 @@ impl State {
             let Stream { id, last_seq, trimmed, keys, config, index, sweep, expiries, .. } = stream;
             let numbers = StreamNumbers { id: *id, last_seq: *last_seq, trimmed: *trimmed, keys: *keys };
             put(out, STREAM, &(numbers, config, index, sweep, expiries));
+            if let Some(lineage) = &stream.lineage {
+                put(out, LINEAGE, &(lineage, stream.copy));
+            }
             if let Some(ruled) = &stream.ruled {
                 put(out, STREAM_RULES, ruled);
                 ruled.chores.iter().for_each(|chore| put(out, CHORE, chore));
@@ -164,6 +169,10 @@ impl State {
                     matches!(open.phase, Phase::Leased { .. })
                         .then(|| consumer.open.insert(seq, open, &mut *self.common.tables))?;
                 }
+            }
+            LINEAGE => {
+                let (stream, (lineage, copy)) = (stream?, decode(record)?);
+                (stream.lineage, stream.copy) = (Some(lineage), copy);
             }
             STREAM_RULES => stream?.ruled = Some(decode(record)?),
             CHORE => stream?.ruled.as_mut()?.chores.push_back(decode(record)?),

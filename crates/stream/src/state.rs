@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sinew_topic::{Pattern, PatternTrie};
-use sinew_wire::stream::{Rejection, StreamKind, StreamLimit};
+use sinew_wire::stream::{Lineage, Rejection, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
-use crate::common::{Common, RULES_FORMAT};
+use crate::common::{COPIES_FORMAT, Common, RULES_FORMAT};
 use crate::ids::Ids;
 use crate::stream::Stream;
 use crate::tables::{MemoryTables, Tables};
@@ -15,6 +15,9 @@ use crate::trash::Trash;
 
 /// The bits of a stream id above these hold the time of the last forced recovery.
 const COUNTER_BITS: u32 = 20;
+
+/// A copy that has missed more restores of its source than this starts again, as if the source were new.
+const MAX_RESTORES: usize = 16;
 
 /// All streams of a log, as they are after some batch.
 #[derive(Debug)]
@@ -69,7 +72,10 @@ impl State {
 
     /// Applies all later batches in this format, from `UNBOUNDED_FORMAT` on. Every replica must do so after the same batch.
     pub fn switch_format(&mut self, format: u8) {
-        self.common.has_rules = format >= RULES_FORMAT;
+        (self.common.has_rules, self.common.has_copies) = (format >= RULES_FORMAT, format >= COPIES_FORMAT);
+        for stream in self.streams.values_mut().filter(|_| self.common.has_copies) {
+            stream.lineage.get_or_insert_with(|| Lineage { born: self.common.now, ..Lineage::default() });
+        }
         if !std::mem::replace(&mut self.common.is_unbounded, true) {
             for stream in self.streams.values_mut().filter(|stream| stream.config.kind == StreamKind::Queue) {
                 stream.consumers.values_mut().for_each(|consumer| consumer.set_delayed_aside(stream.last_seq + 1));
@@ -80,6 +86,11 @@ impl State {
     /// Whether the log's format has rules. If not, the leader must propose nothing that needs them.
     pub const fn has_rules(&self) -> bool {
         self.common.has_rules
+    }
+
+    /// Whether the log's format has copies. If not, the leader must propose nothing that needs them.
+    pub const fn has_copies(&self) -> bool {
+        self.common.has_copies
     }
 
     /// Its tables.
@@ -138,7 +149,11 @@ impl State {
         let renewed: BTreeMap<u64, u64> = self.streams.keys().copied().zip(self.last_id + 1..).collect();
         self.last_id += renewed.len() as u64;
         for (&old, &id) in &renewed {
-            let stream = Stream { id, ..self.detach(old) };
+            let mut stream = Stream { id, ..self.detach(old) };
+            if let Some(Lineage { restores, .. }) = &mut stream.lineage {
+                restores.drain(..restores.len().saturating_sub(MAX_RESTORES - 1));
+                restores.push((old, stream.last_seq));
+            }
             self.attach(stream);
         }
         self.reschedule();

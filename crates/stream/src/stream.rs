@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use sinew_topic::Pattern;
-use sinew_wire::stream::{MAX_PATTERNS, Rejection, Start, StreamConfig, StreamInfo, StreamRules};
+use sinew_wire::stream::{
+    CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Start, StreamConfig, StreamInfo, StreamKind,
+    StreamRules,
+};
 
 use crate::common::Common;
 use crate::consumer::Consumer;
@@ -59,6 +62,9 @@ pub(crate) struct Stream {
     pub(crate) expiries: Pairs,
     pub(crate) consumers: BTreeMap<String, Consumer>,
     pub(crate) ruled: Option<Box<Ruled>>,
+    /// Every stream has one from format 5 of the log on.
+    pub(crate) lineage: Option<Lineage>,
+    pub(crate) copy: Option<CopyState>,
     /// The deadline under which this stream is listed in `State::timers`, if any.
     pub(crate) due: Option<u64>,
 }
@@ -76,6 +82,8 @@ impl Stream {
             expiries: Pairs::new(Section::Expiries, id),
             consumers: BTreeMap::new(),
             ruled: None,
+            lineage: None,
+            copy: None,
             due: None,
             config,
         }
@@ -91,6 +99,23 @@ impl Stream {
 
     pub(crate) fn rules(&self) -> Option<&StreamRules> {
         self.ruled.as_ref().map(|ruled| &ruled.rules)
+    }
+
+    pub(crate) fn direction(&self) -> Option<CopyDirection> {
+        self.copy.map(|copy| copy.direction)
+    }
+
+    pub(crate) fn sends_jobs_away(&self) -> bool {
+        self.config.kind == StreamKind::Queue && self.copy.is_some()
+    }
+
+    pub(crate) fn check_writable(&self) -> Result<(), Rejection> {
+        match self.direction() {
+            Some(CopyDirection::FromHub) => {
+                Err(Rejection::Conflict(format!("{} is a copy: write to it in the hub", self.config.name)))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn seq_of(&self, start: Start, tables: &dyn Tables) -> u64 {

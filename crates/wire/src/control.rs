@@ -76,7 +76,7 @@ pub enum Control {
     Lagged {
         /// The client's number for it.
         subscription: u32,
-        /// The number of dropped messages.
+        /// The number of dropped messages. See [`Features::UNCOUNTED_GAPS`] for 0.
         missed: u64,
     },
     /// Client to node: asks for [`Control::Settled`] once all other nodes know the client's subscriptions.
@@ -362,6 +362,12 @@ impl Features {
     /// Supports streams and consumers with rules.
     pub const STREAM_RULES: Self = Self(1 << 12);
 
+    /// Supports streams that are copied across an uplink.
+    pub const STREAM_COPIES: Self = Self(1 << 13);
+
+    /// Reads a count of 0 in [`Control::Lagged`] or [`crate::MeshControl::MissedBy`] as a gap of unknown size.
+    pub const UNCOUNTED_GAPS: Self = Self(1 << 14);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
@@ -391,6 +397,8 @@ impl Features {
         .with(Self::STREAMS)
         .with(Self::STREAM_TOPICS)
         .with(Self::STREAM_RULES)
+        .with(Self::STREAM_COPIES)
+        .with(Self::UNCOUNTED_GAPS)
         .with(Self::LARGE_HEADERS)
         .with(Self::LARGE_PAYLOADS)
         .with(Self::BEHIND)

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    ConsumerInfo, List, Operation, Rejection, Request, Response, StreamConfig, StreamDetails, StreamInfo, StreamKind,
-    check_name,
+    ConsumerInfo, CopyDirection, CopyInfo, List, Operation, Rejection, Request, Response, StreamConfig, StreamDetails,
+    StreamInfo, StreamKind, check_name,
 };
 
 use super::error::StreamError;
@@ -111,6 +111,24 @@ impl Client {
             Request::ConsumerDetails { stream: name.to_owned(), name: Some(String::new()), after: String::new() };
         match self.shared().ask(&request).await? {
             (Response::ConsumerDetails(stream, ..), _) => Ok(*stream),
+            _ => Err(StreamError::Protocol),
+        }
+    }
+
+    /// Starts copying a stream, bucket or queue across the realm's uplink, or with `None` ends that. It needs the
+    /// permission to manage the stream and `$store`.
+    ///
+    /// # Errors
+    /// [`Rejection::Conflict`] if a queue, or a stream that has had messages, is to be filled from the hub.
+    pub async fn copy_stream(&self, name: &str, direction: Option<CopyDirection>) -> Result<(), StreamError> {
+        self.shared().execute(Operation::SetCopy { stream: name.to_owned(), direction }).await
+    }
+
+    /// A stream with the state of its copy.
+    #[doc(hidden)]
+    pub async fn copy_info(&self, name: &str) -> Result<Option<CopyInfo>, StreamError> {
+        match self.shared().ask(&Request::Copies(List { name: Some(name.to_owned()), ..List::default() })).await? {
+            (Response::Copies(mut copies, _), _) => Ok(copies.pop()),
             _ => Err(StreamError::Protocol),
         }
     }

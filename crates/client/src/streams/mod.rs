@@ -47,8 +47,8 @@ pub use queue::{Push, Queue};
 pub use reader::{ReadEvent, Reader};
 pub use receipt::{Confirmation, Receipt, Stored};
 pub use sinew_wire::stream::{
-    ConsumerConfig, ConsumerInfo, DEAD_LETTERS, Rejection, Start, StreamConfig, StreamInfo, StreamKind, StreamLimit,
-    TopicInfo, WhenFull,
+    ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, Rejection, Start, StreamConfig, StreamInfo, StreamKind,
+    StreamLimit, TopicInfo, WhenFull,
 };
 pub use stream::Stream;
 pub use worker::{Consumer, Delivery, Worker};

@@ -85,14 +85,15 @@ impl Hub {
     }
 
     fn start_demand_task(self: &Arc<Self>) {
-        if !self.followers.has_task.swap(true, Ordering::SeqCst) {
-            tokio::spawn(run(Arc::downgrade(self), Arc::clone(&self.followers.changed)));
+        if self.followers.for_demand.start() {
+            tokio::spawn(run(Arc::downgrade(self), Arc::clone(&self.followers.for_demand.changed)));
         }
     }
 
     async fn advise_changed(&self) {
         let mut turn = TimeSlice::begin();
-        for pattern in self.followers.take_changes() {
+        let touched = self.followers.for_demand.take();
+        for pattern in touched.map_or_else(|| vec![None], |patterns| patterns.into_iter().map(Some).collect()) {
             for topic in self.followers.matching(pattern.as_ref()) {
                 if let Some(followed) = self.followers.topics.lock().get_mut(&topic) {
                     self.advise(&topic, followed);
@@ -121,7 +122,7 @@ async fn run(hub: Weak<Hub>, changed: Arc<Notify>) {
             let factor = load_factor.sample(load(&pubsub), now);
             let is_stale = hub.shared.demand_stale.swap(false, Ordering::Acquire);
             if hub.load_factor.swap(factor, Ordering::Relaxed) != factor || is_stale {
-                hub.followers.touch_all();
+                hub.followers.for_demand.touch_all();
             }
         }
         hub.advise_changed().await;

@@ -3,28 +3,21 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use hashbrown::HashSet;
 use parking_lot::Mutex;
 use sinew_core::Advice;
 use sinew_topic::{Pattern, Topic};
-use tokio::sync::Notify;
 
+use super::touched::Touched;
 use crate::subscription::Subscription;
-
-/// With more changed patterns than this, the demand of all topics is recomputed.
-const MAX_CHANGED: usize = 16_384;
 
 /// The node's limit on subscriptions bounds this table.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
     /// Sorted, to find the topics under a pattern's literal prefix. Locked before a shard.
     pub(super) topics: Mutex<BTreeMap<Topic, Followed>>,
-    changes: Mutex<Changes>,
-    pub(super) changed: Arc<Notify>,
-    /// Whether the task that takes the changes was started.
-    pub(super) has_task: AtomicBool,
+    pub(super) for_demand: Touched,
+    pub(crate) for_far_sides: Touched,
 }
 
 #[derive(Debug, Default)]
@@ -33,12 +26,6 @@ pub(super) struct Followed {
     /// The last advice, and its sequence number.
     pub(super) advice: Option<Advice>,
     pub(super) seq: u64,
-}
-
-#[derive(Debug, Default)]
-struct Changes {
-    patterns: HashSet<Pattern>,
-    all: bool,
 }
 
 impl Followers {
@@ -53,25 +40,13 @@ impl Followers {
 
     /// Notes that the demand for the topics of a pattern may have changed.
     pub(crate) fn touch(&self, pattern: &Pattern) {
-        if self.has_task.load(Ordering::SeqCst) {
-            let mut changes = self.changes.lock();
-            changes.all |= changes.patterns.len() >= MAX_CHANGED;
-            if !changes.all {
-                changes.patterns.insert(pattern.clone());
-            }
-            self.changed.notify_one();
-        }
+        self.for_demand.touch(pattern);
+        self.for_far_sides.touch(pattern);
     }
 
     pub(crate) fn touch_all(&self) {
-        self.changes.lock().all = true;
-        self.changed.notify_one();
-    }
-
-    /// Takes the touched patterns. `None` stands for all topics.
-    pub(super) fn take_changes(&self) -> Vec<Option<Pattern>> {
-        let Changes { patterns, all } = std::mem::take(&mut *self.changes.lock());
-        if all { vec![None] } else { patterns.into_iter().map(Some).collect() }
+        self.for_demand.touch_all();
+        self.for_far_sides.touch_all();
     }
 
     /// The followed topics that a change concerns.

@@ -11,4 +11,5 @@ pub(crate) mod followers;
 mod load;
 pub(crate) mod throttle;
 pub(crate) mod timers;
+pub(crate) mod touched;
 pub(crate) mod upstream;

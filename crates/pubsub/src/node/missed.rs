@@ -21,10 +21,13 @@ const MAX_LISTENERS: usize = 131_072;
 pub(crate) struct MissedCounts {
     listeners: HashMap<(Listener, u64), u64>,
     topics: HashMap<TopicKey, u64>,
+    /// The listeners that have a gap of unknown size. Each counts 0.
+    uncounted: HashMap<(Listener, u64), u64>,
     /// Messages counted without a listener or topic.
     unattributed: u64,
     /// The node needs counts by topic.
     by_topic: bool,
+    takes_uncounted: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -37,6 +40,7 @@ struct TopicKey {
 impl MissedCounts {
     pub(crate) fn set_features(&mut self, features: Features) {
         self.by_topic = !features.contains(Features::MISSED_BY);
+        self.takes_uncounted = features.contains(Features::UNCOUNTED_GAPS);
     }
 
     pub(crate) fn add(&mut self, topic: &Topic, messages: u64, to: &Recipients) {
@@ -49,15 +53,24 @@ impl MissedCounts {
         }
     }
 
+    /// Counts messages whose topics are unknown, and with `None` their number too.
+    pub(crate) fn add_for(&mut self, listener: Listener, known: u64, messages: Option<u64>) {
+        let table = if messages.is_some() { &mut self.listeners } else { &mut self.uncounted };
+        self.unattributed += count(table, MAX_LISTENERS, (listener, known), messages.unwrap_or(0));
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.listeners.is_empty() && self.topics.is_empty() && self.unattributed == 0
+        self.listeners.is_empty() && self.uncounted.is_empty() && self.topics.is_empty() && self.unattributed == 0
     }
 
     /// Removes up to `max` counts from each table and returns them as frames.
     pub(crate) fn take(&mut self, max: usize) -> Vec<MeshControl> {
         let mut frames = Vec::new();
         let by_topic = self.by_topic;
-        for ((Listener { pattern, group }, known), messages) in take_some(&mut self.listeners, max) {
+        let uncounted = take_some(&mut self.uncounted, max).into_iter().filter(|_| self.takes_uncounted);
+        for ((Listener { pattern, group }, known), messages) in
+            take_some(&mut self.listeners, max).into_iter().chain(uncounted)
+        {
             if !by_topic {
                 let (pattern, group) = (pattern.as_str().to_owned(), group.map(|group| (*group).to_owned()));
                 frames.push(MeshControl::MissedBy { pattern, group, messages, known });

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use super::Remote;
 use crate::node_queue::Forwarded;
-use crate::reach::Recipients;
+use crate::reach::{Listener, Recipients};
 use crate::run::Slice;
 use crate::subscriber::Load;
 
@@ -83,6 +83,14 @@ impl Remote {
         state.dropped += messages;
         self.shared.count_dropped(topic, DropReason::NodeAway, messages * to.expected());
         state.missed.add(topic, messages, to);
+    }
+
+    /// Passes on that another realm has dropped messages for a listener on the node.
+    pub(crate) fn missed_beyond(self: &Arc<Self>, listener: Listener, messages: Option<u64>) {
+        let known = self.no_recipients().known;
+        let mut state = self.state.lock();
+        state.missed.add_for(listener, known, messages);
+        self.after_push(state);
     }
 
     /// Counts the direct deliveries of a queued run as lost with the node.

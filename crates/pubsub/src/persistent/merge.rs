@@ -76,7 +76,7 @@ impl Hub {
         Ok(())
     }
 
-    fn merge(&self, topic: &Topic, value: &Value, source: Source, now: Instant) {
+    pub(crate) fn merge(&self, topic: &Topic, value: &Value, source: Source, now: Instant) {
         let LockedRoute { route, mut state, .. } = self.find(topic);
         if self.store(value, source, &mut state, now) && source != Source::CopyBeforeMessage {
             // These subscriptions began with an older value, and the publisher's node could not send them the message.

@@ -14,10 +14,11 @@ use super::merge::{COPY_ALONE, COPY_BEFORE_MESSAGE};
 use super::table::Allowance;
 use crate::client::ClientState;
 use crate::hub::Hub;
+use crate::node::Remote;
 use crate::node_queue::Forwarded;
 use crate::reach::Recipients;
 use crate::retained::value::{Value, wall_clock};
-use crate::route::Route;
+use crate::route::{Route, RouteNode};
 use crate::run::{Origin, Run, Slice};
 use crate::shard::ShardState;
 
@@ -48,7 +49,8 @@ impl Hub {
         }
         if state.persistent.put(&value, last.as_ref(), Allowance::Limit) {
             state.retained.remove(value.key());
-            self.replicate(&value, route, now);
+            let is_for = |to: &RouteNode, node: &Arc<Remote>| to.direct.is_some() && Arc::ptr_eq(&to.remote, node);
+            self.replicate(&value, |node| route.remotes.iter().any(|to| is_for(to, node)), now);
         } else if from_sdk {
             // The SDK promises that the newest value is always kept, so it becomes a local one.
             if replaces {
@@ -60,12 +62,12 @@ impl Hub {
         }
     }
 
-    fn replicate(&self, value: &Value, route: &Route, now: Instant) {
+    /// Copies a value to the other nodes, some of which also get the message that has set it.
+    pub(crate) fn replicate(&self, value: &Value, gets_message: impl Fn(&Arc<Remote>) -> bool, now: Instant) {
         let replicas = self.persistence.replicas.read();
         let mut copies = [(COPY_ALONE, None), (COPY_BEFORE_MESSAGE, None)];
         for replica in replicas.iter() {
-            let follows = route.remotes.iter().any(|to| to.direct.is_some() && Arc::ptr_eq(&to.remote, replica));
-            let (topic, copy) = &mut copies[usize::from(follows)];
+            let (topic, copy) = &mut copies[usize::from(gets_message(replica))];
             if let Some(copy) = copy.get_or_insert_with(|| self.wrap(value, topic, now)) {
                 replica.push(Forwarded::clone(copy));
             }

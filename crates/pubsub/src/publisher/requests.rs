@@ -50,7 +50,7 @@ impl Publisher {
         Some(Arc::new(Route::to_node(address.clone(), remote, others, self.hub.workers.len())))
     }
 
-    fn matching(&self, address: &Topic) -> Matched {
+    pub(super) fn matching(&self, address: &Topic) -> Matched {
         self.hub.shards[self.hub.shard_index(address.as_str())].matching(address)
     }
 

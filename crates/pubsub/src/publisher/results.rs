@@ -44,7 +44,9 @@ impl Publisher {
         };
         let slot = ResultSlot::take(&self.acks_open, self.hub.shared.config.max_open_acks);
         let is_full = slot.is_none();
-        let ack = Ack::new(wants, reply, slot, deadline, run.first_seq, run.messages);
+        // The publishers of a far side share one queue of results, so their sequence numbers may repeat.
+        let number = if self.part.is_some() { token } else { run.first_seq };
+        let ack = Ack::new(wants, reply, slot, deadline, number, run.messages);
         let is_client = matches!(self.sender, Sender::Client(_));
         let (limit, refusal) = if is_client && wants == Wants::Confirmed && run.memory.is_none() {
             (Limit::QueueMemory, RefusedRun::QueueMemory)

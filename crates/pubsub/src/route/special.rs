@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use sinew_topic::Topic;
 
-use super::{Interested, Matched, Route};
+use super::{Interested, Matched, Part, Route, are_joined};
 use crate::client::ClientState;
 use crate::node::Remote;
 use crate::reach::NodeInterest;
@@ -23,13 +23,47 @@ impl Route {
         let is_echo = |local: &Arc<Subscription>| local.spec.no_local && Arc::ptr_eq(&local.client, client);
         let mut matched = matched.local.iter().any(is_echo).then(|| matched.clone())?;
         matched.local.retain(|local| !is_echo(local));
+        Some(self.rebuild(matched))
+    }
+
+    /// The route to one part of the subscribers other than `client`, if it differs. `matched` finds them again.
+    pub(crate) fn only(
+        &self,
+        part: &Part,
+        client: &Arc<ClientState>,
+        matched: impl Fn() -> Matched,
+    ) -> Option<Arc<Self>> {
+        let is_meant = |group: Option<&str>| match (part, group) {
+            (Part::Group(meant), Some(group)) => **meant == *group || are_joined(meant, group),
+            (part, group) => matches!(part, Part::Direct) && group.is_none(),
+        };
+        let has_direct = self.matched() > self.groups.len() as u64;
+        if self.groups.iter().all(|group| is_meant(Some(&group.name))) && (is_meant(None) || !has_direct) {
+            return None;
+        }
+        let mut matched = matched();
+        matched
+            .local
+            .retain(|local| is_meant(local.group().map(|name| &**name)) && !Arc::ptr_eq(&local.client, client));
+        matched.unstored.take_if(|_| !is_meant(None));
+        for other in &mut matched.remote {
+            let interest = Arc::make_mut(&mut other.interest);
+            interest.groups.retain(|(name, _)| is_meant(Some(name)));
+            if !is_meant(None) {
+                (interest.direct, interest.blocking) = (0, 0);
+            }
+        }
+        Some(self.rebuild(matched))
+    }
+
+    fn rebuild(&self, matched: Matched) -> Arc<Self> {
         let (shard, workers, counts) = (Arc::clone(&self.shard), self.starts.len() - 1, Arc::clone(&self.counts));
         let route = Self::new(self.topic.clone(), shard, matched, workers, counts);
         // A publisher that alternates between topics gets a new route each time, and must not always start with the
         // same member.
         let turn = self.counts.published.load(Ordering::Relaxed) as usize;
         route.groups.iter().for_each(|group| group.set_turn(turn));
-        Some(Arc::new(Self { generation: self.generation, with_echo: None, ..route }))
+        Arc::new(Self { generation: self.generation, with_echo: None, ..route })
     }
 
     /// The route of a reply to the node of its requester, if that is known, and to `matched`. It is never current.

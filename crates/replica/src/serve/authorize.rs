@@ -27,7 +27,9 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
         Request::Scan(scan) => check_patterns(permit, &scan.scope.topics, false),
         Request::Pull(pull) => check_consumer(permit, &pull.consumer),
         Request::Get { topic, .. } => check_topic(permit, Verb::Subscribe, topic),
-        Request::List(list) | Request::StreamDetails { list, .. } => list.name.as_deref().map_or(Ok(()), check_name),
+        Request::List(list) | Request::StreamDetails { list, .. } | Request::Copies(list) => {
+            list.name.as_deref().map_or(Ok(()), check_name)
+        }
         Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
         Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => check_manage(permit, stream),
         // Replicas belong to the whole realm.
@@ -54,6 +56,10 @@ pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<
         }
         Operation::Dismiss(consumer) | Operation::Return { consumer, .. } => check_consumer(permit, consumer),
         Operation::Create(config) | Operation::Update(config) => check_config(permit, config),
+        // A copy sends the stream's messages out of the realm, or fills it with those of another.
+        Operation::SetCopy { stream, .. } => {
+            check_manage(permit, stream).and_then(|()| permit.check(Verb::Manage, STORE).map_err(denied))
+        }
         Operation::Remove(stream) => check_manage(permit, stream),
         Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),
         Operation::Purge(purge) | Operation::Clear(purge) => check_purge(permit, &purge.scope),
@@ -118,7 +124,7 @@ fn check_config(permit: &Permit, config: &StreamConfig) -> Result<(), Rejection>
     Ok(())
 }
 
-fn check_topic(permit: &Permit, verb: Verb, topic: &str) -> Result<(), Rejection> {
+pub(super) fn check_topic(permit: &Permit, verb: Verb, topic: &str) -> Result<(), Rejection> {
     validate_topic(topic).map_err(|error| Rejection::Invalid(format!("invalid topic: {error}")))?;
     permit.check(verb, topic).map_err(denied)
 }
@@ -176,6 +182,9 @@ pub(super) fn filter_answer(
         }
         (Response::Streams(streams, _), Request::List(list)) => {
             filter_streams(permit, list, streams, |stream| &stream.config)?
+        }
+        (Response::Copies(copies, _), Request::Copies(list)) => {
+            filter_streams(permit, list, copies, |copy| &copy.stream.config)?;
         }
         (Response::StreamDetails(streams, _), Request::StreamDetails { list, .. }) => {
             filter_streams(permit, list, streams, |stream| &stream.config)?;

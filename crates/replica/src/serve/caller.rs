@@ -125,7 +125,7 @@ impl Caller {
     }
 }
 
-fn accepted(response: Response) -> Result<Response, Rejection> {
+pub(super) fn accepted(response: Response) -> Result<Response, Rejection> {
     match response {
         Response::Rejected(rejection) | Response::NotExecuted(rejection) => Err(rejection),
         response => Ok(response),

@@ -1,16 +1,18 @@
 //! Executes errands on this node's replica, for its own clients and for other nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::future::join_all;
 use serde::Serialize;
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome};
+use sinew_wire::Features;
 use sinew_wire::stream::{self, Breach, Operation, Response};
 use tokio::sync::mpsc;
 
 use super::capture::{Capture, Settle};
-use super::catalogs::Catalogs;
 use super::errand::{Answer, Errand, Reply};
 use super::local::Local;
 use super::pull::Pulls;
@@ -18,6 +20,14 @@ use crate::channel::Channel;
 
 /// Open errands of one node to another. Further ones are declined, and their clients repeat them.
 pub(super) const MAX_CHANNEL_ERRANDS: usize = 65_536;
+
+/// The roll calls before a change of the streams is answered. Without the first, a JetStream publish on a new stream could
+/// reach a node that takes it for an ordinary request. Without the second, a message could cross an uplink twice.
+pub(super) const RELOAD_CATALOG: &str = "$store.reload";
+pub(super) const RELOAD_COPIES: &str = "$store.recheck";
+
+/// A failed node delays a change by this much.
+const RELOAD_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn channel_message(id: u64, head: &impl Serialize, entries: &[u8]) -> Bytes {
     let mut message = BytesMut::new();
@@ -30,14 +40,13 @@ pub(super) struct Executor {
     pub(super) local: Arc<Local>,
     pulls: Arc<Pulls>,
     capture: Capture,
-    pub(super) catalogs: Catalogs,
+    pubsub: PubSub,
     mesh: Option<Box<dyn Settle>>,
 }
 
 impl Executor {
     pub(super) fn new(local: Arc<Local>, pubsub: PubSub, mesh: Option<Box<dyn Settle>>) -> Self {
-        let catalogs = Catalogs::new(&pubsub, local.log.node());
-        Self { capture: Capture::new(Arc::clone(&local), pubsub), catalogs, local, pulls: Arc::default(), mesh }
+        Self { capture: Capture::new(Arc::clone(&local), pubsub.clone()), pubsub, local, pulls: Arc::default(), mesh }
     }
 
     pub(super) async fn settle(&self) {
@@ -71,13 +80,19 @@ impl Executor {
             Errand::Propose(item) => item,
         };
         match item.operation() {
+            _ if item.needs() == Features::STREAM_COPIES
+                && self.local.is_leading()
+                && !self.local.state.read().has_copies() =>
+            {
+                return reply.send(Response::NotExecuted(Breach::Format.into()));
+            }
             // A replica of an earlier release would stop at it.
             Some(operation)
                 if operation.needs_rules() && self.local.is_leading() && !self.local.state.read().has_rules() =>
             {
                 return reply.send(Response::NotExecuted(Breach::Format.into()));
             }
-            Some(Operation::Create(_) | Operation::Update(_) | Operation::Define(_)) => {
+            Some(Operation::Create(_) | Operation::Update(_) | Operation::Define(_) | Operation::SetCopy { .. }) => {
                 return self.change_topics(&item, reply);
             }
             Some(Operation::Release { consumer, worker, .. }) => self.pulls.cancel(consumer, *worker),
@@ -98,11 +113,9 @@ impl Executor {
             let Ok(Outcome::Response(response)) = outcome?.await else { return Ok(Response::Interrupted.into()) };
             this.capture.resubscribe();
             if response == Response::Done {
-                let round = this.catalogs.round();
+                let calls = [RELOAD_CATALOG, RELOAD_COPIES].map(|topic| this.pubsub.roll_call(topic));
                 this.settle().await;
-                if let Some(round) = round {
-                    round.run().await;
-                }
+                join_all(calls.into_iter().flatten().map(|call| call.run(RELOAD_TIME))).await;
             }
             Ok(response.into())
         });

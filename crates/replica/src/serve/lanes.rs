@@ -5,7 +5,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
-use sinew_stream::{ClientId, Item};
+use sinew_stream::{ClientId, CopyStep, Item};
 use sinew_topic::is_reserved;
 use sinew_wire::PeerId;
 use sinew_wire::stream::Operation;
@@ -43,6 +43,7 @@ pub(super) fn turn_of(item: &Item) -> Turn {
             Source::Client(*peer, *instance).lane()
         }
         Item::Unnumbered(peer, _) => released.unwrap_or_else(|| Source::Caller(*peer).lane()),
+        Item::Copy(peer, _) => Source::Caller(*peer).lane(),
         Item::Pull(pull) => Source::Worker(pull.worker).lane(),
     };
     Turn { lane, after: released, entries: entries_of(item) }
@@ -52,6 +53,10 @@ pub(super) fn entries_of(item: &Item) -> usize {
     let length = |first: u64, last: u64| last.saturating_sub(first).saturating_add(1);
     let entries = match (item, item.operation()) {
         (Item::Pull(pull), _) => pull.max.into(),
+        (Item::Copy(_, step), _) => match &**step {
+            CopyStep::Store { runs, .. } => runs.len() as u64,
+            _ => 1,
+        },
         // Buckets and queues, whose topics are reserved, index each message. Other streams index a run as one.
         (_, Some(Operation::Append(append))) if append.any_id || is_reserved(&append.topic) => append.messages.into(),
         (_, Some(Operation::Ack { ranges, .. })) => {

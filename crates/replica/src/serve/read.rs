@@ -22,6 +22,7 @@ pub(super) const fn may_be_stale(request: &Request) -> bool {
         Request::Fetch(_)
             | Request::Get { stale: true, .. }
             | Request::List(List { stale: true, .. })
+            | Request::Copies(List { stale: true, .. })
             | Request::Scan(Scan { wait_ms: 1.., .. })
     )
 }
@@ -36,6 +37,7 @@ impl Local {
             Request::Fetch(fetch) => self.fetch(fetch).await,
             Request::Get { topic, .. } => self.get(&topic).await,
             Request::List(list) => self.state.read().list(&list).map(Answer::from),
+            Request::Copies(list) => self.state.read().copies(&list).map(Answer::from),
             Request::Consumers { stream, after } => self.state.read().list_consumers(&stream, &after).map(Answer::from),
             Request::Select(scope, which) => Ok(self.load(self.checked(|state| state.select(&scope, &which))?).await?),
             Request::Topics(scope, query) => self.checked(|state| state.topics(&scope, &query)).map(Answer::from),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_stream::Item;
-use sinew_wire::stream::{self, Operation, Rejection, Response};
+use sinew_wire::stream::{self, Rejection, Response};
 use sinew_wire::{Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -95,7 +95,7 @@ fn defer(local: &Local, reply: Reply) {
 fn needed_by(errand: &Errand) -> Features {
     match errand {
         Errand::Read(request) => request.needs(),
-        Errand::Propose(item) => item.operation().map(Operation::needs).unwrap_or_default(),
+        Errand::Propose(item) => item.needs(),
         Errand::Take(..) | Errand::Catalog { .. } => Features::STREAM_RULES,
     }
 }

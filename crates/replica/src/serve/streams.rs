@@ -8,7 +8,7 @@ use sinew_access::Permit;
 use sinew_connection::Outgoing;
 use sinew_core::Budget;
 use sinew_observe::Readings;
-use sinew_pubsub::{Origin, PubSub};
+use sinew_pubsub::{Attendance, Origin, PubSub};
 use sinew_store::Tables;
 use sinew_stream::{ClientId, State};
 use sinew_wire::PeerId;
@@ -21,7 +21,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::caller::Caller;
 use super::capture::Settle;
 use super::errand::Errand;
-use super::execute::Executor;
+use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
 use super::metrics::{consumer_lag, table_limits, table_sizes};
 use super::route::Router;
@@ -93,10 +93,21 @@ impl Streams {
         &self,
         reload: R,
     ) -> impl Future<Output = ()> + use<R, F> {
-        let executor = Arc::clone(&self.context.router.executor);
-        let requests = executor.catalogs.join();
-        executor.settle().await;
-        async move { executor.catalogs.answer(requests, reload).await }
+        self.attend(RELOAD_CATALOG).await.answer(reload)
+    }
+
+    /// Like [`Streams::on_catalog_change`], for the node's one list of the streams that are copied.
+    pub async fn on_copies_change<R: Fn() -> F, F: Future<Output = ()>>(
+        &self,
+        reload: R,
+    ) -> impl Future<Output = ()> + use<R, F> {
+        self.attend(RELOAD_COPIES).await.answer(reload)
+    }
+
+    async fn attend(&self, topic: &'static str) -> Attendance {
+        let attendance = self.context.pubsub.attend(topic);
+        self.context.router.executor.settle().await;
+        attendance
     }
 
     /// Signals when this node learns of other streams, or of another leader.

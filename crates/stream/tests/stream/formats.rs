@@ -64,7 +64,7 @@ fn unknown_versions_and_truncated_snapshots_are_refused() {
 
 #[test]
 fn no_changed_byte_causes_a_panic() {
-    for original in [stored("batch-1"), stored("snapshot-1"), stored("batch-4")] {
+    for original in [stored("batch-1"), stored("snapshot-1"), stored("batch-4"), stored("batch-5")] {
         for at in 0..original.len() {
             let mut changed = original.clone();
             changed[at] ^= [0xff, 1, 2][at % 3];

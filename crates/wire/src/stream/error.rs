@@ -74,6 +74,7 @@ impl Rejection {
     pub fn lacks(node: &str, feature: crate::Features) -> Self {
         let what = match feature {
             crate::Features::STREAM_TOPICS => "to get single messages, list topics or purge",
+            crate::Features::STREAM_COPIES => "to copy streams across an uplink",
             _ => "for JetStream, objects, long names or over 16 patterns",
         };
         Self::Store(format!("{node} is too old {what}: upgrade it"))

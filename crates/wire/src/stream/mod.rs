@@ -10,6 +10,7 @@
 //! Most of these types are also stored in the log. Never change their fields, and add variants only at the end.
 
 mod config;
+mod copy;
 mod details;
 mod error;
 mod instances;
@@ -22,6 +23,7 @@ pub use config::{
     ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, MAX_PATTERNS, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull,
     check_name, requeue_id,
 };
+pub use copy::{Copied, CopiedRun, CopyDirection, CopyInfo, CopyState, Lineage, Position};
 pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, Start, StreamConfig, is_wide};
+use super::copy::CopyDirection;
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
 use crate::Features;
 
@@ -67,6 +68,8 @@ pub enum Request {
     },
     /// Reads messages in order, and counts those that follow.
     Scan(Scan),
+    /// Lists the streams that are copied across the uplink, or describes the one that is named.
+    Copies(List),
 }
 
 impl Request {
@@ -76,6 +79,7 @@ impl Request {
             Self::Write(_, operation) => operation.needs(),
             Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
             Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
+            Self::Copies(_) => Features::STREAM_COPIES,
             _ => Features::default(),
         }
     }
@@ -241,6 +245,13 @@ pub enum Operation {
         /// Their sequence numbers, in the order of delivery.
         seqs: Vec<u64>,
     },
+    /// Starts or ends copying a stream across the realm's uplink. It needs format 5 of the log.
+    SetCopy {
+        /// The stream's name.
+        stream: String,
+        /// Which way; `None` to end it.
+        direction: Option<CopyDirection>,
+    },
 }
 
 impl Operation {
@@ -255,6 +266,7 @@ impl Operation {
     /// What a node must support in order to read it, beyond streams.
     pub fn needs(&self) -> Features {
         match self {
+            Self::SetCopy { .. } => Features::STREAM_COPIES,
             _ if self.needs_rules() => Features::STREAM_RULES,
             Self::Purge(_) => Features::STREAM_TOPICS,
             _ => Features::default(),
@@ -275,7 +287,8 @@ impl Operation {
             | Self::Clear(_)
             | Self::DefineConsumer(..)
             | Self::Dismiss(_)
-            | Self::Return { .. } => true,
+            | Self::Return { .. }
+            | Self::SetCopy { .. } => true,
         }
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, StreamConfig};
+use super::copy::{Copied, CopyInfo};
 use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
 use crate::PeerId;
@@ -45,6 +46,10 @@ pub enum Response {
     Counted(Page, Counts),
     /// Only nodes ask for this.
     Catalog(CatalogPage),
+    /// Streams that are copied, and the name to continue after if there are more.
+    Copies(Vec<CopyInfo>, Option<String>),
+    /// Only nodes ask for this.
+    Copied(Box<Copied>),
 }
 
 /// The stored messages of one topic.

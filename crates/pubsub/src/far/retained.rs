@@ -1,0 +1,53 @@
+//! The persistent values that cross to another realm.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use sinew_access::Verb;
+use sinew_topic::{Pattern, Topic};
+use sinew_wire::retained::{Record, Stamp};
+
+use super::FarSide;
+use crate::hub::PubSub;
+use crate::persistent::merge::Source;
+use crate::retained::value::{Value, wall_clock};
+
+impl PubSub {
+    /// The records of the persistent values and remembered deletions that match, read as the iterator advances.
+    pub fn retained_on(&self, pattern: &Pattern) -> impl Iterator<Item = Bytes> + Send + use<> {
+        let shards = self.0.shards_of(pattern).iter();
+        let walks: Vec<_> = shards.map(|shard| shard.state.lock().persistent.values.walk_for(pattern)).collect();
+        let pattern = pattern.clone();
+        let values = walks.into_iter().flat_map(move |walk| {
+            let pattern = pattern.clone();
+            walk.select(move |value| pattern.matches(value.topic()))
+        });
+        values.map(|value| Bytes::copy_from_slice(value.encoded()))
+    }
+}
+
+impl FarSide {
+    /// Stores a value of the other realm on all nodes of this one, under this end's id.
+    ///
+    /// If it `always_wins`, clocks don't matter. If it `is_news`, it also goes to the subscriptions that asked for
+    /// retained values. Otherwise they get the message that has set it.
+    pub fn adopt(&self, record: &Record<'_>, always_wins: bool, is_news: bool, now: Instant) {
+        let (hub, node) = (&self.pubsub.0, self.pubsub.node());
+        let Some(topic) = Topic::parse(record.topic).ok().filter(|_| !sinew_topic::is_read_only(record.topic)) else {
+            return;
+        };
+        let last =
+            hub.shards[hub.shard_index(record.topic)].state.lock().persistent.values.get(record.topic.as_bytes());
+        let earliest = last.as_ref().map_or(0, |last| last.stamp().time.saturating_add(1));
+        let time = if always_wins { wall_clock().max(earliest) } else { record.stamp.time };
+        let value = Value::from_record(&Record { stamp: Stamp { time, node }, publisher: self.key, ..*record }, now);
+        let is_same = match last.filter(|last| !last.is_deletion()) {
+            Some(last) => (last.record().entry, last.record().expires) == (record.entry, record.expires),
+            None => value.is_deletion(),
+        };
+        if !is_same && time >= earliest && self.queue.client().permit.check(Verb::Publish, record.topic).is_ok() {
+            hub.merge(&topic, &value, if is_news { Source::CopyAlone } else { Source::CopyBeforeMessage }, now);
+            hub.replicate(&value, |_| !is_news, now);
+        }
+    }
+}

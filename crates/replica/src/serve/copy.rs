@@ -1,0 +1,59 @@
+//! The writes of an uplink, which copies streams between two realms.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use sinew_access::Verb;
+use sinew_stream::{CopyStep, Item};
+use sinew_wire::entry::{self, EntryLimits, Summary};
+use sinew_wire::stream::{Append, Appended, CopiedRun, DEAD_PREFIX, Rejection, Response};
+
+use super::authorize::check_topic;
+use super::caller::{Caller, accepted};
+use super::errand::Errand;
+use super::republish::Republisher;
+
+impl Caller {
+    /// Executes a step of a copy, and passes the messages that it has stored to live subscribers.
+    ///
+    /// It checks the runs and the permission for their topics. The step's target is the caller's to choose, so it must
+    /// not come from a leaf. After [`Response::Interrupted`] the step may be repeated.
+    pub async fn copy(&self, step: CopyStep, entries: Bytes) -> Result<Response, Rejection> {
+        let runs = match &step {
+            CopyStep::Store { runs, .. } => self.checked(runs, entries.clone())?,
+            _ => Vec::new(),
+        };
+        let errand = Errand::Propose(Item::Copy(self.peer, Box::new(step)));
+        let response = accepted(self.context.router.ask(errand, entries).await.response)?;
+        if let Response::Copied(copied) = &response {
+            let mut republisher = Republisher::new(&self.context.pubsub, self.peer);
+            for ((append, entries, summary), &(first_seq, messages)) in runs.into_iter().zip(&copied.stored) {
+                let stored = Appended { first_seq, messages, ..Appended::default() };
+                republisher.publish(&append, stored, entries, summary, Instant::now());
+            }
+            while republisher.is_blocked() {
+                republisher.advance().await;
+            }
+        }
+        Ok(response)
+    }
+
+    /// The state trusts the description of each run.
+    fn checked(&self, runs: &[CopiedRun], mut rest: Bytes) -> Result<Vec<(Append, Bytes, Summary)>, Rejection> {
+        let invalid =
+            |problem: &dyn std::fmt::Display| Rejection::Invalid(format!("invalid page of a copy: {problem}"));
+        let check = |run: &CopiedRun| {
+            check_topic(&self.permit, Verb::Publish, &run.topic)?;
+            let entries = rest.split_to(rest.len().min(run.bytes as usize));
+            let summary = entry::validate(&entries, &EntryLimits::default()).map_err(|error| invalid(&error))?;
+            if (summary.messages, entries.len()) != (run.messages as usize, run.bytes as usize) {
+                return Err(invalid(&"a run does not match its entries"));
+            } else if run.topic.starts_with(DEAD_PREFIX) {
+                return Err(invalid(&"only consumers add dead letters"));
+            }
+            let append = Append { topic: run.topic.clone(), ttl_ms: run.ttl_ms, ..Append::default() };
+            Ok((append, entries, Summary { any_id: false, ..summary }))
+        };
+        runs.iter().map(check).collect()
+    }
+}

@@ -1,0 +1,169 @@
+//! Streams that are copied between a leaf and its hub.
+
+use sinew_stream::{COPIES_FORMAT, CopyStep, CopyTarget, Item, State};
+use sinew_wire::stream::{
+    Append, Breach, CopiedRun, CopyDirection, CopyInfo, List, Operation, Position, Rejection, Response, StreamConfig,
+    WhenFull,
+};
+
+use crate::formats::stored;
+use crate::support::{CLIENT, TestLog, entries, on};
+
+fn log(config: StreamConfig, direction: Option<CopyDirection>) -> TestLog {
+    let (stream, mut log) = (config.name.clone(), TestLog::with(config));
+    log.state.switch_format(COPIES_FORMAT);
+    assert_eq!(log.execute(Operation::SetCopy { stream, direction }, &[]), Response::Done);
+    log
+}
+
+fn at(seq: u64) -> Position {
+    Position { born: 1_000, stream_id: 1, seq }
+}
+
+fn info(log: &TestLog) -> CopyInfo {
+    let list = List { name: Some(log.consumer.stream.clone()), ..List::default() };
+    let Ok(Response::Copies(mut found, _)) = log.state.copies(&list) else { panic!("is not listed") };
+    found.remove(0)
+}
+
+fn leaf(names: &[&str]) -> CopyTarget {
+    CopyTarget::Topics { source: names.iter().map(ToString::to_string).collect() }
+}
+
+fn mirror(is_restart: bool) -> CopyTarget {
+    CopyTarget::Mirror { stream: "b".to_owned(), keep_last: Some(1), is_restart, missed: 0 }
+}
+
+fn step(log: &mut TestLog, step: CopyStep, entries: &[u8]) -> Response {
+    log.respond(&Item::Copy(CLIENT.peer, Box::new(step)), entries)
+}
+
+/// Stores one message per run, whose payload is its number in the source. Returns the position's number.
+fn store(
+    log: &mut TestLog,
+    target: CopyTarget,
+    expected: Option<u64>,
+    page: &[(&str, u64)],
+) -> Result<Option<u64>, Rejection> {
+    let blocks: Vec<_> = page.iter().map(|(_, seq)| entries("same id", &[seq.to_string()])).collect();
+    let run = |(&(topic, first_seq), bytes): (&(&str, u64), u32)| CopiedRun {
+        topic: topic.to_owned(),
+        first_seq,
+        messages: 1,
+        bytes,
+        ttl_ms: 0,
+        delay_ms: 0,
+        deleted: false,
+    };
+    let runs = page.iter().zip(blocks.iter().map(|block| block.len() as u32)).map(run).collect();
+    let next = at(page.last().map_or(0, |(_, seq)| *seq));
+    match step(log, CopyStep::Store { target, expected: expected.map(at), next, runs }, &blocks.concat()) {
+        Response::Copied(copied) => Ok(copied.position.map(|position| position.seq)),
+        Response::Rejected(rejection) => Err(rejection),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn contents(log: &TestLog) -> Vec<String> {
+    log.read_all(info(log).stream.id).into_iter().map(|(seq, payload)| format!("{seq}={payload}")).collect()
+}
+
+#[test]
+fn a_page_is_stored_once_however_often_it_is_sent() {
+    let mut hub = log(StreamConfig::new("s", ["s.>"]), None);
+    assert_eq!(store(&mut hub, leaf(&["key"]), None, &[]), Ok(None));
+    for _ in 0..2 {
+        assert_eq!(store(&mut hub, leaf(&["key"]), None, &[("s.a", 5), ("s.b", 6)]), Ok(Some(6)));
+        hub.wait(100 * 86_400_000);
+        hub.restart();
+    }
+    assert_eq!(store(&mut hub, leaf(&["key"]), Some(7), &[("s.a", 8)]), Ok(Some(6)), "a page before it is missing");
+    assert_eq!(store(&mut hub, leaf(&["name", "key"]), Some(6), &[("s.a", 7)]), Ok(Some(7)));
+    assert_eq!(store(&mut hub, leaf(&["name", "new key"]), None, &[]), Ok(Some(7)));
+    assert_eq!(store(&mut hub, leaf(&["other"]), None, &[("s.a", 1)]), Ok(Some(1)));
+    assert_eq!(contents(&hub), ["1=5", "2=6", "3=7", "4=1"]);
+}
+
+#[test]
+fn the_position_stops_at_the_first_message_that_is_refused() {
+    let mut config = StreamConfig::new("s", ["s.>"]);
+    (config.keep_count, config.full) = (Some(2), WhenFull::Refuse);
+    let mut hub = log(config, None);
+    assert_eq!(store(&mut hub, leaf(&["a"]), None, &[("s.a", 1), ("t", 2), ("s.a", 3)]), Ok(Some(1)));
+    assert_eq!(store(&mut hub, leaf(&["a"]), Some(1), &[("t", 2)]), Err(Rejection::NoStreamFor("t".to_owned())));
+    assert_eq!(store(&mut hub, leaf(&["a"]), Some(1), &[("s.a", 2), ("s.a", 3)]), Ok(Some(2)));
+    assert_eq!(store(&mut hub, leaf(&["a"]), Some(2), &[("s.a", 3)]), Err(Rejection::Full("s".to_owned())));
+}
+
+fn bucket() -> TestLog {
+    let mut copy = log(StreamConfig::bucket("b"), Some(CopyDirection::FromHub));
+    assert_eq!(store(&mut copy, mirror(false), None, &[("$kv.b.x", 3), ("$kv.b.y", 7), ("$kv.b.z", 8)]), Ok(Some(8)));
+    let prune = CopyStep::Prune { stream: "b".to_owned(), within: (1, 7), kept: vec![(2, 4)] };
+    assert_eq!(step(&mut copy, prune, &[]), Response::Purged { messages: 1, next: None });
+    copy
+}
+
+#[test]
+fn a_bucket_from_the_hub_keeps_its_revisions_and_refuses_writes() {
+    let mut copy = bucket();
+    copy.restart();
+    assert_eq!(contents(&copy), ["3=3", "8=8"]);
+    assert!(matches!(copy.append(on("$kv.b.x"), "", &["mine"]), Response::Rejected(Rejection::Conflict(_))));
+    assert_eq!(store(&mut copy, mirror(true), Some(8), &[("$kv.b.new", 1)]), Ok(Some(1)));
+    assert_eq!(contents(&copy), ["1=1"]);
+}
+
+#[test]
+fn a_deletion_waits_for_the_hub() {
+    let mut source = log(StreamConfig::bucket("b"), Some(CopyDirection::ToHub));
+    source.append(Append { delete: true, ..on("$kv.b.x") }, "", &[""]);
+    source.wait(30 * 86_400_000);
+    assert_eq!(info(&source).stream.messages, 1);
+}
+
+#[test]
+fn jobs_that_the_hub_has_are_finished_and_not_missed() {
+    let mut queue = log(StreamConfig::queue("q"), Some(CopyDirection::ToHub));
+    queue.append(Append { messages: 3, ..on("$queue.q.a") }, "", &["a", "b", "c"]);
+    for messages in [2, 0] {
+        let confirm = CopyStep::Confirm { stream: "q".to_owned(), position: at(2), missed: 5 };
+        assert_eq!(step(&mut queue, confirm, &[]), Response::Purged { messages, next: None });
+    }
+    let workers = queue.state.consumers("q").next().unwrap();
+    assert_eq!((workers.pending, workers.missed, info(&queue).copy.unwrap().missed), (1, 0, 5));
+}
+
+#[test]
+fn a_restore_is_remembered_and_an_earlier_format_has_no_copies() {
+    let mut source = log(StreamConfig::new("s", ["s"]), Some(CopyDirection::ToHub));
+    source.append(on("s"), "", &["a"]);
+    source.state.renew_stream_ids(5_000);
+    source.restart();
+    assert_eq!(info(&source).lineage.restores, [(1, 1)]);
+    let mut old = TestLog::with(StreamConfig::new("s", ["s"]));
+    assert_eq!(store(&mut old, leaf(&["a"]), None, &[("s", 1)]), Err(Breach::Format.into()));
+}
+
+/// The files were written by the first version of format 5, and must never change.
+#[test]
+fn format_5_is_still_read_and_written() {
+    let mut whole = bucket();
+    whole.execute(Operation::Create(StreamConfig::new("s", ["s"])), &[]);
+    whole.execute(Operation::SetCopy { stream: "s".to_owned(), direction: Some(CopyDirection::ToHub) }, &[]);
+    store(&mut whole, leaf(&["anna/log"]), None, &[("s", 4)]).unwrap();
+    step(
+        &mut whole,
+        CopyStep::Confirm { stream: "s".to_owned(), position: Position { stream_id: 2, ..at(1) }, missed: 2 },
+        &[],
+    );
+    let (batch, mut replayed) = (stored("batch-5"), State::default());
+    assert_eq!(whole.batches.concat(), batch);
+    replayed.switch_format(COPIES_FORMAT);
+    replayed.apply(0, 1_000, &batch).unwrap();
+    assert_eq!(replayed.snapshot(), stored("snapshot-5"));
+
+    let mut log = TestLog { state: replayed, batches: vec![batch[..].into()], ..whole };
+    log.restart();
+    assert_eq!(contents(&log), ["3=3", "8=8"]);
+    assert_eq!(store(&mut log, leaf(&["anna/log"]), None, &[]), Ok(Some(4)));
+}
