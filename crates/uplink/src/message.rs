@@ -1,0 +1,188 @@
+//! What the ends of an uplink say to each other: a head in the format of postcard, followed by a body.
+//!
+//! Variants are encoded by their index. Add new ones at the end, and send them only to an end whose `features` ask for
+//! them.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sinew_wire::stream::{CopiedRun, Position};
+
+/// The other end has broken the protocol.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the other end has broken the protocol: {0}")]
+pub struct Violation(pub String);
+
+impl Violation {
+    /// Describes one.
+    pub fn new(problem: impl ToString) -> Self {
+        Self(problem.to_string())
+    }
+}
+
+/// Joins a head and a body.
+pub fn encode(head: &impl Serialize, body: &[u8]) -> Bytes {
+    let mut out = postcard::to_extend(head, Vec::with_capacity(64 + body.len())).expect("our types can be encoded");
+    out.extend_from_slice(body);
+    out.into()
+}
+
+/// Splits what [`encode`] has joined.
+pub fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<(T, Bytes), Violation> {
+    let (head, body) = postcard::take_from_bytes(bytes).map_err(Violation::new)?;
+    Ok((head, bytes.slice_ref(body)))
+}
+
+/// The leaf's first message on each connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// Optional parts of the protocol. There are none yet.
+    pub features: u64,
+    /// A random number for the process that dials.
+    pub process: u64,
+    /// The session that the leaf would like to resume, and how many of its frames it has received.
+    pub resume: Option<(u64, u64)>,
+    /// The leaf's filters for what goes up.
+    pub send: Vec<String>,
+    /// Its filters for what comes down.
+    pub receive: Vec<String>,
+}
+
+/// The hub's answer to [`Hello`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Welcome {
+    /// The link is open.
+    Open {
+        /// As in [`Hello`].
+        features: u64,
+        /// The session, which is a new one unless it is the one asked for.
+        session: u64,
+        /// How many of its frames the hub has received.
+        received: u64,
+        /// As in [`Message::Above`].
+        above: Vec<u64>,
+    },
+    /// It is not, for this reason.
+    Refused(String),
+}
+
+/// Who gets a run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum To {
+    /// The subscriptions outside of queue groups.
+    Direct,
+    /// One member of this group.
+    Group(String),
+    /// The inbox that a request has named.
+    Reply,
+}
+
+/// Describes live messages. Their entries are the body.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    /// Their topic.
+    pub topic: String,
+    /// Who gets them.
+    pub to: To,
+    /// Stands for their publisher: see [`crate::origin`].
+    pub source: crate::origin::Source,
+    /// The first one's sequence number.
+    pub first_seq: u64,
+    /// What is left of their time to live; 0 for none.
+    pub ttl_ms: u32,
+    /// At level acked: the token for [`Message::Outcome`], and the milliseconds that are left for it.
+    pub confirm: Option<(u64, u32)>,
+}
+
+/// A pattern, and a queue group if it is about one.
+pub type WantName = (String, Option<String>);
+
+/// A message of a session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Message {
+    /// Live messages.
+    Run(Run),
+    /// What became of a run at level acked: the deliveries that were due, confirmed and dropped.
+    Outcome(u64, [u64; 3]),
+    /// The sender has dropped messages that were wanted; `None` if it does not know how many.
+    Missed(WantName, Option<u64>),
+    /// The sender wants these messages at this interval in milliseconds, or with `None` no longer.
+    Wants(Vec<(WantName, Option<u32>)>),
+    /// The sender's realm has this service, or no longer.
+    Offer(String, bool),
+    /// Asks for [`Message::Settled`] once the receiver's realm knows all earlier wants and offers.
+    Settle(u64),
+    /// Answers the [`Message::Settle`] of this number, and all earlier ones.
+    Settled(u64),
+    /// The body is that of a frame of a call.
+    Call,
+    /// For each of 64 buckets of topics, the sum of the hashes of the retained values that the sender has received.
+    Digest(Vec<u64>),
+    /// The body is the record of a retained value.
+    Retained {
+        /// No message with this value has crossed.
+        is_news: bool,
+    },
+    /// All values of the buckets with these bits have been sent.
+    RetainedEnd(u64),
+    /// From the leaf: the patterns of the streams that are copied. Their topics don't cross as live messages.
+    Copied(Vec<String>),
+    /// From the leaf: a step of copying its stream of this name. It replaces an earlier one that is not answered.
+    Ask(String, u64, Ask),
+    /// Answers the [`Message::Ask`] of this number.
+    Answer(u64, Result<Answer, String>),
+    /// From the hub: the start of the uplink key of its realm, and of each realm above that.
+    Above(Vec<u64>),
+    /// Something that the other realm's operator should know.
+    Problem(String),
+    /// The sender has no more messages, and the session ends when the receiver has said the same.
+    Finish,
+}
+
+/// What a leaf asks of its hub, in order to copy a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ask {
+    /// Store a page, whose entries are the body, if the copy has this position. Answered with the position after that.
+    Store(Option<Position>, Page),
+    /// Read the page after a position, as soon as there is one or the stream no longer has this many messages.
+    Read {
+        /// The topics of the leaf's stream.
+        topics: Vec<String>,
+        /// Where the copy is.
+        position: Option<Position>,
+        /// See [`Page::messages`].
+        messages: Option<u64>,
+    },
+    /// List the revisions of a bucket on these topics, from this one on.
+    Revisions(Vec<String>, u64),
+}
+
+/// What a hub answers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    /// The position of a copy.
+    Position(Option<Position>),
+    /// A page, whose entries are the body.
+    Page(Page),
+    /// Inclusive ranges of revisions, and the last revision that the answer is about.
+    Revisions(Vec<(u64, u64)>, u64),
+}
+
+/// Consecutive messages of a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Page {
+    /// Their runs.
+    pub runs: Vec<CopiedRun>,
+    /// The position after them.
+    pub next: Position,
+    /// The stream was recreated or restored since the position before them.
+    pub is_restart: bool,
+    /// Messages before them that retention has removed.
+    pub missed: u64,
+    /// The sequence numbers after them.
+    pub behind: u64,
+    /// Of a bucket: its history.
+    pub keep_last: Option<u64>,
+    /// Of a bucket whose last page this is: the number of its messages.
+    pub messages: Option<u64>,
+}

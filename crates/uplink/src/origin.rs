@@ -1,0 +1,52 @@
+//! The publishers that stand for those of another realm.
+//!
+//! What comes over an uplink is published under the uplink's key, so a leaf cannot impersonate anyone. The instance tells
+//! the original publishers apart, and counts the realms that a message has crossed:
+//!
+//! ```text
+//! mark 28 bits | realms 4 bits | hash of the publisher 32 bits
+//! ```
+
+use std::hash::BuildHasher;
+
+use serde::{Deserialize, Serialize};
+use sinew_wire::PeerId;
+
+const MARK: u64 = 0x1EA_F5EE;
+
+/// The most uplinks that a message crosses.
+const MAX_HOPS: u8 = 15;
+
+/// A publisher, as the other realm learns of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    hash: u32,
+    hops: u8,
+}
+
+const fn hops_of(instance: u64) -> u8 {
+    if instance >> 36 == MARK { (instance >> 32) as u8 & MAX_HOPS } else { 0 }
+}
+
+/// Whether a message has entered this realm by the uplink with this key, on whichever node.
+pub fn came_by(key: PeerId, (peer, instance): (PeerId, u64)) -> bool {
+    peer == key && hops_of(instance) > 0
+}
+
+impl Source {
+    /// `None` if the publisher's messages have crossed too many realms, which means that they circle.
+    pub fn of(publisher: (PeerId, u64), hasher: &impl BuildHasher) -> Option<Self> {
+        let hops = hops_of(publisher.1) + 1;
+        (hops <= MAX_HOPS).then(|| Self { hash: hasher.hash_one(publisher) as u32, hops })
+    }
+
+    /// The instance to publish under.
+    pub fn instance(self) -> u64 {
+        MARK << 36 | u64::from(self.hops.clamp(1, MAX_HOPS)) << 32 | u64::from(self.hash)
+    }
+
+    /// For a retained value, which comes with the instance that it has in the other realm.
+    pub const fn of_instance(instance: u64) -> Self {
+        Self { hash: instance as u32, hops: hops_of(instance) + 1 }
+    }
+}

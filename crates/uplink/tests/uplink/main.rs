@@ -1,0 +1,8 @@
+//! Tests of the uplink's protocol, in virtual time.
+
+#![allow(clippy::disallowed_methods, reason = "virtual time needs one instant to start from")]
+
+mod pipe;
+mod rules;
+mod tree;
+mod untrusted;

@@ -1,0 +1,134 @@
+use std::hash::RandomState;
+use std::time::{Duration, Instant};
+
+use sinew_core::Interval;
+use sinew_topic::{Pattern, Topic};
+use sinew_uplink::message::{Hello, Message, encode};
+use sinew_uplink::origin::{Source, came_by};
+use sinew_uplink::{Backlog, Duty, Filters, Liveness, Resume, Standing, State, Verdict, Wanted, resume};
+use sinew_wire::PeerId;
+use sinew_wire::stream::{CopyDirection, CopyInfo, CopyState, Lineage, Position, StreamConfig, StreamInfo};
+
+fn filters(texts: &[&str]) -> Result<Filters, String> {
+    Filters::parse(&texts.iter().map(ToString::to_string).collect::<Vec<_>>())
+}
+
+fn pattern(text: &str) -> Pattern {
+    Pattern::parse(text).unwrap()
+}
+
+fn node(number: u8) -> PeerId {
+    PeerId::from_public_key([number; 32])
+}
+
+#[test]
+fn the_bytes_of_messages_stay_as_they_are() {
+    let hello =
+        Hello { features: 0, process: 1, resume: Some((2, 300)), send: vec!["a".to_owned()], receive: Vec::new() };
+    assert_eq!(encode(&hello, &[])[..], [0, 1, 1, 2, 172, 2, 1, 1, b'a', 0]);
+    assert_eq!(encode(&Message::Finish, b"!")[..], [16, b'!']);
+}
+
+#[test]
+fn filters_keep_their_floors_and_name_their_faults() {
+    let all = filters(&[" a.b ", "a.>", "$every.10s.a.engine.>"]).unwrap();
+    assert_eq!(all.iter().map(ToString::to_string).collect::<Vec<_>>(), ["a.>", "$every.10s.a.engine.>"]);
+    let floors = ["a.engine.*", "a.*", "*.b"].map(|text| all.floor(&pattern(text)).map(Interval::millis));
+    assert_eq!(floors, [Some(10_000), Some(0), None]);
+    assert!(filters(&["sensors/#"]).unwrap_err().contains("MQTT"));
+    assert!(filters(&["$live.>"]).unwrap_err().contains("reserved"));
+}
+
+#[test]
+fn a_want_is_what_a_subscription_and_a_filter_have_in_common() {
+    let (mut wanted, now) = (Wanted::new(&filters(&["a.*.>"]).unwrap()), Instant::now());
+    for text in [">", "*.b.c", "a.b", "x.>"] {
+        wanted.set(&pattern(text), Some(Interval::ZERO), &[]);
+    }
+    wanted.set(&pattern("a.>"), None, &["g".into()]);
+    let names = |changes: Vec<_>| -> Vec<String> {
+        let name = |((pattern, group), _): (sinew_uplink::Want, Option<Interval>)| {
+            format!("{pattern}{}", group.unwrap_or_default())
+        };
+        changes.into_iter().map(name).collect()
+    };
+    assert_eq!(names(wanted.take(now)), ["a.*.>", "a.*.>g", "a.b.c"]);
+    assert_eq!(wanted.behind(&(pattern("a.b.c"), None)), [(pattern("*.b.c"), true)].into());
+    [">", "a.>"].iter().for_each(|text| wanted.set(&pattern(text), None, &[]));
+    assert_eq!(names(wanted.take(now)), ["a.*.>g"], "only the group ends at once");
+    assert_eq!(names(wanted.take(now + Duration::from_secs(60))), ["a.*.>"]);
+}
+
+#[test]
+fn a_flood_neither_delays_nor_displaces_another_topic() {
+    let (mut backlog, now) = (Backlog::default(), Instant::now());
+    for (number, topic) in ["flood", "flood", "flood", "flood", "flood", "rare"].into_iter().enumerate() {
+        backlog.push(Topic::parse(topic).unwrap(), number, 10, now);
+    }
+    assert_eq!([backlog.evict(), backlog.pop(now), backlog.pop(now)], [Some(0), Some(1), Some(2)]);
+    let late = now + Duration::from_secs(1);
+    assert_eq!(std::iter::from_fn(|| backlog.pop(late)).collect::<Vec<_>>(), [3, 5, 4]);
+    assert_eq!(backlog.bytes(), 0);
+}
+
+#[test]
+fn slow_is_not_dead() {
+    let start = Instant::now();
+    let (mut link, at, trip) =
+        (Liveness::new(true, start), |secs| start + Duration::from_secs(secs), Duration::from_secs(2));
+    assert_eq!([link.check(None, trip, at(1)), link.check(None, trip, at(25))], [Verdict::Wait(at(25)), Verdict::Ping]);
+    for (signs, secs) in [(0, 25), (0, 36), (1, 40), (1, 51)] {
+        assert!(matches!(link.check(Some(signs), trip, at(secs)), Verdict::Wait(_)));
+    }
+    assert_eq!(link.check(Some(1), trip, at(52)), Verdict::Dead(Duration::from_secs(12)));
+}
+
+#[test]
+fn exactly_one_candidate_holds_unless_several_are_connected() {
+    let all = [State::Standby, State::Offline, State::Connecting, State::Reconnecting, State::Up];
+    for states in (0..125).map(|number| [number % 5, number / 5 % 5, number / 25].map(|at| all[at])) {
+        let duty = |own: usize| {
+            let others: Vec<_> = (0..3).filter(|at| *at != own).map(|at| (node(at as u8), states[at])).collect();
+            states[own].duty(node(own as u8), &others)
+        };
+        let connected = states.iter().filter(|state| **state == State::Up).count();
+        assert_eq!((0..3).filter(|own| duty(*own) == Duty::Hold).count(), connected.max(1), "{states:?}");
+    }
+    assert_eq!(State::Standby.duty(node(0), &[(node(1), State::Offline)]), Duty::Probe);
+    let standing = Standing { state: State::Reconnecting, keys: vec![u64::MAX; sinew_uplink::MAX_DEPTH] };
+    assert!(standing.to_string().len() + "uplink=".len() <= 256);
+    assert_eq!(standing.to_string().parse(), Ok(standing));
+}
+
+#[test]
+fn a_message_stops_after_fifteen_links_and_never_returns_by_its_own() {
+    let cross = |(peer, instance): &(PeerId, u64)| {
+        Some((node(2), Source::of((*peer, *instance), &RandomState::new())?.instance()))
+    };
+    let path: Vec<_> = std::iter::successors(Some((node(2), 7)), cross).collect();
+    assert_eq!(path.len(), 16);
+    assert_eq!([came_by(node(2), path[0]), came_by(node(2), path[1]), came_by(node(3), path[1])], [false, true, false]);
+}
+
+#[test]
+fn a_copy_continues_after_its_source_was_recreated_or_restored() {
+    let mut stream = StreamInfo::new(StreamConfig::new("s", ["s"]));
+    (stream.id, stream.first_seq, stream.last_seq) = (9, 11, 100);
+    let mut source = CopyInfo { stream, lineage: Lineage { born: 5, restores: vec![(1, 40), (8, 60)] }, copy: None };
+    let after = |source: &CopyInfo, born, stream_id, seq| {
+        let Resume { after, is_restart } = resume(source, Some(Position { born, stream_id, seq }));
+        (after, is_restart)
+    };
+    assert_eq!(after(&source, 5, 9, 70), (70, false));
+    assert_eq!(
+        [after(&source, 5, 1, 30), after(&source, 5, 1, 50), after(&source, 5, 8, 70)],
+        [(30, false), (40, true), (60, true)]
+    );
+    assert_eq!(
+        [after(&source, 4, 9, 70), after(&source, 5, 3, 70), after(&source, 5, 9, 200)],
+        [(10, true), (10, true), (100, true)]
+    );
+    assert_eq!(resume(&source, None).after, 10);
+    source.copy = Some(CopyState { direction: CopyDirection::ToHub, position: Some(source.at(3)), missed: 0 });
+    assert_eq!(resume(&source, None).after, 3, "what retention has removed since counts as missed");
+}
