@@ -8,6 +8,7 @@ mod calls_failures;
 mod calls_hostile;
 mod calls_streams;
 mod health;
+mod leaves;
 mod live;
 mod many_clients;
 mod mesh_failures;

@@ -13,11 +13,11 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 const LAYERS: &[&[&str]] = &[
     &["sinew-topic", "sinew-wire"],
     &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
-    &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store"],
+    &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store", "sinew-uplink"],
     &["sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
     &["sinew-replica", "sinew-ledger"],
     &["sinew-peers", "sinew-jetstream"],
-    &["sinew-protocols"],
+    &["sinew-protocols", "sinew-leaves"],
     &["sinew-node"],
     &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],
     &["sinew-python", "sinew-system-tests"],
@@ -38,6 +38,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("libp2p-stream", &["sinew-overlay"]),
     ("foca", &["sinew-membership"]),
     ("bincode", &["sinew-wire"]),
+    ("postcard", &["sinew-uplink"]),
     ("prometheus-client", &["sinew-observe"]),
     ("axum", &["sinew-observe", "sinew-protocols"]),
     ("raft", &["sinew-replica"]),
@@ -63,6 +64,7 @@ const PURE: &[&str] = &[
     "sinew-nats",
     "sinew-mqtt",
     "sinew-import",
+    "sinew-uplink",
 ];
 
 /// What a pure crate must not use. A name ending in `*` stands for all that

@@ -49,7 +49,8 @@ impl Channel {
         Ok(Self::new(greeting, closed))
     }
 
-    fn new(greeting: Greeting, closed: CancellationToken) -> Self {
+    /// The channel of a dialer that has exchanged the greeting itself, up to the empty message.
+    pub fn new(greeting: Greeting, closed: CancellationToken) -> Self {
         let (peer, (reader, writer)) = (greeting.peer, greeting.finish());
         let sender = ChannelSender { writer, queued: BytesMut::new(), closed: closed.clone() };
         Self { peer, sender, receiver: ChannelReceiver { reader, assembler: Assembler::default(), closed } }
@@ -111,6 +112,11 @@ impl ChannelReceiver {
                 }
             }
         }
+    }
+
+    /// The link's reader, to tune it.
+    pub const fn reader(&mut self) -> &mut LinkReader {
+        &mut self.reader
     }
 
     /// Counters that show progress while a large message arrives.

@@ -16,6 +16,8 @@ pub struct LinkConfig {
     /// Idle timeout of QUIC. It is longer than the 60 s after which a connection closes a silent link itself and
     /// reports a reason. Default 75 s.
     pub idle_timeout: Duration,
+    /// Whether a dialled QUIC link sends a packet every 5 s, to notice a restarted listener. Default on.
+    pub keep_alive: bool,
     /// Maximum concurrent handshakes per listener. Further attempts are refused. Default 256.
     pub max_pending_handshakes: usize,
     /// Send and receive buffer to ask the kernel for, per UDP socket, in bytes. Default 4 MiB.
@@ -46,6 +48,7 @@ impl Default for LinkConfig {
             handshake_timeout: Duration::from_secs(3),
             finish_timeout: Duration::from_secs(3),
             idle_timeout: Duration::from_secs(75),
+            keep_alive: true,
             max_pending_handshakes: 256,
             socket_buffer: 4 << 20,
             send_window: 2 << 20,

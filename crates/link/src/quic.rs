@@ -259,7 +259,7 @@ pub(crate) async fn connect(
     let crypto = QuicClientConfig::try_from(tls).map_err(|error| setup(&error))?;
     let mut client = ClientConfig::new(Arc::new(crypto));
     let mut transport = transport(config, is_local(address), 0);
-    transport.keep_alive_interval(Some(KEEP_ALIVE));
+    transport.keep_alive_interval(config.keep_alive.then_some(KEEP_ALIVE));
     client.transport_config(Arc::new(transport));
     let (connecting, driver) = inline::with_driver(|| endpoint.connect_with(client, address, SERVER_NAME));
     let connecting = connecting.map_err(|error| setup(&error))?;

@@ -147,6 +147,13 @@ impl LinkReader {
         self.stream.quic().map(quic::rtt)
     }
 
+    /// Ends the keep-alives of TCP, for a link that pays for each byte and has pings of its own.
+    pub fn stop_keep_alive(&self) {
+        if let ReadStream::Tls(reader) = &self.stream {
+            reader.stop_keep_alive();
+        }
+    }
+
     /// Frees the buffer if it is empty. Call it periodically: it keeps idle links small and costs busy ones little.
     pub fn shrink(&mut self) {
         self.buffer.shrink();

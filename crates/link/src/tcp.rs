@@ -36,6 +36,12 @@ pub(crate) struct TlsReader {
     pub(crate) round_trip: Duration,
 }
 
+impl TlsReader {
+    pub(crate) fn stop_keep_alive(&self) {
+        let _only_costs_bytes = SockRef::from(self.stream.lock().get_ref().0).set_keepalive(false);
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct TlsWriter(Shared);
 

@@ -23,7 +23,7 @@ use crate::health::Tasks;
 use crate::protocols::ProtocolListeners;
 use crate::realm::Realm;
 use crate::retained::RetainedValues;
-use crate::{Settings, StartError, component_config, memory, processors, replicated_log};
+use crate::{Settings, StartError, component_config, memory, processors, replicated_log, uplinks};
 
 /// Where the components register their metrics, health checks and tasks.
 pub(crate) struct Monitoring {
@@ -97,8 +97,10 @@ impl Components {
         let access = access.start(config, identity, &gateway, (health, readings)).await;
         let protocols = protocols.open(config, &gateway, &realm, &budget).await?;
         let log_guard = replicated_log::start(&log, &streams, &realm, health, readings);
+        let leaves = uplinks::start(config, &gateway, &streams, &budget)?;
+        leaves.export(readings);
         for listener in listeners {
-            tasks.serve(health, &gateway, listener);
+            tasks.add_listener(health, listener.address(), gateway.serve(listener, leaves.on_leaf()));
         }
         let handles = Arc::new(Handles {
             node: peer,
@@ -118,6 +120,7 @@ impl Components {
             log,
             access: access.status(),
             gateway,
+            leaves,
             realm,
             budget,
             viewers: Viewers::default(),

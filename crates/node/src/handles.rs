@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_core::Budget;
+use sinew_leaves::Leaves;
 use sinew_link::Address;
 use sinew_observe::{Health, Metrics, Queues, UsageMeter, Viewers};
 use sinew_peers::{AccessStatus, Gateway};
@@ -33,6 +34,7 @@ pub(crate) struct Handles {
     pub(crate) log: Log,
     pub(crate) access: AccessStatus,
     pub(crate) gateway: Gateway,
+    pub(crate) leaves: Arc<Leaves>,
     pub(crate) realm: Realm,
     pub(crate) budget: Arc<Budget>,
     pub(crate) viewers: Viewers,

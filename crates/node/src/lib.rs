@@ -55,6 +55,7 @@ mod remembered;
 mod replicated_log;
 mod retained;
 mod snapshots;
+mod uplinks;
 
 pub use config::{
     ADMIN_PORT, ADMIN_TOKEN_NAME, Config, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader,

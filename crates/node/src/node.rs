@@ -235,6 +235,7 @@ impl Node {
         self.handles.log.hand_over(left(Step::Calls).min(replicated_log::DRAIN_STEP)).await;
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
+        self.handles.leaves.drain(left(Step::Clients)).await;
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.log.stop()).await;
         // Links close after the clients, whose last messages may still be on their way to other nodes.
         let links = left(Step::Links);
@@ -270,6 +271,7 @@ impl Drop for Node {
         // no-ops.
         if let Ok(runtime) = Handle::try_current() {
             let (gateway, realm) = (self.handles.gateway.clone(), self.handles.realm.clone());
+            self.handles.leaves.stop();
             runtime.spawn(async move {
                 gateway.drain(Duration::ZERO).await;
                 realm.leave(Duration::ZERO).await;

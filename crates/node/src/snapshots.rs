@@ -22,7 +22,7 @@ const MAX_SERVICES: usize = 10_000;
 const MAX_INSTANCES: usize = 256;
 
 pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
-    routes.push(crate::find::route(handles));
+    routes.extend([crate::find::route(handles), crate::uplinks::route(&handles.leaves)]);
     let view = |show: fn(&Handles) -> Value| {
         let handles = Arc::clone(handles);
         Arc::new(move || show(&handles)) as sinew_observe::View

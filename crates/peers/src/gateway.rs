@@ -6,10 +6,11 @@ use sinew_access::report::DeniedRow;
 use sinew_access::{Login, Refusal};
 use sinew_link::Listener;
 use sinew_observe::{Metrics, Pulse};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::accept;
+use crate::accept::{self, OnLeaf};
 use crate::access::admission::Admission;
 use crate::access::control::origin_of_socket;
 use crate::access::denials::{Line, Source, now};
@@ -31,9 +32,9 @@ impl Gateway {
     /// Accepts peers on a listener until the gateway drains. Needs a tokio runtime.
     ///
     /// Returns the accept task and its heartbeat, for health checks. The task ends before a drain only if it panics.
-    pub fn serve(&self, listener: Listener) -> (tokio::task::JoinHandle<()>, Pulse) {
+    pub fn serve(&self, listener: Listener, on_leaf: OnLeaf) -> (JoinHandle<()>, Pulse) {
         let pulse = Pulse::new();
-        (self.0.tasks.spawn(accept::accept(listener, Arc::clone(&self.0), pulse.beats())), pulse)
+        (self.0.tasks.spawn(accept::accept(listener, Arc::clone(&self.0), on_leaf, pulse.beats())), pulse)
     }
 
     /// Admits a client of another protocol, and enters it in the client table. Cancel safe.

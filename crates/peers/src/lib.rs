@@ -29,6 +29,7 @@ pub mod pool;
 mod realm;
 
 pub use accept::limiter::{HandshakeLimiter, HandshakePermit, Queued, most_pending};
+pub use accept::{OnLeaf, UPLINK_CHANNEL};
 pub use access::admission::Admission;
 pub use access::client::AccessClient;
 pub use access::contact::invite_addresses;

@@ -59,7 +59,7 @@ Commands:
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
   also:    req  invite  role  key  context  config  healthcheck  check  drain
-           object  import  bench  completions  man  version  help COMMAND
+           object  uplinks  import  bench  completions  man  version  help COMMAND
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --timeout TIME  --quiet  --verbose  (as variables: SINEW_SERVER, ...)
@@ -123,6 +123,8 @@ pub(crate) enum Command {
     Bench(Bench),
     /// List the other nodes of the realm and the paths to them
     Peers(AdminFlags),
+    /// List a node's links to its hub and its leaves, with their backlogs
+    Uplinks(AdminFlags),
     /// List the clients of a node: who, from where, and how far behind
     Clients(Clients),
     /// List recently published topics and their subscriber counts

@@ -63,6 +63,18 @@ pub(crate) struct NodeFlags {
     /// Without an access list: admit anyone who names the realm, and allow listeners that other hosts can reach
     #[arg(long)]
     pub(crate) open: bool,
+    /// Make this realm a leaf of a hub: the identity file to log in with
+    #[arg(long, value_name = "FILE")]
+    pub(crate) uplink: Option<String>,
+    /// A node of the hub [default: those in the identity file]; may be repeated
+    #[arg(long, value_name = "URL")]
+    pub(crate) hub: Vec<String>,
+    /// Topics that may go to the hub; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) send: Vec<String>,
+    /// Topics that may come from the hub; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) receive: Vec<String>,
     /// Any setting by its name, such as limits.max_clients=500; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) set: Vec<(String, String)>,

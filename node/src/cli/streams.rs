@@ -136,6 +136,15 @@ pub(crate) struct Keep<T>(pub(crate) Option<T>);
 
 #[derive(Debug, Args)]
 pub(crate) struct StreamSettings {
+    /// In a leaf realm: copy its messages into the hub's streams for their topics
+    #[arg(long, group = "copy")]
+    pub(crate) to_hub: bool,
+    /// In a leaf realm: fill it from the hub's stream or bucket of the same name
+    #[arg(long, group = "copy")]
+    pub(crate) from_hub: bool,
+    /// End --to-hub or --from-hub
+    #[arg(long, group = "copy")]
+    pub(crate) no_copy: bool,
     /// Remove messages older than this, such as 30d [default: unlimited]
     #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_keep(text, parse_duration))]
     pub(crate) keep: Option<Keep<Duration>>,

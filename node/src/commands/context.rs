@@ -38,6 +38,7 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Store(_)
         | Command::Bench(_) => &mut AdminFlags::default(),
         Command::Peers(admin)
+        | Command::Uplinks(admin)
         | Command::Healthcheck(admin)
         | Command::Clients(Clients { admin, .. })
         | Command::Topics(Topics { admin, .. })

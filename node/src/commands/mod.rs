@@ -35,6 +35,7 @@ mod target;
 mod top;
 mod topics;
 mod up;
+mod uplinks;
 
 use clap::ArgMatches;
 
@@ -88,6 +89,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Check(check) => block_on(check::run(check, common, output)),
         Command::Drain(drain) => block_on(drain::run(drain, common, output)),
         Command::Doctor(doctor) => block_on(doctor::run(doctor, common, matches, output)),
+        Command::Uplinks(flags) => block_on(uplinks::run(flags, common, output)),
         Command::Peers(peers) => block_on(peers::run(peers, common, output)),
         Command::Topics(topics) => block_on(topics::run(topics, common, output)),
         Command::Top(top) => block_on(top::run(top, common, output)),

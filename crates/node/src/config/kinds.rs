@@ -189,6 +189,9 @@ pub(super) const ORIGINS: Kind<Vec<String>> = Kind {
     ..MULTIADDRESSES
 };
 
+pub(super) const FILTERS: Kind<Vec<String>> =
+    Kind { name: "list of patterns", check: |list| sinew_uplink::Filters::parse(list).map(drop), ..MULTIADDRESSES };
+
 pub(super) const NETWORKS: Kind<Vec<String>> = Kind {
     name: "list of IP addresses, networks",
     check: |list| {

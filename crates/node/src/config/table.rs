@@ -130,6 +130,18 @@ declare! {
         mqtt_max_message_bytes as "mqtt.max_message_bytes": u64 = 0, WIRE_SIZE in ..=MAX_LARGE_PAYLOAD as u64;
         /// Tell MQTT 5 clients why a subscription is refused. Otherwise the code is always 0x80, as in MQTT 3.1.1.
         mqtt_suback_reasons as "mqtt.suback_reasons": bool = true, SWITCH;
+        /// Identity file with which this realm logs in at its hub, as a leaf. Give the same one to each node that may
+        /// dial.
+        uplink_identity as "uplink.identity": Option<PathBuf> = None, PATH, alias "uplink";
+        /// The hub's nodes. If empty, those that the identity file names.
+        uplink_hub as "uplink.hub": Vec<Address> = Vec::new(), NETWORK_ADDRESSES;
+        /// The hub's realm, if the identity file does not name it.
+        uplink_realm as "uplink.realm": String = "default".to_owned(), REALM;
+        /// Topics that may go to the hub, and its services that may be called. `$every.10s.` in front of a pattern sets
+        /// the least time between two messages of a topic.
+        uplink_send as "uplink.send": Vec<String> = Vec::new(), FILTERS;
+        /// Topics that may come from the hub, and services of this realm that it may call.
+        uplink_receive as "uplink.receive": Vec<String> = Vec::new(), FILTERS;
     }
 
     /// The basic settings of a node. Its fields are the same in every release; [`Settings`] has the others.

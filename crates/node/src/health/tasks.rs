@@ -2,9 +2,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sinew_link::Listener;
 use sinew_observe::{Health, Jam, Pulse, Scope};
-use sinew_peers::Gateway;
 use tokio::task::JoinHandle;
 
 use super::MAX_SILENCE;
@@ -52,11 +50,6 @@ impl Tasks {
             self.add(health, "membership", vec![others.mesh.membership_pulse()]);
             self.add(health, "mesh pool", vec![others.mesh.pool_pulse()]);
         }
-    }
-
-    /// Starts a listener's accept loop and registers its checks.
-    pub(crate) fn serve(&mut self, health: &Health, gateway: &Gateway, listener: Listener) {
-        self.add_listener(health, listener.address(), gateway.serve(listener));
     }
 
     /// Registers the checks of an accept loop.

@@ -10,25 +10,22 @@ use crate::access::control::{AccessControl, origin_of_link};
 use crate::access::denials::Source;
 use crate::client::table::{Client, Endpoint};
 
-const PROTOCOL: &str = "sinew";
-
 /// Admits a client whose hello has been accepted.
 pub(crate) async fn login(
     access: &AccessControl,
     greeting: &mut Greeting,
     hello: Hello,
-    session: u64,
+    (session, protocol): (u64, &'static str),
 ) -> Result<Arc<Client>, sinew_wire::Refusal> {
     access.started.cancelled().await;
     let mut certificate = None;
     if hello.features.contains(Features::CERTIFICATE) && !access.shared.load().is_unrestricted() {
         certificate = exchange_proofs(access, greeting).await.map_err(|end| end.goodbye())?;
     }
-    let source = Source { protocol: PROTOCOL, address: greeting.remote.clone() };
+    let source = Source { protocol, address: greeting.remote.clone() };
     let login = Login::Key(greeting.peer, certificate.as_ref());
     let admission = access.clients.admit(&login, None, origin_of_link(greeting), source)?;
-    let endpoint =
-        Endpoint { protocol: PROTOCOL, transport: greeting.transport.as_str(), remote: greeting.remote.clone() };
+    let endpoint = Endpoint { protocol, transport: greeting.transport.as_str(), remote: greeting.remote.clone() };
     Ok(Client::new(session, greeting.peer, hello.instance, hello.name, endpoint, admission))
 }
 

@@ -18,8 +18,15 @@ use self::admission::{Admitted, admit};
 use self::limiter::{HandshakeLimiter, HandshakePermit, Queued};
 use crate::access::message::CHANNEL as ACCESS_CHANNEL;
 use crate::client::context::Context;
+use crate::client::entry::ClientEntry;
 use crate::client::session;
 use crate::client::table::ClientSlot;
+
+/// The channel that a leaf realm opens to its hub. It logs in like a client.
+pub const UPLINK_CHANNEL: &str = "uplink";
+
+/// Takes a leaf that has logged in, and whose channel is not accepted yet. It must not block.
+pub type OnLeaf = Arc<dyn Fn(Box<Greeting>, ClientEntry) + Send + Sync>;
 
 /// Pause after a failed accept (no file descriptors left, say), so that a lasting error does not burn a core.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -28,7 +35,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Accepts connections until the gateway drains, and spawns a task for each.
-pub(crate) async fn accept(mut listener: Listener, context: Arc<Context>, mut beats: Beats) {
+pub(crate) async fn accept(mut listener: Listener, context: Arc<Context>, on_leaf: OnLeaf, mut beats: Beats) {
     let limiter = HandshakeLimiter::new(context.config.max_pending_handshakes);
     let mut warned: Option<Instant> = None;
     loop {
@@ -44,7 +51,12 @@ pub(crate) async fn accept(mut listener: Listener, context: Arc<Context>, mut be
         };
         match incoming {
             Ok(incoming) => match limiter.enqueue(incoming.ip()) {
-                Some(queued) => drop(context.tasks.spawn(serve(Box::new(incoming), queued, Arc::clone(&context)))),
+                Some(queued) => drop(context.tasks.spawn(serve(
+                    Box::new(incoming),
+                    queued,
+                    Arc::clone(&context),
+                    Arc::clone(&on_leaf),
+                ))),
                 None => {
                     if warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
                         warned = Some(Instant::now());
@@ -67,7 +79,7 @@ fn refuse_overloaded(incoming: Incoming, context: &Context) {
     incoming.refuse();
 }
 
-async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>) {
+async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>, on_leaf: OnLeaf) {
     // Boxed, so that an idle session does not keep the memory of its handshake.
     let greeted = tokio::select! {
         () = context.draining.cancelled() => return,
@@ -78,13 +90,19 @@ async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>) {
     let session = context.clients.next_session();
     let refusal = match (admit(&hello, session, &context.config), &context.mesh) {
         (Ok(Admitted::Client(welcome)), _) => {
-            match Box::pin(enter(&mut greeting, hello, session, permit.take(), &context)).await {
+            match Box::pin(enter(&mut greeting, hello, (session, "sinew"), permit.take(), &context)).await {
                 Ok(slot) => return session::run(greeting, welcome, slot, context).await,
                 Err(refusal) => refusal,
             }
         }
         (Ok(Admitted::Node), _) if hello.role == Role::Channel && hello.name == ACCESS_CHANNEL => {
             return context.config.access.accept(greeting);
+        }
+        (Ok(Admitted::Node), _) if hello.role == Role::Channel && hello.name == UPLINK_CHANNEL => {
+            match Box::pin(enter(&mut greeting, hello, (session, "leaf"), permit.take(), &context)).await {
+                Ok(slot) => return on_leaf(greeting, ClientEntry::new(&context, slot)),
+                Err(refusal) => refusal,
+            }
         }
         (Ok(Admitted::Node), Some(mesh)) => return drop(mesh.accept(*greeting, hello)),
         (Ok(Admitted::Node), None) => Refusal::Denied("this node has no mesh".to_owned()),
@@ -142,7 +160,7 @@ async fn greet(
 async fn enter(
     greeting: &mut Greeting,
     hello: Hello,
-    session: u64,
+    session: (u64, &'static str),
     handshake: Option<HandshakePermit>,
     context: &Context,
 ) -> Result<ClientSlot, Refusal> {

@@ -78,18 +78,23 @@ pub struct ClientEntry {
 
 impl ClientEntry {
     pub(crate) async fn login(context: &Arc<Context>, new: NewClient, login: Login<'_>) -> Result<Self, LoginError> {
-        let (task, metrics) = (context.tasks.token(), &context.metrics);
+        let (_task, metrics) = (context.tasks.token(), &context.metrics);
         let entered = context.draining.run_until_cancelled(enter(context, &new, login)).await;
         let slot = entered.unwrap_or(Err(LoginError::Draining)).inspect_err(|error| {
             debug!(protocol = new.protocol, remote = %new.remote, %error, "refused");
             metrics.handshakes_failed.inc();
         })?;
-        metrics.links_opened.inc();
-        metrics.clients.inc();
+        Ok(Self::new(context, slot))
+    }
+
+    pub(crate) fn new(context: &Arc<Context>, slot: ClientSlot) -> Self {
+        let task = context.tasks.token();
+        context.metrics.links_opened.inc();
+        context.metrics.clients.inc();
         let close = (CloseReason::Lost, "the connection ended".to_owned());
         let entry = Self { context: Arc::clone(context), slot, generation: 1, draining: false, close, _task: task };
         entry.log("client connected", None);
-        Ok(entry)
+        entry
     }
 
     /// The number of the session on this node.

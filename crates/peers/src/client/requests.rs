@@ -1,9 +1,10 @@
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use sinew_access::Permit;
 use sinew_connection::Outgoing;
+use sinew_pubsub::FAR_SIDES_SETTLE;
 use sinew_services::find::{AnnounceSpec, Owner, Watch, Watched};
 use sinew_wire::{Announce, Control, Features, Limit, LookupOutcome, Refusal};
 use tokio::task::{AbortHandle, JoinSet};
@@ -127,19 +128,26 @@ impl Requests {
     }
 
     fn settle(&mut self, nonce: u64) {
-        let Some(mesh) = self.context.mesh.clone() else {
+        let (mesh, far_sides) = (self.context.mesh.clone(), self.context.pubsub.roll_call(FAR_SIDES_SETTLE));
+        if mesh.is_none() && far_sides.is_none() {
             return self.outgoing.control(&Control::Settled { nonce, nodes: 0, missing: 0 });
-        };
+        }
         if !self.has_room() {
             // Nothing was confirmed, so every node counts as missing.
-            let missing = u32::try_from(mesh.peers().len()).unwrap_or(u32::MAX);
+            let missing = mesh.map_or(1, |mesh| u32::try_from(mesh.peers().len()).unwrap_or(u32::MAX));
             return self.outgoing.control(&Control::Settled { nonce, nodes: missing, missing });
         }
         let (outgoing, pubsub) = (Arc::clone(&self.outgoing), self.context.pubsub.clone());
         self.open.spawn(async move {
-            let (settled, thinning) = tokio::join!(mesh.settle(SETTLE_TIME), pubsub.settle_intervals(SETTLE_TIME));
-            let missing = settled.missing.max(thinning);
-            outgoing.control(&Control::Settled { nonce, nodes: settled.nodes, missing });
+            let (begun, mut nodes, mut missing) = (Instant::now(), 0, 0);
+            if let Some(mesh) = mesh {
+                let (settled, thinning) = tokio::join!(mesh.settle(SETTLE_TIME), pubsub.settle_intervals(SETTLE_TIME));
+                (nodes, missing) = (settled.nodes, settled.missing.max(thinning));
+            }
+            if let Some(far_sides) = far_sides {
+                missing = missing.max(far_sides.run(SETTLE_TIME.saturating_sub(begun.elapsed())).await as u32);
+            }
+            outgoing.control(&Control::Settled { nonce, nodes, missing });
         });
     }
 

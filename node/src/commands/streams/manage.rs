@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::{Value, json};
 use sinew_client::Client;
-use sinew_client::streams::{ConsumerInfo, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
+use sinew_client::streams::{ConsumerInfo, CopyDirection, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
 use sinew_node::{format_duration, format_size};
 use sinew_wire::stream::{Retention, StreamRules};
 
@@ -71,6 +71,11 @@ async fn set(
 
 /// Adds the requested replicas, and prints where the stream is stored.
 async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSettings, output: Output) -> Result<()> {
+    let direction = [(settings.to_hub, CopyDirection::ToHub), (settings.from_hub, CopyDirection::FromHub)];
+    let direction = direction.into_iter().find_map(|(is_given, direction)| is_given.then_some(direction));
+    if direction.is_some() || settings.no_copy {
+        client.copy_stream(&config.name, direction).await?;
+    }
     let wanted = settings.replicas.unwrap_or(0);
     let nodes = client.replicate(&config.name, Replicas::at_least(wanted)).await?;
     let (topics, names) = (config.topics.join(" "), nodes.join(", "));
@@ -139,17 +144,27 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
         if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };
     // A node of an earlier release knows no rules.
     let rules = client.stream_details(name).await.ok().and_then(|details| details.rules).as_ref().map(rule_words);
+    let copy = client.copy_info(name).await.ok().flatten().and_then(|info| info.copy);
+    let copied = copy.map(|copy| {
+        let way = if copy.direction == CopyDirection::ToHub { "to" } else { "from" };
+        format!("copied    {way} the hub, up to {}; missed {}\n", copy.position.map_or(0, |at| at.seq), copy.missed)
+    });
     let lines = [
         format!("{:<9} {name}", info.config.kind),
         format!("topics    {}", info.config.topics.join(" ")),
         format!("messages  {} ({}){range}", info.messages, human::bytes(info.bytes as f64)),
         format!("keeps     {}", retention(&info.config)),
         format!("dedup     {}\n", format_duration(info.config.dedup))
+            + &copied.unwrap_or_default()
             + &rules.as_ref().map(|rules| format!("rules     {}\n", rules.join("; "))).unwrap_or_default(),
     ];
     let mut listed = json!({ "consumers": consumers.iter().map(consumer_json).collect::<Value>() });
     if let Some(rules) = rules {
         listed["rules"] = rules.into();
+    }
+    if let Some(copy) = copy {
+        listed["copy"] =
+            json!({ "direction": copy.direction, "seq": copy.position.map(|at| at.seq), "missed": copy.missed });
     }
     output.result(&merged(stream_json(&info), listed), lines.join("\n"))?;
     if output.is_json() {

@@ -1,0 +1,85 @@
+//! What the links of a node share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sinew_core::Budget;
+use sinew_peers::Services;
+use sinew_replica::serve::Streams;
+use sinew_uplink::Standing;
+use sinew_wire::PeerId;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::status::Counters;
+
+/// The key of a candidate's [`Standing`] in its record.
+pub(crate) const TAG: &str = "uplink";
+
+/// How long the other nodes may take to confirm a change of subscriptions.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) node: PeerId,
+    pub(crate) services: Services,
+    pub(crate) streams: Streams,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) counters: Counters,
+    /// `None` unless this node may dial a hub.
+    pub(crate) standing: watch::Sender<Option<Standing>>,
+    pub(crate) stopped: CancellationToken,
+}
+
+impl Context {
+    /// Runs a task until the node stops.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stopped.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Waits until the other nodes know this one's subscriptions and services.
+    pub(crate) async fn settle(&self) {
+        if let Some(mesh) = &self.services.mesh {
+            mesh.settle(SETTLE_TIME).await;
+        }
+    }
+
+    pub(crate) fn set_standing(&self, standing: Option<Standing>) {
+        if *self.standing.borrow() != standing {
+            self.services.mesh.iter().for_each(|mesh| mesh.set_tag(TAG, standing.as_ref().map(Standing::to_string)));
+            self.standing.send_replace(standing);
+        }
+    }
+
+    /// The other nodes that are up and may dial the hub.
+    pub(crate) fn candidates(&self) -> Vec<(PeerId, Standing)> {
+        let tagged = self.services.mesh.iter().flat_map(|mesh| mesh.tagged(TAG));
+        tagged.filter(|node| node.up).filter_map(|node| Some((node.peer, node.value.parse().ok()?))).collect()
+    }
+
+    /// The uplink keys of this realm and of those above it.
+    pub(crate) fn keys_above(&self) -> Vec<u64> {
+        let all = self.candidates().into_iter().map(|(_, standing)| standing).chain(self.standing.borrow().clone());
+        all.max_by_key(|standing| standing.state).map(|standing| standing.keys).unwrap_or_default()
+    }
+
+    pub(crate) fn members(&self) -> Members {
+        Members(self.services.mesh.as_ref().map(|mesh| mesh.members_changed()))
+    }
+}
+
+/// Signals the changes of the other nodes' records.
+#[derive(Debug)]
+pub(crate) struct Members(Option<watch::Receiver<()>>);
+
+impl Members {
+    /// Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        if let Some(members) = &mut self.0
+            && members.changed().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
+}

@@ -1,0 +1,162 @@
+//! The copies of one session: their tasks in a leaf, and the requests that are being answered in a hub.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sinew_replica::serve::Caller;
+use sinew_uplink::message::{Answer, Ask, Message, Violation, encode};
+use sinew_uplink::{Lane, MAX_MESSAGE, Pipe};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::answer::answer;
+use super::list::Plan;
+use super::task::{Asked, CopyTask};
+use crate::status::{CopyStatus, LinkStatus, printable};
+
+/// The most streams that a hub serves for one leaf. A leaf has at most half as many at a time.
+const MAX_STREAMS: usize = 512;
+
+type Answered = Result<(Answer, Bytes), String>;
+
+/// Something for [`Copies::handle`].
+#[derive(Debug)]
+pub(crate) enum Event {
+    Asked(Asked),
+    Answered(String, u64, Answered),
+    Plans,
+}
+
+#[derive(Debug)]
+pub(crate) enum Copies {
+    Leaf {
+        plans: watch::Receiver<Vec<Plan>>,
+        has_new_plans: bool,
+        tasks: HashMap<String, (Plan, AbortOnDropHandle<()>)>,
+        asked: (mpsc::Sender<Asked>, mpsc::Receiver<Asked>),
+        /// At most one for each stream.
+        open: HashMap<u64, oneshot::Sender<Answered>>,
+        last_number: u64,
+    },
+    Hub {
+        /// See [`answer`].
+        leaf: Arc<[String]>,
+        open: HashMap<String, (u64, AbortOnDropHandle<()>)>,
+        answered: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    },
+}
+
+impl Copies {
+    pub(crate) fn of_leaf(plans: watch::Receiver<Vec<Plan>>) -> Self {
+        let (tasks, open, last_number) = Default::default();
+        Self::Leaf { plans, has_new_plans: true, tasks, asked: mpsc::channel(1), open, last_number }
+    }
+
+    pub(crate) fn of_hub(leaf: Vec<String>) -> Self {
+        Self::Hub { leaf: leaf.into(), open: HashMap::new(), answered: mpsc::channel(1) }
+    }
+
+    /// Cancel safe.
+    pub(crate) async fn next(&mut self, has_room: bool) -> Option<Event> {
+        match self {
+            Self::Leaf { plans, has_new_plans, asked, .. } => tokio::select! {
+                Ok(()) = plans.changed() => {
+                    *has_new_plans = true;
+                    Some(Event::Plans)
+                }
+                Some(asked) = asked.1.recv(), if has_room => Some(Event::Asked(asked)),
+                else => None,
+            },
+            Self::Hub { answered, .. } if has_room => answered.1.recv().await,
+            Self::Hub { .. } => None,
+        }
+    }
+
+    /// Starts and ends the tasks of a leaf. Returns the patterns of all its copies, if they may have changed.
+    pub(crate) fn follow_plans(&mut self, caller: &Caller, status: &Arc<Mutex<LinkStatus>>) -> Option<Vec<String>> {
+        let Self::Leaf { plans, has_new_plans, tasks, asked, .. } = self else { return None };
+        if !(std::mem::take(has_new_plans) | plans.has_changed().unwrap_or(false)) {
+            return None;
+        }
+        let plans = plans.borrow_and_update().clone();
+        tasks.retain(|_, (plan, _)| plans.contains(plan));
+        status.lock().copies.retain(|name, _| tasks.contains_key(name));
+        for plan in &plans {
+            tasks.entry(plan.name.clone()).or_insert_with(|| {
+                let (caller, hub, status) = (caller.clone(), asked.0.clone(), Arc::clone(status));
+                let task = CopyTask { plan: plan.clone(), caller, hub, status, failures: 0 };
+                (plan.clone(), AbortOnDropHandle::new(tokio::spawn(task.run())))
+            });
+        }
+        Some(plans.into_iter().flat_map(|plan| plan.topics).collect())
+    }
+
+    pub(crate) fn handle(&mut self, event: Event, pipe: &mut Pipe, status: &Mutex<LinkStatus>) {
+        match (self, event) {
+            (Self::Leaf { open, last_number, .. }, Event::Asked((stream, ask, body, answer))) => {
+                *last_number += 1;
+                open.retain(|_, waiting| !waiting.is_closed());
+                let lane = if body.is_empty() { Lane::Control } else { Lane::Copies };
+                match encode(&Message::Ask(stream, *last_number, ask), &body) {
+                    message if message.len() > MAX_MESSAGE => drop(answer.send(Err("a page is too large".to_owned()))),
+                    message => {
+                        pipe.send(lane, message);
+                        open.insert(*last_number, answer);
+                    }
+                }
+            }
+            (Self::Hub { open, .. }, Event::Answered(stream, number, answered)) => {
+                open.retain(|_, (asked, _)| *asked != number);
+                if let Some(copy) = status.lock().copies.get_mut(&stream) {
+                    copy.problem = answered.as_ref().err().map(|problem| printable(problem));
+                    if let Ok((Answer::Page(page), _)) = &answered {
+                        copy.backlog = page.behind;
+                    }
+                }
+                let body = answered.as_ref().map(|(_, body)| body.clone()).unwrap_or_default();
+                let lane = if body.is_empty() { Lane::Control } else { Lane::Copies };
+                pipe.send(lane, encode(&Message::Answer(number, answered.map(|(answer, _)| answer)), &body));
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes a request of the leaf.
+    pub(crate) fn asked(
+        &mut self,
+        (stream, number, ask, body): (String, u64, Ask, Bytes),
+        caller: &Caller,
+        status: &Mutex<LinkStatus>,
+    ) -> Result<(), Violation> {
+        let Self::Hub { leaf, open, answered } = self else { return Err(Violation::new("only a leaf runs copies")) };
+        if open.len() >= MAX_STREAMS || sinew_wire::stream::check_name(&stream).is_err() {
+            return Err(Violation::new("it copies too many streams, or one with an invalid name"));
+        }
+        let copies = &mut status.lock().copies;
+        if copies.len() >= MAX_STREAMS {
+            copies.clear();
+        }
+        let copy: &mut CopyStatus = copies.entry(stream.clone()).or_default();
+        if let Ask::Store(_, page) = &ask {
+            (copy.is_to_hub, copy.backlog) = (true, page.behind);
+        }
+        let (caller, leaf, answered, name) = (caller.clone(), Arc::clone(leaf), answered.0.clone(), stream.clone());
+        let task = tokio::spawn(async move {
+            let result = answer(&caller, &leaf, &name, ask, body).await.map_err(|rejection| rejection.to_string());
+            let _session_has_ended = answered.send(Event::Answered(name, number, result)).await;
+        });
+        open.insert(stream, (number, AbortOnDropHandle::new(task)));
+        Ok(())
+    }
+
+    /// Takes an answer of the hub.
+    pub(crate) fn answered(&mut self, number: u64, answer: Result<Answer, String>, body: Bytes) {
+        if let Self::Leaf { open, .. } = self
+            && let Some(waiting) = open.remove(&number)
+        {
+            let _task_has_ended = waiting.send(answer.map(|answer| (answer, body)));
+        }
+    }
+}

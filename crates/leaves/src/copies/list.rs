@@ -1,0 +1,93 @@
+//! Which streams of the leaf are copied. Every node that may dial keeps the list.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sinew_access::Permit;
+use sinew_replica::serve::Caller;
+use sinew_wire::stream::{CopyDirection, CopyInfo, List, Rejection, Request, Response};
+use tokio::sync::watch;
+
+use crate::context::Context;
+
+/// How often the list is read for its figures. A change of the list itself does not wait for that.
+const REFRESH: Duration = Duration::from_secs(2);
+
+/// One stream to copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Plan {
+    pub(crate) name: String,
+    pub(crate) id: u64,
+    pub(crate) direction: CopyDirection,
+    pub(crate) topics: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct CopyList {
+    caller: Caller,
+    pub(crate) plans: watch::Sender<Vec<Plan>>,
+    pub(crate) latest: Mutex<Vec<CopyInfo>>,
+    /// Keeps an older answer from replacing a newer one.
+    loading: tokio::sync::Mutex<()>,
+}
+
+impl CopyList {
+    pub(crate) fn new(context: &Context) -> Self {
+        let (plans, latest, loading) = Default::default();
+        Self { caller: context.streams.caller(context.node, Permit::unrestricted()), plans, latest, loading }
+    }
+
+    /// Returns once the list has been asked for, and keeps it current from then on.
+    pub(crate) async fn start(self: &Arc<Self>, context: &Context) {
+        let (this, asked) = (Arc::clone(self), Arc::clone(self));
+        let reload = move || {
+            let this = Arc::clone(&asked);
+            async move { this.load(false).await }
+        };
+        context.spawn(context.streams.on_copies_change(reload).await);
+        let mut learned = context.streams.topics_learned();
+        self.load(true).await;
+        context.spawn(async move {
+            loop {
+                let _periodic = tokio::time::timeout(REFRESH, learned.changed()).await;
+                this.load(true).await;
+            }
+        });
+    }
+
+    /// Keeps the last list while no replica answers.
+    pub(crate) async fn load(&self, may_be_stale: bool) {
+        let _turn = self.loading.lock().await;
+        let Ok(mut copies) = self.ask(may_be_stale).await else { return };
+        if may_be_stale && self.plans.borrow().iter().any(|plan| !plans_of(&copies).contains(plan)) {
+            // It may be only this replica that lacks a copy.
+            let Ok(current) = self.ask(false).await else { return };
+            copies = current;
+        }
+        let plans = plans_of(&copies);
+        self.plans.send_if_modified(|known| std::mem::replace(known, plans) != *known);
+        *self.latest.lock() = copies;
+    }
+
+    async fn ask(&self, stale: bool) -> Result<Vec<CopyInfo>, Rejection> {
+        let (mut copies, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let request = Request::Copies(List { after, stale, ..List::default() });
+            let (Response::Copies(page, more), _) = self.caller.ask(&request).await? else {
+                return Err(super::source::interrupted());
+            };
+            copies.extend(page);
+            next = more;
+        }
+        Ok(copies)
+    }
+}
+
+fn plans_of(copies: &[CopyInfo]) -> Vec<Plan> {
+    let plan = |CopyInfo { stream, copy, .. }: &CopyInfo| {
+        let (name, topics) = (stream.config.name.clone(), stream.config.topics.clone());
+        Some(Plan { name, id: stream.id, direction: (*copy)?.direction, topics })
+    };
+    copies.iter().filter_map(plan).collect()
+}

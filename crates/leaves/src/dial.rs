@@ -1,0 +1,186 @@
+//! Opens a connection to the hub: logs in like a client, and exchanges hello and welcome.
+
+use std::time::{Duration, SystemTime};
+
+use sinew_access::{Certificate, NodeVerifier, Realm, Timestamp, Version};
+use sinew_connection::{Channel, End, Greeting};
+use sinew_link::{Address, Dialer, Identity, Link, LinkConfig};
+use sinew_peers::UPLINK_CHANNEL;
+use sinew_uplink::Filters;
+use sinew_uplink::message::{Hello, Welcome, decode, encode};
+use sinew_wire::{Control, Features, PROTOCOL_VERSION, Refusal, Role, encode_control};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// How long a hub may take to find out that the leaf has no other session.
+const WELCOME_TIME: Duration = Duration::from_secs(15);
+
+/// Where a leaf finds its hub, and what crosses.
+#[derive(Debug, Clone)]
+pub struct UplinkConfig {
+    /// The leaf's login, which all its nodes share.
+    pub identity: Identity,
+    /// The hub's nodes. If empty, those of the identity.
+    pub servers: Vec<Address>,
+    /// The hub's realm, unless the identity names it.
+    pub realm: String,
+    /// The filters for what goes up.
+    pub send: Vec<String>,
+    /// The filters for what comes down.
+    pub receive: Vec<String>,
+    /// The settings of its connections.
+    pub link: LinkConfig,
+}
+
+/// Why an [`UplinkConfig`] cannot work.
+pub type UplinkError = String;
+
+/// Why there is no connection.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// No node of the hub has answered.
+    Unreachable(String),
+    /// One has, and trying again soon would not help.
+    Refused(String),
+}
+
+impl From<End> for Failure {
+    fn from(end: End) -> Self {
+        match end {
+            End::Goodbye(Refusal::Denied(text)) if text.contains("not a member") || text.contains("has no mesh") => {
+                Self::Refused("the hub's node is too old for leaves: upgrade it".to_owned())
+            }
+            End::Goodbye(Refusal::Realm(realm)) => {
+                Self::Refused(format!("the hub's realm is not {realm}: set uplink.realm"))
+            }
+            End::Goodbye(Refusal::Draining) => Self::Unreachable("the hub's node is shutting down".to_owned()),
+            End::Goodbye(refusal) => Self::Refused(format!("the hub says: {refusal}")),
+            end => Self::Unreachable(end.to_string()),
+        }
+    }
+}
+
+/// A connection that the hub has welcomed.
+#[derive(Debug)]
+pub(crate) struct Welcomed {
+    pub(crate) channel: Channel,
+    pub(crate) server: usize,
+    pub(crate) session: u64,
+    pub(crate) received: u64,
+    pub(crate) above: Vec<u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct HubDialer {
+    pub(crate) dialer: Dialer,
+    pub(crate) servers: Vec<Address>,
+    pub(crate) realm: String,
+    pub(crate) filters: (Filters, Filters),
+    /// Checks that a node belongs to the hub, and has the leaf's certificate.
+    trusted: Option<(parking_lot::Mutex<NodeVerifier>, Option<String>)>,
+    process: u64,
+}
+
+impl HubDialer {
+    pub(crate) fn new(
+        UplinkConfig { identity, mut servers, mut realm, send, receive, link }: UplinkConfig,
+    ) -> Result<Self, UplinkError> {
+        let mut trusted = None;
+        if let Some(profile) = identity.profile() {
+            let named: Realm = profile.realm.parse().map_err(|error| format!("its realm line is damaged: {error}"))?;
+            named.name().clone_into(&mut realm);
+            let verifier = NodeVerifier::new(named, Version { signer: profile.oldest.0, list: profile.oldest.1 });
+            trusted = Some((verifier.into(), profile.certificate.clone()));
+            if servers.is_empty() {
+                servers.clone_from(&profile.servers);
+            }
+        }
+        if servers.is_empty() {
+            return Err("it names no node of the hub: add --hub URL".to_owned());
+        }
+        let (filters, dialer) = (
+            (Filters::parse(&send)?, Filters::parse(&receive)?),
+            Dialer::new(identity, LinkConfig { keep_alive: false, ..link }),
+        );
+        Ok(Self { dialer, servers, realm, filters, trusted, process: rand::random() })
+    }
+
+    /// Opens a link to any node of the hub. It prefers the one at `first`, which may have the leaf's session.
+    pub(crate) async fn reach(&self, first: usize) -> Result<(usize, Link), Failure> {
+        let dial =
+            |server: usize| async move { self.dialer.dial(&self.servers[server]).await.map(|link| (server, link)) };
+        // Each attempt starts soon after the one before, so that a lost packet does not delay the link for long.
+        let attempt = |server: usize, delay: usize| {
+            Box::pin(async move {
+                tokio::time::sleep(Duration::from_millis(delay as u64 * 500)).await;
+                dial(server).await
+            })
+        };
+        let count = self.servers.len();
+        let attempts = (0..count).map(|turn| attempt((first + turn) % count, turn.min(4)));
+        let (found, _) =
+            futures::future::select_ok(attempts).await.map_err(|error| Failure::Unreachable(error.to_string()))?;
+        if found.0 == first {
+            return Ok(found);
+        }
+        // The path may have come back only just now.
+        let patience = sinew_wire::round_trip::patience(Duration::from_millis(500), found.1.round_trip());
+        Ok(timeout(patience, dial(first)).await.ok().and_then(Result::ok).unwrap_or(found))
+    }
+
+    pub(crate) async fn connect(
+        &self,
+        first: usize,
+        resume: Option<(u64, u64)>,
+        closed: CancellationToken,
+    ) -> Result<Welcomed, Failure> {
+        let (server, link) = self.reach(first).await?;
+        let mut greeting = Greeting::new(link, Duration::from_secs(5));
+        let limit = greeting.timeout() + WELCOME_TIME;
+        self.log_in(&mut greeting).await?;
+        let mut channel = Channel::new(greeting, closed);
+        let [send, receive] =
+            [&self.filters.0, &self.filters.1].map(|all| all.iter().map(ToString::to_string).collect());
+        channel.sender.send(encode(&Hello { features: 0, process: self.process, resume, send, receive }, &[])).await?;
+        let welcome = timeout(limit, channel.receiver.recv(64 << 10)).await.map_err(|_| End::Silent(limit))??;
+        match decode(&welcome).map_err(|violation| Failure::Refused(violation.to_string()))?.0 {
+            Welcome::Open { session, received, above, .. } => {
+                Ok(Welcomed { channel, server, session, received, above })
+            }
+            Welcome::Refused(problem) => Err(Failure::Refused(format!("the hub says: {problem}"))),
+        }
+    }
+
+    async fn log_in(&self, greeting: &mut Greeting) -> Result<(), Failure> {
+        let hello = sinew_wire::Hello {
+            version: PROTOCOL_VERSION,
+            role: Role::Channel,
+            realm: self.realm.clone(),
+            instance: self.process >> 1,
+            name: UPLINK_CHANNEL.to_owned(),
+            features: if self.trusted.is_some() { Features::OURS.with(Features::CERTIFICATE) } else { Features::OURS },
+        };
+        greeting.send(|out| encode_control(&Control::Hello(hello), out)).await?;
+        if let Some((verifier, own)) = &self.trusted {
+            let untrusted = |problem: String| {
+                Failure::Refused(format!(
+                    "the node does not prove that it belongs to the realm {}: {problem}",
+                    self.realm
+                ))
+            };
+            let Some(Control::NodeProof { proof, certificate }) = greeting.read_control().await? else {
+                return Err(untrusted("it has no access list".to_owned()));
+            };
+            let certificate = certificate.as_deref().map(str::parse::<Certificate>).transpose();
+            let now = Timestamp::from_unix(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+            let verified =
+                certificate.and_then(|theirs| verifier.lock().verify(greeting.peer, &proof, theirs.as_ref(), now));
+            verified.map_err(|error| untrusted(error.to_string()))?;
+            greeting.send(|out| encode_control(&Control::Certificate(own.clone()), out)).await?;
+        }
+        match greeting.read_control().await? {
+            None => Ok(()),
+            Some(_) => Err(End::violation("no answer to the request for an uplink").into()),
+        }
+    }
+}

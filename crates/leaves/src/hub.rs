@@ -1,0 +1,199 @@
+//! The hub's side: greets leaves, and runs a task for each session.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sinew_access::{Permit, Verb};
+use sinew_connection::{Channel, Greeting};
+use sinew_observe::CloseReason;
+use sinew_peers::{ClientEntry, ClientEvent};
+use sinew_topic::overlaps;
+use sinew_uplink::Filters;
+use sinew_uplink::message::{Hello, Welcome, decode, encode};
+use sinew_wire::PeerId;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::board::{Board, Terms};
+use crate::claim::{Claim, Claimant};
+use crate::copies::link::Copies;
+use crate::session::{Event, Session};
+use crate::status::LinkStatus;
+
+const MAX_HELLO: usize = 512 << 10;
+
+/// A connection whose hello has been read.
+struct Visit {
+    channel: Channel,
+    remote: String,
+    entry: ClientEntry,
+    hello: Hello,
+    terms: Terms,
+}
+
+#[derive(Debug)]
+struct Known {
+    status: Arc<Mutex<LinkStatus>>,
+    visits: mpsc::Sender<Box<Visit>>,
+}
+
+/// The leaves of this node.
+#[derive(Debug)]
+pub(crate) struct Hub {
+    board: Arc<Board>,
+    /// The most sessions, including those without a connection.
+    limit: usize,
+    sessions: Mutex<HashMap<(PeerId, u64), Known>>,
+}
+
+impl Hub {
+    pub(crate) fn new(board: Arc<Board>, limit: usize) -> Self {
+        Self { board, limit, sessions: Mutex::default() }
+    }
+
+    pub(crate) fn leaves(&self) -> Vec<LinkStatus> {
+        self.sessions.lock().values().map(|known| known.status.lock().clone()).collect()
+    }
+
+    /// Serves a leaf that has logged in. The task lasts as long as the session, if this connection starts one.
+    pub(crate) async fn accept(self: Arc<Self>, greeting: Box<Greeting>, entry: ClientEntry) {
+        let Some(mut visit) = Box::pin(self.greet(*greeting, entry)).await else { return };
+        let key = visit.terms.key;
+        if let Some((session, _)) = visit.hello.resume {
+            let known = self.sessions.lock().get(&(key, session)).map(|known| known.visits.clone());
+            if let Some(visits) = known {
+                let Err(mpsc::error::SendError(ended)) = visits.send(visit).await else { return };
+                visit = ended;
+            }
+        }
+        let own = Claimant { session: rand::random(), process: visit.hello.process };
+        let Some(claim) = Box::pin(Claim::new(&self.board.context, key, own)).await else {
+            let problem =
+                "this leaf is connected already, from another of its nodes or from a clone with the same identity file";
+            return Box::pin(self.refuse(visit.channel, problem.to_owned())).await;
+        };
+        if self.sessions.lock().len() >= self.limit {
+            let problem = format!("limit max_clients reached: at most {} leaves, including absent ones", self.limit);
+            return Box::pin(self.refuse(visit.channel, problem)).await;
+        }
+        // It keeps the session's permit current while the session has no connection.
+        let admission = visit.entry.admission();
+        let (permit, (visits, visitors)) = (admission.permit(), mpsc::channel(1));
+        let name = permit.permissions().name().map(ToString::to_string);
+        let status = Arc::new(Mutex::new(LinkStatus::new(false, name.clone().unwrap_or_else(|| key.to_string()), key)));
+        self.sessions.lock().insert((key, own.session), Known { status: Arc::clone(&status), visits });
+        // A login's name outlasts its keys.
+        let copies = Copies::of_hub(name.into_iter().chain([key.to_string()]).collect());
+        let mut session =
+            Box::new(Session::new(own.session, &self.board, (visit.terms.clone(), permit.clone()), copies, status));
+        unpermitted(&visit.terms, permit).into_iter().for_each(|problem| session.complain(problem));
+        let entry = Box::pin(self.welcome(&mut session, *visit, 0)).await;
+        let entry = self.serve(&mut session, entry, (claim, permit), visitors).await;
+        self.sessions.lock().remove(&(key, own.session));
+        Box::pin(session.close()).await;
+        drop(entry);
+    }
+
+    async fn greet(&self, greeting: Greeting, entry: ClientEntry) -> Option<Box<Visit>> {
+        let (key, remote, limit) = (greeting.peer, greeting.remote.clone(), greeting.timeout());
+        let mut channel = Channel::accept(greeting, self.board.context.stopped.clone()).await.ok()?;
+        let hello = timeout(limit * 2, channel.receiver.recv(MAX_HELLO)).await.ok()?.ok()?;
+        let (hello, _): (Hello, _) = decode(&hello).ok()?;
+        match Filters::parse(&hello.send)
+            .and_then(|inbound| Ok(Terms { key, inbound, outbound: Filters::parse(&hello.receive)? }))
+        {
+            Ok(terms) => Some(Box::new(Visit { channel, remote, entry, hello, terms })),
+            Err(problem) => {
+                self.refuse(channel, problem).await;
+                None
+            }
+        }
+    }
+
+    async fn refuse(&self, Channel { peer, mut sender, .. }: Channel, problem: String) {
+        tracing::warn!(leaf = %peer.short(), problem, "a leaf is refused");
+        self.board.context.counters.refused.inc();
+        sender.queue(encode(&Welcome::Refused(problem), &[]));
+        let _unread = timeout(Duration::from_secs(5), sender.finish()).await;
+    }
+
+    /// Returns the connection's place among the clients, unless it has failed already.
+    async fn welcome(
+        &self,
+        session: &mut Session,
+        Visit { mut channel, remote, entry, .. }: Visit,
+        has: u64,
+    ) -> Option<ClientEntry> {
+        session.detach();
+        let (received, above) = (session.resumable()?, self.board.context.keys_above());
+        channel.sender.queue(encode(&Welcome::Open { features: 0, session: session.id, received, above }, &[]));
+        session.attach(channel, has).ok()?;
+        session.status.lock().remote = remote;
+        let status = Arc::clone(&session.status);
+        entry.on_listing(move |row| {
+            let status = status.lock();
+            (row.queued, row.missed) = (status.backlog as usize, status.missed);
+        });
+        Some(entry)
+    }
+
+    /// Returns when the session is over.
+    async fn serve(
+        &self,
+        session: &mut Session,
+        mut entry: Option<ClientEntry>,
+        (mut claim, permit): (Claim, &Permit),
+        mut visitors: mpsc::Receiver<Box<Visit>>,
+    ) -> Option<ClientEntry> {
+        let generation = permit.generation();
+        let (reason, text) = loop {
+            tokio::select! {
+                event = session.serve() => match event {
+                    Event::Disconnected(end) => entry.take().into_iter().for_each(|mut entry| entry.set_close_reason(CloseReason::Lost, end.to_string())),
+                    Event::Absent | Event::Above(_) => {}
+                    Event::Ended(problem) => break (CloseReason::Client, problem.unwrap_or_else(|| "the link was closed".to_owned())),
+                },
+                Some(visit) = visitors.recv() => {
+                    let has = visit.hello.resume.map_or(0, |(_, received)| received);
+                    let is_same = visit.terms == *session.terms() && permit.generation() == generation;
+                    entry = if is_same { Box::pin(self.welcome(session, *visit, has)).await } else { None };
+                    if entry.is_none() {
+                        return None;
+                    }
+                    self.board.context.counters.resumed.inc();
+                }
+                is_same_process = claim.contested() => match is_same_process || !session.is_up() {
+                    true => break (CloseReason::Lost, "the leaf has connected again".to_owned()),
+                    false => session.probe(),
+                },
+                Some(event) = async { Some(entry.as_mut()?.changed().await) } => match event {
+                    ClientEvent::Drain => session.finish(),
+                    // The leaf dials again, and gets a session with its new permissions or the reason why not.
+                    _ => {
+                        session.detach();
+                        break (CloseReason::Lost, "its permissions have changed, or it was disconnected".to_owned());
+                    }
+                },
+            }
+        };
+        entry.iter_mut().for_each(|entry| entry.set_close_reason(reason, text.clone()));
+        entry
+    }
+}
+
+/// Describes the leaf's filters under which its role allows nothing.
+fn unpermitted(terms: &Terms, permit: &Permit) -> Option<String> {
+    let permissions = permit.permissions();
+    let lists = [
+        ("send", &terms.inbound, [Verb::Publish, Verb::Call]),
+        ("receive", &terms.outbound, [Verb::Subscribe, Verb::Serve]),
+    ];
+    lists.into_iter().filter(|_| permit.is_enforced()).find_map(|(name, filters, verbs)| {
+        let allowed = || verbs.into_iter().flat_map(|verb| permissions.allowed(verb));
+        let useless =
+            filters.iter().find(|filter| !allowed().any(|(_, pattern)| overlaps(pattern, &filter.pattern)))?;
+        Some(format!("the leaf's permissions let it {name} nothing of {}", useless.pattern))
+    })
+}

@@ -1,0 +1,35 @@
+//! Connects realms: the uplink of a leaf, and the leaves of a hub. `sinew-uplink` has the protocol and its rules.
+//!
+//! ```text
+//!  uplink ─ dial ──────── connection ──────── hub
+//!     │                                        │
+//!  session ◄─ board                  board ─► session
+//!     ├─ outflow   what the other realm wants: subscriptions, and their backlog
+//!     ├─ calls     its services, as providers here
+//!     ├─ retained  persistent values
+//!     └─ copies    streams: the leaf asks, and the hub answers
+//! ```
+//!
+//! A *session* is one end of one link, with a task of its own. The node's *board* follows the realm's subscriptions,
+//! services and retained values, and tells each session what concerns it.
+
+#![warn(missing_docs)]
+
+mod board;
+mod calls;
+mod claim;
+mod connection;
+mod context;
+mod copies;
+mod dial;
+mod hub;
+mod leaves;
+mod outflow;
+mod retained;
+mod session;
+mod status;
+mod uplink;
+
+pub use dial::{UplinkConfig, UplinkError};
+pub use leaves::Leaves;
+pub use status::{CopyStatus, LinkStatus};

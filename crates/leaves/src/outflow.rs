@@ -1,0 +1,308 @@
+//! Subscribes to what the other realm wants, and sends it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::RandomState;
+use std::sync::Arc;
+use std::time::Instant;
+
+use sinew_core::{Batch, Interval};
+use sinew_observe::DropReason;
+use sinew_pubsub::{FarSide, Queued, Run, Slice, Subscription};
+use sinew_topic::{Pattern, PatternTrie};
+use sinew_uplink::message::{self, Message, To, encode};
+use sinew_uplink::origin::{Source, came_by};
+use sinew_uplink::{Backlog, Lane, MAX_MESSAGE, MAX_WANTS, Pipe, Want};
+
+use crate::board::Terms;
+use crate::context::Context;
+
+/// The live messages that wait for one link, within the free queue memory.
+const BACKLOG_BYTES: usize = 16 << 20;
+
+/// The most bytes of a run, unless one message is larger. A topic's turn on a slow link takes one.
+const RUN_BYTES: usize = 8 << 10;
+
+/// The items that one turn of the session takes from the queue.
+const ITEMS_PER_TURN: usize = 512;
+
+/// The subscription for one want.
+#[derive(Debug)]
+struct Wish {
+    want: Want,
+    /// What the filters and the other realm ask for.
+    floor: Interval,
+    every: Interval,
+    since: Instant,
+    subscription: Arc<Subscription>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    slice: Slice,
+    to: To,
+    wishes: Arc<[u32]>,
+    confirm: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Outflow {
+    context: Arc<Context>,
+    pub(crate) far: FarSide,
+    wishes: HashMap<u32, Wish>,
+    numbers: HashMap<Want, u32>,
+    /// The wishes outside of queue groups.
+    direct: PatternTrie<u32>,
+    last_number: u32,
+    has_intervals: bool,
+    /// The patterns of the streams that are copied.
+    copied: PatternTrie<()>,
+    backlog: Backlog<Waiting>,
+    /// The messages in the backlog, and its runs at level acked.
+    pub(crate) waiting: (u64, usize),
+    /// By wish. `u64::MAX` stands for an unknown number.
+    missed: BTreeMap<u32, u64>,
+    /// The link has been down for too long, so messages are only counted.
+    pub(crate) is_absent: bool,
+    pub(crate) sent: u64,
+    pub(crate) dropped: u64,
+    hasher: RandomState,
+}
+
+impl Outflow {
+    pub(crate) fn new(context: Arc<Context>, far: FarSide) -> Self {
+        let (wishes, numbers, last_number, has_intervals, backlog, waiting, missed, is_absent, sent, dropped, hasher) =
+            Default::default();
+        let (direct, copied) = (PatternTrie::new(), PatternTrie::new());
+        Self {
+            context,
+            far,
+            wishes,
+            numbers,
+            direct,
+            last_number,
+            has_intervals,
+            copied,
+            backlog,
+            waiting,
+            missed,
+            is_absent,
+            sent,
+            dropped,
+            hasher,
+        }
+    }
+
+    /// Starts, changes or ends a want. An error is worth telling the other realm.
+    pub(crate) fn want(
+        &mut self,
+        want: Want,
+        every: Option<Interval>,
+        terms: &Terms,
+        now: Instant,
+    ) -> Result<(), String> {
+        let pubsub = &self.context.services.pubsub;
+        let Some(every) = every else {
+            self.end(&want);
+            return Ok(());
+        };
+        let floor = terms.outbound.floor(&want.0).ok_or_else(|| format!("{} is not listed", want.0))?;
+        let (floor, every) =
+            if want.1.is_some() { (Interval::ZERO, Interval::ZERO) } else { (floor, every.max(floor)) };
+        self.has_intervals |= !every.is_zero();
+        if let Some(wish) = self.numbers.get(&want).and_then(|number| self.wishes.get_mut(number)) {
+            wish.every = every;
+            return pubsub.set_every(&wish.subscription, every).map_err(|error| error.to_string());
+        } else if self.wishes.len() >= MAX_WANTS {
+            return Err(format!("more than {MAX_WANTS} patterns are wanted"));
+        }
+        self.last_number = self.last_number.checked_add(1).unwrap_or(1);
+        let subscribed = self.far.subscribe(self.last_number, want.clone(), every);
+        let subscription = subscribed.map_err(|error| format!("{} does not cross: {error}", want.0))?;
+        if want.1.is_none() {
+            self.direct.insert(&want.0, self.last_number);
+        }
+        self.numbers.insert(want.clone(), self.last_number);
+        self.wishes.insert(self.last_number, Wish { want, floor, every, since: now, subscription });
+        Ok(())
+    }
+
+    fn end(&mut self, want: &Want) {
+        if let Some((number, wish)) = self.numbers.remove(want).and_then(|number| self.wishes.remove_entry(&number)) {
+            self.context.services.pubsub.unsubscribe(&wish.subscription);
+            self.direct.remove(&want.0, &number);
+            self.missed.remove(&number);
+        }
+    }
+
+    /// Ends the wants of queue groups, so that their jobs go elsewhere. Returns them.
+    pub(crate) fn end_groups(&mut self) -> Vec<Want> {
+        let groups: Vec<Want> = self.numbers.keys().filter(|want| want.1.is_some()).cloned().collect();
+        groups.iter().for_each(|want| self.end(want));
+        groups
+    }
+
+    /// Takes no new messages. The queued ones are still sent.
+    pub(crate) fn stop(&mut self) {
+        self.numbers
+            .drain()
+            .for_each(|(_, number)| self.context.services.pubsub.unsubscribe(&self.wishes[&number].subscription));
+    }
+
+    pub(crate) fn set_copied(&mut self, patterns: &[String]) {
+        self.copied = PatternTrie::new();
+        patterns
+            .iter()
+            .filter_map(|text| Pattern::parse(text).ok())
+            .for_each(|pattern| _ = self.copied.insert(&pattern, ()));
+    }
+
+    pub(crate) fn is_copied(&self, topic: &str) -> bool {
+        !self.copied.is_empty() && !self.copied.matches(topic).is_empty()
+    }
+
+    /// Since when the messages on a topic have been crossing, if they are.
+    pub(crate) fn wanted_since(&self, topic: &str) -> Option<Instant> {
+        self.direct.matches(topic).iter().filter_map(|number| self.wishes.get(number)).map(|wish| wish.since).min()
+    }
+
+    pub(crate) const fn backlog_bytes(&self) -> usize {
+        self.backlog.bytes()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.backlog.is_empty() && self.missed.is_empty() && self.far.queue().is_empty()
+    }
+
+    /// Moves messages from the queue through the backlog into the pipe. Returns whether the queue may have more.
+    pub(crate) fn flush(&mut self, pipe: &mut Pipe, terms: &Terms, is_up: bool, now: Instant) -> bool {
+        for _ in 0..ITEMS_PER_TURN {
+            while self.send_next(pipe, is_up, now) {}
+            // The queue then fills, and blocks the publishers at level acked.
+            let must_wait = !self.is_absent && self.waiting.1 > 0 && self.backlog.bytes() >= self.limit() / 2;
+            let most = if must_wait { 0 } else { sinew_wire::MAX_RUN_MESSAGES };
+            match self.far.queue().pop(most, RUN_BYTES, now) {
+                Some(Queued::Messages { slice, subscriptions, confirm }) => {
+                    self.take(slice, subscriptions, confirm, terms, now)
+                }
+                Some(Queued::Gap { subscription, missed }) => self.miss(&[subscription], missed),
+                Some(Queued::Published(result)) => {
+                    let refused = if result.refusal.is_some() { u64::from(result.messages) } else { 0 };
+                    let counts = [result.matched.max(refused), result.delivered, result.dropped.max(refused)];
+                    pipe.send(Lane::Control, encode(&Message::Outcome(result.first_seq, counts), &[]));
+                }
+                Some(Queued::Barrier(_)) => {}
+                None => return false,
+            }
+        }
+        true
+    }
+
+    fn limit(&self) -> usize {
+        BACKLOG_BYTES.min(self.context.budget.free())
+    }
+
+    fn take(&mut self, slice: Slice, wishes: Arc<[u32]>, confirm: Option<u64>, terms: &Terms, now: Instant) {
+        let Run { topic, origin, .. } = &**slice.run();
+        let group = wishes.first().and_then(|number| self.wishes.get(number)?.want.1.as_deref());
+        let to = match (self.far.reply_address(topic), group) {
+            _ if came_by(terms.key, (origin.peer, origin.instance)) || self.is_copied(topic.as_str()) => None,
+            (Some(_), _) => Some(To::Reply),
+            (_, Some(group)) => Some(To::Group(group.to_owned())),
+            _ => self.is_chosen(topic.as_str(), &wishes).then_some(To::Direct),
+        };
+        let Some(to) = to else { return confirm.into_iter().for_each(|token| self.far.settle(token, [0; 3])) };
+        self.waiting = (self.waiting.0 + slice.messages() as u64, self.waiting.1 + usize::from(confirm.is_some()));
+        let (topic, bytes) = (topic.clone(), slice.bytes() + Run::OVERHEAD);
+        self.backlog.push(topic, Waiting { slice, to, wishes, confirm }, bytes, now);
+        while self.backlog.bytes() > self.limit()
+            && let Some(oldest) = self.backlog.evict()
+        {
+            self.left(&oldest);
+            self.discard(oldest, DropReason::QueueFull);
+        }
+    }
+
+    /// A wish with an interval gets its own copy of a message, but the other realm gives each copy to all subscribers. So
+    /// one wish decides for a topic: of those with the longest floor, the one with the shortest interval.
+    fn is_chosen(&self, topic: &str, wishes: &[u32]) -> bool {
+        let rank =
+            |number: &u32| self.wishes.get(number).map(|wish| (std::cmp::Reverse(wish.floor), wish.every, *number));
+        !self.has_intervals
+            || self.direct.matches(topic).iter().filter_map(rank).min().is_some_and(|(.., best)| wishes.contains(&best))
+    }
+
+    /// Returns whether a run has left the backlog.
+    fn send_next(&mut self, pipe: &mut Pipe, is_up: bool, now: Instant) -> bool {
+        if !self.is_absent && !(is_up && pipe.has_room(Lane::Topics)) {
+            return false;
+        }
+        for (number, messages) in if is_up { std::mem::take(&mut self.missed) } else { BTreeMap::new() } {
+            let Some(Wish { want: (pattern, group), .. }) = self.wishes.get(&number) else { continue };
+            let name = (pattern.to_string(), group.as_deref().map(str::to_owned));
+            pipe.send(Lane::Topics, encode(&Message::Missed(name, (messages < u64::MAX).then_some(messages)), &[]));
+        }
+        let Some(waiting) = self.backlog.pop(now) else { return false };
+        self.left(&waiting);
+        match self.head_of(&waiting, now) {
+            Ok(head) => {
+                pipe.send(Lane::Topics, encode(&Message::Run(head), waiting.slice.block()));
+                self.sent += waiting.slice.messages() as u64;
+                self.context.counters.sent.inc_by(waiting.slice.messages() as u64);
+            }
+            Err(reason) => self.discard(waiting, reason),
+        }
+        true
+    }
+
+    fn left(&mut self, Waiting { slice, confirm, .. }: &Waiting) {
+        self.waiting = (self.waiting.0 - slice.messages() as u64, self.waiting.1 - usize::from(confirm.is_some()));
+    }
+
+    fn head_of(&self, Waiting { slice, to, confirm, .. }: &Waiting, now: Instant) -> Result<message::Run, DropReason> {
+        let Run { topic, origin, expires, ack, .. } = &**slice.run();
+        let left = |until: Instant| u32::try_from(until.saturating_duration_since(now).as_millis()).unwrap_or(u32::MAX);
+        if self.is_absent {
+            return Err(DropReason::NodeAway);
+        } else if expires.is_some_and(|at| left(at) == 0) {
+            return Err(DropReason::Expired);
+        } else if slice.bytes() > MAX_MESSAGE - 1_024 {
+            return Err(DropReason::PayloadTooLarge);
+        }
+        let Some(source) = Source::of((origin.peer, origin.instance), &self.hasher) else {
+            self.context.counters.circling.inc_by(slice.messages() as u64);
+            return Err(DropReason::Expired);
+        };
+        Ok(message::Run {
+            topic: self.far.reply_address(topic).unwrap_or(topic.as_str()).to_owned(),
+            to: to.clone(),
+            source,
+            first_seq: slice.first_seq(),
+            ttl_ms: expires.map_or(0, left),
+            confirm: confirm.zip(ack.as_ref().map(|ack| left(ack.deadline))),
+        })
+    }
+
+    fn discard(&mut self, Waiting { slice, wishes, confirm, .. }: Waiting, reason: DropReason) {
+        let messages = slice.messages() as u64;
+        self.miss(&wishes, messages);
+        self.dropped += messages;
+        self.context.counters.dropped.inc_by(messages);
+        self.far.discard(slice, confirm, reason);
+    }
+
+    fn miss(&mut self, wishes: &[u32], messages: u64) {
+        for number in wishes.iter().filter(|number| self.wishes.contains_key(number)) {
+            let missed = self.missed.entry(*number).or_default();
+            *missed = missed.saturating_add(messages);
+        }
+    }
+}
+
+impl Drop for Outflow {
+    fn drop(&mut self) {
+        self.stop();
+        while let Some(waiting) = self.backlog.evict() {
+            self.discard(waiting, DropReason::SubscriberGone);
+        }
+    }
+}

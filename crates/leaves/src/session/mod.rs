@@ -1,0 +1,358 @@
+//! One end of one link, through all its connections.
+
+mod receive;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use sinew_access::{Permit, Verb};
+use sinew_connection::{Channel, End, sleep_until};
+use sinew_core::Interval;
+use sinew_replica::serve::Caller;
+use sinew_uplink::message::{Message, Violation, encode};
+use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
+
+use crate::board::{Board, Mailbox, Terms};
+use crate::calls::CallBridge;
+use crate::connection::Connection;
+use crate::copies::link::Copies;
+use crate::outflow::Outflow;
+use crate::retained::RetainedSync;
+use crate::status::LinkStatus;
+
+/// The session ends if the other end leaves this many bytes of control messages unread.
+const MAX_CONTROL_BYTES: usize = 32 << 20;
+
+/// The most wants in one message.
+const WANTS_PER_MESSAGE: usize = 1_024;
+
+/// Why [`Session::serve`] has returned.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// The connection is gone. The session goes on.
+    Disconnected(End),
+    /// It has been gone for [`WAIT_TIME`].
+    Absent,
+    /// The hub has told the keys above this realm.
+    Above(Vec<u64>),
+    /// The session is over, for this reason or in order.
+    Ended(Option<String>),
+}
+
+impl From<Violation> for Event {
+    fn from(violation: Violation) -> Self {
+        Self::Ended(Some(violation.to_string()))
+    }
+}
+
+/// How far an orderly end has come.
+#[derive(Debug, Default)]
+struct Finish {
+    is_wanted: bool,
+    is_sent: bool,
+    is_received: bool,
+}
+
+pub(crate) struct Session {
+    pub(crate) id: u64,
+    board: Arc<Board>,
+    mailbox: Arc<Mailbox>,
+    pub(crate) status: Arc<Mutex<LinkStatus>>,
+    is_leaf: bool,
+    pipe: Pipe,
+    connection: Option<Connection>,
+    /// When the last connection ended.
+    disconnected: Instant,
+    outflow: Outflow,
+    calls: CallBridge,
+    retained: RetainedSync,
+    copies: Copies,
+    caller: Caller,
+    /// The wants of queue groups, while the link is absent.
+    suspended: Vec<Want>,
+    /// The last [`Message::Settle`] that was sent.
+    settle_sent: u64,
+    /// The last one that was received, until its work starts.
+    settle_asked: Option<u64>,
+    settling: Option<BoxFuture<'static, u64>>,
+    finish: Finish,
+    /// The live messages that the other end has sent, and that it has dropped.
+    received: (u64, u64),
+}
+
+impl Session {
+    pub(crate) fn new(
+        id: u64,
+        board: &Arc<Board>,
+        (terms, permit): (Terms, Permit),
+        copies: Copies,
+        status: Arc<Mutex<LinkStatus>>,
+    ) -> Self {
+        let (context, now, mut pipe) = (&board.context, Instant::now(), Pipe::default());
+        let (services, key) = (&context.services, terms.key);
+        context.counters.sessions.inc();
+        let far = services.pubsub.far_side(permit.clone(), key);
+        let permitted = match permit.is_enforced() {
+            true => terms.inbound.within(permit.permissions().allowed(Verb::Publish).map(|(_, pattern)| pattern)),
+            false => terms.inbound.clone(),
+        };
+        let mailbox = board.join(far.number(), terms, &permitted);
+        // Nobody knows what the other realm has published before this session.
+        let patterns = mailbox.news.lock().wanted.patterns();
+        patterns.iter().for_each(|pattern| far.report_missed(pattern, None, None));
+        let retained = RetainedSync::new(services.pubsub.clone(), permit.clone(), &mailbox.terms, &mut pipe, now);
+        Self {
+            id,
+            board: Arc::clone(board),
+            mailbox,
+            status,
+            is_leaf: matches!(copies, Copies::Leaf { .. }),
+            pipe,
+            connection: None,
+            disconnected: now,
+            outflow: Outflow::new(Arc::clone(context), far),
+            calls: CallBridge::new(services.clone(), key, permit.clone()),
+            retained,
+            copies,
+            caller: context.streams.caller(key, permit),
+            suspended: Vec::new(),
+            settle_sent: 0,
+            settle_asked: None,
+            settling: None,
+            finish: Finish::default(),
+            received: (0, 0),
+        }
+    }
+
+    pub(crate) fn terms(&self) -> &Terms {
+        &self.mailbox.terms
+    }
+
+    pub(crate) const fn is_up(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    /// The count for the greeting of the next connection. `None` if the session is ending.
+    pub(crate) fn resumable(&self) -> Option<u64> {
+        (!self.finish.is_wanted).then(|| self.pipe.received())
+    }
+
+    /// Continues on a new connection, to an end that has `received` this many parts.
+    pub(crate) fn attach(&mut self, channel: Channel, received: u64) -> Result<(), Violation> {
+        let now = Instant::now();
+        self.pipe.resume(received)?;
+        self.pipe.ping();
+        self.connection = Some(Connection::new(channel, self.is_leaf));
+        if self.outflow.is_absent {
+            // Only what comes from now on is sent.
+            while self.outflow.flush(&mut self.pipe, &self.mailbox.terms, false, now) {}
+            (self.outflow.is_absent, self.retained.news_until) = (false, now + WAIT_TIME / 10);
+            self.calls.renew(now);
+            for want in std::mem::take(&mut self.suspended) {
+                let _was_reported = self.outflow.want(want, Some(Interval::ZERO), &self.mailbox.terms, now);
+            }
+        }
+        self.mailbox.news.lock().is_up = true;
+        self.status.lock().enter(State::Up);
+        Ok(())
+    }
+
+    pub(crate) fn detach(&mut self) {
+        if self.connection.take().is_some() {
+            self.disconnected = Instant::now();
+            self.mailbox.news.lock().is_up = false;
+            self.status.lock().enter(State::Reconnecting);
+        }
+    }
+
+    /// Asks the other end for a sign of life. Without one, the connection ends.
+    pub(crate) const fn probe(&mut self) {
+        self.pipe.ping();
+    }
+
+    /// Shows a problem to the operators of both realms.
+    pub(crate) fn complain(&mut self, problem: String) {
+        let mut status = self.status.lock();
+        if status.problem.as_ref() != Some(&problem) {
+            self.pipe.send(Lane::Control, encode(&Message::Problem(problem.clone()), &[]));
+            status.complain(problem);
+        }
+    }
+
+    /// Takes no new messages and calls, and ends when both ends have sent what they had.
+    pub(crate) fn finish(&mut self) {
+        self.finish.is_wanted = true;
+        self.outflow.stop();
+        self.calls.suspend();
+    }
+
+    pub(crate) async fn close(mut self) {
+        if let Some(connection) = self.connection.take() {
+            drop(self);
+            connection.close().await;
+        }
+    }
+
+    /// Runs the session, with or without a connection, until its owner has to act. Cancel safe.
+    pub(crate) async fn serve(&mut self) -> Event {
+        loop {
+            if let Err(event) = self.turn().await {
+                if matches!(event, Event::Disconnected(_)) {
+                    self.detach();
+                }
+                return event;
+            }
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    async fn turn(&mut self) -> Result<(), Event> {
+        let due = self.flush(Instant::now())?;
+        let [takes_calls, takes_pages] =
+            [Lane::Control, Lane::Copies].map(|lane| self.is_up() && self.pipe.has_room(lane));
+        let Self { connection, outflow, calls, copies, mailbox, settling, .. } = self;
+        tokio::select! {
+            Some(next) = async { Some(connection.as_mut()?.next().await) } => self.read(next)?,
+            () = outflow.far.queue().ready() => {}
+            () = outflow.far.woken() => self.outflow.far.advance(Instant::now()),
+            () = mailbox.changed.notified() => {}
+            () = calls.queue.woken(), if takes_calls => {}
+            Some(event) = copies.next(takes_pages) => self.copies.handle(event, &mut self.pipe, &self.status),
+            Some(number) = async { Some(settling.as_mut()?.await) } => {
+                self.settling = None;
+                self.pipe.send(Lane::Control, encode(&Message::Settled(number), &[]));
+            }
+            () = sleep_until(due.flatten()), if due.is_some() => {}
+            () = tokio::task::yield_now(), if due.is_none() => {}
+        }
+        Ok(())
+    }
+
+    /// Sends what there is to send. Returns when that has to be repeated at the latest, or `None` for at once.
+    fn flush(&mut self, now: Instant) -> Result<Option<Option<Instant>>, Event> {
+        let absent_at = self.check_absence(now)?;
+        // A message may follow at once on the answer to a new copy, so the plans come first.
+        if let Some(patterns) = self.copies.follow_plans(&self.caller, &self.status) {
+            self.outflow.set_copied(&patterns);
+            let told = patterns.into_iter().take(2_048).collect();
+            self.pipe.send(Lane::Control, encode(&Message::Copied(told), &[]));
+        }
+        let (is_up, wants_due) = (self.is_up(), self.tell_news(now));
+        if self.calls.renewal.is_some_and(|due| due <= now) {
+            self.calls.renew(now);
+        }
+        let (mut has_more, mut retained_due, mut link_due) = (false, None, None);
+        // Each write makes room in the pipe, which is filled again for the next one.
+        for _ in 0..2 {
+            let terms = &self.mailbox.terms;
+            if is_up {
+                self.calls.flush(&mut self.pipe, now)?;
+                retained_due = self.retained.flush(&mut self.pipe, &self.outflow, terms, now);
+            }
+            has_more = self.outflow.flush(&mut self.pipe, terms, is_up, now);
+            self.check_finish();
+            let counters = &self.board.context.counters;
+            link_due = self
+                .connection
+                .as_mut()
+                .map(|link| link.flush(&mut self.pipe, counters, now))
+                .transpose()
+                .map_err(|end| self.lost(end))?;
+        }
+        self.update_status();
+        let is_written = self.connection.as_ref().is_none_or(|link| !link.is_writing() && self.pipe.is_empty());
+        if self.finish.is_wanted && is_written && (!is_up || (self.finish.is_sent && self.finish.is_received)) {
+            return Err(Event::Ended(None));
+        } else if self.pipe.queued(Lane::Control) > MAX_CONTROL_BYTES {
+            return Err(Violation::new("it does not read").into());
+        }
+        let due = [absent_at, wants_due, self.calls.renewal, retained_due, link_due].into_iter().flatten().min();
+        Ok((!has_more && due.is_none_or(|due| due > now)).then_some(due))
+    }
+
+    fn lost(&self, end: End) -> Event {
+        if self.finish.is_wanted { Event::Ended(None) } else { Event::Disconnected(end) }
+    }
+
+    fn check_absence(&mut self, now: Instant) -> Result<Option<Instant>, Event> {
+        let due = self.disconnected + if self.outflow.is_absent { SESSION_TIME } else { WAIT_TIME };
+        if self.is_up() || now < due {
+            return Ok((!self.is_up()).then_some(due));
+        } else if self.outflow.is_absent {
+            return Err(Event::Ended(None));
+        }
+        (self.outflow.is_absent, self.suspended) = (true, self.outflow.end_groups());
+        self.calls.suspend();
+        self.status.lock().enter(State::Offline);
+        Err(Event::Absent)
+    }
+
+    fn check_finish(&mut self) {
+        let Finish { is_wanted, is_sent, .. } = &mut self.finish;
+        if *is_wanted && !*is_sent && self.outflow.is_empty() && self.calls.is_idle() {
+            *is_sent = true;
+            self.pipe.send(Lane::Topics, encode(&Message::Finish, &[]));
+        }
+        if *is_wanted {
+            self.pipe.hurry();
+        }
+    }
+
+    /// Passes on what the board has noted. Returns when a want ends.
+    fn tell_news(&mut self, now: Instant) -> Option<Instant> {
+        if self.settling.is_none()
+            && let Some(number) = self.settle_asked.take()
+        {
+            let context = Arc::clone(&self.board.context);
+            self.settling = Some(async move { context.settle().map(|()| number).await }.boxed());
+        }
+        // While the link is down or slow, later changes replace earlier ones.
+        if !self.is_up() || !self.pipe.has_room(Lane::Control) {
+            return None;
+        }
+        let mut news = self.mailbox.news.lock();
+        let named = |((pattern, group), every): &(Want, Option<Interval>)| {
+            ((pattern.to_string(), group.as_deref().map(str::to_owned)), every.map(Interval::millis))
+        };
+        let wants = news.wanted.take(now);
+        let mut messages: Vec<_> =
+            wants.chunks(WANTS_PER_MESSAGE).map(|some| Message::Wants(some.iter().map(named).collect())).collect();
+        messages.extend(
+            std::mem::take(&mut news.services).into_iter().filter_map(|(name, count)| self.calls.changed(name, count)),
+        );
+        if !messages.is_empty() {
+            (self.settle_sent, news.is_settling) = (self.settle_sent + 1, true);
+            messages.push(Message::Settle(self.settle_sent));
+        }
+        messages.extend(news.above.take().filter(|_| !self.is_leaf).map(Message::Above));
+        messages.iter().for_each(|message| self.pipe.send(Lane::Control, encode(message, &[])));
+        let (retained, excess, due) =
+            (news.retained.replace(Default::default()), news.wanted.excess, news.wanted.due());
+        drop(news);
+        self.retained.note(retained, &self.mailbox.terms, now);
+        if excess > 0 && !wants.is_empty() {
+            self.complain("too many queue groups: some get no jobs across this link".to_owned());
+        }
+        due
+    }
+
+    fn update_status(&self) {
+        let status = &mut *self.status.lock();
+        status.round_trip = self.pipe.round_trip().filter(|_| self.is_up());
+        (status.backlog, status.backlog_bytes) = (self.outflow.waiting.0, self.outflow.backlog_bytes() as u64);
+        (status.sent, status.received) = (self.outflow.sent, self.received.0);
+        status.missed = self.outflow.dropped.saturating_add(self.received.1);
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.mailbox.news.lock().is_up = false;
+        self.board.leave(&self.mailbox);
+        let status = &mut *self.status.lock();
+        (status.backlog, status.backlog_bytes, status.round_trip) = (0, 0, None);
+    }
+}

@@ -1,0 +1,125 @@
+//! What operators see of the links.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use sinew_observe::{Counter, Readings};
+use sinew_uplink::State;
+use sinew_wire::PeerId;
+
+/// One link: this realm's uplink, or a leaf of this node.
+#[derive(Debug, Clone)]
+pub struct LinkStatus {
+    /// Whether the other end is the hub.
+    pub is_uplink: bool,
+    /// The hub's realm, or the leaf's login.
+    pub name: String,
+    /// The leaf's key.
+    pub key: PeerId,
+    /// What this node is doing about it.
+    pub state: State,
+    /// When it entered that state.
+    pub since: Instant,
+    /// The other end's last address.
+    pub remote: String,
+    /// The time that an answer takes.
+    pub round_trip: Option<Duration>,
+    /// The live messages that wait.
+    pub backlog: u64,
+    /// Their bytes.
+    pub backlog_bytes: u64,
+    /// The live messages that this session has sent.
+    pub sent: u64,
+    /// Those that it has received.
+    pub received: u64,
+    /// Those that either end has dropped, as far as this one knows.
+    pub missed: u64,
+    /// The last thing that went wrong.
+    pub problem: Option<String>,
+    /// By the name of the leaf's stream.
+    pub copies: BTreeMap<String, CopyStatus>,
+}
+
+/// The copy of one stream.
+#[derive(Debug, Clone, Default)]
+pub struct CopyStatus {
+    /// Whether it goes up.
+    pub is_to_hub: bool,
+    /// The sequence numbers that are known to wait.
+    pub backlog: u64,
+    /// The messages that retention removed before they were copied. Only the leaf counts them.
+    pub missed: u64,
+    /// Why it does not advance.
+    pub problem: Option<String>,
+}
+
+impl LinkStatus {
+    pub(crate) fn new(is_uplink: bool, name: String, key: PeerId) -> Self {
+        let (remote, round_trip, backlog, backlog_bytes, sent, received, missed, problem, copies) = Default::default();
+        let (state, since) = (State::Standby, Instant::now());
+        Self {
+            is_uplink,
+            name,
+            key,
+            state,
+            since,
+            remote,
+            round_trip,
+            backlog,
+            backlog_bytes,
+            sent,
+            received,
+            missed,
+            problem,
+            copies,
+        }
+    }
+
+    pub(crate) fn enter(&mut self, state: State) {
+        if std::mem::replace(&mut self.state, state) != state {
+            self.since = Instant::now();
+        }
+    }
+
+    /// Logs a problem, unless it is the one before.
+    pub(crate) fn complain(&mut self, problem: impl ToString) {
+        let problem = printable(&problem.to_string());
+        if self.problem.as_ref() != Some(&problem) {
+            tracing::warn!(link = self.name, "{}: {problem}", if self.is_uplink { "uplink" } else { "leaf" });
+            self.problem = Some(problem);
+        }
+    }
+}
+
+/// Text of the other realm reaches terminals and logs.
+pub(crate) fn printable(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(400).collect()
+}
+
+/// The totals of all links of a node.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Counters {
+    pub(crate) sent: Counter,
+    pub(crate) received: Counter,
+    pub(crate) dropped: Counter,
+    pub(crate) circling: Counter,
+    pub(crate) sent_bytes: Counter,
+    pub(crate) received_bytes: Counter,
+    pub(crate) sessions: Counter,
+    pub(crate) resumed: Counter,
+    pub(crate) refused: Counter,
+}
+
+impl Counters {
+    pub(crate) fn export(&self, readings: &Readings) {
+        let all = self.clone();
+        readings.counters("uplink_events", "What has happened on the links to the hub and to leaves", move || {
+            let Self { sent, received, dropped, circling, sent_bytes, received_bytes, sessions, resumed, refused } =
+                &all;
+            let messages = [("sent", sent), ("received", received), ("dropped", dropped), ("circling", circling)];
+            let bytes = [("sent_bytes", sent_bytes), ("received_bytes", received_bytes)];
+            let links = [("sessions", sessions), ("resumed", resumed), ("refused", refused)];
+            messages.into_iter().chain(bytes).chain(links).map(|(name, count)| (name, count.get())).collect()
+        });
+    }
+}
