@@ -9,6 +9,7 @@ import * as quiet from './checks/quiet.js';
 import * as shows from './checks/shows.js';
 import { token } from './checks/token.js';
 import * as trouble from './checks/trouble.js';
+import { uplinks } from './checks/uplinks.js';
 import { Mesh } from './mesh.js';
 import { traffic } from './traffic.js';
 
@@ -63,6 +64,7 @@ async function checks(world) {
   await check('a replica that is down', features.replicaDown, world, 'nodes');
   await check('a node that leaves', trouble.leaving, world);
   await check('no slow subscriber', trouble.recovered, world);
+  await check('uplinks', uplinks, world);
   await check('console', quiet.console, world);
   await check('requests', quiet.requests, world);
   await check('policy and tags', quiet.policy, world);

@@ -78,6 +78,13 @@ export class Mesh {
     return (await this.#says(child, /admin on (http:[^\s,]+)/))[1];
   }
 
+  /** Starts a node with only these flags and waits until it is ready; gives its process. */
+  async startWith(name, flags) {
+    const child = this.#run(name, ['up', ...flags], true);
+    await this.#says(child, /ready: /);
+    return child;
+  }
+
   /** Starts a client of node `i`. With `ready`, keeps its output and waits for that pattern. */
   async client(i, name, args, ready) {
     const child = this.#run(name, [...args, '--server', this.server(i)], ready);

@@ -347,3 +347,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: plain publishes are missing from their streams ({{ $labels.reason }})"
           runbook: docs/operating/runbooks/store.md
+
+  - name: sinew-leaves
+    rules:
+      # An absent leaf is no fault of its hub.
+      - alert: SinewUplinkOffline
+        expr: sinew_uplinks{to="hub", state="offline"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no link to its hub: `sinew uplinks` says why"
+          runbook: docs/operating/runbooks/uplink.md
+
+      - alert: SinewCopyStalled
+        expr: sinew_copy_stalled > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: the copy of {{ $labels.stream }} does not advance on the link to {{ $labels.name }}"
+          runbook: docs/operating/runbooks/uplink.md
+
+      # The count is stored with the copy, so an alert on its value would never end.
+      - alert: SinewCopyMissed
+        expr: sinew_copy_missed - min_over_time(sinew_copy_missed[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: retention removed {{ $value }} messages of {{ $labels.stream }} before they were copied"
+          runbook: docs/operating/runbooks/uplink.md

@@ -479,3 +479,48 @@ tests:
             exp_annotations:
               summary: "a: plain publishes are missing from their streams (no_leader)"
               runbook: docs/operating/runbooks/store.md
+
+  - # the leaves a and b, and their hub c
+    interval: 1m
+    input_series:
+      - { series: 'sinew_uplinks{job="sinew", instance="a", to="hub", state="offline"}', values: '1x20 stale' }
+      - { series: 'sinew_uplinks{job="sinew", instance="b", to="hub", state="up"}', values: '1x90' }
+      - { series: 'sinew_uplinks{job="sinew", instance="c", to="leaf", state="offline"}', values: '1x90' }
+      - { series: 'sinew_copy_stalled{job="sinew", instance="a", name="default", stream="log"}', values: '1x90' }
+      - { series: 'sinew_copy_stalled{job="sinew", instance="b", name="default", stream="log"}', values: '1x5 0x85' }
+      - { series: 'sinew_copy_missed{job="sinew", instance="a", name="default", stream="log"}', values: '3x4 10x85' }
+      - { series: 'sinew_copy_missed{job="sinew", instance="b", name="default", stream="log"}', values: '3x90' }
+    alert_rule_test:
+      - alertname: SinewUplinkOffline
+        eval_time: 14m
+        exp_alerts: []
+      - alertname: SinewUplinkOffline
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a, to: hub, state: offline }
+            exp_annotations:
+              summary: "a has no link to its hub: `sinew uplinks` says why"
+              runbook: docs/operating/runbooks/uplink.md
+      - alertname: SinewUplinkOffline
+        eval_time: 22m
+        exp_alerts: []
+      - alertname: SinewCopyStalled
+        eval_time: 9m
+        exp_alerts: []
+      - alertname: SinewCopyStalled
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a, name: default, stream: log }
+            exp_annotations:
+              summary: "a: the copy of log does not advance on the link to default"
+              runbook: docs/operating/runbooks/uplink.md
+      - alertname: SinewCopyMissed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a, name: default, stream: log }
+            exp_annotations:
+              summary: "a: retention removed 7 messages of log before they were copied"
+              runbook: docs/operating/runbooks/uplink.md
+      - alertname: SinewCopyMissed
+        eval_time: 70m
+        exp_alerts: [] # an old loss

@@ -327,11 +327,38 @@ fn what_is_not_exported_is_found() {
     assert_eq!(unknown_labels("sum by (job, reason, shape) (x)", &exported), ["shape"]);
 }
 
+/// The pages of `hub` and of a leaf with a copy: links and copies have series only while they exist.
+async fn metrics_with_a_leaf(hub: &Node) -> Result<String> {
+    let dir = tempfile::tempdir()?;
+    let identity = dir.path().join("leaf.id").display().to_string();
+    let made = sinew(&["key", "new", "--identity", &identity]).await?;
+    ensure!(made.code == Some(0), "{}", made.stderr);
+    let leaf = Node::start(&["--uplink", &identity, "--hub", &hub.url("quic")]).await?;
+    let made =
+        sinew(&["stream", "create", "log", "--topics", "log", "--to-hub", "--server", &leaf.url("quic")]).await?;
+    ensure!(made.code == Some(0), "{}", made.stderr);
+    leaf.metric_becomes(r#"sinew_uplinks{to="hub",state="up"}"#, |links| links == 1.0).await?;
+    hub.metric_becomes(r#"sinew_uplinks{to="leaf",state="up"}"#, |links| links == 1.0).await?;
+    let copied = async {
+        loop {
+            let page = leaf.metrics().await?;
+            if page.contains("sinew_copy_stalled{") {
+                return Ok::<_, anyhow::Error>(page);
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    let page = sinew_tests::soon("the copy's metrics", copied).await??;
+    // A link takes 30 s to get into this state.
+    let offline = page.replace(r#"state="up""#, r#"state="offline""#);
+    Ok([hub.metrics().await?, page, offline].concat())
+}
+
 #[tokio::test]
 async fn rules_dashboard_and_runbooks_name_only_what_a_node_exports() -> Result<()> {
     // With all that it may have. Nobody has to take the traces.
     let cluster = Cluster::joined(2, &["--set", "trace.otlp=http://127.0.0.1:9"]).await?;
-    let exported = exported(&cluster.nodes[0].metrics().await?);
+    let exported = exported(&metrics_with_a_leaf(&cluster.nodes[0]).await?);
     // Prose calls a histogram by its name, expressions by that of its samples.
     let histograms = exported.keys().filter_map(|name| name.strip_suffix("_bucket")).map(str::to_owned);
     let prose: Exported = exported.clone().into_iter().chain(histograms.map(|name| (name, BTreeMap::new()))).collect();

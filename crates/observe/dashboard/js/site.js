@@ -1,6 +1,7 @@
 // The page as the admin server shows it: figures only. The HTTP listener serves `site-console.js` under this name.
 
 import { byId } from './dom.js';
+import { watchUplinks } from './uplinks.js';
 
 const POLL_MS = 5000;
 const DENIED_MS = 60_000;
@@ -33,6 +34,7 @@ export async function enter() {
   const read = () => readNode().catch(() => {});
   read();
   setInterval(() => byId('link').dataset.state === 'live' && read(), POLL_MS);
+  watchUplinks();
   // The alarm about dead letters links to a page that only the console has.
   addEventListener('hashchange', () => location.hash === '#/dead' && location.replace('#/streams'));
   return { pages: {}, isLive: true };

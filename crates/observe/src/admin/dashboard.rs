@@ -73,6 +73,7 @@ static FILES: &[File] = &files![
     SCRIPT "js/tables.js",
     SCRIPT "js/theme.js",
     SCRIPT "js/topology.js",
+    SCRIPT "js/uplinks.js",
     SCRIPT "js/pages.js",
     SCRIPT "js/problems.js",
     SCRIPT "js/site.js",

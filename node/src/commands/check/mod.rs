@@ -2,6 +2,7 @@
 
 mod report;
 mod samples;
+mod uplinks;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -61,6 +62,8 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     findings.extend(invite(&after, SystemTime::now()));
     findings.extend(links(check, &pool));
     findings.extend(blocked(&after));
+    findings.extend(uplinks::offline(&after));
+    findings.extend(uplinks::stalled(&after));
     findings.extend(away(check, (&before, &after), seconds));
     findings.extend(cpu_wait(check, (&before, &after), seconds));
     findings.extend(lost_log_lines((&before, &after)));

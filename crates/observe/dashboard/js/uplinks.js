@@ -1,0 +1,91 @@
+// The table of this node's links to other realms. It is hidden on a node that has none.
+
+import { number, text, wide } from './columns.js';
+import { byId, say } from './dom.js';
+import { count, latency } from './format.js';
+import { badge } from './panels.js';
+import { Table } from './tables.js';
+
+/**
+ * The rows of `/api/v1/uplinks`.
+ * @typedef {{ stream: string, direction: string, backlog: number, missed: number, problem: string | null }} Copy
+ * @typedef {{ to: string, name: string, key: string, state: string, rtt_us: number | null, backlog: number,
+ *   missed: number, problem: string | null, copies: Copy[] }} Link
+ */
+
+const POLL_MS = 2000;
+const IDLE_POLL_MS = 30_000;
+const MAX_ROWS = 50;
+const MAX_COPIES = 4;
+/** Outranks any backlog. */
+const TROUBLE = 2 ** 50;
+const MARKS = { up: 'good', standby: 'none', offline: 'critical' };
+
+/** @param {Link | Copy} part */
+const weight = (part) => (part.problem ? TROUBLE : 0) + part.backlog;
+
+/** @param {Copy} copy */
+function describe({ stream, direction, backlog, missed }) {
+  return `${stream} ${direction.replace('-', ' ')}: ${count(backlog)}${missed > 0 ? ` (${count(missed)} missed)` : ''}`;
+}
+
+/** @param {Link} link */
+function rowOf(link) {
+  const copies = link.copies.toSorted((a, b) => weight(b) - weight(a));
+  const shown = copies.slice(0, MAX_COPIES);
+  const more = copies.length > shown.length ? [`and ${copies.length - shown.length} more`] : [];
+  const stalled = shown.filter((copy) => copy.problem).map((copy) => `${copy.stream}: ${copy.problem}`);
+  const problem = [link.problem, ...stalled].filter(Boolean).join('\n') || null;
+  const waiting = copies.reduce((sum, copy) => sum + copy.backlog, link.backlog);
+  return {
+    ...link,
+    key: `${link.to} ${link.key}`,
+    copies: [...shown.map(describe), ...more].join('\n') || null,
+    problem,
+    urgency: (problem || link.state === 'offline' ? TROUBLE : 0) + waiting,
+  };
+}
+
+const COLUMNS = [
+  text('Name', (row) => row.name),
+  text('To', (row) => row.to, wide),
+  { label: 'State', value: (row) => row.urgency, cell: (td, row) => badge(td, row.state, MARKS[row.state] ?? 'warning') },
+  number('Round trip', (row) => row.rtt_us, latency, wide),
+  number('Backlog', (row) => row.backlog),
+  number('Missed', (row) => row.missed, count, wide),
+  text('Backlog of copies', (row) => row.copies, { name: false }),
+  text('Problem', (row) => row.problem, { name: false }),
+];
+
+/** Keeps the table current. Only the admin server has the route. */
+export function watchUplinks() {
+  let table = null;
+  let pause = POLL_MS;
+
+  /** @param {Link[]} links */
+  function show(links) {
+    byId('uplinks').classList.toggle('absent', links.length === 0);
+    pause = links.length > 0 ? POLL_MS : IDLE_POLL_MS;
+    if (links.length > 0) {
+      table ??= new Table(byId('uplink-table'), { name: 'Uplinks', columns: COLUMNS, sort: 2, empty: '', limit: MAX_ROWS });
+    }
+    table?.update(links.map(rowOf));
+    say(byId('uplink-count'), `${links.length > MAX_ROWS ? `${MAX_ROWS} of ` : ''}${count(links.length)} on this node`);
+  }
+
+  async function read() {
+    const response = await fetch('/api/v1/uplinks');
+    // An older node has taken the place of the one that served the page.
+    if (response.status === 404) show([]);
+    else if (response.ok) show(await response.json());
+    return response.status !== 404;
+  }
+
+  async function poll() {
+    if (document.hidden || byId('link').dataset.state !== 'live') setTimeout(poll, POLL_MS / 4);
+    // The page says by itself that the node does not answer.
+    else if (await read().catch(() => true)) setTimeout(poll, pause);
+  }
+
+  poll();
+}
