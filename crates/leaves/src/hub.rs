@@ -89,7 +89,7 @@ impl Hub {
         let mut session =
             Box::new(Session::new(own.session, &self.board, (visit.terms.clone(), permit.clone()), copies, status));
         unpermitted(&visit.terms, permit).into_iter().for_each(|problem| session.complain(problem));
-        let entry = Box::pin(self.welcome(&mut session, *visit, 0)).await;
+        let entry = self.welcome(&mut session, *visit, 0);
         let entry = self.serve(&mut session, entry, (claim, permit), visitors).await;
         self.sessions.lock().remove(&(key, own.session));
         Box::pin(session.close()).await;
@@ -120,7 +120,7 @@ impl Hub {
     }
 
     /// Returns the connection's place among the clients, unless it has failed already.
-    async fn welcome(
+    fn welcome(
         &self,
         session: &mut Session,
         Visit { mut channel, remote, entry, .. }: Visit,
@@ -158,10 +158,7 @@ impl Hub {
                 Some(visit) = visitors.recv() => {
                     let has = visit.hello.resume.map_or(0, |(_, received)| received);
                     let is_same = visit.terms == *session.terms() && permit.generation() == generation;
-                    entry = if is_same { Box::pin(self.welcome(session, *visit, has)).await } else { None };
-                    if entry.is_none() {
-                        return None;
-                    }
+                    entry = Some(is_same.then(|| self.welcome(session, *visit, has))??);
                     self.board.context.counters.resumed.inc();
                 }
                 is_same_process = claim.contested() => match is_same_process || !session.is_up() {

@@ -233,7 +233,8 @@ impl Outflow {
 
     /// Returns whether a run has left the backlog.
     fn send_next(&mut self, pipe: &mut Pipe, is_up: bool, now: Instant) -> bool {
-        if !self.is_absent && !(is_up && pipe.has_room(Lane::Topics)) {
+        let can_send = is_up && pipe.has_room(Lane::Topics);
+        if !(can_send || self.is_absent) {
             return false;
         }
         for (number, messages) in if is_up { std::mem::take(&mut self.missed) } else { BTreeMap::new() } {

@@ -69,6 +69,7 @@ pub(crate) struct Session {
     outflow: Outflow,
     calls: CallBridge,
     retained: RetainedSync,
+    has_digest: bool,
     copies: Copies,
     caller: Caller,
     /// The wants of queue groups, while the link is absent.
@@ -116,6 +117,7 @@ impl Session {
             outflow: Outflow::new(Arc::clone(context), far),
             calls: CallBridge::new(services.clone(), key, permit.clone()),
             retained,
+            has_digest: false,
             copies,
             caller: context.streams.caller(key, permit),
             suspended: Vec::new(),

@@ -68,6 +68,8 @@ impl Session {
             Message::Settle(number) => self.settle_asked = Some(number),
             Message::Settled(number) => self.mailbox.news.lock().is_settling &= number != self.settle_sent,
             Message::Call => self.calls.receive(&body, &mut self.pipe, now)?,
+            // It costs a search through the retained values, so a session has only one.
+            Message::Digest(_) if std::mem::replace(&mut self.has_digest, true) => {}
             Message::Digest(theirs) => self.retained.compare(&theirs, terms),
             Message::Retained { is_news } => self.retained.receive(&body, is_news, &self.outflow, terms, now)?,
             Message::RetainedEnd(buckets) => self.retained.compared(buckets, &self.outflow, terms, now),

@@ -55,6 +55,10 @@ impl ReadAhead {
         }
     }
 
+    pub(super) fn blocks(&self) -> usize {
+        self.blocks.lock().len()
+    }
+
     pub(super) fn block(&self, at: Location) -> Option<Bytes> {
         self.blocks.lock().iter().find(|(known, _)| *known == at).map(|(_, block)| block.clone())
     }

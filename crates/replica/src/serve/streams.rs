@@ -163,6 +163,7 @@ fn all_table_sizes(local: &Local) -> Vec<([String; 1], u64)> {
     let mut sizes = table_sizes(&local.state.read());
     sizes.push((["patterns".to_owned()], local.metrics.patterns.load(Ordering::Relaxed)));
     sizes.push((["read_ahead".to_owned()], local.read_ahead.pages() as u64));
+    sizes.push((["kept_runs".to_owned()], local.read_ahead.blocks() as u64));
     sizes
 }
 

@@ -79,7 +79,9 @@ async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSett
     let wanted = settings.replicas.unwrap_or(0);
     let nodes = client.replicate(&config.name, Replicas::at_least(wanted)).await?;
     let (topics, names) = (config.topics.join(" "), nodes.join(", "));
-    let words = format!("{}: stores {topics} on {names}; keeps {}", config.name, retention(config));
+    let copied = direction
+        .map_or("", |way| if way == CopyDirection::ToHub { "; copied to the hub" } else { "; copied from the hub" });
+    let words = format!("{}: stores {topics} on {names}; keeps {}{copied}", config.name, retention(config));
     output.result(&merged(config_json(config), json!({ "nodes": nodes })), words)?;
     if let Some(keep) = settings.keep.and_then(|keep| keep.0).filter(|keep| may_mean_months(*keep)) {
         output.say(format_args!(
