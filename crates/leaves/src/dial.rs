@@ -1,5 +1,6 @@
 //! Opens a connection to the hub: logs in like a client, and exchanges hello and welcome.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use sinew_access::{Certificate, NodeVerifier, Realm, Timestamp, Version};
@@ -14,6 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a hub may take to find out that the leaf has no other session.
 const WELCOME_TIME: Duration = Duration::from_secs(15);
+
+/// The timeout of a patient dial.
+const PATIENT_DIAL: Duration = Duration::from_secs(12);
 
 /// Where a leaf finds its hub, and what crosses.
 #[derive(Debug, Clone)]
@@ -73,6 +77,9 @@ pub(crate) struct Welcomed {
 #[derive(Debug)]
 pub(crate) struct HubDialer {
     pub(crate) dialer: Dialer,
+    /// For every fourth attempt over TLS. A proxy on a satellite link accepts TCP at once, and so hides the round trip.
+    patient: Dialer,
+    attempts: AtomicUsize,
     pub(crate) servers: Vec<Address>,
     pub(crate) realm: String,
     pub(crate) filters: (Filters, Filters),
@@ -95,20 +102,41 @@ impl HubDialer {
                 servers.clone_from(&profile.servers);
             }
         }
+        // QUIC survives a change of address, and costs an idle leaf fewer bytes.
+        servers.sort_by_key(|server| !matches!(server, Address::Quic { .. }));
         if servers.is_empty() {
             return Err("it names no node of the hub: add --hub URL".to_owned());
         }
-        let (filters, dialer) = (
-            (Filters::parse(&send)?, Filters::parse(&receive)?),
-            Dialer::new(identity, LinkConfig { keep_alive: false, ..link }),
-        );
-        Ok(Self { dialer, servers, realm, filters, trusted, process: rand::random() })
+        let filters = (Filters::parse(&send)?, Filters::parse(&receive)?);
+        let patient = Dialer::new(identity.clone(), LinkConfig { handshake_timeout: PATIENT_DIAL, ..link.clone() });
+        let dialer = Dialer::new(identity, LinkConfig { keep_alive: false, ..link });
+        Ok(Self {
+            dialer,
+            patient,
+            attempts: AtomicUsize::new(0),
+            servers,
+            realm,
+            filters,
+            trusted,
+            process: rand::random(),
+        })
+    }
+
+    /// A random one of the preferred servers, so that leaves spread over the hub's nodes.
+    pub(crate) fn any_server(&self) -> usize {
+        let quic = self.servers.iter().filter(|server| matches!(server, Address::Quic { .. })).count();
+        rand::random_range(0..if quic > 0 { quic } else { self.servers.len() })
     }
 
     /// Opens a link to any node of the hub. It prefers the one at `first`, which may have the leaf's session.
     pub(crate) async fn reach(&self, first: usize) -> Result<(usize, Link), Failure> {
-        let dial =
-            |server: usize| async move { self.dialer.dial(&self.servers[server]).await.map(|link| (server, link)) };
+        let is_patient = self.attempts.fetch_add(1, Ordering::Relaxed) % 4 == 3;
+        let dial = |server: usize| async move {
+            let address = &self.servers[server];
+            let dialer =
+                if is_patient && matches!(address, Address::Tls { .. }) { &self.patient } else { &self.dialer };
+            dialer.dial(address).await.map(|link| (server, link))
+        };
         // Each attempt starts soon after the one before, so that a lost packet does not delay the link for long.
         let attempt = |server: usize, delay: usize| {
             Box::pin(async move {

@@ -52,7 +52,7 @@ impl Uplink {
         copies: Arc<CopyList>,
         status: Arc<Mutex<LinkStatus>>,
     ) -> Self {
-        let (server, since) = (rand::random_range(0..hub.servers.len()), Instant::now());
+        let (server, since) = (hub.any_server(), Instant::now());
         Self { board, hub: Arc::new(hub), copies, status, session: None, server, above: Vec::new(), since, failures: 0 }
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::round_trip::patience;
 
 /// A leaf pings after this much silence. Many NATs forget a flow after 30 s.
-const IDLE: Duration = Duration::from_secs(25);
+const IDLE: Duration = Duration::from_secs(27);
 
 /// It pings sooner if messages were arriving, because their end may be that of the hub's node.
 const AFTER_TRAFFIC: Duration = Duration::from_secs(2);

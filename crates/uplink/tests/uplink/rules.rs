@@ -76,8 +76,8 @@ fn slow_is_not_dead() {
     let start = Instant::now();
     let (mut link, at, trip) =
         (Liveness::new(true, start), |secs| start + Duration::from_secs(secs), Duration::from_secs(2));
-    assert_eq!([link.check(None, trip, at(1)), link.check(None, trip, at(25))], [Verdict::Wait(at(25)), Verdict::Ping]);
-    for (signs, secs) in [(0, 25), (0, 36), (1, 40), (1, 51)] {
+    assert_eq!([link.check(None, trip, at(1)), link.check(None, trip, at(27))], [Verdict::Wait(at(27)), Verdict::Ping]);
+    for (signs, secs) in [(0, 27), (0, 38), (1, 40), (1, 51)] {
         assert!(matches!(link.check(Some(signs), trip, at(secs)), Verdict::Wait(_)));
     }
     assert_eq!(link.check(Some(1), trip, at(52)), Verdict::Dead(Duration::from_secs(12)));

@@ -71,8 +71,9 @@ async fn a_deadline_passes_also_while_the_client_keeps_talking() {
         features: Features::default(),
     };
     let Ok(Admitted::Client(welcome)) = admit(&hello, 1, &context.config) else { panic!("is not admitted") };
-    let client =
-        crate::accept::login::login(&context.config.access, &mut greeting, hello, 1).await.expect("is admitted");
+    let client = crate::accept::login::login(&context.config.access, &mut greeting, hello, (1, "sinew"))
+        .await
+        .expect("is admitted");
     let slot = context.clients.take(&client).expect("the only client");
     tokio::spawn(run(greeting, welcome, slot, context));
 
