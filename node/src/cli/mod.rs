@@ -59,7 +59,7 @@ Commands:
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
   also:    req  invite  role  key  context  config  healthcheck  check  drain
-           object  uplinks  import  bench  completions  man  version  help COMMAND
+           object  uplinks  import  bench  completions  man  version  help
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --timeout TIME  --quiet  --verbose  (as variables: SINEW_SERVER, ...)
@@ -237,7 +237,21 @@ mod tests {
     #[test]
     fn every_flag_has_its_variable() {
         // The settings of a node are read from the environment by the configuration loader.
-        let by_loader = ["name", "data-dir", "listen", "mesh", "bootstrap", "admin", "admin-token", "open", "set"];
+        let by_loader = [
+            "name",
+            "data-dir",
+            "listen",
+            "mesh",
+            "bootstrap",
+            "admin",
+            "admin-token",
+            "open",
+            "set",
+            "uplink",
+            "hub",
+            "send",
+            "receive",
+        ];
         fn check(command: &clap::Command, by_loader: &[&str]) {
             for arg in command.get_arguments() {
                 let Some(long) = arg.get_long().filter(|long| !["help", "version"].contains(long)) else { continue };
