@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use sinew_core::Interval;
-use sinew_topic::{Pattern, covers, is_internal, overlaps};
+use sinew_topic::{MAX_NAME_BYTES, Pattern, covers, is_internal, overlaps};
 
 /// The most filters in one direction.
 pub const MAX_FILTERS: usize = 256;
@@ -23,6 +23,9 @@ impl FromStr for Filter {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
+        if text.len() > MAX_NAME_BYTES + 32 {
+            return Err(format!("a pattern has {} bytes: at most {MAX_NAME_BYTES}", text.len()));
+        }
         let (floor, pattern) = match text.strip_prefix("$every.").and_then(|rest| rest.split_once('.')) {
             Some((every, pattern)) => (every.parse().map_err(|error| format!("{text}: {error}"))?, pattern),
             None => (Interval::ZERO, text),

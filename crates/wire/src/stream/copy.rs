@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::response::StreamInfo;
-
 /// Which way a leaf's stream is copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -44,24 +42,6 @@ pub struct CopyState {
     pub position: Option<Position>,
     /// Messages that retention removed before they were copied.
     pub missed: u64,
-}
-
-/// A stream as the source or the target of a copy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyInfo {
-    /// Its settings and size.
-    pub stream: StreamInfo,
-    /// Its history.
-    pub lineage: Lineage,
-    /// `None` unless it is copied across this realm's uplink.
-    pub copy: Option<CopyState>,
-}
-
-impl CopyInfo {
-    /// The position after its message `seq`.
-    pub const fn at(&self, seq: u64) -> Position {
-        Position { born: self.lineage.born, stream_id: self.stream.id, seq }
-    }
 }
 
 /// Describes consecutive messages on their way to a copy.

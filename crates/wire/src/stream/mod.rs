@@ -23,7 +23,7 @@ pub use config::{
     ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, MAX_PATTERNS, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull,
     check_name, requeue_id,
 };
-pub use copy::{Copied, CopiedRun, CopyDirection, CopyInfo, CopyState, Lineage, Position};
+pub use copy::{Copied, CopiedRun, CopyDirection, CopyState, Lineage, Position};
 pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
@@ -31,7 +31,7 @@ pub use request::{
     Append, ConsumerRef, Fetch, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, TopicQuery, Verdict,
     Which,
 };
-pub use response::{Appended, ConsumerInfo, Label, Page, Response, StoredRun, StreamInfo, TopicInfo};
+pub use response::{Appended, ConsumerInfo, CopyInfo, Label, Page, Response, StoredRun, StreamInfo, TopicInfo};
 pub use rules::{
     Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,
 };

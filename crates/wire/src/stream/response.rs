@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, StreamConfig};
-use super::copy::{Copied, CopyInfo};
+use super::copy::{Copied, CopyState, Lineage, Position};
 use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
 use crate::PeerId;
@@ -164,6 +164,24 @@ impl StreamInfo {
     /// Describes an empty stream.
     pub const fn new(config: StreamConfig) -> Self {
         Self { config, id: 0, messages: 0, bytes: 0, first_seq: 1, last_seq: 0, consumers: 0 }
+    }
+}
+
+/// A stream as the source or the target of a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyInfo {
+    /// Its settings and size.
+    pub stream: StreamInfo,
+    /// Its history.
+    pub lineage: Lineage,
+    /// `None` unless it is copied across this realm's uplink.
+    pub copy: Option<CopyState>,
+}
+
+impl CopyInfo {
+    /// The position after its message `seq`.
+    pub const fn at(&self, seq: u64) -> Position {
+        Position { born: self.lineage.born, stream_id: self.stream.id, seq }
     }
 }
 
