@@ -69,10 +69,10 @@ fn each_lane_delivers_once_and_in_order_through_any_cuts() {
             }
         }
         path.run(1_000);
-        for from in 0..2 {
-            sent[from].sort_by_key(|message| message[0]);
+        for (from, sent) in sent.iter_mut().enumerate() {
+            sent.sort_by_key(|message| message[0]);
             path.received[1 - from].sort_by_key(|message| message[0]);
-            assert!(sent[from] == path.received[1 - from] && path.ends[from].is_empty(), "seed {seed}");
+            assert!(*sent == path.received[1 - from] && path.ends[from].is_empty(), "seed {seed}");
         }
     }
 }
