@@ -384,8 +384,17 @@ impl Publisher {
     #[inline]
     fn without_echo(&self, route: Arc<Route>) -> Arc<Route> {
         let Sender::Client(client) = &self.sender else { return route };
-        let part = self.part.as_ref().and_then(|part| route.only(part, client, || self.matching(&route.topic)));
-        part.or_else(|| route.without_echo(client)).unwrap_or(route)
+        match &self.part {
+            None => route.without_echo(client).unwrap_or(route),
+            Some(part) => self.narrowed(route, part, client),
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn narrowed(&self, route: Arc<Route>, part: &Part, client: &Arc<ClientState>) -> Arc<Route> {
+        let only = route.only(part, client, || self.matching(&route.topic));
+        only.or_else(|| route.without_echo(client)).unwrap_or(route)
     }
 
     /// The caller puts the route back into `last_route`.
