@@ -221,7 +221,7 @@ fn many_patterns_become_one_and_return_without_a_gap() {
 }
 
 #[test]
-#[ignore = "takes a minute, and about 1 GB"]
+#[ignore = "takes 20 s and 620 MiB"]
 fn a_hundred_thousand_leaves() {
     let (mut world, mut leaves) = (World::new(), Vec::new());
     for region in 0..10 {
