@@ -120,10 +120,9 @@ impl Catalog {
             if std::mem::replace(&mut asked, *wanted.borrow_and_update()) != asked {
                 heard = Instant::now();
             }
-            let known = (asked == served).then_some(version);
             let loaded = tokio::select! {
-                loaded = load(streams, known) => loaded,
-                _ = wanted.changed(), if known.is_some() => continue,
+                loaded = load(streams, version, asked == served) => loaded,
+                _ = wanted.changed(), if asked == served => continue,
             };
             let (has_failed, mut pause) = (loaded.is_err(), Duration::ZERO);
             if let Some((new_version, rows)) =
@@ -154,9 +153,13 @@ impl Catalog {
     }
 }
 
-/// The version and all rows, unless the version is still `known`.
-async fn load(streams: &Streams, known: Option<u64>) -> Result<Option<(u64, Vec<CatalogRow>)>, Rejection> {
-    let mut all = streams.catalog(known, 0).await?;
+/// The version and all rows, unless the version is still `known`. With `may_wait`, it waits a while for another.
+async fn load(streams: &Streams, known: u64, may_wait: bool) -> Result<Option<(u64, Vec<CatalogRow>)>, Rejection> {
+    // Usually the change that a caller of `sync` cares about has ended the wait already.
+    if !may_wait && streams.catalog(None, u64::MAX).await?.version == known {
+        return Ok(None);
+    }
+    let mut all = streams.catalog(may_wait.then_some(known), 0).await?;
     while all.has_more {
         let page = streams.catalog(Some(!all.version), all.rows.len() as u64).await?;
         if page.version == all.version {
@@ -166,5 +169,5 @@ async fn load(streams: &Streams, known: Option<u64>) -> Result<Option<(u64, Vec<
             all = streams.catalog(Some(!page.version), 0).await?;
         }
     }
-    Ok((known != Some(all.version)).then_some((all.version, all.rows)))
+    Ok((known != all.version).then_some((all.version, all.rows)))
 }

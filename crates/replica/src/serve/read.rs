@@ -62,8 +62,8 @@ impl Local {
         self.check_replica()?;
         // A change is in the state before it is in the version. So a page is at least as new as it says.
         let version = *version.borrow();
-        let page =
-            if known == Some(version) { CatalogPage::default() } else { self.state.read().catalog(offset as usize) };
+        let has_rows = known != Some(version) && offset < u64::MAX;
+        let page = if has_rows { self.state.read().catalog(offset as usize) } else { CatalogPage::default() };
         Ok(Response::Catalog(CatalogPage { version, ..page }).into())
     }
 
