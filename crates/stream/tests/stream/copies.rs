@@ -1,5 +1,7 @@
 //! Streams that are copied between a leaf and its hub.
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use sinew_stream::{COPIES_FORMAT, CopyStep, CopyTarget, Item, State};
 use sinew_wire::stream::{
     Append, Breach, CopiedRun, CopyDirection, CopyInfo, List, Operation, Position, Rejection, Response, StreamConfig,
@@ -82,6 +84,53 @@ fn a_page_is_stored_once_however_often_it_is_sent() {
     assert_eq!(store(&mut hub, leaf(&["name", "new key"]), None, &[]), Ok(Some(7)));
     assert_eq!(store(&mut hub, leaf(&["other"]), None, &[("s.a", 1)]), Ok(Some(1)));
     assert_eq!(contents(&hub), ["1=5", "2=6", "3=7", "4=1"]);
+}
+
+/// 19 leaves copy 30 messages each. Requests are late and overtake each other, answers are lost, and both sides are killed.
+/// Returns whether the hub has them all, once and in order. `is_apart` plants a bug: the position has a write of its own.
+fn simulate(seed: u64, is_apart: bool) -> bool {
+    let (mut random, mut hub) = (StdRng::seed_from_u64(seed), log(StreamConfig::new("s", ["s.>"]), None));
+    hub.execute(Operation::Create(StreamConfig::new("positions", ["position"])), &[]);
+    // What each leaf takes for its position. After a kill it has none, and the hub's answer tells it.
+    let (mut positions, mut flying) = ([None::<u64>; 19], Vec::new());
+    let (first, last) = (|number: usize| number as u64 * 100 + 1, |number: usize| number as u64 * 100 + 30);
+    while let Some(number) = (random.random_range(0..19)..19).chain(0..19).find(|at| positions[*at] != Some(last(*at)))
+    {
+        let from = positions[number].map_or(first(number), |seq| seq + 1);
+        flying.push((number, positions[number], from..=last(number).min(from + random.random_range(0..20))));
+        if random.random_ratio(1, 20) {
+            positions[number] = None;
+        }
+        while flying.len() > random.random_range(0..4) {
+            let (number, expected, seqs) = flying.swap_remove(random.random_range(0..flying.len()));
+            let (own, is_killed) = (leaf(&[&number.to_string()]), random.random_ratio(1, 100));
+            let mut page: Vec<_> = seqs.clone().map(|seq| ("s.a", seq)).collect();
+            if is_apart && store(&mut hub, own.clone(), None, &[]) == Ok(expected) {
+                let nobody = leaf(&[&format!("nobody {}", hub.batches.len())]);
+                store(&mut hub, nobody, None, &page).unwrap();
+                page = if is_killed { Vec::new() } else { vec![("position", *seqs.end())] };
+            }
+            let answer = store(&mut hub, own, expected, &page).unwrap();
+            if is_killed {
+                hub.restart();
+            } else if random.random_ratio(9, 10) {
+                positions[number] = answer;
+            }
+        }
+    }
+    let mut stored: Vec<u64> = hub.read_all(1).into_iter().map(|(_, payload)| payload.parse().unwrap()).collect();
+    stored.sort_by_key(|seq| seq / 100);
+    stored.into_iter().eq((0..19).flat_map(|number| first(number)..=last(number)))
+}
+
+#[test]
+fn many_leaves_store_each_message_once_and_in_order_through_kills() {
+    (0..200).for_each(|seed| assert!(simulate(seed, false), "seed {seed}"));
+}
+
+#[test]
+fn the_simulation_finds_a_position_that_is_stored_apart_from_its_messages() {
+    assert!((0..200).any(|seed| !simulate(seed, true)));
 }
 
 #[test]
