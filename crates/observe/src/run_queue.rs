@@ -3,7 +3,10 @@
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// A reading opens a file for each thread. The nodes of one process share it for this long.
+const FRESH: Duration = Duration::from_millis(100);
 
 /// The total time that this process's threads have waited for a processor. The kernel drops a thread's counter when the
 /// thread ends, so this adds up the increases between readings, and the total never falls.
@@ -12,17 +15,22 @@ pub(crate) struct RunQueue {
     /// Nanoseconds at the last reading, by thread id.
     threads: HashMap<OsString, u64>,
     total: Duration,
+    read_at: Option<Instant>,
 }
 
 impl RunQueue {
     /// The sum since the start; `None` where the system does not report it.
     pub(crate) fn read(&mut self) -> Option<Duration> {
+        if self.read_at.is_some_and(|at| at.elapsed() < FRESH) {
+            return Some(self.total);
+        }
         let waited = |thread: fs::DirEntry| {
             let figures = fs::read_to_string(thread.path().join("schedstat")).ok()?;
             Some((thread.file_name(), figures.split(' ').nth(1)?.parse().ok()?))
         };
         let threads: HashMap<_, _> = fs::read_dir("/proc/self/task").ok()?.flatten().filter_map(waited).collect();
-        (!threads.is_empty()).then(|| self.update(threads))
+        self.read_at = (!threads.is_empty()).then(Instant::now);
+        self.read_at.map(|_| self.update(threads))
     }
 
     fn update(&mut self, threads: HashMap<OsString, u64>) -> Duration {
