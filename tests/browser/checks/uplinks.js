@@ -21,6 +21,7 @@ export async function uplinks({ page: hub, browser, mesh }) {
       const cells = [...document.querySelectorAll('#uplink-table td')].map((td) => td.textContent);
       return /\|hub\|up\|.*\|log to hub: 1\|log: the hub says: /.test(cells.join('|'));
     });
+    await until(page, 'an alarm', () => document.querySelector('#alarms').textContent.includes('copy of log does not advance'));
     assert.equal(await page.isVisible('#uplinks'), true);
     assert.deepEqual(said, []);
   } finally {

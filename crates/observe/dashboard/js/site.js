@@ -1,7 +1,7 @@
 // The page as the admin server shows it: figures only. The HTTP listener serves `site-console.js` under this name.
 
 import { byId } from './dom.js';
-import { watchUplinks } from './uplinks.js';
+import { uplinkAlarms, watchUplinks } from './uplinks.js';
 
 const POLL_MS = 5000;
 const DENIED_MS = 60_000;
@@ -16,7 +16,8 @@ export const history = async () => (await fetch('/api/v1/history')).json();
 export function alarms() {
   const href = byId('to-console').hidden ? '#/clients' : `${byId('console-link').getAttribute('href')}#/access`;
   const text = 'The access list denies clients of this node';
-  return performance.now() - deniedAt < DENIED_MS ? [{ key: 'denied', level: 'warning', text, href }] : [];
+  const isDenying = performance.now() - deniedAt < DENIED_MS;
+  return isDenying ? [{ key: 'denied', level: 'warning', text, href }, ...uplinkAlarms()] : uplinkAlarms();
 }
 
 async function readNode() {

@@ -21,6 +21,9 @@ const MAX_COPIES = 4;
 const TROUBLE = 2 ** 50;
 const MARKS = { up: 'good', standby: 'none', offline: 'critical' };
 
+/** @type {Link[]} */
+let latest = [];
+
 /** @param {Link | Copy} part */
 const weight = (part) => (part.problem ? TROUBLE : 0) + part.backlog;
 
@@ -57,6 +60,20 @@ const COLUMNS = [
   text('Problem', (row) => row.problem, { name: false }),
 ];
 
+/**
+ * Leaves come and go, so only the link to the hub counts as down.
+ * @returns {import('./problems.js').Alarm[]}
+ */
+export function uplinkAlarms() {
+  const stalled = latest.flatMap((link) => link.copies).filter((copy) => copy.problem);
+  const more = stalled.length > 1 ? `, and ${count(stalled.length - 1)} more` : '';
+  const texts = {
+    uplink: latest.some((link) => link.to === 'hub' && link.state === 'offline') && 'The uplink to the hub is offline',
+    copies: stalled.length > 0 && `The copy of ${stalled[0].stream} does not advance${more}`,
+  };
+  return Object.entries(texts).flatMap(([key, text]) => (text ? [{ key, level: 'warning', text, href: '#/overview' }] : []));
+}
+
 /** Keeps the table current. Only the admin server has the route. */
 export function watchUplinks() {
   let table = null;
@@ -64,6 +81,7 @@ export function watchUplinks() {
 
   /** @param {Link[]} links */
   function show(links) {
+    latest = links;
     byId('uplinks').classList.toggle('absent', links.length === 0);
     pause = links.length > 0 ? POLL_MS : IDLE_POLL_MS;
     if (links.length > 0) {
