@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use sinew_access::{Certificate, NodeVerifier, Realm, Timestamp, Version};
 use sinew_connection::{Channel, End, Greeting};
-use sinew_link::{Address, Dialer, Identity, Link, LinkConfig};
+use sinew_link::{Address, DialError, Dialer, Identity, Link, LinkConfig};
 use sinew_peers::UPLINK_CHANNEL;
 use sinew_uplink::Filters;
 use sinew_uplink::message::{Hello, Welcome, decode, encode};
@@ -44,8 +44,16 @@ pub type UplinkError = String;
 pub(crate) enum Failure {
     /// No node of the hub has answered.
     Unreachable(String),
-    /// One has, and trying again soon would not help.
+    /// One has too many handshakes.
+    Busy(String),
+    /// One has answered, and trying again soon would not help.
     Refused(String),
+}
+
+impl From<DialError> for Failure {
+    fn from(error: DialError) -> Self {
+        if error.is_busy() { Self::Busy(error.to_string()) } else { Self::Unreachable(error.to_string()) }
+    }
 }
 
 impl From<End> for Failure {
@@ -146,8 +154,7 @@ impl HubDialer {
         };
         let count = self.servers.len();
         let attempts = (0..count).map(|turn| attempt((first + turn) % count, turn.min(4)));
-        let (found, _) =
-            futures::future::select_ok(attempts).await.map_err(|error| Failure::Unreachable(error.to_string()))?;
+        let (found, _) = futures::future::select_ok(attempts).await?;
         if found.0 == first {
             return Ok(found);
         }

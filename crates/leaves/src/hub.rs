@@ -10,14 +10,14 @@ use sinew_connection::{Channel, Greeting};
 use sinew_observe::CloseReason;
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_topic::overlaps;
-use sinew_uplink::Filters;
 use sinew_uplink::message::{Hello, Welcome, decode, encode};
+use sinew_uplink::{Claimant, Filters};
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::board::{Board, Terms};
-use crate::claim::{Claim, Claimant};
+use crate::claim::Claim;
 use crate::copies::link::Copies;
 use crate::session::{Event, Session};
 use crate::status::LinkStatus;
@@ -72,18 +72,17 @@ impl Hub {
         let Some(claim) = Box::pin(Claim::new(&self.board.context, key, own)).await else {
             let problem =
                 "this leaf is connected already, from another of its nodes or from a clone with the same identity file";
-            return Box::pin(self.refuse(visit.channel, problem.to_owned())).await;
+            return Box::pin(self.refuse(visit.channel, &visit.entry, problem.to_owned())).await;
         };
-        if self.sessions.lock().len() >= self.limit {
-            let problem = format!("limit max_clients reached: at most {} leaves, including absent ones", self.limit);
-            return Box::pin(self.refuse(visit.channel, problem)).await;
-        }
         // It keeps the session's permit current while the session has no connection.
         let admission = visit.entry.admission();
         let (permit, (visits, visitors)) = (admission.permit(), mpsc::channel(1));
         let name = permit.permissions().name().map(ToString::to_string);
         let status = Arc::new(Mutex::new(LinkStatus::new(false, name.clone().unwrap_or_else(|| key.to_string()), key)));
-        self.sessions.lock().insert((key, own.session), Known { status: Arc::clone(&status), visits });
+        if !self.register((key, own.session), Known { status: Arc::clone(&status), visits }) {
+            let problem = format!("limit max_clients reached: at most {} leaves, including absent ones", self.limit);
+            return Box::pin(self.refuse(visit.channel, &visit.entry, problem)).await;
+        }
         // A login's name outlasts its keys.
         let copies = Copies::of_hub(name.into_iter().chain([key.to_string()]).collect());
         let mut session =
@@ -96,6 +95,12 @@ impl Hub {
         drop(entry);
     }
 
+    /// Returns whether there was room.
+    fn register(&self, id: (PeerId, u64), known: Known) -> bool {
+        let mut sessions = self.sessions.lock();
+        sessions.len() < self.limit && sessions.insert(id, known).is_none()
+    }
+
     async fn greet(&self, greeting: Greeting, entry: ClientEntry) -> Option<Box<Visit>> {
         let (key, remote, limit) = (greeting.peer, greeting.remote.clone(), greeting.timeout());
         let mut channel = Channel::accept(greeting, self.board.context.stopped.clone()).await.ok()?;
@@ -106,14 +111,15 @@ impl Hub {
         {
             Ok(terms) => Some(Box::new(Visit { channel, remote, entry, hello, terms })),
             Err(problem) => {
-                self.refuse(channel, problem).await;
+                self.refuse(channel, &entry, problem).await;
                 None
             }
         }
     }
 
-    async fn refuse(&self, Channel { peer, mut sender, .. }: Channel, problem: String) {
-        tracing::warn!(leaf = %peer.short(), problem, "a leaf is refused");
+    async fn refuse(&self, Channel { peer, mut sender, .. }: Channel, entry: &ClientEntry, problem: String) {
+        let login = entry.admission().permit().permissions().name().map(ToString::to_string);
+        tracing::warn!(leaf = %peer.short(), login, problem, "a leaf is refused");
         self.board.context.counters.refused.inc();
         sender.queue(encode(&Welcome::Refused(problem), &[]));
         let _unread = timeout(Duration::from_secs(5), sender.finish()).await;
@@ -161,7 +167,7 @@ impl Hub {
                     entry = Some(is_same.then(|| self.welcome(session, *visit, has))??);
                     self.board.context.counters.resumed.inc();
                 }
-                is_same_process = claim.contested() => match is_same_process || !session.is_up() {
+                others = claim.contested() => match claim.own.gives_way(&others, session.is_up()) {
                     true => break (CloseReason::Lost, "the leaf has connected again".to_owned()),
                     false => session.probe(),
                 },

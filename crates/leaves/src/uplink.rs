@@ -8,9 +8,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::sleep_until;
-use sinew_core::backoff;
 use sinew_core::request::node_tag;
-use sinew_uplink::{Duty, MAX_DEPTH, SESSION_TIME, Standing, State, WAIT_TIME};
+use sinew_uplink::{Duty, MAX_DEPTH, Redial, Setback, Standing, State, WAIT_TIME};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -21,12 +20,6 @@ use crate::copies::list::CopyList;
 use crate::dial::{Failure, HubDialer, Welcomed};
 use crate::session::{Event, Session};
 use crate::status::LinkStatus;
-
-/// The pause between two dials grows from the first to the second. After [`SESSION_TIME`], it grows to the third.
-const PAUSES: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(1), Duration::from_secs(20)];
-
-/// The pause after the hub has refused the leaf.
-const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// A standby that reaches the hub leaves the holder this long to do the same, and so to keep its session.
 const PROBE_PAUSE: Duration = Duration::from_secs(6);
@@ -42,7 +35,7 @@ pub(crate) struct Uplink {
     above: Vec<u64>,
     /// When this node took the uplink, or last had a connection.
     since: Instant,
-    failures: u32,
+    redial: Redial,
 }
 
 impl Uplink {
@@ -53,7 +46,17 @@ impl Uplink {
         status: Arc<Mutex<LinkStatus>>,
     ) -> Self {
         let (server, since) = (hub.any_server(), Instant::now());
-        Self { board, hub: Arc::new(hub), copies, status, session: None, server, above: Vec::new(), since, failures: 0 }
+        Self {
+            board,
+            hub: Arc::new(hub),
+            copies,
+            status,
+            session: None,
+            server,
+            above: Vec::new(),
+            since,
+            redial: Redial::default(),
+        }
     }
 
     /// Returns after `draining`, when the link is empty.
@@ -114,7 +117,7 @@ impl Uplink {
     /// Returns when another node should have the uplink.
     async fn hold(&mut self) {
         let (mut members, mut dialling, mut pause) = (self.board.context.members(), None, Duration::ZERO);
-        (self.since, self.failures) = (Instant::now(), 0);
+        (self.since, self.redial) = (Instant::now(), Redial::default());
         self.enter(State::Connecting);
         while self.duty() == Duty::Hold {
             let state = self.status.lock().state;
@@ -157,19 +160,18 @@ impl Uplink {
 
     /// Returns the pause before the next dial.
     fn failed(&mut self, failure: Failure) -> Duration {
-        self.failures += 1;
-        let longest = PAUSES[if self.since.elapsed() < SESSION_TIME { 1 } else { 2 }];
-        let (problem, pause) = match failure {
-            Failure::Unreachable(problem) => (problem, backoff(PAUSES[0], self.failures, longest)),
+        let (problem, setback) = match failure {
+            Failure::Unreachable(problem) => (problem, Setback::Unreachable),
+            Failure::Busy(problem) => (problem, Setback::Busy),
             Failure::Refused(problem) => {
                 // Another of the hub's nodes may be newer, or have room.
                 self.server = (self.server + 1) % self.hub.servers.len();
-                (problem, REFUSED_PAUSE.max(longest))
+                (problem, Setback::Refused)
             }
         };
         self.status.lock().complain(problem);
         // The leaves of a hub that restarts should not return together.
-        pause.mul_f64(rand::random_range(0.5..1.0))
+        self.redial.pause(setback, self.since.elapsed()).mul_f64(rand::random_range(0.5..1.0))
     }
 
     fn check_above(&mut self, above: Vec<u64>) -> Result<(), Failure> {
@@ -198,7 +200,7 @@ impl Uplink {
         session.attach(channel, received).map_err(|violation| Failure::Refused(violation.to_string()))?;
         self.board.context.counters.resumed.inc_by(is_resumed.into());
         info!(hub = %self.hub.servers[server], is_resumed, "the uplink is up");
-        (self.session, self.server, self.failures) = (Some(session), server, 0);
+        (self.session, self.server, self.redial) = (Some(session), server, Redial::default());
         let mut status = self.status.lock();
         (status.remote, status.problem) = (self.hub.servers[server].to_string(), None);
         drop(status);

@@ -88,6 +88,9 @@ impl From<io::Error> for AcceptError {
 pub(crate) const HUNG_UP: &str =
     "the peer hung up, as a node does when too many handshakes are pending (see limits.max_pending_handshakes)";
 
+/// The error text for a QUIC peer that refuses the connection.
+pub(crate) const BUSY: &str = "too many handshakes are pending (see limits.max_pending_handshakes on that node)";
+
 /// Why a dial failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -146,6 +149,11 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// Whether the peer has said that it has too many handshakes. Only QUIC has a way to say so.
+    pub fn is_busy(&self) -> bool {
+        matches!(self, Self::Handshake { source: LinkError::Rejected(reason), .. } if reason == BUSY)
+    }
+
     pub(crate) fn from_io(address: &Address, source: io::Error) -> Self {
         match source.kind() {
             // A missing Unix socket file also means that nothing listens.

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::connection_id::ConnectionIds;
+use crate::error::BUSY;
 use crate::inline::{self, InlineRuntime};
 use crate::socket::{Families, is_local};
 use crate::tls::{Credentials, SERVER_NAME, peer_of_chain};
@@ -412,9 +413,7 @@ pub(crate) fn error_of(error: ConnectionError) -> LinkError {
             None => LinkError::Handshake(error.reason),
         },
         ConnectionError::ConnectionClosed(close) if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
-            LinkError::Rejected(
-                "too many handshakes are pending (see limits.max_pending_handshakes on that node)".to_owned(),
-            )
+            LinkError::Rejected(BUSY.to_owned())
         }
         ConnectionError::ConnectionClosed(close) if is_crypto(close.error_code) => {
             let reason = String::from_utf8_lossy(&close.reason);

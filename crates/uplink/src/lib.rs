@@ -8,21 +8,25 @@
 #![warn(missing_docs)]
 
 mod backlog;
+mod claim;
 mod filter;
 mod holder;
 mod liveness;
 pub mod message;
 pub mod origin;
 mod pipe;
+mod redial;
 mod resume;
 mod wanted;
 mod window;
 
 pub use backlog::Backlog;
+pub use claim::{Bid, Claimant};
 pub use filter::{Filter, Filters, MAX_FILTERS};
 pub use holder::{Duty, MAX_DEPTH, Standing, State};
 pub use liveness::{Liveness, Verdict};
 pub use pipe::{Lane, MAX_FRAME, MAX_MESSAGE, Pipe, Received};
+pub use redial::{Redial, Setback};
 pub use resume::{Resume, resume};
 pub use wanted::{MAX_WANTS, Want, Wanted};
 

@@ -420,6 +420,7 @@ async fn beyond_the_pending_handshakes_attempts_are_refused() {
             accepted = listener.accept() => panic!("{scheme}: accepted {accepted:?}"),
         };
         assert!(matches!(error, DialError::Handshake { .. }), "{scheme}: {error:?}");
+        assert_eq!(error.is_busy(), scheme == "quic", "{scheme}: {error:?}");
         pending.refuse();
         assert!(first.await.unwrap().is_err(), "{scheme}");
     }

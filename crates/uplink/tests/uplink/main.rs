@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "virtual time needs one instant to start from")]
 
+mod claim;
 mod pipe;
 mod rules;
 mod tree;

@@ -5,7 +5,9 @@ use sinew_core::Interval;
 use sinew_topic::{Pattern, Topic};
 use sinew_uplink::message::{Hello, Message, encode};
 use sinew_uplink::origin::{Source, came_by};
-use sinew_uplink::{Backlog, Duty, Filters, Liveness, Resume, Standing, State, Verdict, Wanted, resume};
+use sinew_uplink::{
+    Backlog, Duty, Filters, Liveness, Redial, Resume, Setback, Standing, State, Verdict, Wanted, resume,
+};
 use sinew_wire::PeerId;
 use sinew_wire::stream::{CopyDirection, CopyInfo, CopyState, Lineage, Position, StreamConfig, StreamInfo};
 
@@ -81,6 +83,17 @@ fn slow_is_not_dead() {
         assert!(matches!(link.check(Some(signs), trip, at(secs)), Verdict::Wait(_)));
     }
     assert_eq!(link.check(Some(1), trip, at(52)), Verdict::Dead(Duration::from_secs(12)));
+}
+
+#[test]
+fn a_leaf_dials_a_silent_hub_often_and_a_busy_one_ever_less() {
+    let pauses = |first: Setback, offline: u64| {
+        let (mut redial, setbacks) = (Redial::default(), std::iter::once(first).chain([Setback::Unreachable; 5]));
+        Vec::from_iter(setbacks.map(|setback| redial.pause(setback, Duration::from_secs(offline)).as_millis()))
+    };
+    assert_eq!(pauses(Setback::Unreachable, 60), [100, 200, 400, 800, 1_000, 1_000]);
+    assert_eq!(pauses(Setback::Busy, 60), [2_000, 4_000, 8_000, 16_000, 20_000, 20_000]);
+    assert_eq!(pauses(Setback::Refused, 600), [20_000, 200, 400, 800, 1_600, 3_200]);
 }
 
 #[test]

@@ -14,6 +14,9 @@ use sinew_uplink::{Filters, Lane, Pipe, Received, Wanted};
 /// The owner of a realm's own subscriptions.
 const LOCAL: usize = usize::MAX;
 
+/// The realms that subscribe to the ticks from start to end.
+const STEADY: [usize; 2] = [3, 19];
+
 #[derive(Default)]
 struct Realm {
     /// The ends, or [`LOCAL`], that subscribe to each pattern.
@@ -30,14 +33,26 @@ struct End {
     pipe: Pipe,
     flying: VecDeque<Bytes>,
     is_cut: bool,
+    /// The frames that the last connection has lost.
+    lost: usize,
+}
+
+/// A fault that is planted to show that the simulation would find it.
+#[derive(Clone, Copy, PartialEq)]
+enum Bug {
+    /// An end counts its own subscriptions as the realm's.
+    Echo,
+    /// A wide pattern ends before the narrow ones that replace it begin.
+    EarlyWithdrawal,
+    /// A new connection sends the queue before it repeats what was lost.
+    QueueFirst,
 }
 
 struct World {
     realms: Vec<Realm>,
     ends: Vec<End>,
     now: Instant,
-    /// A planted bug: an end counts its own subscriptions as the realm's.
-    echoes: bool,
+    bug: Option<Bug>,
 }
 
 fn pattern(text: &str) -> Pattern {
@@ -46,16 +61,16 @@ fn pattern(text: &str) -> Pattern {
 
 impl World {
     fn new() -> Self {
-        Self { realms: vec![Realm::default()], ends: Vec::new(), now: Instant::now(), echoes: false }
+        Self { realms: vec![Realm::default()], ends: Vec::new(), now: Instant::now(), bug: None }
     }
 
     fn add_leaf(&mut self, hub: usize, send: &str, receive: &str) -> usize {
         self.realms.push(Realm::default());
         for (realm, inbound) in [(hub, send), (self.realms.len() - 1, receive)] {
             let inbound = Filters::parse(&[inbound.to_owned()]).unwrap();
-            let (wanted, (pipe, flying, is_cut)) = (Wanted::new(&inbound), Default::default());
+            let (wanted, (pipe, flying, is_cut, lost)) = (Wanted::new(&inbound), Default::default());
             self.realms[realm].ends.push(self.ends.len());
-            self.ends.push(End { realm, inbound, wanted, pipe, flying, is_cut });
+            self.ends.push(End { realm, inbound, wanted, pipe, flying, is_cut, lost });
         }
         self.realms.len() - 1
     }
@@ -70,7 +85,7 @@ impl World {
             owners.remove(&owner)
         };
         for &end in ends.iter().filter(|_| before.min(owners.len()) < 2) {
-            let has_others = owners.iter().any(|owner| *owner != end || self.echoes);
+            let has_others = owners.iter().any(|owner| *owner != end || self.bug == Some(Bug::Echo));
             self.ends[end].wanted.set(pattern, has_others.then_some(Interval::ZERO), &[]);
         }
     }
@@ -91,12 +106,19 @@ impl World {
         self.now += Duration::from_millis(250);
         let mut has_moved = false;
         for own in 0..self.ends.len() {
-            let End { wanted, pipe, flying, is_cut: false, .. } = &mut self.ends[own] else { continue };
-            for ((pattern, _), every) in wanted.take(self.now) {
+            let End { wanted, pipe, flying, is_cut: false, lost, .. } = &mut self.ends[own] else { continue };
+            let mut changes = wanted.take(self.now);
+            if self.bug == Some(Bug::EarlyWithdrawal) {
+                changes.splice(..0, wanted.take(self.now + Duration::from_secs(61)));
+            }
+            for ((pattern, _), every) in changes {
                 let change = ((pattern.to_string(), None), every.map(Interval::millis));
                 pipe.send(Lane::Control, encode(&Message::Wants(vec![change]), &[]));
             }
             flying.extend(std::iter::from_fn(|| pipe.next_frame(self.now)));
+            if self.bug == Some(Bug::QueueFirst) {
+                flying.rotate_left(std::mem::take(lost).min(flying.len()));
+            }
             for frame in flying.drain(..frames.min(flying.len())).collect::<Vec<_>>() {
                 has_moved = true;
                 let End { pipe, realm, .. } = &mut self.ends[own ^ 1];
@@ -122,7 +144,7 @@ impl World {
         for own in [link * 2, link * 2 + 1] {
             let count = self.ends[own ^ 1].pipe.received();
             let end = &mut self.ends[own];
-            (end.flying, end.is_cut) = (VecDeque::new(), is_cut);
+            (end.lost, end.is_cut) = (end.lost + std::mem::take(&mut end.flying).len(), is_cut);
             end.pipe.resume(count).unwrap();
         }
     }
@@ -146,30 +168,56 @@ impl World {
     }
 }
 
-fn simulate(seed: u64, echoes: bool) -> Result<(), String> {
-    let (mut random, mut world) = (StdRng::seed_from_u64(seed), World { echoes, ..World::new() });
-    (1..20).for_each(|count| _ = world.add_leaf(random.random_range(0..count), "t.>", "t.>"));
-    let (mut subscriptions, mut published) = (BTreeSet::new(), 0);
-    for _ in 0..60 {
+/// Changes subscriptions, publishes and cuts links at random. `ticks` has the numbers that one realm publishes meanwhile.
+fn disturb(
+    world: &mut World,
+    random: &mut StdRng,
+    subscriptions: &mut BTreeSet<(usize, Pattern)>,
+    ticks: std::ops::Range<usize>,
+    with_kills: bool,
+) {
+    let (ticker, crowded) = (random.random_range(0..20), random.random_range(0..2));
+    let mut toggle = |world: &mut World, realm: usize, subject: Pattern| {
+        let is_on = subscriptions.insert((realm, subject.clone())) || !subscriptions.remove(&(realm, subject.clone()));
+        world.listen(realm, LOCAL, &subject, is_on);
+    };
+    for tick in ticks {
         let (realm, link) = (random.random_range(0..20), random.random_range(0..19));
-        let subject = pattern(["t.>", "t.a.*", "t.b.*", "*.c.>", "other"][random.random_range(0..5)]);
-        match random.random_range(0..10) {
-            0 => world.kill(link),
-            1 | 2 => world.set_cut(link, random.random()),
-            3..=5 => {
-                let is_on =
-                    subscriptions.insert((realm, subject.clone())) || !subscriptions.remove(&(realm, subject.clone()));
-                world.listen(realm, LOCAL, &subject, is_on);
+        match random.random_range(0..24) {
+            0 | 1 if with_kills => world.kill(link),
+            2..=5 => world.set_cut(link, random.random()),
+            6..=10 => {
+                toggle(world, realm, pattern(["t.>", "t.a.*", "t.b.*", "*.c.>", "other"][random.random_range(0..5)]))
             }
-            _ => {
-                published += 1;
-                world.publish(realm, LOCAL, &format!("t.{}.{published}", ["a", "b", "c"][link % 3]));
-            }
+            // So many that the filter's own pattern replaces them.
+            11 => (0..300).for_each(|number| toggle(world, STEADY[crowded], pattern(&format!("t.many.{number}")))),
+            12 => world.now += Duration::from_secs(61),
+            _ => world.publish(realm, LOCAL, &format!("t.{}.{tick}", ["a", "b", "c"][link % 3])),
         }
-        world.step(random.random_range(0..3));
+        world.publish(ticker, LOCAL, &format!("t.tick.{tick}"));
+        world.step(random.random_range(0..4));
     }
     (0..19).for_each(|link| world.set_cut(link, false));
     world.settle();
+}
+
+fn simulate(seed: u64, bug: Option<Bug>) -> Result<(), String> {
+    let (mut random, mut world) = (StdRng::seed_from_u64(seed), World { bug, ..World::new() });
+    (1..20).for_each(|count| _ = world.add_leaf(random.random_range(0..count), "t.>", "t.>"));
+    let mut subscriptions = BTreeSet::from(STEADY.map(|realm| (realm, pattern("t.tick.*"))));
+    subscriptions.iter().for_each(|(realm, subject)| world.listen(*realm, LOCAL, subject, true));
+    disturb(&mut world, &mut random, &mut subscriptions, 0..50, true);
+    disturb(&mut world, &mut random, &mut subscriptions, 50..100, false);
+    for realm in STEADY {
+        let numbers =
+            world.realms[realm].delivered.iter().filter_map(|topic| topic.strip_prefix("t.tick.")?.parse().ok());
+        let numbers: Vec<usize> = numbers.collect();
+        if !numbers.is_sorted() {
+            return Err(format!("realm {realm} got messages out of order"));
+        } else if !numbers.ends_with(&Vec::from_iter(50..100)) {
+            return Err(format!("realm {realm} has lost messages without a kill"));
+        }
+    }
     let last = ["t.a.last", "t.b.last", "t.c.last", "t.d.last"];
     last.iter().for_each(|topic| world.publish(random.random_range(0..20), LOCAL, topic));
     world.settle();
@@ -193,13 +241,18 @@ fn simulate(seed: u64, echoes: bool) -> Result<(), String> {
 }
 
 #[test]
-fn subscribers_get_each_message_once_and_wants_end_with_them() {
-    (0..200).for_each(|seed| assert_eq!(simulate(seed, false), Ok(()), "seed {seed}"));
+fn subscribers_get_each_message_once_and_in_order_and_wants_end_with_them() {
+    (0..200).for_each(|seed| assert_eq!(simulate(seed, None), Ok(()), "seed {seed}"));
 }
 
 #[test]
-fn the_simulation_finds_interest_that_echoes() {
-    assert!(simulate(0, true).is_err());
+fn the_simulation_finds_planted_bugs() {
+    for (bug, symptom) in [(Bug::Echo, "outlived"), (Bug::EarlyWithdrawal, "lost"), (Bug::QueueFirst, "out of order")] {
+        assert!(
+            (0..200).any(|seed| simulate(seed, Some(bug)).is_err_and(|error| error.contains(symptom))),
+            "{symptom}"
+        );
+    }
 }
 
 #[test]
