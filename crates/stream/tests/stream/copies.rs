@@ -96,7 +96,7 @@ fn simulate(seed: u64, is_apart: bool) -> bool {
     let (first, last) = (|number: usize| number as u64 * 100 + 1, |number: usize| number as u64 * 100 + 30);
     while let Some(number) = (random.random_range(0..19)..19).chain(0..19).find(|at| positions[*at] != Some(last(*at)))
     {
-        let from = positions[number].map_or(first(number), |seq| seq + 1);
+        let from = positions[number].map_or_else(|| first(number), |seq| seq + 1);
         flying.push((number, positions[number], from..=last(number).min(from + random.random_range(0..20))));
         if random.random_ratio(1, 20) {
             positions[number] = None;
