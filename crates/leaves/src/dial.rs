@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use sinew_access::{Certificate, NodeVerifier, Realm, Timestamp, Version};
 use sinew_connection::{Channel, End, Greeting};
 use sinew_link::{Address, DialError, Dialer, Identity, Link, LinkConfig};
@@ -146,15 +148,23 @@ impl HubDialer {
             dialer.dial(address).await.map(|link| (server, link))
         };
         // Each attempt starts soon after the one before, so that a lost packet does not delay the link for long.
-        let attempt = |server: usize, delay: usize| {
-            Box::pin(async move {
-                tokio::time::sleep(Duration::from_millis(delay as u64 * 500)).await;
-                dial(server).await
-            })
+        let attempt = |server: usize, delay: usize| async move {
+            tokio::time::sleep(Duration::from_millis(delay as u64 * 500)).await;
+            dial(server).await
         };
         let count = self.servers.len();
-        let attempts = (0..count).map(|turn| attempt((first + turn) % count, turn.min(4)));
-        let (found, _) = futures::future::select_ok(attempts).await?;
+        let mut attempts: FuturesUnordered<_> =
+            (0..count).map(|turn| attempt((first + turn) % count, turn.min(4))).collect();
+        let mut errors = Vec::new();
+        let found = loop {
+            match attempts.next().await {
+                Some(Ok(found)) => break found,
+                Some(Err(error)) => errors.push(error),
+                // A busy node refuses at once, so another address usually fails after it.
+                None => return Err(errors.into_iter().max_by_key(DialError::is_busy).expect("has a server").into()),
+            }
+        };
+        drop(attempts);
         if found.0 == first {
             return Ok(found);
         }
