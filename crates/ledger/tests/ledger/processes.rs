@@ -287,7 +287,8 @@ async fn the_printed_permissions_suffice_under_access_lists() {
     // An operator that is stopped says so to open calls, and later ones are not told that they are denied.
     all.kill("c");
     let open = tokio::spawn(async move { try_append(&app, "z", b"z", PATIENCE).await });
-    all.status("a", "the open call", |status| status["waiting"] == 1).await;
+    // An older report may still show "x" or "y" as waiting.
+    all.status("a", "the open call", |status| status["entries"] == 2 && status["waiting"] == 1).await;
     kill_process(Pid::from_child(&all.processes["a"]), Signal::TERM).unwrap();
     let told = refusal(open.await.unwrap());
     assert!(told.starts_with("504") && told.contains("is being stopped"), "{told}");
