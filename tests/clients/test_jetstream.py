@@ -135,6 +135,15 @@ async def test_deletes_purges_and_rollups_remove_only_what_they_name(js: JetStre
     assert await remaining() == [10]
 
 
+async def test_purging_a_key_with_a_wildcard_removes_the_keys_that_match(js: JetStream, name: str) -> None:
+    bucket = await js.create_key_value(bucket=name, history=5)
+    for key in ["a", "a.x", "a.x", "a.y", "a.y.z", "b.x"]:
+        await bucket.put(key, b"1")
+    await bucket.purge("a.*")
+    assert sorted(await bucket.keys()) == ["a", "a.y.z", "b.x"]
+    assert (await bucket.status()).values == 4
+
+
 @pytest.mark.parametrize("direct", [False, True])
 async def test_a_message_is_found_by_number_as_last_and_as_next(js: JetStream, name: str, direct: bool) -> None:
     await fill(js, name, "abab", allow_direct=True)

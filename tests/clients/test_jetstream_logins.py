@@ -105,6 +105,9 @@ async def test_publish_permits_purging_one_topic_where_rollups_are_allowed(login
         await writer.purge_stream(name, subject=f"{name}.b")
     with refused(10003, code=403):
         await writer.publish(f"{name}.a", headers={"Nats-Rollup": "all"})
+    anywhere = await allowed(login, "--publish", f"{name}.>")
+    with refused(10003, code=403):
+        await anywhere.publish(f"{name}.*", headers={"Nats-Rollup": "sub"})
     assert await stored(admin, name) == 2
 
 

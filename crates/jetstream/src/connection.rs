@@ -8,7 +8,7 @@ use sinew_access::{Denied, Verb};
 use sinew_core::session::Publish;
 use sinew_topic::Pattern;
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{Breach, StreamKind};
+use sinew_wire::stream::{Breach, Rejection, StreamKind};
 use sinew_wire::{Headers, MAX_PAYLOAD, Refusal};
 use tokio::task::JoinSet;
 
@@ -178,12 +178,14 @@ impl Connection {
             Options::parse(topic, Headers::decode(message.headers).unwrap_or_default(), &stream.row, &stream.alias);
         let (active, port, shared) = self.active();
         let entry = Entry { id: &[], headers: message.headers, payload: message.payload };
-        match (
-            options.and_then(|options| {
-                if entry.payload.len() > MAX_PAYLOAD { Err(Breach::MessageBytes.into()) } else { Ok(options) }
-            }),
-            inbox,
-        ) {
+        let options = options.and_then(|options| {
+            if options.replaces.is_some() {
+                let permitted = port.log.permit.check(Verb::Manage, &stream.row.name);
+                permitted.map_err(|Denied(reason)| Rejection::Denied(reason))?;
+            }
+            if entry.payload.len() > MAX_PAYLOAD { Err(Breach::MessageBytes.into()) } else { Ok(options) }
+        });
+        match (options, inbox) {
             (Ok(options), inbox) => active.writes.publish(port, &stream, topic, options, entry, inbox),
             (Err(error), Some(inbox)) => {
                 shared.errors.inc();
@@ -260,6 +262,9 @@ impl Connection {
             match next {
                 Next::Request(request) => active.start(request, &self.port, &self.shared),
                 Next::Acks(acks) => drop(active.requests.spawn(api::acknowledge(Arc::clone(&self.port), acks))),
+                Next::Rollup(rollup) => {
+                    active.requests.spawn(api::roll_up(Arc::clone(&self.shared), Arc::clone(&self.port), rollup));
+                }
             }
         }
     }

@@ -49,6 +49,18 @@ impl Acks {
 struct Publishes {
     stream: Arc<catalog::Entry>,
     inboxes: Vec<Inbox>,
+    /// See [`Options::replaces`].
+    replaces: Option<String>,
+}
+
+/// A stored message that replaces the earlier ones on a pattern.
+#[derive(Debug)]
+pub(crate) struct Rollup {
+    pub(crate) stream: Arc<catalog::Entry>,
+    pub(crate) seq: u64,
+    pub(crate) is_duplicate: bool,
+    pub(crate) pattern: String,
+    pub(crate) inbox: Option<Inbox>,
 }
 
 #[derive(Debug)]
@@ -65,6 +77,8 @@ pub(crate) enum Next {
     Request(Request),
     /// Look the consumer up, and send these again.
     Acks(Acks),
+    /// Purge the pattern, and then acknowledge the message.
+    Rollup(Rollup),
 }
 
 #[derive(Debug)]
@@ -125,7 +139,7 @@ impl Writes {
         entry: Entry<'_>,
         inbox: Option<Inbox>,
     ) {
-        let Options { marks, put } = options;
+        let Options { marks, put, replaces } = options;
         let (entry, needs_put) = (Entry { id: &marks.id, ..entry }, marks.need_put() || put != Put::default());
         let is_plain = !needs_put && entry.id.is_empty();
         let continues = self
@@ -139,7 +153,7 @@ impl Writes {
         let start = || {
             (
                 Append { messages: 0, ..marks.append(topic) },
-                Publishes { stream: Arc::clone(stream), inboxes: Vec::new() },
+                Publishes { stream: Arc::clone(stream), inboxes: Vec::new(), replaces },
             )
         };
         let (append, run) = self.run.get_or_insert_with(start);
@@ -220,6 +234,14 @@ impl Writes {
                 (Tag::Request(request), _) => return Some(Next::Request(request)),
                 // The client repeats what gets no answer, or tells its application that the outcome is unknown.
                 (_, Some(Response::Interrupted)) => {}
+                (
+                    Tag::Publishes(Publishes { stream, mut inboxes, replaces: Some(pattern) }),
+                    Some(Response::Appended(stored)),
+                ) if stored.messages > 0 => {
+                    // Also after a duplicate, whose first try may have ended before its purge.
+                    let (seq, is_duplicate, inbox) = (stored.first_seq, stored.duplicate, inboxes.pop());
+                    return Some(Next::Rollup(Rollup { stream, seq, is_duplicate, pattern, inbox }));
+                }
                 (Tag::Publishes(run), response) => {
                     _ = errors.inc_by(run.answer(port, response.unwrap_or(Response::Done)))
                 }
@@ -243,9 +265,8 @@ impl Publishes {
     fn answer(&self, port: &Port, response: Response) -> u64 {
         let (stored, rejection) = match response {
             Response::Appended(stored) => {
-                let end = if stored.duplicate { r#","duplicate":true}"# } else { "}" };
                 for (inbox, seq) in self.inboxes.iter().zip(stored.first_seq..).take(stored.messages as usize) {
-                    port.reply(inbox, Bytes::new(), format!("{}{seq}{end}", self.stream.ack_prefix));
+                    confirm(port, inbox, &self.stream, seq, stored.duplicate);
                 }
                 (stored.messages as usize, Rejection::Full(String::new()))
             }
@@ -268,6 +289,12 @@ impl Publishes {
         }
         refused.len() as u64
     }
+}
+
+/// Answers a publish that is stored.
+pub(crate) fn confirm(port: &Port, inbox: &Inbox, stream: &catalog::Entry, seq: u64, is_duplicate: bool) {
+    let end = if is_duplicate { r#","duplicate":true}"# } else { "}" };
+    port.reply(inbox, Bytes::new(), format!("{}{seq}{end}", stream.ack_prefix));
 }
 
 /// Answers a publish with an error.

@@ -11,7 +11,7 @@ use super::call::{Answer, Call, success};
 use crate::format::error::{ApiError, NO_MESSAGE, NO_STREAM, unsupported};
 use crate::format::message::{Stored, status};
 use crate::format::{json, names, time};
-use crate::log::{scope, scope_in, unexpected};
+use crate::log::{Log, scope, scope_in, unexpected};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -163,23 +163,35 @@ pub(super) async fn purge(call: &Call<'_>, alias: &str) -> Answer {
         let (_, counts) = call.log.count(&mut call.log.scan_of(purge.scope.clone(), Start::First)).await?;
         purge.limit = counts.messages.saturating_sub(keep);
     }
+    Ok(json!({ "success": true, "purged": purge_in_steps(call.log, &stream, purge).await? }))
+}
+
+/// Removes the messages on a pattern that are older than `seq`.
+pub(super) async fn purge_before(log: &Log, alias: &str, pattern: String, seq: u64) -> Result<(), Rejection> {
+    let stream = log.stream(alias).await?;
+    let (scope, through) = (scope_in(&stream, vec![pattern]), seq.saturating_sub(1));
+    purge_in_steps(log, &stream, Purge { scope, from: 0, through, limit: u64::MAX }).await.map(drop)
+}
+
+/// Returns the number of messages that it has removed.
+async fn purge_in_steps(log: &Log, stream: &StreamDetails, mut purge: Purge) -> Result<u64, Rejection> {
+    let has_limit = purge.limit < u64::MAX;
     let is_rollup = purge.is_of_one_topic() && stream.rules.as_ref().is_some_and(|rules| rules.allow_rollup);
     let mut purged = 0;
     while purge.limit > 0 && purge.from < purge.through {
         let operation = if is_rollup { Operation::Clear(purge.clone()) } else { Operation::Purge(purge.clone()) };
         // A repeated step with a limit would remove too much.
-        let response =
-            if keep > 0 { call.log.caller.execute(operation).await? } else { call.log.execute(operation).await? };
+        let response = if has_limit { log.caller.execute(operation).await? } else { log.execute(operation).await? };
         let (messages, next) = match response {
             Response::Purged { messages, next } => (messages, next),
-            Response::Interrupted => return Err(Rejection::Unavailable("the leader has changed".to_owned()).into()),
-            _ => return Err(unexpected().into()),
+            Response::Interrupted => return Err(Rejection::Unavailable("the leader has changed".to_owned())),
+            _ => return Err(unexpected()),
         };
         (purged, purge.limit) = (purged + messages, purge.limit.saturating_sub(messages));
         // A step of one number would count as the deletion of a message.
         purge.from = next.map_or(u64::MAX, |next| next.min(purge.through - 1));
     }
-    Ok(json!({ "success": true, "purged": purged }))
+    Ok(purged)
 }
 
 /// The log checks this too, but not if there is nothing to remove.

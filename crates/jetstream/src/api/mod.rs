@@ -17,7 +17,7 @@ use crate::format::error::{ApiError, unsupported};
 use crate::format::subject::Endpoint;
 use crate::port::Port;
 use crate::shared::Shared;
-use crate::writes::{Acks, Request};
+use crate::writes::{Acks, Request, Rollup, confirm, refuse};
 
 pub(crate) async fn answer(shared: Arc<Shared>, port: Arc<Port>, Request { path, inbox, payload }: Request) {
     let (call, endpoint) =
@@ -54,6 +54,18 @@ async fn execute(call: &Call<'_>, endpoint: Endpoint<'_>, path: &str) -> Answer 
         Endpoint::DirectGet { .. } | Endpoint::Pull(..) | Endpoint::Unsupported => {
             Err(ApiError::invalid(10_003, unsupported(&format!("$JS.API.{path:.200}"))))
         }
+    }
+}
+
+/// Removes what a stored message replaces, and answers its publish.
+pub(crate) async fn roll_up(shared: Arc<Shared>, port: Arc<Port>, rollup: Rollup) {
+    let Rollup { stream, seq, is_duplicate, pattern, inbox } = rollup;
+    let result = messages::purge_before(&port.log, &stream.alias, pattern, seq).await;
+    shared.errors.inc_by(result.is_err().into());
+    match (result, inbox) {
+        (Ok(()), Some(inbox)) => confirm(&port, &inbox, &stream, seq, is_duplicate),
+        (Err(error), Some(inbox)) => refuse(&port, &inbox, &stream, &error.into()),
+        (_, None) => {}
     }
 }
 

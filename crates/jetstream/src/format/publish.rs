@@ -18,6 +18,8 @@ pub(crate) const TTL: &str = "Nats-TTL";
 pub(crate) struct Options<'a> {
     pub(crate) marks: Marks<'a>,
     pub(crate) put: Put,
+    /// The pattern of a rollup whose subject has wildcards, as in nats-py's `kv.purge("a.*")`.
+    pub(crate) replaces: Option<String>,
 }
 
 /// What a stream keeps of a message's headers, besides the headers themselves.
@@ -126,7 +128,10 @@ impl<'a> Options<'a> {
             }
             (_, None) => {}
         }
-        Ok(Self { marks: Marks::of(headers, stream.kind), put })
+        let pattern = (put.rollup == Some(Rollup::Topic)).then(|| names::pattern(&names::subject(topic)).ok());
+        let replaces = pattern.flatten().map(|pattern| pattern.to_string());
+        let replaces = replaces.filter(|pattern| sinew_topic::validate_topic(pattern).is_err());
+        Ok(Self { marks: Marks::of(headers, stream.kind), put, replaces })
     }
 }
 

@@ -78,7 +78,8 @@ impl Streams {
     }
 
     /// Waits up to 10 s until the catalog differs from the version `known`, and returns its rows from `offset` on.
-    /// Without `known` it answers at once, with all changes that any client has been told of.
+    /// Without `known` it answers at once, with all changes that any client has been told of. An offset past the last row
+    /// gives only the version.
     pub async fn catalog(&self, known: Option<u64>, offset: u64) -> Result<CatalogPage, Rejection> {
         match self.context.router.ask(Errand::Catalog { known, offset }, Bytes::new()).await.response {
             Response::Catalog(page) => Ok(page),
