@@ -80,11 +80,20 @@ async fn a_killed_provider_is_nobody_at_once() -> Result<()> {
 async fn a_provider_that_dies_with_a_call_at_hand_leaves_the_doubt() -> Result<()> {
     let cluster = Cluster::joined(2, &[]).await?;
     let server = cluster.nodes[1].url("quic");
-    let mut provider = Running::start(&["serve", "sleep", "--exec", "sleep 60", "--json", "--server", &server])?;
+    let dir = tempfile::tempdir()?;
+    let begun = dir.path().join("begun");
+    let command = format!("touch '{}'; exec sleep 60", begun.display());
+    let mut provider = Running::start(&["serve", "sleep", "--exec", &command, "--json", "--server", &server])?;
     provider.json().await?;
     let caller = client(&cluster.nodes[0]).await?;
     let calling = tokio::spawn(async move { soon("an end", async { caller.call("sleep", "").await }).await });
-    cluster.nodes[1].metric_becomes("sinew_calls_now{count=\"running\"}", |running| running > 0.0).await?;
+    // The node's metrics also count a call that it holds back from a silent provider, and such a call leaves no doubt.
+    soon("the command", async {
+        while !begun.exists() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await?;
     provider.child.kill().await?;
     let error = calling.await??.err().context("no answer")?;
     ensure!(matches!(error, CallError::Unknown(_)) && error.executed() == Executed::Maybe, "{error}");
@@ -236,11 +245,15 @@ async fn errors_panics_and_headers_reach_the_caller_across_nodes() -> Result<()>
 async fn a_node_that_leaves_finishes_its_calls() -> Result<()> {
     let mut cluster = Cluster::joined(2, &[]).await?;
     let (caller, provider) = (client(&cluster.nodes[0]).await?, client(&cluster.nodes[1]).await?);
+    let (calls, mut begun) = tokio::sync::watch::channel(0);
     let _serving = provider
         .serve("slow")
-        .handler(async |request| {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-            Ok(request.body)
+        .handler(move |request| {
+            calls.send_modify(|calls| *calls += 1);
+            async move {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                Ok(request.body)
+            }
         })
         .await?;
     let first = soon("an answer", async {
@@ -253,7 +266,7 @@ async fn a_node_that_leaves_finishes_its_calls() -> Result<()> {
     });
     first.await??;
     let calling = tokio::spawn(async move { caller.call("slow", "y").await });
-    cluster.nodes[1].metric_becomes("sinew_calls_now{count=\"running\"}", |running| running > 0.0).await?;
+    soon("the second call", begun.wait_for(|calls| *calls == 2)).await??;
     let leaving = cluster.nodes.remove(1);
     ensure!(leaving.terminate().await? == Some(0));
     ensure!(calling.await??.body == "y", "what it had begun comes to its end");

@@ -162,14 +162,14 @@ async fn a_flood_of_records_is_bounded() {
                 break;
             }
         }
-        // A busy node ignores the requests that exceed its open streams, so they are repeated.
+        // A node ignores the requests that exceed its open streams. So they wait for each other, and are repeated.
         for number in (0..100_u8).cycle() {
             let kad = &mut swarm.behaviour_mut().kad;
             kad.put_record(Record::new(RecordKey::new(&[number; 32]), vec![number; 1000]), Quorum::One).unwrap();
             kad.start_providing(RecordKey::new(&[number; 32])).unwrap();
             kad.start_providing(RecordKey::new(&[number; 20])).unwrap();
-            if number == 99 {
-                let _endless = tokio::time::timeout(Duration::from_secs(3), (&mut swarm).count()).await;
+            while swarm.behaviour().kad.iter_queries().next().is_some() {
+                swarm.select_next_some().await;
             }
         }
     };
