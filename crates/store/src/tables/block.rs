@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut};
 use crc32c::crc32c_append;
+use smallvec::SmallVec;
 
 /// The length and the checksum before each stored block.
 pub(super) const FRAME_LEN: usize = 8;
@@ -63,7 +64,21 @@ pub(super) fn is_intact(stored: &[u8], seed: u32) -> bool {
 #[derive(Debug)]
 pub(super) struct Block {
     data: Vec<u8>,
-    starts: Vec<u32>,
+    /// What all its keys start with.
+    prefix: SmallVec<[u8; 32]>,
+    slots: Vec<Slot>,
+}
+
+/// Lets a search pass an entry without reading it. Most of a search's time goes to misses in the processor's cache.
+#[derive(Debug)]
+struct Slot {
+    start: u32,
+    head: u32,
+}
+
+/// The first bytes of a key after the prefix. It sorts as the key does, but keys may share it.
+fn head(rest: &[u8]) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)))
 }
 
 impl Block {
@@ -71,31 +86,41 @@ impl Block {
     pub(super) fn decode(stored: &[u8]) -> Option<Self> {
         let (len, packed) = lz4_flex::block::uncompressed_size(&stored[FRAME_LEN..]).ok()?;
         let data = lz4_flex::decompress(packed, Some(len).filter(|len| *len <= MAX_BYTES)?).ok()?;
-        let (mut starts, mut at) = (Vec::with_capacity(64), 0);
+        let (mut slots, mut at) = (Vec::with_capacity(32), 0);
         while at < data.len() {
-            starts.push(at as u32);
+            slots.push(Slot { start: at as u32, head: 0 });
             let (key, value) = lengths(data.get(at..at + 4)?);
             at += 4 + key + value.saturating_sub(1);
         }
-        (at == data.len() && at > 0).then_some(Self { data, starts })
+        let key = |slot: &Slot| entry_at(&data, slot.start as usize).0;
+        let (first, last) = (key(slots.first().filter(|_| at == data.len())?), key(slots.last()?));
+        let prefix: SmallVec<_> = first.iter().zip(last).map_while(|(a, b)| (a == b).then_some(*a)).collect();
+        for slot in &mut slots {
+            slot.head = head(key(slot).get(prefix.len()..)?);
+        }
+        Some(Self { data, prefix, slots })
     }
 
     pub(super) const fn len(&self) -> usize {
-        self.starts.len()
+        self.slots.len()
     }
 
     pub(super) fn entry(&self, position: usize) -> Entry<'_> {
-        entry_at(&self.data, self.starts[position] as usize)
+        entry_at(&self.data, self.slots[position].start as usize)
     }
 
     /// The number of keys below `key`.
     pub(super) fn rank(&self, key: &[u8]) -> usize {
-        self.starts.partition_point(|start| entry_at(&self.data, *start as usize).0 < key)
+        let Some(head) = key.strip_prefix(&*self.prefix).map(head) else {
+            return if key < &*self.prefix { 0 } else { self.len() };
+        };
+        let is_below = |slot: &Slot| entry_at(&self.data, slot.start as usize).0 < key;
+        self.slots.partition_point(|slot| slot.head < head || (slot.head == head && is_below(slot)))
     }
 
     /// The memory that it takes in the cache.
-    pub(super) const fn weight(&self) -> usize {
-        self.data.capacity() + 4 * self.starts.capacity() + 512
+    pub(super) fn weight(&self) -> usize {
+        self.data.capacity() + self.prefix.len() + size_of::<Slot>() * self.slots.capacity() + 512
     }
 }
 

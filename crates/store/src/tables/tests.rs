@@ -1,11 +1,12 @@
 //! Compares the tables with a map in memory, through flushes, merges, power cuts and damage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use super::block::{Block, Draft};
 use super::{FILTERED, Tables, is_table};
 use crate::directory::Directory;
 use crate::disk::Disk;
@@ -156,4 +157,23 @@ fn a_block_that_is_damaged_in_both_copies_is_an_error() {
     names.iter().for_each(|name| disk.flip_bit(name, 100).unwrap());
     let found = contents(open(&directory).unwrap().keeper.tables(), &[], &[255]);
     assert!(matches!(found, Err(StoreError::Damaged(..))));
+}
+
+#[test]
+fn a_block_ranks_keys_that_differ_late_or_only_in_zeros() {
+    let mut random = SmallRng::seed_from_u64(1);
+    let mut some_key = |prefix: &[u8]| -> Vec<u8> {
+        prefix.iter().copied().chain((0..random.random_range(0..8)).map(|_| random.random_range(0..2))).collect()
+    };
+    for count in 1..200 {
+        let prefix = some_key(&[]);
+        let keys: BTreeSet<_> = (0..count).map(|_| some_key(&prefix)).collect();
+        let (mut draft, mut stored) = (Draft::default(), Vec::new());
+        keys.iter().for_each(|key| draft.push((key, None)));
+        draft.finish(0, &mut stored);
+        let block = Block::decode(&stored).unwrap();
+        for key in (0..50).flat_map(|_| [some_key(&[]), some_key(&prefix)]) {
+            assert_eq!(block.rank(&key), keys.iter().filter(|other| **other < key).count(), "{key:?} in {keys:?}");
+        }
+    }
 }
