@@ -118,6 +118,7 @@ impl Components {
             queues: queues.clone(),
             pubsub,
             log,
+            streams,
             access: access.status(),
             gateway,
             leaves,

@@ -8,6 +8,7 @@ use sinew_observe::{Health, Metrics, Queues, UsageMeter, Viewers};
 use sinew_peers::{AccessStatus, Gateway};
 use sinew_pubsub::PubSub;
 use sinew_replica::Log;
+use sinew_replica::serve::Streams;
 use sinew_wire::PeerId;
 
 use crate::realm::Realm;
@@ -32,6 +33,7 @@ pub(crate) struct Handles {
     pub(crate) queues: Queues,
     pub(crate) pubsub: PubSub,
     pub(crate) log: Log,
+    pub(crate) streams: Streams,
     pub(crate) access: AccessStatus,
     pub(crate) gateway: Gateway,
     pub(crate) leaves: Arc<Leaves>,

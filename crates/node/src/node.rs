@@ -109,8 +109,7 @@ impl Node {
             }
             None => None,
         };
-        access.catch_up().await;
-        handles.log.started(replicated_log::START_WAIT).await;
+        tokio::join!(access.catch_up(), handles.streams.open());
         serving.pass();
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         Ok(Self {
@@ -236,6 +235,7 @@ impl Node {
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
         self.handles.leaves.drain(left(Step::Clients)).await;
+        let _late = timeout(replicated_log::DRAIN_STEP, self.handles.streams.store_queued()).await;
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.log.stop()).await;
         // Links close after the clients, whose last messages may still be on their way to other nodes.
         let links = left(Step::Links);

@@ -21,10 +21,7 @@ use crate::realm::{Others, Realm};
 /// The name of the log's channels and of its tag in the membership record. It ends with the log's number.
 const NAME: &str = "log0";
 
-/// The longest that readiness waits for the replica.
-pub(crate) const START_WAIT: Duration = Duration::from_secs(5);
-
-/// The longest that a drain waits for a new leader, and for the files to close.
+/// The longest that a drain waits for a new leader, for queued messages to be stored, and for the files to close.
 pub(crate) const DRAIN_STEP: Duration = Duration::from_secs(2);
 
 pub(crate) fn log(settings: &Settings, node: PeerId, realm: &Realm) -> Log {

@@ -26,6 +26,9 @@ use crate::status::Status;
 const COMMANDS: usize = 4;
 /// Further channels from other nodes are closed at once.
 const MAX_CHANNELS: usize = 4_096;
+/// How long a node waits for its replica to start. While the log has no leader, it waits long enough for a slow disk.
+const START_WAIT: Duration = Duration::from_secs(5);
+const LONGEST_START_WAIT: Duration = Duration::from_secs(60);
 
 /// The realm's log, from any node. Without a local replica it has no timer, thread or file.
 #[derive(Debug, Clone)]
@@ -84,16 +87,29 @@ impl Log {
         }
     }
 
-    /// Waits up to `limit` until a local replica runs, and leads if it is the only one. Before that, plain publishes are
-    /// not stored.
-    pub async fn started(&self, limit: Duration) {
+    /// Waits until a local replica runs, and leads if it is the only one. Before that, plain publishes are not stored.
+    pub(crate) async fn started(&self) {
         let (shared, begun) = (&self.shared, Instant::now());
-        let is_starting = || match shared.phase() {
-            Phase::Starting => true,
-            Phase::Running(_) => shared.members().replicas.len() == 1 && !shared.is_leading(),
-            _ => false,
-        };
-        while is_starting() && begun.elapsed() < limit {
+        let (mut applied, mut advanced) = (0, begun);
+        while begun.elapsed() < LONGEST_START_WAIT {
+            match shared.phase() {
+                Phase::Starting => {
+                    if begun.elapsed() >= START_WAIT && self.leader().await.is_ok() {
+                        return;
+                    }
+                    advanced = Instant::now();
+                }
+                Phase::Running(_) if shared.members().replicas.len() == 1 && !shared.is_leading() => {
+                    let latest = self.status().map_or(0, |status| status.applied);
+                    if std::mem::replace(&mut applied, latest) != latest {
+                        advanced = Instant::now();
+                    } else if advanced.elapsed() >= START_WAIT {
+                        // It may never lead, as with a full disk, and then the operator must get in.
+                        return;
+                    }
+                }
+                _ => return,
+            }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

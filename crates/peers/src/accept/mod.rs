@@ -164,7 +164,10 @@ async fn enter(
     handshake: Option<HandshakePermit>,
     context: &Context,
 ) -> Result<ClientSlot, Refusal> {
-    let login = login::login(&context.config.access, greeting, hello, session);
+    let login = async {
+        context.streams_opened().await;
+        login::login(&context.config.access, greeting, hello, session).await
+    };
     let client = context.draining.run_until_cancelled(login).await.ok_or(Refusal::Draining)??;
     drop(handshake);
     context

@@ -57,6 +57,12 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    pub(crate) async fn streams_opened(&self) {
+        if let Some(streams) = &self.streams {
+            streams.opened().await;
+        }
+    }
+
     pub(crate) fn new(config: GatewayConfig, services: Services, metrics: Metrics) -> Arc<Self> {
         Arc::new(Self {
             run_limits: RunLimits::for_message(config.message),

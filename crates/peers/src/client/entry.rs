@@ -175,6 +175,7 @@ impl Drop for ClientEntry {
 }
 
 async fn enter(context: &Context, new: &NewClient, login: Login<'_>) -> Result<ClientSlot, LoginError> {
+    context.streams_opened().await;
     let admission = admit(context, new, login).await?;
     let peer = admission.permit().permissions().id().unwrap_or_else(|| PeerId::from_public_key(rand::random()));
     let start = new.name.char_indices().take_while(|(at, c)| at + c.len_utf8() <= MAX_NAME);

@@ -76,6 +76,13 @@ impl Capture {
         }
     }
 
+    /// Ends the subscriptions, and waits until each queued message is stored or counted as lost.
+    pub(super) async fn finish(&self) {
+        self.streams.lock().clear();
+        let tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.join_all().await;
+    }
+
     fn start(&self, stream: &str) -> Subscriptions {
         let (queue, ended) = (self.pubsub.session_queue(Permit::unrestricted(), QUEUE), CancellationToken::new());
         let subscriptions = Subscriptions {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome};
 use sinew_wire::Features;
-use sinew_wire::stream::{self, Breach, Operation, Response};
+use sinew_wire::stream::{self, Breach, Operation, Rejection, Response};
 use tokio::sync::mpsc;
 
 use super::capture::{Capture, Settle};
@@ -39,7 +39,7 @@ pub(super) fn channel_message(id: u64, head: &impl Serialize, entries: &[u8]) ->
 pub(super) struct Executor {
     pub(super) local: Arc<Local>,
     pulls: Arc<Pulls>,
-    capture: Capture,
+    pub(super) capture: Capture,
     pubsub: PubSub,
     mesh: Option<Box<dyn Settle>>,
 }
@@ -91,6 +91,13 @@ impl Executor {
                 if operation.needs_rules() && self.local.is_leading() && !self.local.state.read().has_rules() =>
             {
                 return reply.send(Response::NotExecuted(Breach::Format.into()));
+            }
+            // Most often the command was meant for a leaf, and went to its hub.
+            Some(Operation::SetCopy { direction: Some(_), .. })
+                if self.local.is_leading() && self.pubsub.roll_call(RELOAD_COPIES).is_none() =>
+            {
+                let problem = "the stream is not copied, because no running node of this realm has an --uplink";
+                return reply.send(Response::NotExecuted(Rejection::Conflict(problem.to_owned())));
             }
             Some(Operation::Create(_) | Operation::Update(_) | Operation::Define(_) | Operation::SetCopy { .. }) => {
                 return self.change_topics(&item, reply);

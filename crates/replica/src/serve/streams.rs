@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sinew_access::Permit;
@@ -33,10 +34,13 @@ use crate::error::LogError;
 use crate::log::Log;
 use crate::machine::{Application, Batch};
 
+const LEADER_POLL: Duration = Duration::from_millis(50);
+
 /// Serves stream requests on one node, with or without a replica. Its tasks end when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Streams {
     context: Arc<Context>,
+    opened: CancellationToken,
     _stop: Arc<DropGuard>,
 }
 
@@ -51,7 +55,31 @@ impl Streams {
         let local = Arc::clone(&executor.local);
         let context =
             Context { router: Router::start(executor, &stopped), local, pubsub, budget, stopped: stopped.clone() };
-        Self { context: Arc::new(context), _stop: Arc::new(stopped.drop_guard()) }
+        Self { context: Arc::new(context), opened: CancellationToken::new(), _stop: Arc::new(stopped.drop_guard()) }
+    }
+
+    /// Waits for the local replica, if there is one, and then lets clients in. Call it after [`Log::start`].
+    pub async fn open(&self) {
+        self.local().log.started().await;
+        self.context.router.executor.capture.resubscribe();
+        self.opened.cancel();
+    }
+
+    /// Waits until [`Streams::open`] has returned. What a client published before that would miss its stream. Cancel safe.
+    pub async fn opened(&self) {
+        self.opened.cancelled().await;
+    }
+
+    /// Waits until the log has a leader, unless the realm has no log. Cancel safe.
+    pub async fn leader_found(&self) {
+        while let Err(Rejection::Unavailable(_)) = self.catalog(None, u64::MAX).await {
+            tokio::time::sleep(LEADER_POLL).await;
+        }
+    }
+
+    /// Takes no more plain publishes, and waits until those that are queued are stored.
+    pub async fn store_queued(&self) {
+        self.context.router.executor.capture.finish().await;
     }
 
     /// What the log applies its batches to. Needs a tokio runtime.
