@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use serde_json::Value;
 use sinew_client::streams::{CopyDirection, ReadEvent, Start, StreamConfig};
 use sinew_client::{AppError, Client, Event, Identity, Request, Subscription};
-use sinew_tests::{Cluster, Node, PATIENCE, soon};
+use sinew_tests::{Cluster, Node, PATIENCE, Place, User, soon};
 use tempfile::TempDir;
 
 const ALONE: [&str; 2] = ["--mesh", "off"];
@@ -229,6 +229,64 @@ async fn streams_are_copied_once_through_kills_of_both_ends() -> Result<()> {
     let refused = ship.message("down.a").payload("mine").durable().await;
     ensure!(refused.is_err_and(|error| error.to_string().contains("is a copy")));
     Ok(())
+}
+
+#[tokio::test]
+async fn what_is_published_while_a_leaf_starts_or_stops_is_stored_once_in_both_realms() -> Result<()> {
+    // Enough to make the start slow.
+    const EARLIER: usize = 60_000;
+    let (hub, mut ship, (_hub, mut node, _leaf)) = linked("tls", "--send up.>").await?;
+    hub.create_stream(StreamConfig::new("up", ["up.>"])).await?;
+    for name in ["up", "earlier"] {
+        ship.create_stream(StreamConfig::new(name, [format!("{name}.>")])).await?;
+    }
+    ship.copy_stream("up", Some(CopyDirection::ToHub)).await?;
+    for number in 0..EARLIER {
+        ship.publish(format!("earlier.{number}"), "").await?;
+    }
+    until("the store", async || Ok(ship.stream("earlier").info().await?.messages == EARLIER as u64)).await?;
+
+    let (socket, mut sent) = (node.url("unix"), Vec::new());
+    let mut send = async |ship: &Client| {
+        for _ in 0..500 {
+            sent.push(sent.len().to_string());
+            ship.publish(format!("up.{}", sent.len()), sent[sent.len() - 1].clone()).await?;
+        }
+        anyhow::Ok(ship.flush().await?)
+    };
+    let launch = node.kill().await?;
+    let at_once = async {
+        until("the socket", async || Ok(sinew_client::connect(&socket).await.is_ok())).await?;
+        let ship = sinew_client::connect(&socket).await?;
+        send(&ship).await.map(|()| ship)
+    };
+    (node, ship) = tokio::try_join!(launch.start(), at_once)?;
+    send(&ship).await?;
+    node = node.leave().await?.1.start().await?;
+
+    ensure!(stored(&client(&node).await?, "up", sent.len()).await? == sent);
+    ensure!(stored(&hub, "up", sent.len()).await? == sent);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_copy_that_cannot_work_says_why() -> Result<()> {
+    let (hub, ship, (_hub, node, _leaf)) = linked("quic", "").await?;
+    hub.create_stream(StreamConfig::new("news", ["fleet.news.>"])).await?;
+    let refused = hub.copy_stream("news", Some(CopyDirection::FromHub)).await;
+    ensure!(refused.is_err_and(|error| error.to_string().contains("has an --uplink")));
+
+    ship.create_stream(StreamConfig::new("news", ["news.>"])).await?;
+    ship.copy_stream("news", Some(CopyDirection::FromHub)).await?;
+    let expected = "news stores nothing that matches news.>";
+    let says_why =
+        async || Ok(uplink(&node).await?["copies"][0]["problem"].as_str().is_some_and(|text| text.contains(expected)));
+    until("the problem", says_why).await?;
+
+    ship.queue("jobs").await?;
+    ship.copy_stream("jobs", Some(CopyDirection::ToHub)).await?;
+    let work = format!("sinew queue work jobs --exec cat --server {}", node.url("tls"));
+    User::at(&Place::Host)?.expect(&work, 2, "go to the hub").await.map(drop)
 }
 
 #[tokio::test]

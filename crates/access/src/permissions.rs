@@ -203,6 +203,16 @@ impl Permissions {
         (&self.grant, self.id, self.open, self.expires) == (&other.grant, other.id, other.open, other.expires)
     }
 
+    /// Whether they are the same client's, and allow all that `earlier` allowed.
+    pub fn includes(&self, earlier: &Self) -> bool {
+        let keeps = |verb| {
+            earlier.allowed(verb).all(|(_, old)| self.allowed(verb).any(|(_, new)| covers(new, old)))
+                && self.denied(verb).all(|new| earlier.denied(verb).any(|old| covers(old, new)))
+        };
+        let is_same_client = (self.id, self.name()) == (earlier.id, earlier.name()) && self.refusal().is_none();
+        is_same_client && (!self.is_enforced() || (earlier.is_enforced() && Verb::ALL.into_iter().all(keeps)))
+    }
+
     fn rules(&self, effect: Effect, verb: Verb) -> impl Iterator<Item = &(usize, Rule)> {
         let rules = if let Grant::Rules { rules, .. } = &self.grant { rules.as_slice() } else { &[] };
         rules.iter().filter(move |(_, rule)| rule.effect == effect && rule.verb == verb)

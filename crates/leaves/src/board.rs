@@ -5,7 +5,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_access::Permit;
+use sinew_access::{Permit, Verb};
 use sinew_pubsub::{FAR_SIDES_SETTLE, Listening, RetainedMark};
 use sinew_services::find::{Watch, Watched};
 use sinew_topic::{Pattern, Topic};
@@ -36,6 +36,16 @@ pub(crate) struct Terms {
     pub(crate) key: PeerId,
     pub(crate) inbound: Filters,
     pub(crate) outbound: Filters,
+}
+
+impl Terms {
+    /// The part of `inbound` that the other realm may publish.
+    pub(crate) fn permitted(&self, permit: &Permit) -> Filters {
+        match permit.is_enforced() {
+            true => self.inbound.within(permit.permissions().allowed(Verb::Publish).map(|(_, pattern)| pattern)),
+            false => self.inbound.clone(),
+        }
+    }
 }
 
 /// What a session has yet to tell the other end.
@@ -95,6 +105,14 @@ struct State {
     links: BTreeMap<u64, Arc<Mailbox>>,
 }
 
+impl State {
+    fn tell_all(&self, link: &Mailbox) {
+        self.listeners.iter().for_each(|(pattern, listeners)| link.set_listeners(pattern, listeners));
+        let services = self.services.iter().filter(|(name, _)| link.terms.inbound.allows(name));
+        link.tell(|news| news.services.extend(services.map(|(name, instances)| (Arc::clone(name), *instances))));
+    }
+}
+
 /// Its tasks start with the first link, so that a node without links pays nothing.
 #[derive(Debug)]
 pub(crate) struct Board {
@@ -115,20 +133,26 @@ impl Board {
     pub(crate) fn join(self: &Arc<Self>, far_side: u64, terms: Terms, permitted: &Filters) -> Arc<Mailbox> {
         self.started.call_once(|| self.start());
         self.read_listeners();
-        let mut state = self.state.lock();
-        let services = state.services.iter().filter(|(name, _)| terms.inbound.allows(name));
         let news = News {
             wanted: Wanted::new(permitted),
-            services: services.map(|(name, instances)| (Arc::clone(name), *instances)).collect(),
+            services: HashMap::new(),
             retained: Some(HashSet::new()),
             above: None,
             is_settling: false,
             is_up: false,
         };
         let mailbox = Arc::new(Mailbox { terms, far_side, news: Mutex::new(news), changed: Notify::new() });
-        state.listeners.iter().for_each(|(pattern, listeners)| mailbox.set_listeners(pattern, listeners));
+        let mut state = self.state.lock();
+        state.tell_all(&mailbox);
         state.links.insert(far_side, Arc::clone(&mailbox));
         mailbox
+    }
+
+    /// Replaces what a link was `permitted` when it joined.
+    pub(crate) fn permit(&self, mailbox: &Mailbox, permitted: &Filters) {
+        let state = self.state.lock();
+        mailbox.news.lock().wanted.set_filters(permitted);
+        state.tell_all(mailbox);
     }
 
     pub(crate) fn leave(&self, mailbox: &Mailbox) {

@@ -65,7 +65,7 @@ impl From<End> for Failure {
                 Self::Refused("the hub's node is too old for leaves: upgrade it".to_owned())
             }
             End::Goodbye(Refusal::Realm(realm)) => {
-                Self::Refused(format!("the hub's realm is not {realm}: set uplink.realm"))
+                Self::Refused(format!("the hub's realm is not {realm}: name it with --set uplink.realm=NAME"))
             }
             End::Goodbye(Refusal::Draining) => Self::Unreachable("the hub's node is shutting down".to_owned()),
             End::Goodbye(refusal) => Self::Refused(format!("the hub says: {refusal}")),
@@ -153,8 +153,10 @@ impl HubDialer {
             dial(server).await
         };
         let count = self.servers.len();
+        let mut order: Vec<_> = (0..count).map(|turn| (first + turn) % count).collect();
+        order[1..].sort_by_key(|server| !matches!(self.servers[*server], Address::Quic { .. }));
         let mut attempts: FuturesUnordered<_> =
-            (0..count).map(|turn| attempt((first + turn) % count, turn.min(4))).collect();
+            order.into_iter().enumerate().map(|(turn, server)| attempt(server, turn.min(4))).collect();
         let mut errors = Vec::new();
         let found = loop {
             match attempts.next().await {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_access::{Permit, Verb};
+use sinew_access::{Permissions, Permit, Verb};
 use sinew_connection::{Channel, Greeting};
 use sinew_observe::CloseReason;
 use sinew_peers::{ClientEntry, ClientEvent};
@@ -153,7 +153,7 @@ impl Hub {
         (mut claim, permit): (Claim, &Permit),
         mut visitors: mpsc::Receiver<Box<Visit>>,
     ) -> Option<ClientEntry> {
-        let generation = permit.generation();
+        let mut permissions = permit.permissions();
         let (reason, text) = loop {
             tokio::select! {
                 event = session.serve() => match event {
@@ -163,7 +163,7 @@ impl Hub {
                 },
                 Some(visit) = visitors.recv() => {
                     let has = visit.hello.resume.map_or(0, |(_, received)| received);
-                    let is_same = visit.terms == *session.terms() && permit.generation() == generation;
+                    let is_same = visit.terms == *session.terms() && follow(session, permit, &mut permissions);
                     entry = Some(is_same.then(|| self.welcome(session, *visit, has))??);
                     self.board.context.counters.resumed.inc();
                 }
@@ -173,10 +173,11 @@ impl Hub {
                 },
                 Some(event) = async { Some(entry.as_mut()?.changed().await) } => match event {
                     ClientEvent::Drain => session.finish(),
+                    ClientEvent::Permissions if follow(session, permit, &mut permissions) => {}
                     // The leaf dials again, and gets a session with its new permissions or the reason why not.
                     _ => {
                         session.detach();
-                        break (CloseReason::Lost, "its permissions have changed, or it was disconnected".to_owned());
+                        break (CloseReason::Lost, "it has lost a permission, or was disconnected".to_owned());
                     }
                 },
             }
@@ -186,6 +187,19 @@ impl Hub {
     }
 }
 
+/// Applies the changes since the `known` permissions. Returns false if they take something away: what waits for the link
+/// was checked already, so the session has to end.
+fn follow(session: &mut Session, permit: &Permit, known: &mut Arc<Permissions>) -> bool {
+    let earlier = std::mem::replace(known, permit.permissions());
+    if !known.includes(&earlier) {
+        return false;
+    } else if !earlier.includes(known) {
+        session.widen(permit);
+        unpermitted(session.terms(), permit).into_iter().for_each(|problem| session.complain(problem));
+    }
+    true
+}
+
 /// Describes the leaf's filters under which its role allows nothing.
 fn unpermitted(terms: &Terms, permit: &Permit) -> Option<String> {
     let permissions = permit.permissions();
@@ -193,10 +207,11 @@ fn unpermitted(terms: &Terms, permit: &Permit) -> Option<String> {
         ("send", &terms.inbound, [Verb::Publish, Verb::Call]),
         ("receive", &terms.outbound, [Verb::Subscribe, Verb::Serve]),
     ];
-    lists.into_iter().filter(|_| permit.is_enforced()).find_map(|(name, filters, verbs)| {
+    let problems = lists.into_iter().filter(|_| permit.is_enforced()).filter_map(|(name, filters, verbs)| {
         let allowed = || verbs.into_iter().flat_map(|verb| permissions.allowed(verb));
         let useless =
             filters.iter().find(|filter| !allowed().any(|(_, pattern)| overlaps(pattern, &filter.pattern)))?;
-        Some(format!("the leaf's permissions let it {name} nothing of {}", useless.pattern))
-    })
+        Some(format!("{name} nothing of {}", useless.pattern))
+    });
+    problems.reduce(|a, b| format!("{a}, and {b}")).map(|all| format!("the leaf's permissions let it {all}"))
 }

@@ -50,6 +50,8 @@ pub(crate) struct Outflow {
     pub(crate) far: FarSide,
     wishes: HashMap<u32, Wish>,
     numbers: HashMap<Want, u32>,
+    /// The wants whose subscription has failed.
+    refused: HashMap<Want, Interval>,
     /// The wishes outside of queue groups.
     direct: PatternTrie<u32>,
     last_number: u32,
@@ -78,6 +80,7 @@ impl Outflow {
             far,
             wishes,
             numbers,
+            refused: HashMap::new(),
             direct,
             last_number,
             has_intervals,
@@ -101,6 +104,7 @@ impl Outflow {
         now: Instant,
     ) -> Result<(), String> {
         let pubsub = &self.context.services.pubsub;
+        self.refused.remove(&want);
         let Some(every) = every else {
             self.end(&want);
             return Ok(());
@@ -112,18 +116,30 @@ impl Outflow {
         if let Some(wish) = self.numbers.get(&want).and_then(|number| self.wishes.get_mut(number)) {
             wish.every = every;
             return pubsub.set_every(&wish.subscription, every).map_err(|error| error.to_string());
-        } else if self.wishes.len() >= MAX_WANTS {
+        } else if self.wishes.len() + self.refused.len() >= MAX_WANTS {
             return Err(format!("more than {MAX_WANTS} patterns are wanted"));
         }
         self.last_number = self.last_number.checked_add(1).unwrap_or(1);
         let subscribed = self.far.subscribe(self.last_number, want.clone(), every);
-        let subscription = subscribed.map_err(|error| format!("{} does not cross: {error}", want.0))?;
+        let subscription = subscribed.map_err(|error| {
+            self.refused.insert(want.clone(), every);
+            format!("{} does not cross: {error}", want.0)
+        })?;
         if want.1.is_none() {
             self.direct.insert(&want.0, self.last_number);
         }
         self.numbers.insert(want.clone(), self.last_number);
         self.wishes.insert(self.last_number, Wish { want, floor, every, since: now, subscription });
         Ok(())
+    }
+
+    /// Subscribes again for the wants that have failed. Returns one of the errors, if any remain.
+    pub(crate) fn retry_refused(&mut self, terms: &Terms, now: Instant) -> Result<(), String> {
+        let mut result = Ok(());
+        for (want, every) in std::mem::take(&mut self.refused) {
+            result = self.want(want, Some(every), terms, now).and(result);
+        }
+        result
     }
 
     fn end(&mut self, want: &Want) {

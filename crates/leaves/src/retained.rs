@@ -94,10 +94,21 @@ pub(crate) struct RetainedSync {
 
 impl RetainedSync {
     pub(crate) fn new(pubsub: PubSub, permit: Permit, terms: &Terms, pipe: &mut Pipe, now: Instant) -> Self {
-        let received = digest(passing(&pubsub, &terms.inbound, &permit, Verb::Publish));
-        pipe.send(Lane::Control, encode(&Message::Digest(received), &[]));
         let (comparing, changed, is_changed) = (None, BTreeSet::new(), HashSet::new());
-        Self { pubsub, permit, comparing, changed, is_changed, news_until: now, seen: Some(HashSet::new()) }
+        let this = Self { pubsub, permit, comparing, changed, is_changed, news_until: now, seen: Some(HashSet::new()) };
+        this.send_digest(terms, pipe);
+        this
+    }
+
+    fn send_digest(&self, terms: &Terms, pipe: &mut Pipe) {
+        let received = digest(passing(&self.pubsub, &terms.inbound, &self.permit, Verb::Publish));
+        pipe.send(Lane::Control, encode(&Message::Digest(received), &[]));
+    }
+
+    /// In a hub: exchanges the values that the leaf's permissions have kept from crossing so far.
+    pub(crate) fn compare_again(&mut self, terms: &Terms, pipe: &mut Pipe) {
+        self.send_digest(terms, pipe);
+        self.compare(&[], terms);
     }
 
     /// Starts sending the buckets that differ from the other end's digest.

@@ -63,8 +63,8 @@ impl Uplink {
     pub(crate) async fn run(mut self, draining: CancellationToken) {
         let context = Arc::clone(&self.board.context);
         let work = async {
-            self.enter(State::Standby);
-            self.copies.start(&context).await;
+            // Until then this node has no standing, so the others don't leave the uplink to it.
+            self.copies.start(&context, &self.status).await;
             loop {
                 self.stand_by().await;
                 self.hold().await;
@@ -151,7 +151,7 @@ impl Uplink {
         async move {
             sleep(pause).await;
             if resume.is_none() {
-                copies.load(true).await;
+                let _last_list_stays = copies.load(true).await;
             }
             hub.connect(server, resume, stopped).await
         }

@@ -83,11 +83,8 @@ impl State {
             Item::Pull(pull) if !self.has_rules() && pull.consumer.needs_rules() => {
                 Response::Rejected(Breach::Format.into())
             }
-            Item::Pull(pull) if self.named(&pull.consumer.stream).is_ok_and(|stream| stream.sends_jobs_away()) => {
-                Response::Rejected(Rejection::Conflict(format!("the jobs of {} go to the hub", pull.consumer.stream)))
-            }
             Item::Copy(peer, step) => self.copy(*step, peer, block).unwrap_or_else(Response::Rejected),
-            Item::Pull(pull) => match self.pull(&pull) {
+            Item::Pull(pull) => match self.check_workers(&pull.consumer.stream).and_then(|()| self.pull(&pull)) {
                 Ok(selection) => return Outcome::Leased(selection),
                 Err(rejection) => Response::Rejected(rejection),
             },

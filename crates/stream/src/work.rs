@@ -34,6 +34,7 @@ pub enum Supply {
 impl State {
     /// What `pull` would get now.
     pub fn supply(&self, pull: &Pull) -> Result<Supply, Rejection> {
+        self.check_workers(&pull.consumer.stream)?;
         let consumer = self.consumer(&pull.consumer)?;
         Ok(if consumer.open.held_by(pull.worker).any(|(_, number)| number == pull.number) {
             Supply::Repeat
@@ -42,6 +43,14 @@ impl State {
         } else {
             Supply::Messages(consumer.available(&self.common))
         })
+    }
+
+    /// Fails for a queue that has no workers in this realm.
+    pub(crate) fn check_workers(&self, stream: &str) -> Result<(), Rejection> {
+        match self.named(stream).is_ok_and(|stream| stream.sends_jobs_away()) {
+            true => Err(Rejection::Invalid(format!("the jobs of {stream} go to the hub: work on them there"))),
+            false => Ok(()),
+        }
     }
 
     /// Creates a consumer unless it exists.

@@ -133,7 +133,7 @@ pub enum Message {
     Answer(u64, Result<Answer, String>),
     /// From the hub: the start of the uplink key of its realm, and of each realm above that.
     Above(Vec<u64>),
-    /// Something that the other realm's operator should know.
+    /// Something that the other realm's operator should know. An empty text withdraws the last one.
     Problem(String),
     /// The sender has no more messages, and the session ends when the receiver has said the same.
     Finish,

@@ -60,6 +60,11 @@ impl Wanted {
         Self { under, told: BTreeMap::new(), is_changed: false, due: None, excess: 0 }
     }
 
+    /// Replaces the filters. The caller must then [set](Self::set) all subscriptions again.
+    pub fn set_filters(&mut self, filters: &Filters) {
+        (self.under, self.is_changed) = (Self::new(filters).under, true);
+    }
+
     /// Whether the subscriptions to a pattern matter.
     pub fn concerns(&self, pattern: &Pattern) -> bool {
         self.under.iter().any(|under| overlaps(&under.filter, pattern))

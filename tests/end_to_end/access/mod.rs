@@ -2,6 +2,7 @@
 
 mod clients;
 mod editing;
+mod leaves;
 mod matrix;
 mod nodes;
 mod plant;

@@ -48,6 +48,16 @@ proptest! {
     }
 
     #[test]
+    fn permissions_that_include_others_allow_all_their_topics(patterns in [[PATTERN; 2]; 2]) {
+        let [old, new] = patterns.map(|[allow, deny]| {
+            let node = node(&format!("roles.local = {{ publish = ['{allow}'], deny.publish = ['{deny}'] }}"));
+            admit(&node, 1, Origin::Loopback).unwrap()
+        });
+        let keeps_all = TOPICS.iter().all(|topic| new.may(Verb::Publish, topic) || !old.may(Verb::Publish, topic));
+        prop_assert!(old.includes(&old) && (keeps_all || !new.includes(&old)));
+    }
+
+    #[test]
     fn a_pattern_cannot_inject_toml(pattern in r#"[a"'\\#,=\[\]é]{1,12}"#) {
         let rules = Rules::default().allow(Verb::Call, &pattern)?;
         let list: List = List::new(&realm()).role(&name("r"), &rules)?.to_string().parse()?;

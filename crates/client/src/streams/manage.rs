@@ -119,7 +119,8 @@ impl Client {
     /// permission to manage the stream and `$store`.
     ///
     /// # Errors
-    /// [`Rejection::Conflict`] if a queue, or a stream that has had messages, is to be filled from the hub.
+    /// [`Rejection::Conflict`] if a queue, or a stream that has had messages, is to be filled from the hub, or if no
+    /// running node has an uplink.
     pub async fn copy_stream(&self, name: &str, direction: Option<CopyDirection>) -> Result<(), StreamError> {
         self.shared().execute(Operation::SetCopy { stream: name.to_owned(), direction }).await
     }

@@ -1,7 +1,7 @@
 //! Which streams of the leaf are copied. Every node that may dial keeps the list.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::Permit;
@@ -10,9 +10,14 @@ use sinew_wire::stream::{CopyDirection, CopyInfo, List, Rejection, Request, Resp
 use tokio::sync::watch;
 
 use crate::context::Context;
+use crate::status::LinkStatus;
 
 /// How often the list is read for its figures. A change of the list itself does not wait for that.
 const REFRESH: Duration = Duration::from_secs(2);
+
+/// How long the first list waits for a leader. After that any replica's will do.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
+const RETRY: Duration = Duration::from_millis(100);
 
 /// One stream to copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,36 +43,47 @@ impl CopyList {
         Self { caller: context.streams.caller(context.node, Permit::unrestricted()), plans, latest, loading }
     }
 
-    /// Returns once the list has been asked for, and keeps it current from then on.
-    pub(crate) async fn start(self: &Arc<Self>, context: &Context) {
+    /// Returns once the list is known, and keeps it current from then on. Without it, copied topics would also cross live.
+    pub(crate) async fn start(self: &Arc<Self>, context: &Context, status: &Mutex<LinkStatus>) {
         let (this, asked) = (Arc::clone(self), Arc::clone(self));
         let reload = move || {
             let this = Arc::clone(&asked);
-            async move { this.load(false).await }
+            async move { _ = this.load(false).await }
         };
         context.spawn(context.streams.on_copies_change(reload).await);
         let mut learned = context.streams.topics_learned();
-        self.load(true).await;
+        context.streams.opened().await;
+        // A replica that has just started may lack the last changes, until it hears from a leader.
+        let stale_from = Instant::now() + LEADER_WAIT;
+        while let Err(rejection) = self.load(Instant::now() >= stale_from).await {
+            if Instant::now() >= stale_from + LEADER_WAIT {
+                status.lock().complain(format!("waits for this realm's list of copied streams: {rejection}"));
+            }
+            tokio::time::sleep(RETRY).await;
+        }
         context.spawn(async move {
             loop {
                 let _periodic = tokio::time::timeout(REFRESH, learned.changed()).await;
-                this.load(true).await;
+                let _last_list_stays = this.load(true).await;
             }
         });
     }
 
     /// Keeps the last list while no replica answers.
-    pub(crate) async fn load(&self, may_be_stale: bool) {
+    pub(crate) async fn load(&self, may_be_stale: bool) -> Result<(), Rejection> {
         let _turn = self.loading.lock().await;
-        let Ok(mut copies) = self.ask(may_be_stale).await else { return };
+        let mut copies = match self.ask(may_be_stale).await {
+            Err(Rejection::NoLog) => return Ok(()),
+            copies => copies?,
+        };
         if may_be_stale && self.plans.borrow().iter().any(|plan| !plans_of(&copies).contains(plan)) {
             // It may be only this replica that lacks a copy.
-            let Ok(current) = self.ask(false).await else { return };
-            copies = current;
+            copies = self.ask(false).await?;
         }
         let plans = plans_of(&copies);
         self.plans.send_if_modified(|known| std::mem::replace(known, plans) != *known);
         *self.latest.lock() = copies;
+        Ok(())
     }
 
     async fn ask(&self, stale: bool) -> Result<Vec<CopyInfo>, Rejection> {

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use sinew_observe::wall_clock_ms;
-use sinew_replica::serve::Caller;
+use sinew_replica::serve::{Caller, parse_patterns};
+use sinew_topic::overlaps;
 use sinew_uplink::message::Page;
 use sinew_uplink::{Resume, resume};
 use sinew_wire::entry::Entries;
@@ -58,6 +59,12 @@ pub(super) async fn read(
     if resume(&source, position).is_restart {
         // It may be only this replica that lacks the copied messages.
         source = info(caller, name, false).await?;
+    }
+    if let Some(topics) = topics {
+        let (wanted, stored) = (parse_patterns(topics)?, parse_patterns(&source.stream.config.topics)?);
+        if !wanted.iter().any(|wanted| stored.iter().any(|stored| overlaps(wanted, stored))) {
+            return Err(Rejection::Invalid(format!("{name} stores nothing that matches {}", topics.join(" "))));
+        }
     }
     let is_mirrored_bucket = topics.is_some() && source.stream.config.kind == StreamKind::Bucket;
     let Resume { mut after, is_restart } = resume(&source, position);

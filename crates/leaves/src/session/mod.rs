@@ -8,7 +8,7 @@ use std::time::Instant;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use sinew_access::{Permit, Verb};
+use sinew_access::Permit;
 use sinew_connection::{Channel, End, sleep_until};
 use sinew_core::Interval;
 use sinew_replica::serve::Caller;
@@ -96,10 +96,7 @@ impl Session {
         let (services, key) = (&context.services, terms.key);
         context.counters.sessions.inc();
         let far = services.pubsub.far_side(permit.clone(), key);
-        let permitted = match permit.is_enforced() {
-            true => terms.inbound.within(permit.permissions().allowed(Verb::Publish).map(|(_, pattern)| pattern)),
-            false => terms.inbound.clone(),
-        };
+        let permitted = terms.permitted(&permit);
         let mailbox = board.join(far.number(), terms, &permitted);
         // Nobody knows what the other realm has published before this session.
         let patterns = mailbox.news.lock().wanted.patterns();
@@ -181,6 +178,25 @@ impl Session {
         if status.problem.as_ref() != Some(&problem) {
             self.pipe.send(Lane::Control, encode(&Message::Problem(problem.clone()), &[]));
             status.complain(problem);
+        }
+    }
+
+    /// Lets across what the leaf's `permit` did not allow before.
+    pub(crate) fn widen(&mut self, permit: &Permit) {
+        if self.finish.is_wanted {
+            return;
+        }
+        let (terms, now) = (&self.mailbox.terms, Instant::now());
+        self.board.permit(&self.mailbox, &terms.permitted(permit));
+        self.retained.compare_again(terms, &mut self.pipe);
+        if !self.outflow.is_absent {
+            self.calls.renew(now);
+        }
+        if self.status.lock().problem.take().is_some() {
+            self.pipe.send(Lane::Control, encode(&Message::Problem(String::new()), &[]));
+        }
+        if let Err(problem) = self.outflow.retry_refused(terms, now) {
+            self.complain(problem);
         }
     }
 

@@ -68,8 +68,8 @@ impl Session {
             Message::Settle(number) => self.settle_asked = Some(number),
             Message::Settled(number) => self.mailbox.news.lock().is_settling &= number != self.settle_sent,
             Message::Call => self.calls.receive(&body, &mut self.pipe, now)?,
-            // It costs a search through the retained values, so a session has only one.
-            Message::Digest(_) if std::mem::replace(&mut self.has_digest, true) => {}
+            // It costs a search through the retained values, so a leaf may send only one.
+            Message::Digest(_) if !self.is_leaf && std::mem::replace(&mut self.has_digest, true) => {}
             Message::Digest(theirs) => self.retained.compare(&theirs, terms),
             Message::Retained { is_news } => self.retained.receive(&body, is_news, &self.outflow, terms, now)?,
             Message::RetainedEnd(buckets) => self.retained.compared(buckets, &self.outflow, terms, now),
@@ -79,6 +79,7 @@ impl Session {
             }
             Message::Answer(number, answer) => self.copies.answered(number, answer, body),
             Message::Above(keys) if self.is_leaf => return Err(Event::Above(keys)),
+            Message::Problem(problem) if problem.is_empty() => self.status.lock().problem = None,
             Message::Problem(problem) => {
                 self.status
                     .lock()

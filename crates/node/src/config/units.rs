@@ -58,7 +58,12 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// A form that [`parse_duration`] reads back.
 pub fn format_duration(duration: Duration) -> String {
-    humantime::format_duration(duration).to_string()
+    const DAY: u128 = 86_400_000_000_000;
+    match (duration.as_nanos() / DAY, duration.as_nanos() % DAY) {
+        // A month has 30.44 days, so 90 days would get hours, minutes and seconds.
+        (days @ 2.., 0) => format!("{days}days"),
+        _ => humantime::format_duration(duration).to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -94,6 +99,12 @@ mod tests {
         assert_eq!(parse_duration("60"), Err("\"60\" needs a unit: write it like 60s or 60ms".to_owned()));
         assert!(parse_duration("").is_err());
         assert!(parse_duration("soon").is_err());
+    }
+
+    #[test]
+    fn whole_days_are_shown_as_days() {
+        let shown = |text| format_duration(parse_duration(text).unwrap());
+        assert_eq!(["90d", "1d", "3months", "49h"].map(shown), ["90days", "1day", "3months", "2days 1h"]);
     }
 
     proptest! {

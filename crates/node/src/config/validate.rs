@@ -28,11 +28,16 @@ impl Settings {
         self.validate_listeners()?;
         self.validate_protocols()?;
         self.validate_ports()?;
-        let has_uplink_keys =
-            !(self.uplink_hub.is_empty() && self.uplink_send.is_empty() && self.uplink_receive.is_empty());
-        ensure(self.uplink_identity.is_some() || !has_uplink_keys, "uplink.identity", || {
-            "is missing: a leaf needs --uplink FILE, from `sinew grant` in the hub or from `sinew key new`".to_owned()
-        })?;
+        let uplink_lists = [
+            ("uplink.hub", self.uplink_hub.len()),
+            ("uplink.send", self.uplink_send.len()),
+            ("uplink.receive", self.uplink_receive.len()),
+        ];
+        for (key, entries) in uplink_lists {
+            ensure(self.uplink_identity.is_some() || entries == 0, key, || {
+                "needs --uplink FILE, from `sinew grant` in the hub or from `sinew key new`".to_owned()
+            })?;
+        }
         self.validate_limits()
     }
 

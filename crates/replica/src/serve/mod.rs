@@ -33,6 +33,6 @@ mod writer;
 pub use caller::Caller;
 pub use capture::Settle;
 pub use session::StreamSession;
-pub use sinew_stream::{ANY_WORKER, CopyStep, CopyTarget};
+pub use sinew_stream::{ANY_WORKER, CopyStep, CopyTarget, parse_patterns};
 pub use streams::Streams;
 pub use writer::Writer;

@@ -12,8 +12,9 @@ pub(super) fn offline(samples: &Samples<'_>) -> Option<Finding> {
 
 /// Copies of streams that fail, in a leaf or in its hub.
 pub(super) fn stalled(samples: &Samples<'_>) -> Option<Finding> {
-    let mut streams = samples.rows("sinew_copy_stalled", "stream").filter(|(_, stalled)| *stalled > 0.0);
-    let (first, _) = streams.next()?;
+    let rows = samples.rows("sinew_copy_stalled", "stream").zip(samples.rows("sinew_copy_stalled", "name"));
+    let mut streams = rows.filter(|((_, stalled), _)| *stalled > 0.0);
+    let first = streams.next().map(|((stream, _), (link, _))| format!("{stream} (link {link})"))?;
     let detail = match streams.count() {
         0 => format!("the copy of {first} is stalled: see `sinew uplinks`"),
         others => format!("the copies of {first} and {others} more are stalled: see `sinew uplinks`"),
@@ -48,8 +49,8 @@ mod tests {
         };
         let warning = |text: &str| Some((State::Warning, format!("{text} stalled: see `sinew uplinks`")));
         assert_eq!(found(0, 0), None);
-        assert_eq!(found(0, 1), warning("the copy of log is"));
-        assert_eq!(found(1, 1), warning("the copies of config and 1 more are"));
+        assert_eq!(found(0, 1), warning("the copy of log (link anna) is"));
+        assert_eq!(found(1, 1), warning("the copies of config (link anna) and 1 more are"));
         assert!(stalled(&Samples::default()).is_none());
     }
 }

@@ -74,7 +74,7 @@ async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSett
     let direction = [(settings.to_hub, CopyDirection::ToHub), (settings.from_hub, CopyDirection::FromHub)];
     let direction = direction.into_iter().find_map(|(is_given, direction)| is_given.then_some(direction));
     if direction.is_some() || settings.no_copy {
-        client.copy_stream(&config.name, direction).await?;
+        set_copy(client, &config.name, direction, output).await?;
     }
     let wanted = settings.replicas.unwrap_or(0);
     let nodes = client.replicate(&config.name, Replicas::at_least(wanted)).await?;
@@ -94,6 +94,15 @@ async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSett
             "only {} of {wanted} replicas so far: more are added as nodes join; see `sinew store`",
             nodes.len()
         ));
+    }
+    Ok(())
+}
+
+async fn set_copy(client: &Client, name: &str, direction: Option<CopyDirection>, output: Output) -> Result<()> {
+    let before = client.copy_info(name).await.ok().flatten().filter(|info| info.copy.is_none());
+    client.copy_stream(name, direction).await?;
+    if direction == Some(CopyDirection::ToHub) && before.is_some_and(|info| info.stream.messages > 0) {
+        output.say("its earlier messages are copied too: the hub stores again any that have crossed live by --send");
     }
     Ok(())
 }
