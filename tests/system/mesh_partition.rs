@@ -146,8 +146,8 @@ async fn a_one_way_cut_costs_nobody_else_anything_and_heals() -> Result<()> {
     cluster.join().await?;
     let nodes = &cluster.nodes;
     let flows = [
-        Flow::start(&nodes[0], &nodes[2], "first-to-third", 2_000, 100, "fire").await?,
-        Flow::start(&nodes[2], &nodes[1], "third-to-second", 2_000, 100, "fire").await?,
+        Flow::start(&nodes[0], &nodes[2], "first-to-third", 4_000, 200, "fire").await?,
+        Flow::start(&nodes[2], &nodes[1], "third-to-second", 4_000, 200, "fire").await?,
     ];
     let listener = Listener::start(&nodes[1], "over-the-cut", &[]).await?;
     network.cut(&sites[0], &sites[1])?;
