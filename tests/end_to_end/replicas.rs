@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+use rustix::process::Signal;
 use serde_json::Value;
 use sinew_client::streams::{ReadEvent, Start};
-use sinew_tests::{Cluster, Finished, Launch, Node, sinew, soon};
+use sinew_tests::{Cluster, Finished, Launch, Node, Running, signal, sinew, soon};
 
 const ALONE: &[&str] = &["--mesh", "off"];
 
@@ -228,6 +230,43 @@ async fn a_worker_keeps_its_job_through_a_drain() -> Result<()> {
     let consumer = &ok(&replica, "stream info orders").await?[0]["consumers"][0];
     ensure!(consumer["dead"] == 0 && consumer["pending"] == 0, "{consumer}");
     Ok(())
+}
+
+#[tokio::test]
+async fn replicas_that_stop_together_store_what_the_last_one_takes_from_its_clients() -> Result<()> {
+    let mut nodes = Cluster::joined(3, &["--set", "drain_timeout=60s"]).await?.nodes;
+    create(&nodes[0], 3).await?;
+    let leader = roles(&nodes[0], THREE).await?;
+    let (leader, other, last) = (take(&mut nodes, &leader), nodes.remove(0), nodes.remove(0));
+
+    // An open call keeps the node's clients connected during its drain.
+    let server = last.url("unix");
+    let provider = Running::start(&["serve", "slow", "--echo", "--server", &server])?;
+    last.knows("slow", 1).await?;
+    signal(provider.pid(), Signal::STOP)?;
+    let _calling =
+        Running::start(&["call", "slow", "x", "--deadline", "60s", "--timeout", "60s", "--server", &server])?;
+    last.metric_becomes(r#"sinew_calls_now{count="open"}"#, |open| open > 0.0).await?;
+    let client = sinew_client::connect(&server).await?;
+    for node in [&last, &other, &leader] {
+        signal(node.pid(), Signal::TERM)?;
+        let draining = async {
+            while !node.admin("/readyz").await?.1.contains("draining") {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            anyhow::Ok(())
+        };
+        soon("the drain", draining).await??;
+    }
+    // Without each other to wait for, the two would be gone by now.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    client.publish("orders.new", "late").await?;
+    client.flush().await?;
+    signal(provider.pid(), Signal::CONT)?;
+
+    let stopped = try_join_all([last, other, leader].map(Node::stopped)).await?;
+    let nodes = try_join_all(stopped.into_iter().map(|(_, launch)| launch.start())).await?;
+    holds(&nodes[0], &["late"]).await
 }
 
 #[tokio::test]

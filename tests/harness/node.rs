@@ -112,8 +112,13 @@ impl Node {
     }
 
     /// The same, and keeps what starts it again.
-    pub async fn leave(mut self) -> Result<(Option<i32>, Launch)> {
+    pub async fn leave(self) -> Result<(Option<i32>, Launch)> {
         signal(self.pid(), rustix::process::Signal::TERM)?;
+        self.stopped().await
+    }
+
+    /// As [`Node::leave`], for a node that has got its signal already.
+    pub async fn stopped(mut self) -> Result<(Option<i32>, Launch)> {
         let status = soon("the node's end", self.child.wait()).await??;
         while self.stdout.next_line().await?.is_some() {}
         Ok((status.code(), self.launch))

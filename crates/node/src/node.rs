@@ -235,6 +235,11 @@ impl Node {
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
         self.handles.leaves.drain(left(Step::Clients)).await;
+        if self.handles.log.view().borrow().stopping {
+            // The leader may stop as soon as it hears that this node has finished.
+            self.handles.realm.flush(left(Step::Clients).min(replicated_log::DRAIN_STEP)).await;
+        }
+        self.handles.log.wait_for_others(left(Step::Clients)).await;
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.streams.store_queued()).await;
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.log.stop()).await;
         // Links close after the clients, whose last messages may still be on their way to other nodes.

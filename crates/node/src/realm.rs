@@ -113,6 +113,13 @@ impl Realm {
         let _timed_out = tokio::time::timeout(timeout, finished).await;
     }
 
+    /// Waits up to `timeout` until the other nodes have all that is queued for them.
+    pub(crate) async fn flush(&self, timeout: Duration) {
+        if let Some(Others { mesh, .. }) = &self.others {
+            mesh.flush(timeout).await;
+        }
+    }
+
     /// Announces the node's departure, flushes the queues to other nodes and closes all links.
     pub(crate) async fn leave(&self, timeout: Duration) {
         if let Some(Others { overlay, mesh, remembering, .. }) = &self.others {

@@ -305,17 +305,21 @@ impl Mesh {
         readings.counters("mesh", "Events of the links between nodes", move || context.counters.each());
     }
 
-    /// Shuts down in order. Waits up to `limit` until other nodes have acknowledged everything queued for them, leaves
-    /// the membership, and then closes the links with a goodbye.
-    ///
-    /// Call it after the node's own clients are gone. Cancel safe: a dropped drain can be started again.
-    pub async fn drain(&self, limit: Duration) {
+    /// Waits up to `limit` until other nodes have acknowledged everything queued for them. Cancel safe.
+    pub async fn flush(&self, limit: Duration) {
         let flushed = async {
             while self.context.members.list().iter().any(|member| member.is_busy()) {
                 tokio::time::sleep(DRAIN_POLL).await;
             }
         };
         let _timed_out = tokio::time::timeout(limit, flushed).await;
+    }
+
+    /// Shuts down in order: [flushes](Self::flush), leaves the membership, and then closes the links with a goodbye.
+    ///
+    /// Call it after the node's own clients are gone. Cancel safe: a dropped drain can be started again.
+    pub async fn drain(&self, limit: Duration) {
+        self.flush(limit).await;
         let (done, left) = oneshot::channel();
         if self.commands.send(Command::Leave { done }).await.is_ok() && left.await.is_ok() {
             // The announcements are only queued so far.

@@ -29,6 +29,8 @@ const MAX_CHANNELS: usize = 4_096;
 /// How long a node waits for its replica to start. While the log has no leader, it waits long enough for a slow disk.
 const START_WAIT: Duration = Duration::from_secs(5);
 const LONGEST_START_WAIT: Duration = Duration::from_secs(60);
+/// Replicas whose drains begin within this time always learn of each other's.
+const JOINT_STOP: Duration = Duration::from_millis(150);
 
 /// The realm's log, from any node. Without a local replica it has no timer, thread or file.
 #[derive(Debug, Clone)]
@@ -134,10 +136,33 @@ impl Log {
         crate::metrics::export(&self.shared, readings);
     }
 
-    /// Passes the leadership to another voter, if there is one, and waits up to `limit` for that.
+    /// Tells the other replicas of the drain. Passes the leadership on if the log keeps its majority, and waits up to
+    /// `limit` for that.
     pub async fn hand_over(&self, limit: Duration) {
         self.shared.draining.store(true, Ordering::Relaxed);
-        let _timed_out = timeout(limit, self.view().wait_for(|view| !view.leading || view.voters == 1)).await.is_err();
+        self.shared.wake.notify_one();
+        let mut view = self.view();
+        if view.borrow().voters > 1 {
+            let passed = async { drop(view.wait_for(|view| !view.leading || view.stopping).await) };
+            let _timed_out = timeout(limit, async { tokio::join!(passed, tokio::time::sleep(JOINT_STOP)) }).await;
+        }
+    }
+
+    /// Call it when the clients are gone. If the replicas stop together, it waits up to `limit` until the clients of the
+    /// others are gone too. The leader stores the messages of all, so the others wait until it stops. Cancel safe.
+    pub async fn wait_for_others(&self, limit: Duration) {
+        let mut view = self.view();
+        let _timed_out = timeout(limit, async {
+            loop {
+                let View { leading, needed, .. } = *view.borrow_and_update();
+                self.shared.finished.store(!leading, Ordering::Relaxed);
+                self.shared.wake.notify_one();
+                if !needed || view.changed().await.is_err() {
+                    return;
+                }
+            }
+        })
+        .await;
     }
 
     /// Whether [`Log::hand_over`] was called.

@@ -63,6 +63,10 @@ pub struct View {
     pub term: u64,
     /// The number of replicas that vote.
     pub voters: u8,
+    /// Whether this node drains, and the voters that go on are no majority.
+    pub stopping: bool,
+    /// Whether another draining node could not store its last messages without the local replica.
+    pub needed: bool,
 }
 
 /// An input of the replica's task.
@@ -170,6 +174,8 @@ pub(crate) struct Shared {
     /// Whether this node had one of several replicas when it last ran.
     pub(crate) had_replica: bool,
     pub(crate) draining: AtomicBool,
+    /// The draining node has nothing more to store.
+    pub(crate) finished: AtomicBool,
     /// The messages that were deleted by number up to this batch have left the files.
     pub(crate) erased_through: AtomicU64,
     pub(crate) stop: CancellationToken,
@@ -197,6 +203,7 @@ impl Shared {
             had_replica: last_seen.own,
             last_seen: Mutex::new(last_seen.replicas),
             draining: AtomicBool::new(false),
+            finished: AtomicBool::new(false),
             erased_through: AtomicU64::new(0),
             stop: CancellationToken::new(),
             counters: Counters::default(),

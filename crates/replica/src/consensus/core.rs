@@ -226,6 +226,27 @@ impl Core {
         Some(Report { clock: report.clock.saturating_add(self.now - at), ..report })
     }
 
+    /// Tells the other replicas at once if this changes the report.
+    pub(crate) fn set_draining(&mut self, draining: bool, finishing: bool) {
+        if (draining, finishing) != (self.report.draining, self.report.finishing) {
+            (self.report.draining, self.report.finishing) = (draining, finishing);
+            self.send_reports();
+        }
+    }
+
+    /// Whether this replica drains, and the voters that go on are no majority.
+    pub(crate) fn is_log_stopping(&self) -> bool {
+        let voters = &self.members().voters;
+        let goes_on = |id: &&u64| self.report_of(**id).is_some_and(|report| !report.draining);
+        self.report.draining && 2 * voters.iter().filter(goes_on).count() <= voters.len()
+    }
+
+    /// Whether another draining replica could not store its last messages without this one.
+    pub(crate) fn is_needed(&self) -> bool {
+        let is_finishing = |id: &u64| self.report_of(*id).is_some_and(|report| report.finishing);
+        self.is_log_stopping() && self.contacts.keys().any(is_finishing)
+    }
+
     fn is_sole_voter(&self) -> bool {
         self.members().voters.iter().chain(&self.members().outgoing).all(|id| *id == self.id())
     }

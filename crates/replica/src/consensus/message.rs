@@ -34,6 +34,8 @@ pub(crate) struct Report {
     pub(crate) free_bytes: u64,
     pub(crate) full: bool,
     pub(crate) draining: bool,
+    /// It drains, and its node has not yet stored all that its clients have published.
+    pub(crate) finishing: bool,
 }
 
 /// A report and, optionally, a Raft message.
@@ -61,7 +63,7 @@ impl Envelope {
         let mut out = Vec::with_capacity(256 + entries.map(|entry| 40 + entry.data.len()).sum::<usize>());
         let kind = message.as_ref().and_then(|message| KINDS.iter().position(|kind| *kind == message.msg_type));
         let rejects = message.as_ref().is_some_and(|message| message.reject);
-        let flags = [report.full, report.draining, rejects, history.is_some()];
+        let flags = [report.full, report.draining, rejects, history.is_some(), report.finishing];
         let flags = flags.into_iter().zip(0..).map(|(flag, bit)| u8::from(flag) << bit).sum();
         out.put_slice(&[*format, kind.map_or(0, |position| position as u8 + 1), flags]);
         put_numbers(&[*from, *to, report.clock, report.applied, report.free_bytes], &mut out);
@@ -79,7 +81,8 @@ impl Envelope {
         let [format, kind, flags] = *bytes.first_chunk()?;
         bytes.advance(3);
         let [from, to, clock, applied, free_bytes] = take_numbers(&mut bytes)?;
-        let report = Report { clock, applied, free_bytes, full: flags & 1 != 0, draining: flags & 2 != 0 };
+        let [full, draining, finishing] = [1, 2, 16].map(|flag| flags & flag != 0);
+        let report = Report { clock, applied, free_bytes, full, draining, finishing };
         let history = if flags & 8 == 0 { None } else { Some(Excerpt::decode(&mut bytes)?) };
         let envelope = Self { format, from, to, report, history, message: None };
         let Some(position) = kind.checked_sub(1) else { return Some(envelope) };
@@ -155,7 +158,7 @@ mod tests {
         let mut message = Message { msg_type: MessageType::MsgAppend, from: 1, to: 2, ..Message::default() };
         [message.term, message.log_term, message.index, message.commit] = [6, 5, 8, 7];
         message.entries.push(to_entry(record));
-        let report = Report { clock: 3, applied: 4, free_bytes: 5, full: true, draining: false };
+        let report = Report { clock: 3, applied: 4, free_bytes: 5, full: true, ..Report::default() };
         Envelope { format: 1, from: 1, to: 2, report, history: None, message: Some(message) }
     }
 

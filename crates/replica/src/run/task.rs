@@ -99,6 +99,9 @@ impl Task {
                 () = &mut stopped => {}
             }
             let woken = self.read_clocks();
+            let [draining, finished] =
+                [&self.shared.draining, &self.shared.finished].map(|is| is.load(Ordering::Relaxed));
+            self.core.set_draining(draining, draining && !finished);
             let current_tick = woken / TICK_MS;
             // The ticks of a stall are skipped, or they would start an election before the waiting heartbeats are read.
             (last_tick..current_tick.min(wake_tick)).for_each(|_| self.tick());
@@ -131,6 +134,8 @@ impl Task {
 
     /// Ends the log with a mark, so that the next start can tell damage in the last batch from a torn write.
     async fn finish(mut self, mut events: mpsc::Receiver<Event>) -> Result<(), Stop> {
+        self.core.set_draining(self.core.report.draining, false);
+        self.act()?;
         while !self.core.flush() {
             self.act()?;
             if let Some(event @ (Event::Written | Event::Flushed | Event::Failed(_))) = events.recv().await {
@@ -163,7 +168,6 @@ impl Task {
     }
 
     fn tick(&mut self) {
-        self.core.report.draining = self.shared.draining.load(Ordering::Relaxed);
         if self.ticks.is_multiple_of(REFRESH_TICKS) {
             self.check_space();
             self.seal_by_age();
@@ -282,6 +286,8 @@ impl Task {
                 && (self.backlog.is_empty() || (self.view.leading && self.view.term == core.term())),
             term: core.term(),
             voters,
+            stopping: core.is_log_stopping(),
+            needed: core.is_needed(),
         };
         if members_changed || view != self.view {
             self.refresh_overview();

@@ -60,9 +60,10 @@ impl Streams {
 
     /// Waits for the local replica, if there is one, and then lets clients in. Call it after [`Log::start`].
     pub async fn open(&self) {
+        // A start that is cancelled must not leave others waiting.
+        let _opened = self.opened.clone().drop_guard();
         self.local().log.started().await;
         self.context.router.executor.capture.resubscribe();
-        self.opened.cancel();
     }
 
     /// Waits until [`Streams::open`] has returned. What a client published before that would miss its stream. Cancel safe.
