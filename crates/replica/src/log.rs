@@ -14,6 +14,7 @@ use tokio_util::sync::DropGuard;
 use tokio_util::task::TaskTracker;
 
 use crate::channel::Channel;
+use crate::consensus::core::JOINT_STOP_MS;
 use crate::error::{LogError, Result};
 use crate::machine::{Application, Location, extent};
 use crate::manage::{accept, create, locate, operator, supervisor};
@@ -29,8 +30,6 @@ const MAX_CHANNELS: usize = 4_096;
 /// How long a node waits for its replica to start. While the log has no leader, it waits long enough for a slow disk.
 const START_WAIT: Duration = Duration::from_secs(5);
 const LONGEST_START_WAIT: Duration = Duration::from_secs(60);
-/// Replicas whose drains begin within this time always learn of each other's.
-const JOINT_STOP: Duration = Duration::from_millis(150);
 
 /// The realm's log, from any node. Without a local replica it has no timer, thread or file.
 #[derive(Debug, Clone)]
@@ -144,7 +143,8 @@ impl Log {
         let mut view = self.view();
         if view.borrow().voters > 1 {
             let passed = async { drop(view.wait_for(|view| !view.leading || view.stopping).await) };
-            let _timed_out = timeout(limit, async { tokio::join!(passed, tokio::time::sleep(JOINT_STOP)) }).await;
+            let heard = tokio::time::sleep(Duration::from_millis(JOINT_STOP_MS));
+            let _timed_out = timeout(limit, async { tokio::join!(passed, heard) }).await;
         }
     }
 

@@ -30,6 +30,8 @@ const QUICK_RETRY_TICKS: Range<usize> = 6..14;
 /// After this many quick retries the full timeout applies, so that slow disks and distant replicas have time to vote.
 const QUICK_RETRIES: usize = 3;
 const REPORT_TICKS: usize = 25;
+/// Replicas whose drains begin within this time learn of each other's before they act.
+pub(crate) const JOINT_STOP_MS: u64 = 150;
 /// A replica counts as down after this much silence.
 const SILENCE_MS: u64 = 2_000;
 /// After this long without a write, the replica appends an empty *mark* to its log file. After a crash, the mark shows
@@ -229,6 +231,8 @@ impl Core {
     /// Tells the other replicas at once if this changes the report.
     pub(crate) fn set_draining(&mut self, draining: bool, finishing: bool) {
         if (draining, finishing) != (self.report.draining, self.report.finishing) {
+            // The next leader may be about to drain too, and a change of leader costs plain publishes.
+            self.next_handover = self.next_handover.max(self.now + JOINT_STOP_MS);
             (self.report.draining, self.report.finishing) = (draining, finishing);
             self.send_reports();
         }
