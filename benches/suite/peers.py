@@ -4,6 +4,7 @@ import json
 import shutil
 import urllib.request
 
+from .certificate import pem_file
 from .process import Servers, free_port, wait_until
 
 NATS = "nats-server"
@@ -14,24 +15,29 @@ class Nats:
 
     topic = "bench.t"
 
-    def __init__(self, drivers, client="raw", servers=1):
-        self.count, self.program = servers, [drivers / f"nats-{client}"]
+    def __init__(self, drivers, client="raw", servers=1, tls=False):
+        self.count, self.tls = servers, tls
+        self.program = [drivers / f"nats-{client}", *(["--tls", pem_file()] if tls else [])]
         how = "raw protocol" if client == "raw" else "Rust client"
-        self.name = f"NATS, {'two servers, ' if servers == 2 else ''}{how}"
+        self.name = f"NATS, {'two servers, ' if servers == 2 else ''}{how}{', TLS' if tls else ''}"
 
     def start(self, run):
-        return NatsServers(run, self.count)
+        return NatsServers(run, self.count, self.tls)
 
 
 class NatsServers(Servers):
-    def __init__(self, run, count):
+    def __init__(self, run, count, tls=False):
+        # The server does not slow a publisher down enough for its subscriber, and by default drops one that is 64 MB behind.
+        config = run.scratch / "nats.conf"
+        config.write_text("max_pending: 8GB\n")
+        options = ["-c", config, *(["--tls", "--tlscert", pem_file(), "--tlskey", pem_file()] if tls else [])]
         clients, routes, self.monitors = ([free_port() for _ in range(count)] for _ in range(3))
         self.servers = [f"127.0.0.1:{port}" for port in clients]
         self.processes = []
         for client, route, monitor in zip(clients, routes, self.monitors):
             cluster = ["--cluster_name", "bench", "--cluster", f"nats://127.0.0.1:{route}", "--routes",
                        ",".join(f"nats://127.0.0.1:{other}" for other in routes)]
-            process = run.start([shutil.which(NATS), "-a", "127.0.0.1", "-p", client, "-m", monitor, *(cluster if count > 1 else [])])
+            process = run.start([shutil.which(NATS), "-a", "127.0.0.1", "-p", client, "-m", monitor, *options, *(cluster if count > 1 else [])])
             process.wait_for("Server is ready")
             self.processes.append(process)
         if count > 1:

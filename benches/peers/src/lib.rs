@@ -15,6 +15,7 @@ mod options;
 mod pace;
 mod stamp;
 mod tally;
+pub mod tls;
 
 pub use batch::Batch;
 pub use calls::CallTally;

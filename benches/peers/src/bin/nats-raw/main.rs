@@ -1,17 +1,23 @@
-//! NATS over plain TCP, its protocol driven by hand and as fast as it goes: no
+//! NATS over TCP or TLS, its protocol driven by hand and as fast as it goes: no
 //! client library, thousands of messages a system call. The strongest fair
 //! opponent, because nothing but the server is measured.
 
 mod publish;
+mod stream;
 mod subscribe;
 mod wire;
 
+use std::path::PathBuf;
+
 use clap::{Parser, Subcommand};
-use sinew_peer_drivers::{PublishOptions, SubscribeOptions};
+use sinew_peer_drivers::{PublishOptions, SubscribeOptions, tls};
 
 #[derive(Debug, Parser)]
 #[command(about = "the workload of `sinew bench` on NATS, raw protocol")]
 struct Cli {
+    /// Use TLS, and trust the certificate in this PEM file.
+    #[arg(long)]
+    tls: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
 }
@@ -25,8 +31,10 @@ enum Command {
 }
 
 fn main() -> anyhow::Result<()> {
-    match Cli::parse().command {
-        Command::Pub(options) => publish::run(&options),
-        Command::Sub(options) => subscribe::run(&options),
+    let cli = Cli::parse();
+    let tls = cli.tls.as_deref().map(tls::client).transpose()?;
+    match cli.command {
+        Command::Pub(options) => publish::run(&options, tls.as_ref()),
+        Command::Sub(options) => subscribe::run(&options, tls.as_ref()),
     }
 }

@@ -1,17 +1,16 @@
-use std::io::Write;
-use std::net::TcpStream;
 use std::ops::Range;
 use std::thread;
 
 use anyhow::anyhow;
 use sinew_peer_drivers::{Batch, PublishOptions, now_ns, print_sent};
 
+use crate::stream::{Stream, Tls};
 use crate::wire;
 
 /// Sends everything, waits until the server has read it, and reports.
-pub fn run(options: &PublishOptions) -> anyhow::Result<()> {
+pub fn run(options: &PublishOptions, tls: Tls<'_>) -> anyhow::Result<()> {
     let streams = (0..options.publishers)
-        .map(|publisher| Ok((wire::connect(&options.server)?, options.share(publisher))))
+        .map(|publisher| Ok((wire::connect(&options.server, tls)?, options.share(publisher))))
         .collect::<anyhow::Result<Vec<_>>>()?;
     let start = now_ns();
     thread::scope(|scope| {
@@ -25,8 +24,8 @@ pub fn run(options: &PublishOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn publish(mut stream: TcpStream, share: Range<u64>, options: &PublishOptions) -> anyhow::Result<()> {
+fn publish(mut stream: Stream, share: Range<u64>, options: &PublishOptions) -> anyhow::Result<()> {
     let head = format!("PUB {} {}\r\n", options.topic, options.size);
-    Batch::new(head.as_bytes(), options.size, b"\r\n").send(share, options, |bytes| Ok(stream.write_all(bytes)?))?;
+    Batch::new(head.as_bytes(), options.size, b"\r\n").send(share, options, |bytes| Ok(stream.send(bytes)?))?;
     wire::round_trip(&mut stream)
 }

@@ -1,27 +1,25 @@
 //! The few words of the NATS client protocol that publishing and subscribing need.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
 use anyhow::{Context, bail, ensure};
 use memchr::memchr;
+
+use crate::stream::{Stream, Tls};
 
 const CONNECT: &[u8] =
     b"CONNECT {\"verbose\":false,\"pedantic\":false,\"echo\":false,\"lang\":\"raw\",\"version\":\"0\"}\r\n";
 
 /// Connects and waits until the server has taken the connection.
-pub fn connect(server: &str) -> anyhow::Result<TcpStream> {
-    let mut stream = TcpStream::connect(server).with_context(|| format!("connect to {server}"))?;
-    stream.set_nodelay(true)?;
-    stream.write_all(CONNECT)?;
+pub fn connect(server: &str, tls: Tls<'_>) -> anyhow::Result<Stream> {
+    let mut stream = Stream::open(server, tls)?;
+    stream.send(CONNECT)?;
     round_trip(&mut stream)?;
     Ok(stream)
 }
 
 /// Waits until the server has read everything sent so far. Only for a
 /// connection on which no message can arrive.
-pub fn round_trip(stream: &mut TcpStream) -> anyhow::Result<()> {
-    stream.write_all(b"PING\r\n")?;
+pub fn round_trip(stream: &mut Stream) -> anyhow::Result<()> {
+    stream.send(b"PING\r\n")?;
     let mut line = Vec::new();
     let mut byte = [0];
     loop {
@@ -32,7 +30,7 @@ pub fn round_trip(stream: &mut TcpStream) -> anyhow::Result<()> {
         }
         match line.trim_ascii() {
             b"PONG" => return Ok(()),
-            b"PING" => stream.write_all(b"PONG\r\n")?,
+            b"PING" => stream.send(b"PONG\r\n")?,
             error if error.starts_with(b"-ERR") => bail!("the server said {}", String::from_utf8_lossy(error)),
             _ => {}
         }
