@@ -234,4 +234,8 @@ impl Runs {
             self.entries = BytesMut::new();
         }
     }
+
+    pub(super) fn has_buffer(&self) -> bool {
+        self.entries.capacity() > 0
+    }
 }
