@@ -9,7 +9,6 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::json;
 use sinew_access::JoinFile;
-use sinew_client::defaults::Variables;
 use sinew_link::{Identity, ServerTls};
 use sinew_node::{Address, Config, ConfigError, HTTP_PORT, Invalid, Key, Loaded, Loader, Settings};
 
@@ -83,7 +82,7 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
 
 /// A loader that has read the defaults, the file and the environment.
 fn loader(file: Option<&Path>) -> Result<Loader, ConfigError> {
-    let mut defaults = Settings::from(Config { data_dir: Variables::OF_PROCESS.data_dir(), ..Config::default() });
+    let mut defaults = Settings::from(Config { data_dir: default_data_dir(), ..Config::default() });
     defaults.http_local_port = Some(HTTP_PORT);
     let mut loader = Loader::with_settings(defaults);
     if let Some(path) = file {
@@ -126,6 +125,26 @@ fn innermost(matches: &ArgMatches) -> &ArgMatches {
     matches.subcommand().map_or(matches, |(_, inner)| innermost(inner))
 }
 
+fn default_data_dir() -> Option<PathBuf> {
+    let from = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    data_dir(from("HOME"), from("XDG_STATE_HOME").filter(|path| path.is_absolute()), Path::is_dir)
+}
+
+/// `$XDG_STATE_HOME/sinew`, or `~/.local/share/sinew`. An unset variable and one set to its default, `~/.local/state`,
+/// must find the same data, so in those two cases the directory that already exists wins.
+fn data_dir(home: Option<PathBuf>, state: Option<PathBuf>, exists: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    let of_home = |dir: &str| home.as_ref().map(|home| home.join(dir));
+    let (share, default) = (of_home(".local/share/sinew"), of_home(".local/state/sinew"));
+    let state = state.map(|state| state.join("sinew"));
+    let (first, second) = match state {
+        None => (share, default),
+        Some(state) if Some(&state) == default.as_ref() => (default, share),
+        Some(state) => return Some(state),
+    };
+    let found = [&first, &second].into_iter().flatten().find(|dir| exists(dir)).cloned();
+    found.or(first)
+}
+
 /// The identity file that `sinew up` would use without flags.
 pub(crate) fn node_identity() -> anyhow::Result<PathBuf> {
     let loaded = loader(None)?.finish()?;
@@ -153,5 +172,32 @@ impl cli::ConfigFlags {
             node.config = Some(file);
         }
         Ok(node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setting_xdg_state_home_to_its_default_finds_the_same_data() {
+        let choose = |state: Option<&str>, existing: &[&str]| {
+            let exists = |dir: &Path| existing.iter().any(|known| Path::new(known) == dir);
+            let dir = data_dir(Some("/h".into()), state.map(PathBuf::from), exists);
+            dir.expect("there is a home").to_string_lossy().into_owned()
+        };
+        let (share, default) = ("/h/.local/share/sinew", "/h/.local/state/sinew");
+        for existing in [share, default] {
+            assert_eq!(choose(None, &[existing]), existing);
+            assert_eq!(choose(Some("/h/.local/state"), &[existing]), existing);
+            assert_eq!(choose(Some("/h/.local/state/"), &[existing]), existing);
+        }
+        // If neither directory exists, or both do, the variable decides.
+        for existing in [&[][..], &[share, default]] {
+            assert_eq!(choose(None, existing), share);
+            assert_eq!(choose(Some("/h/.local/state"), existing), default);
+        }
+        assert_eq!(choose(Some("/state"), &[share]), "/state/sinew");
+        assert_eq!(data_dir(None, None, |_| true), None);
     }
 }

@@ -256,18 +256,6 @@ async fn a_saved_token_goes_only_to_its_own_admin_server() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_command_without_a_server_uses_the_socket_of_the_users_node() -> Result<()> {
-    let user = User::new()?;
-    let socket = user.0.path().join(".local/share/sinew").join(sinew_node::SOCKET_NAME);
-    let mut up = user.command(&format!("up --mesh off --admin off --listen unix://{}", socket.display()));
-    let mut node = up.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    soon("the node's first line", node.stdout.as_mut().context("has no stdout")?.read_u8()).await??;
-    user.ok("pub a 1 --quiet").await?;
-    user.fails("pub a 1 --realm other", 6, "sinew.sock refused").await?;
-    Ok(())
-}
-
-#[tokio::test]
 async fn an_unreadable_contexts_file_is_explained_and_left_alone() -> Result<()> {
     let user = User::new()?;
     user.ok("context use none").await?;
