@@ -21,9 +21,6 @@ use crate::shared_payload::SharedPayload;
 const MIN_READ: usize = 1 << 10;
 const MAX_READ: usize = 256 << 10;
 
-/// An output buffer of this size is freed at once, so that answering a ping needs no timer to free it later.
-const TINY_OUTPUT: usize = 16;
-
 /// TCP, TLS or WebSocket.
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -110,12 +107,7 @@ impl Connection {
     pub(crate) fn poll_fill(&mut self, max_bytes: usize, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.input.reserve(self.read_size);
         let mut room = (&mut self.input).limit(self.read_size.min(max_bytes));
-        let Poll::Ready(read) = pin!(self.stream.read_buf(&mut room)).poll(cx)? else {
-            if self.read_size == MIN_READ && self.input.is_empty() {
-                self.input = BytesMut::new();
-            }
-            return Poll::Pending;
-        };
+        let read = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx))?;
         if read == 0 {
             return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
         }
@@ -147,16 +139,8 @@ impl Connection {
         }
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.output.clear();
-        if self.output.capacity() <= TINY_OUTPUT {
-            self.output = BytesMut::new();
-        }
         self.written = 0;
         Poll::Ready(Ok(()))
-    }
-
-    /// Whether `input` has grown, so that only [`Self::shrink`] frees it.
-    pub(crate) const fn has_large_input(&self) -> bool {
-        self.read_size > MIN_READ
     }
 
     /// Frees the buffers that are empty. A node has many idle connections.

@@ -72,7 +72,7 @@ impl<C: Codec> Driver<'_, C> {
         loop {
             let has_more = self.write(now).await?;
             if self.session.is_drained() {
-                return Err(Box::pin(self.finish_drain()).await);
+                return Err(self.finish_drain().await);
             }
             // Deadlines mostly move later. Letting the timer fire early is cheaper than resetting it each time.
             let deadlines = [self.codec.deadline(), self.session.deadline(), self.shrink_at];
@@ -120,11 +120,9 @@ impl<C: Codec> Driver<'_, C> {
     }
 
     fn read(&mut self, now: Instant) -> Result<(), End> {
+        self.shrink_at.get_or_insert(now + SHRINK_AFTER);
         let used = self.codec.read(&self.connection.input, self.session, &mut self.connection.output, now);
         self.session.flush(now);
-        if self.connection.has_large_input() || self.session.has_buffers() {
-            self.shrink_at.get_or_insert(now + SHRINK_AFTER);
-        }
         self.connection.input.advance(used.map_err(ended_by_codec)?);
         if self.connection.input.len() > LARGE_BUFFER || self.connection.input_memory.is_some() {
             self.charge_input()?;
@@ -202,7 +200,7 @@ impl<C: Codec> Driver<'_, C> {
     /// Handles a failed write by reading the remaining input. The client may have sent its last messages and its
     /// goodbye before it closed the connection, and those must still be processed.
     async fn write_failed(&mut self, error: io::Error) -> End {
-        Box::pin(self.read_to_end()).await.unwrap_or_else(|| lost(error))
+        self.read_to_end().await.unwrap_or_else(|| lost(error))
     }
 
     /// Handles the remaining input, without answering. Returns how the codec ended the connection, if it did.

@@ -130,9 +130,8 @@ impl MqttServer {
     }
 
     pub(crate) async fn serve_tcp(self: Arc<Self>, accepted: Accepted) {
-        if let Some(connection) = accepted.into_connection(&self.context).await {
-            // A new task, so that an idle session does not hold the memory of this one.
-            self.context.tasks.spawn(Arc::clone(&self).serve(connection));
+        if let Some(connection) = Box::pin(accepted.into_connection(&self.context)).await {
+            self.serve(connection).await;
         }
     }
 

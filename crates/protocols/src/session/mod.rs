@@ -319,11 +319,6 @@ impl ClientSession {
         self.shrink();
     }
 
-    /// Whether [`Self::shrink`] may find something to free.
-    pub(crate) fn has_buffers(&self) -> bool {
-        self.runs.has_buffer() || self.jetstream.is_some()
-    }
-
     /// Frees the buffers of an idle session.
     pub(crate) fn shrink(&mut self) {
         self.runs.shrink();

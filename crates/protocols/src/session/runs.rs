@@ -234,8 +234,4 @@ impl Runs {
             self.entries = BytesMut::new();
         }
     }
-
-    pub(super) fn has_buffer(&self) -> bool {
-        self.entries.capacity() > 0
-    }
 }
