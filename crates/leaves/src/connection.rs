@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use sinew_connection::{Channel, ChannelReceiver, ChannelSender, End};
 use sinew_link::Signs;
-use sinew_uplink::{Liveness, MAX_FRAME, Pipe, Verdict};
+use sinew_uplink::{Liveness, MAX_FRAME, Pipe, Side, Verdict};
 
 use crate::status::Counters;
 
@@ -26,7 +26,13 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(Channel { sender, mut receiver, .. }: Channel, is_leaf: bool) -> Self {
         receiver.reader().stop_keep_alive();
-        let (signs, liveness) = (receiver.signs(), Liveness::new(is_leaf, Instant::now()));
+        let signs = receiver.signs();
+        let side = match signs.received() {
+            _ if !is_leaf => Side::Hub,
+            Some(_) => Side::QuicLeaf,
+            None => Side::Leaf,
+        };
+        let liveness = Liveness::new(side, Instant::now());
         Self { receiver, sender: Some(sender), writing: None, signs, liveness }
     }
 
@@ -34,7 +40,8 @@ impl Connection {
     pub(crate) fn flush(&mut self, pipe: &mut Pipe, counters: &Counters, now: Instant) -> Result<Instant, End> {
         self.write(pipe, counters, now);
         let round_trip = pipe.round_trip().unwrap_or_default().max(self.signs.round_trip());
-        let signs = (pipe.is_waiting() || self.sender.is_none()).then(|| self.signs.total());
+        let is_waiting = pipe.is_waiting() || self.liveness.is_waiting() || self.sender.is_none();
+        let signs = is_waiting.then(|| self.signs.total());
         match self.liveness.check(signs, round_trip, now) {
             Verdict::Wait(until) => {
                 Ok(pipe.due().filter(|_| self.sender.is_some()).map_or(until, |due| due.min(until)))
@@ -43,6 +50,10 @@ impl Connection {
             Verdict::Ping => {
                 self.receiver.reader().shrink();
                 pipe.ping();
+                Ok(now)
+            }
+            Verdict::KeepAlive => {
+                pipe.keep_alive(now);
                 Ok(now)
             }
         }

@@ -24,7 +24,7 @@ pub use backlog::Backlog;
 pub use claim::{Bid, Claimant};
 pub use filter::{Filter, Filters, MAX_FILTERS};
 pub use holder::{Duty, MAX_DEPTH, Standing, State};
-pub use liveness::{Liveness, Verdict};
+pub use liveness::{Liveness, Side, Verdict};
 pub use pipe::{Lane, MAX_FRAME, MAX_MESSAGE, Pipe, Received};
 pub use redial::{Redial, Setback};
 pub use resume::{Resume, resume};

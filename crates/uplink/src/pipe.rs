@@ -141,6 +141,12 @@ impl Pipe {
         self.wants_ping = !self.is_waiting();
     }
 
+    /// Repeats the last acknowledgement, which the other end does not answer.
+    pub fn keep_alive(&mut self, now: Instant) {
+        self.owed.get_or_insert((0, now, now));
+        self.hurry();
+    }
+
     /// Starts on a new connection, to an end that has `received` this many parts.
     pub fn resume(&mut self, received: u64) -> Result<(), Violation> {
         self.unacknowledged.iter_mut().for_each(|part| part.written = None);

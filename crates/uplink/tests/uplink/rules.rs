@@ -6,7 +6,8 @@ use sinew_topic::{Pattern, Topic};
 use sinew_uplink::message::{Hello, Message, encode};
 use sinew_uplink::origin::{Source, came_by};
 use sinew_uplink::{
-    Backlog, Duty, Filters, Liveness, Redial, Resume, Setback, Standing, State, Verdict, Wanted, resume,
+    Backlog, Duty, Filters, Liveness, Pipe, Received, Redial, Resume, Setback, Side, Standing, State, Verdict, Wanted,
+    resume,
 };
 use sinew_wire::PeerId;
 use sinew_wire::stream::{CopyDirection, CopyInfo, CopyState, Lineage, Position, StreamConfig, StreamInfo};
@@ -77,12 +78,36 @@ fn a_flood_neither_delays_nor_displaces_another_topic() {
 fn slow_is_not_dead() {
     let start = Instant::now();
     let (mut link, at, trip) =
-        (Liveness::new(true, start), |secs| start + Duration::from_secs(secs), Duration::from_secs(2));
+        (Liveness::new(Side::Leaf, start), |secs| start + Duration::from_secs(secs), Duration::from_secs(2));
     assert_eq!([link.check(None, trip, at(1)), link.check(None, trip, at(27))], [Verdict::Wait(at(27)), Verdict::Ping]);
     for (signs, secs) in [(0, 27), (0, 38), (1, 40), (1, 51)] {
         assert!(matches!(link.check(Some(signs), trip, at(secs)), Verdict::Wait(_)));
     }
     assert_eq!(link.check(Some(1), trip, at(52)), Verdict::Dead(Duration::from_secs(12)));
+}
+
+#[test]
+fn an_idle_leaf_over_quic_lives_on_acknowledgements_and_notices_when_they_end() {
+    let start = Instant::now();
+    let (mut link, at) = (Liveness::new(Side::QuicLeaf, start), |secs| start + Duration::from_secs(secs));
+    let mut check = |signs: u64, secs| link.check(link.is_waiting().then_some(signs), Duration::ZERO, at(secs));
+    for round in 1..=10 {
+        let sent = round * 15;
+        assert_eq!([check(round, sent - 1), check(round, sent)], [Verdict::Wait(at(sent)), Verdict::KeepAlive]);
+        assert!(matches!([check(round, sent), check(round + 1, sent + 1)], [Verdict::Wait(_), Verdict::Wait(_)]));
+    }
+    assert_eq!(check(11, 165), Verdict::KeepAlive);
+    assert!(matches!([check(11, 165), check(11, 169)], [Verdict::Wait(_), Verdict::Wait(_)]));
+    assert_eq!(check(11, 170), Verdict::Dead(Duration::from_secs(5)));
+}
+
+#[test]
+fn a_keep_alive_is_a_sign_of_life_that_gets_no_answer() {
+    let (mut leaf, mut hub, now) = (Pipe::default(), Pipe::default(), Instant::now());
+    leaf.keep_alive(now);
+    let frame = leaf.next_frame(now).expect("is due at once");
+    assert_eq!(hub.receive(&frame, now).ok(), Some(Received::Sign));
+    assert_eq!([leaf.next_frame(now), hub.next_frame(now + Duration::from_secs(1))], [None, None]);
 }
 
 #[test]
