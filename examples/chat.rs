@@ -26,7 +26,7 @@ struct Options {
     #[arg(long, default_value = "lobby")]
     room: String,
     /// The node, or several separated by commas.
-    #[arg(long, env = "SINEW_SERVER", default_value = "quic://127.0.0.1:4400")]
+    #[arg(long, env = "SINEW_SERVER", default_value = "tls://127.0.0.1:4400")]
     server: String,
 }
 

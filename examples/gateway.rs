@@ -103,8 +103,7 @@ async fn watch(mut readings: Subscription) -> Result<()> {
 async fn main() -> Result<()> {
     tracing_subscriber::fmt().init(); // shows the failed attempts of `retry_first`
     let arg = |at, default: &str| std::env::args().nth(at).unwrap_or_else(|| default.into());
-    let server = std::env::var("SINEW_SERVER").unwrap_or_else(|_| "quic://127.0.0.1:4400".into());
-    let client = Client::builder().server(server).retry_first().connect().await?;
+    let client = Client::builder().retry_first().connect().await?;
     tokio::spawn(client.events().for_each(async |event| println!("! {event}")));
     let readings = client.subscription("sensors.*.temperature");
     match arg(1, "").as_str() {

@@ -116,8 +116,7 @@ async fn cancel(client: &Client) {
 #[tokio::main]
 async fn main() -> Result<()> {
     let number = |at, default| std::env::args().nth(at).map_or(Ok(default), |text| text.parse::<u64>());
-    let server = std::env::var("SINEW_SERVER").unwrap_or_else(|_| "quic://127.0.0.1:4400".into());
-    let client = sinew_client::connect(server).await?;
+    let client = Client::builder().connect().await?;
     match std::env::args().nth(1).as_deref() {
         Some("serve") => serve(&client).await?,
         Some("call") => call(&client, number(2, 20)?, number(3, 200)?).await,

@@ -34,7 +34,7 @@ struct Options {
     #[command(subcommand)]
     command: Command,
     /// The node, or several separated by commas.
-    #[arg(long, global = true, env = "SINEW_SERVER", default_value = "quic://127.0.0.1:4400")]
+    #[arg(long, global = true, env = "SINEW_SERVER", default_value = "tls://127.0.0.1:4400")]
     server: String,
 }
 

@@ -118,7 +118,8 @@ pub fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
 
 fn connect_code(error: &ConnectError) -> Code {
     match (error, error.refusal()) {
-        (ConnectError::Address(_) | ConnectError::Options(_) | ConnectError::Identity(_), _) => Code::Usage,
+        (ConnectError::Address(_) | ConnectError::Options(_), _) => Code::Usage,
+        (ConnectError::Identity(_) | ConnectError::Context(_), _) => Code::Usage,
         _ if error.is_denied() => Code::Denied,
         (_, Some(Refusal::Realm(_))) => Code::Denied,
         _ => Code::CannotConnect,

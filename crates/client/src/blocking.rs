@@ -4,7 +4,7 @@
 //! use sinew_client::{Error, blocking};
 //!
 //! fn main() -> Result<(), Error> {
-//!     let client = blocking::connect("quic://127.0.0.1:4400")?;
+//!     let client = blocking::connect("tls://127.0.0.1:4400")?;
 //!     let mut readings = client.subscribe("sensors.>")?;
 //!     client.publish("sensors.kitchen", "21.5")?;
 //!     println!("{:?}", readings.next());

@@ -7,10 +7,11 @@ use sinew_wire::{Features, FrameLimits, Hello, MAX_LARGE_PAYLOAD, MAX_PAYLOAD, P
 use crate::access::TrustedRealm;
 use crate::client::Client;
 use crate::config::{Config, Reconnect};
+use crate::defaults::{Defaults, Variables, this_host};
 use crate::dial::Connector;
 use crate::error::messages::ConnectError;
 use crate::reconnect::connect_and_spawn;
-use crate::search::Servers;
+use crate::search::{Servers, parse_servers};
 
 /// Configures a [`Client`]: servers, identity, timeouts and limits.
 ///
@@ -29,7 +30,9 @@ use crate::search::Servers;
 /// ```
 #[must_use = "does nothing until connected"]
 pub struct Builder {
-    servers: Result<Vec<Address>, AddressError>,
+    /// `None` until the program names any, even an empty list.
+    servers: Option<Result<Vec<Address>, AddressError>>,
+    reads_environment: bool,
     realm: Option<String>,
     name: String,
     identity: Option<Identity>,
@@ -41,7 +44,8 @@ impl Client {
     /// Returns a builder, for settings other than the defaults of [`connect`](crate::connect).
     pub fn builder() -> Builder {
         Builder {
-            servers: Ok(Vec::new()),
+            servers: None,
+            reads_environment: true,
             realm: None,
             name: process_name(),
             identity: None,
@@ -70,19 +74,31 @@ impl Builder {
     ///
     /// Servers are tried in the order they were added. If one does not answer within half a second, the next is dialled
     /// too. After a lost connection the client starts with the next server.
-    pub fn server(mut self, address: impl AsRef<str>) -> Self {
-        self.servers = self.servers.and_then(|mut servers| {
-            for one in address.as_ref().split(',').map(str::trim).filter(|one| !one.is_empty()) {
-                servers.push(one.parse()?);
-            }
-            Ok(servers)
-        });
-        self
+    ///
+    /// Without a server, the first of these applies:
+    /// 1. the servers of the [identity](Builder::identity);
+    /// 2. the variable `SINEW_SERVER`, the context saved by `sinew context`, or the servers of `SINEW_IDENTITY`. The
+    ///    variables and the context also supply the realm and the identity, unless the builder has them;
+    /// 3. the node on this host: on port 4400, over TLS or else QUIC.
+    pub fn server(self, address: impl AsRef<str>) -> Self {
+        self.servers([address])
     }
 
     /// Calls [`Builder::server`] for each address.
-    pub fn servers(self, addresses: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        addresses.into_iter().fold(self, Self::server)
+    pub fn servers(mut self, addresses: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.servers = Some(self.servers.unwrap_or(Ok(Vec::new())).and_then(|mut servers| {
+            for address in addresses {
+                servers.extend(parse_servers(address.as_ref())?);
+            }
+            Ok(servers)
+        }));
+        self
+    }
+
+    /// Makes a client without a [server](Builder::server) ignore the `SINEW_` variables and the saved context.
+    pub const fn ignore_environment(mut self) -> Self {
+        self.reads_environment = false;
+        self
     }
 
     /// The realm to join. Default: the realm of the [identity](Builder::identity), or `default`.
@@ -199,15 +215,12 @@ impl Builder {
     /// Cancel safe.
     ///
     /// # Errors
-    /// No server was given, an address, the realm or the name is invalid, or all servers failed. Of several failures
-    /// the most informative is returned, such as a node's limit in preference to a failed link.
-    pub async fn connect(self) -> Result<Client, ConnectError> {
-        let Self { servers, realm, name, identity, dialer, mut config } = self;
+    /// The list of servers is empty; an address, the context, the realm or the name is invalid; or all servers failed.
+    /// Of several failures the most informative is returned, such as a node's limit in preference to a failed link.
+    pub async fn connect(mut self) -> Result<Client, ConnectError> {
+        let servers = self.choose_servers()?;
+        let Self { realm, name, identity, dialer, mut config, .. } = self;
         let profile = dialer.as_ref().map(Dialer::identity).or(identity.as_ref()).and_then(Identity::profile);
-        let servers = match (servers?, profile) {
-            (added, Some(profile)) if added.is_empty() => Servers::new(profile.servers.clone())?,
-            (added, _) => Servers::new(added)?,
-        };
         let trusted = profile.map(TrustedRealm::new).transpose();
         let trusted = trusted.map_err(|error| ConnectError::Identity(error.to_string()))?;
         let realm = realm.unwrap_or_else(|| trusted.as_ref().map_or("default", |realm| &realm.name).to_owned());
@@ -233,6 +246,32 @@ impl Builder {
         let connector = Connector { dialer: dialer.clone(), hello, trusted, limit: config.connect_timeout };
         let shared = connect_and_spawn(servers, connector, config).await?;
         Ok(Client::new(shared, dialer))
+    }
+
+    /// If the environment chooses the servers, it also fills in the realm and the identity.
+    fn choose_servers(&mut self) -> Result<Servers, ConnectError> {
+        let is_named = self.servers.is_some();
+        let mut servers = self.servers.take().transpose()?.unwrap_or_default();
+        if !is_named && self.reads_environment && self.servers_of_identity().is_empty() {
+            let defaults = Defaults::read(Variables::OF_PROCESS)?;
+            servers = defaults.servers;
+            self.realm = self.realm.take().or(defaults.realm);
+            if let (None, None, Some(path)) = (&self.identity, &self.dialer, defaults.identity) {
+                self.identity = Some(Identity::load(&path).map_err(|error| ConnectError::Identity(error.to_string()))?);
+            }
+        }
+        if servers.is_empty() {
+            servers = self.servers_of_identity().to_vec();
+        }
+        if servers.is_empty() && !is_named {
+            return Servers::of_one_node(this_host());
+        }
+        Servers::new(servers)
+    }
+
+    fn servers_of_identity(&self) -> &[Address] {
+        let identity = self.dialer.as_ref().map(Dialer::identity).or(self.identity.as_ref());
+        identity.and_then(Identity::profile).map_or(&[], |profile| &profile.servers)
     }
 }
 

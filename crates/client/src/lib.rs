@@ -5,7 +5,7 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let client = sinew_client::connect("quic://127.0.0.1:4400").await?;
+//!     let client = sinew_client::Client::builder().connect().await?;
 //!     let mut readings = client.subscribe("sensors.>").await?;
 //!     client.publish("sensors.kitchen.temp", "21.5").await?;
 //!
@@ -140,6 +140,8 @@ mod client;
 mod clock;
 mod compress;
 mod config;
+#[doc(hidden)]
+pub mod defaults;
 mod demand;
 mod dial;
 mod draft;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_link::Address;
+use sinew_link::{Address, AddressError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -15,11 +15,18 @@ use crate::error::messages::ConnectError;
 /// servers is respected, and shorter than the connect timeout.
 const HEAD_START: Duration = Duration::from_millis(500);
 
+/// Parses addresses that are separated by commas.
+pub(crate) fn parse_servers(text: &str) -> Result<Vec<Address>, AddressError> {
+    text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::parse).collect()
+}
+
 /// The servers of a client.
 #[derive(Debug)]
 pub(crate) struct Servers {
     /// In the order in which they are to be tried.
     list: VecDeque<Address>,
+    /// All are addresses of one node, so their order never changes.
+    is_one_node: bool,
 }
 
 impl Servers {
@@ -27,34 +34,48 @@ impl Servers {
         if list.is_empty() {
             return Err(ConnectError::NoServer);
         }
-        Ok(Self { list: list.into() })
+        Ok(Self { list: list.into(), is_one_node: false })
     }
 
-    /// The number of servers other than the first.
+    /// The addresses of one node, best first.
+    pub(crate) fn of_one_node(list: Vec<Address>) -> Result<Self, ConnectError> {
+        Ok(Self { is_one_node: true, ..Self::new(list)? })
+    }
+
+    /// The number of nodes other than the first.
     pub(crate) fn others(&self) -> usize {
-        self.list.len() - 1
+        if self.is_one_node { 0 } else { self.list.len() - 1 }
     }
 
     /// Rotates the list so that `server` is first.
     pub(crate) fn connected(&mut self, server: &Address) {
         let at = self.list.iter().position(|known| known == server);
-        self.list.rotate_left(at.unwrap_or(0));
+        self.rotate(at.unwrap_or(0));
     }
 
     /// Moves the first server to the end.
     pub(crate) fn lost(&mut self) {
-        self.list.rotate_left(1);
+        self.rotate(1);
+    }
+
+    fn rotate(&mut self, places: usize) {
+        if !self.is_one_node {
+            self.list.rotate_left(places);
+        }
     }
 
     /// Dials all servers.
     pub(crate) fn search(&self, connector: &Arc<Connector>) -> Search {
-        Search::new(connector, self.list.clone())
+        Search::new(connector, self.list.clone(), self.is_one_node)
     }
 
     /// Dials all servers but the first. With `and_first`, dials that one last.
     pub(crate) fn search_others(&self, connector: &Arc<Connector>, and_first: bool) -> Search {
+        if self.is_one_node {
+            return self.search(connector);
+        }
         let first = self.list.front().filter(|_| and_first);
-        Search::new(connector, self.list.iter().skip(1).chain(first).cloned().collect())
+        Search::new(connector, self.list.iter().skip(1).chain(first).cloned().collect(), false)
     }
 }
 
@@ -63,6 +84,7 @@ impl Servers {
 pub(crate) struct Search {
     connector: Arc<Connector>,
     waiting: VecDeque<Address>,
+    is_one_node: bool,
     dials: JoinSet<Result<Established, ConnectError>>,
     /// When to dial the next server.
     next: Instant,
@@ -70,10 +92,11 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    fn new(connector: &Arc<Connector>, servers: VecDeque<Address>) -> Self {
+    fn new(connector: &Arc<Connector>, servers: VecDeque<Address>, is_one_node: bool) -> Self {
         Self {
             connector: Arc::clone(connector),
             waiting: servers,
+            is_one_node,
             dials: JoinSet::new(),
             next: Instant::now(),
             failed: None,
@@ -97,6 +120,7 @@ impl Search {
                     Some(Ok(Ok(established))) => return Ok(established),
                     // A proven node reports a revocation, which holds on every other node too.
                     Some(Ok(Err(error))) if self.connector.trusted.is_some() && error.is_final() => return Err(error),
+                    Some(Ok(Err(error @ ConnectError::Refused { .. }))) if self.is_one_node => return Err(error),
                     Some(Ok(Err(error))) => self.note(error),
                     // A panic counts as a failed dial.
                     Some(Err(_)) => {}
@@ -143,5 +167,16 @@ mod tests {
         servers.lost();
         assert_eq!(order(&servers), ["unix:///c", "unix:///a", "unix:///b"]);
         assert_eq!(servers.others(), 2);
+    }
+
+    #[test]
+    fn the_best_address_of_one_node_stays_first() {
+        let list = parse_servers("unix:///a,unix:///b").expect("is valid");
+        let mut servers = Servers::of_one_node(list.clone()).expect("some");
+        servers.connected(&list[1]);
+        servers.lost();
+        servers.lost();
+        assert_eq!(order(&servers), ["unix:///a", "unix:///b"]);
+        assert_eq!(servers.others(), 0);
     }
 }

@@ -25,7 +25,7 @@ struct Options {
     #[arg(long, default_value_t = 1_000_000)]
     max_vectors: usize,
     /// The node to connect to
-    #[arg(long, env = "SINEW_SERVER", default_value = "quic://127.0.0.1:4400")]
+    #[arg(long, env = "SINEW_SERVER", default_value = "tls://127.0.0.1:4400")]
     server: String,
     /// The node's realm
     #[arg(long, env = "SINEW_REALM")]

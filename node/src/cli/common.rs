@@ -1,10 +1,10 @@
 //! Flags that many commands share.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
+use sinew_client::defaults::contexts::Token;
 use sinew_node::{Address, parse_duration};
 
 use super::values::trimmed;
@@ -14,7 +14,7 @@ use super::values::trimmed;
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
     /// Node to connect to: quic://host:port, tls://host:port or unix:///path; several, comma separated, are tried in turn
-    /// [default: quic://127.0.0.1:4400]
+    /// [default: the node on this host]
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = trimmed::<Address>)]
     pub(crate) server: Vec<Address>,
     /// Saved connection settings to use, or "none" [default: the one set by `sinew context use`]
@@ -75,28 +75,4 @@ pub(crate) struct AdminFlags {
     /// Admin token of the node; not needed on the node's own host
     #[arg(long, value_name = "TOKEN")]
     pub(crate) admin_token: Option<Token>,
-}
-
-/// An admin token. `Debug` hides it.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Token(String);
-
-impl Token {
-    /// The secret itself: never print it.
-    pub(crate) fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl From<String> for Token {
-    fn from(token: String) -> Self {
-        // A token read from a file often ends in CR or LF.
-        Self(token.trim().to_owned())
-    }
-}
-
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
-    }
 }

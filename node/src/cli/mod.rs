@@ -29,7 +29,7 @@ pub(crate) use self::bench::{
     Bench, BenchCall, BenchFill, BenchPublish, BenchRead, BenchServe, BenchSubscribe, Filling, Reading,
 };
 pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
-pub(crate) use self::common::{AdminFlags, Common, Token};
+pub(crate) use self::common::{AdminFlags, Common};
 pub(crate) use self::context::ContextCommand;
 pub(crate) use self::find::Find;
 pub(crate) use self::import::{Import, Server};

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use sinew_client::defaults::contexts::Token;
 
-use super::common::Token;
 use super::values::parse_pair;
 
 const UP_HELP: &str = "\

@@ -179,7 +179,7 @@ pub(super) async fn report_events(mut events: Events, output: Output) {
 /// so it is printed even when quiet.
 pub(super) async fn settle(clients: &[Client], common: &Common, output: Output) -> anyhow::Result<()> {
     // With one server, one request covers all connections. With several, each connection asks its own node.
-    let asked = clients.iter().take(if Target::of(common)?.servers.len() == 1 { 1 } else { clients.len() });
+    let asked = clients.iter().take(if Target::of(common)?.servers.len() <= 1 { 1 } else { clients.len() });
     let limit = common.timeout();
     let settled = stream::iter(asked).map(|client| client.settle(limit)).buffered(64);
     let missing = settled.try_fold(0, async |most, settled| Ok(most.max(settled.missing))).await?;

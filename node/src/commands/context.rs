@@ -3,16 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use sinew_client::defaults::contexts::{Contexts, NONE, SavedContext};
 use sinew_node::Address;
 
 use super::table::Listing;
 use crate::cli::{AdminFlags, Check, Clients, Command, Common, ContextCommand, Drain, Top, Topics};
-use crate::contexts::{Contexts, SavedContext};
-use crate::exit::{Code, failure};
+use crate::contexts;
+use crate::exit::{Code, failure, usage};
 use crate::output::Output;
-
-/// The reserved name that selects no context.
-const NONE: &str = "none";
 
 /// Fills in the settings that neither a flag nor a variable gave.
 pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) -> anyhow::Result<()> {
@@ -70,17 +68,13 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
     if named.is_none() && (!common.server.is_empty() || admin.admin.is_some()) {
         return Ok(());
     }
-    let contexts = Contexts::load()?;
+    let contexts = contexts::load()?;
     let Some(name) = named.or(contexts.default.as_deref()) else { return Ok(()) };
-    let saved = contexts.get(name)?;
+    let saved = contexts.get(name).map_err(usage)?;
     if named.is_none() {
         output.hint(format_args!("using context {name}"));
     }
-    let servers = saved.server.iter().map(|server| server.parse()).collect::<Result<Vec<Address>, _>>();
-    let servers = servers.map_err(|error| failure(Code::Usage, format!("context {name}: {error}")))?;
-    if servers.is_empty() {
-        return Err(failure(Code::Usage, format!("context {name} has no server")));
-    }
+    let servers = saved.servers(name).map_err(usage)?;
     let exported = std::env::var("SINEW_SERVER").unwrap_or_default();
     let exported: Vec<Address> = exported.split(',').filter_map(|url| url.trim().parse().ok()).collect();
     let overridden = !exported.is_empty() && common.server == exported && exported != servers;
@@ -113,24 +107,25 @@ pub(super) fn run(command: ContextCommand, common: &Common, output: Output) -> a
     match command {
         ContextCommand::Add { name, admin, replace } => {
             let saved = from_flags(&name, common, admin)?;
-            Contexts::update(|contexts| match contexts.by_name.insert(name.clone(), saved) {
+            contexts::update(|contexts| match contexts.by_name.insert(name.clone(), saved) {
                 Some(_) if !replace => Err(failure(Code::Usage, format!("context {name} exists: add --replace"))),
                 _ => Ok(()),
             })?;
             output.hint(format_args!("saved: pass --context {name}, or run `sinew context use {name}`"));
         }
-        ContextCommand::Use { name } => Contexts::update(|contexts| {
-            contexts.default = if name == NONE { None } else { contexts.get(&name).map(|_| Some(name))? };
+        ContextCommand::Use { name } => contexts::update(|contexts| {
+            contexts.default =
+                if name == NONE { None } else { contexts.get(&name).map(|_| Some(name)).map_err(usage)? };
             Ok(())
         })?,
-        ContextCommand::Rm { name } => Contexts::update(|contexts| {
-            contexts.get(&name)?;
+        ContextCommand::Rm { name } => contexts::update(|contexts| {
+            contexts.get(&name).map_err(usage)?;
             contexts.by_name.remove(&name);
             contexts.default.take_if(|default| *default == name);
             Ok(())
         })?,
         ContextCommand::Ls => {
-            let contexts = Contexts::load()?;
+            let contexts = contexts::load()?;
             let rows = contexts.by_name.iter().map(|(name, saved)| describe(&contexts, name, saved));
             let listing = Listing { head: ["NAME", "DEFAULT", "REALM", "SERVER"], nothing: "no context is saved" };
             listing.print(output, rows, Value::clone, |row| {
@@ -138,11 +133,11 @@ pub(super) fn run(command: ContextCommand, common: &Common, output: Output) -> a
             })?;
         }
         ContextCommand::Show { name } => {
-            let contexts = Contexts::load()?;
+            let contexts = contexts::load()?;
             let named = name.as_ref().or(common.context.as_ref()).filter(|name| !name.is_empty());
             let name = named.or(contexts.default.as_ref()).filter(|name| *name != NONE);
             let name = name.ok_or_else(|| failure(Code::Usage, "no context is in use: name one"))?;
-            let row = describe(&contexts, name, contexts.get(name)?);
+            let row = describe(&contexts, name, contexts.get(name).map_err(usage)?);
             let keys = ["name", "default", "server", "realm", "identity", "admin", "admin_token"];
             output.result(&row, keys.map(|key| format!("{key:<12} {}", text(&row[key]))).join("\n"))?;
         }

@@ -21,6 +21,7 @@ const MAX_BLOCKED: Duration = Duration::from_secs(5);
 static LOCAL_NODE: LazyLock<Option<(Realm, Address)>> = LazyLock::new(local::joined_node);
 
 pub(super) struct Target {
+    /// Empty for the node on this host, whose fastest transport the SDK chooses.
     pub(super) servers: Vec<Address>,
     realm: Option<String>,
     identity: Option<Identity>,
@@ -30,17 +31,17 @@ impl Target {
     /// Flags and contexts come first, then the identity file, then the node on this host.
     pub(super) fn of(common: &Common) -> Result<Self> {
         let identity = common.identity.as_deref().map(load_identity).transpose()?;
-        let (mut servers, mut realm) = (common.servers(), common.realm.clone());
+        let (mut servers, mut realm) = (common.named_servers().to_vec(), common.realm.clone());
         if common.named_servers().is_empty() {
             if let Some(profile) = identity.as_ref().and_then(Identity::profile) {
-                servers = if profile.servers.is_empty() { servers } else { profile.servers.clone() };
+                servers.clone_from(&profile.servers);
             } else if let Some((joined, socket)) = &*LOCAL_NODE {
                 realm.get_or_insert_with(|| joined.name().to_owned());
                 // The socket allows everything, which would hide that a given identity is not admitted.
                 if identity.is_none() {
                     // Falling back to loopback during a restart of the node would change the client's permissions.
-                    if matches!(socket, Address::Unix(path) if path.exists()) {
-                        servers.clear();
+                    if !matches!(socket, Address::Unix(path) if path.exists()) {
+                        servers = common.servers();
                     }
                     servers.insert(0, socket.clone());
                 }
@@ -58,11 +59,12 @@ impl Target {
     /// `name` appears in the node's list of clients.
     pub(super) fn builder(self, common: &Common, name: &str) -> Builder {
         let builder = Client::builder()
-            .servers(self.servers.iter().map(ToString::to_string))
+            .ignore_environment()
             .name(format!("{name}[{}]", std::process::id()))
             .connect_timeout(common.timeout())
             .stream_timeout(common.timeout())
             .close_timeout(common.timeout() + MAX_BLOCKED);
+        let builder = self.servers.iter().map(ToString::to_string).fold(builder, Builder::server);
         self.realm.into_iter().fold(self.identity.into_iter().fold(builder, Builder::identity), Builder::realm)
     }
 }

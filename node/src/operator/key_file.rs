@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use sinew_access::{Realm, RealmKey, RealmKeyFile, Version};
+use sinew_client::defaults::Variables;
 use sinew_link::{Address, Identity, RealmProfile};
 
 use super::files;
-use crate::contexts::config_dir;
 use crate::exit::usage;
 
 /// Everything that the operator's machine needs to change a realm.
@@ -26,7 +26,7 @@ pub(crate) struct KeyFile {
 impl KeyFile {
     /// The path given with `--realm-key`, or the realm's default.
     pub(crate) fn path(given: Option<&Path>, realm: &str) -> Result<PathBuf> {
-        let default = || Some(config_dir()?.join(format!("realms/{realm}.key")));
+        let default = || Some(Variables::OF_PROCESS.config_dir()?.join(format!("realms/{realm}.key")));
         given.map(Path::to_owned).or_else(default).context("HOME is not set: name the file with --realm-key FILE")
     }
 
@@ -38,7 +38,11 @@ impl KeyFile {
             ensure!(realm.is_none_or(|realm| realm == name), "{} is the key of realm {name}", path.display());
             return Ok(Some(file));
         }
-        let entries = config_dir().and_then(|dir| fs::read_dir(dir.join("realms")).ok()).into_iter().flatten();
+        let entries = Variables::OF_PROCESS
+            .config_dir()
+            .and_then(|dir| fs::read_dir(dir.join("realms")).ok())
+            .into_iter()
+            .flatten();
         let names =
             entries.filter_map(|entry| Some(entry.ok()?.file_name().to_str()?.strip_suffix(".key")?.to_owned()));
         match names.filter(|name| realm.is_none_or(|realm| realm == name)).collect::<Vec<_>>().as_slice() {

@@ -8,7 +8,7 @@ use sinew_wire::{DecodeError, Limit, Refusal, RefusedRun};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The builder was given no server.
+    /// The list of servers that the builder was given is empty.
     #[error("no server to connect to")]
     NoServer,
     /// A server address is invalid.
@@ -55,7 +55,7 @@ pub enum ConnectError {
     /// The connection was lost, and [`Reconnect`](crate::Reconnect) allows no further attempt.
     #[error("the connection is not to be tried again")]
     GivenUp,
-    /// The realm or certificate in the identity file is damaged.
+    /// The identity file is unreadable, or its realm or certificate is damaged.
     #[error("identity file: {0}")]
     Identity(String),
     /// The identity names a realm, and the server did not prove that it is one of its nodes. It received only the hello.
@@ -68,6 +68,9 @@ pub enum ConnectError {
         /// What is wrong with the proof.
         problem: String,
     },
+    /// The saved context is unknown or invalid.
+    #[error("{0}")]
+    Context(String),
 }
 
 impl ConnectError {
@@ -77,7 +80,12 @@ impl ConnectError {
     /// draining or unreachable node is not.
     pub const fn is_final(&self) -> bool {
         match self {
-            Self::NoServer | Self::Address(_) | Self::Options(_) | Self::GivenUp | Self::Identity(_) => true,
+            Self::NoServer
+            | Self::Address(_)
+            | Self::Options(_)
+            | Self::GivenUp
+            | Self::Identity(_)
+            | Self::Context(_) => true,
             Self::Refused { refusal, .. } => {
                 matches!(refusal, Refusal::Realm(_) | Refusal::Version { .. } | Refusal::Denied(_))
             }

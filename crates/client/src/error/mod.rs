@@ -32,7 +32,7 @@ from_cause!(AnnounceError::Name(NameError), LookupError::Name(NameError), CallEr
 ///
 /// ```no_run
 /// async fn report(value: f64) -> Result<(), sinew_client::Error> {
-///     let client = sinew_client::connect("quic://127.0.0.1:4400").await?;
+///     let client = sinew_client::Client::builder().connect().await?;
 ///     client.message("sensors.kitchen").json(&value).publish().await?;
 ///     let mean: f64 = client.call("sensors.mean", "").await?.json()?;
 ///     println!("{value}, mean {mean}");

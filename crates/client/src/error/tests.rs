@@ -54,6 +54,7 @@ fn refusal() -> Refusal {
 fn errors_of_connections_and_messages_say_their_cause_once() {
     every!(ConnectError {
         NoServer => ConnectError::NoServer,
+        Context => ConnectError::Context("context lab has no server".into()),
         Address => ConnectError::Address("a".parse::<Address>().expect_err("is none")),
         Options => ConnectError::Options(malformed()),
         Dial => ConnectError::Dial(DialError::Io { address: server(), source: io::Error::other("no route") }),

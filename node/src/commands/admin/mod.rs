@@ -76,8 +76,9 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
+    use sinew_client::defaults::contexts::Token;
+
     use super::*;
-    use crate::cli::Token;
     use crate::exit::code_of;
 
     /// Starts a server that answers one request. The task returns that request.

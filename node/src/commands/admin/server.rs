@@ -1,8 +1,8 @@
 //! The address and token of an admin server.
 
 use serde_json::Value;
+use sinew_client::defaults::contexts::Token;
 
-use crate::cli::Token;
 use crate::exit::{Code, failure};
 
 /// The admin server of one node.

@@ -88,7 +88,7 @@ async fn takes_the_first_server_that_answers() {
 
 #[tokio::test]
 async fn says_what_is_wrong_with_the_servers() {
-    assert!(matches!(Client::builder().connect().await, Err(ConnectError::NoServer)));
+    assert!(matches!(Client::builder().servers([""; 0]).connect().await, Err(ConnectError::NoServer)));
     assert!(matches!(sinew_client::connect("").await, Err(ConnectError::NoServer)));
     assert!(matches!(sinew_client::connect("nats://host").await, Err(ConnectError::Address(_))));
     let nobody = sinew_client::connect("unix:///nobody/here.sock").await;

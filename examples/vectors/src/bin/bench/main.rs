@@ -30,7 +30,7 @@ struct Options {
     #[arg(long)]
     ignore_latency: bool,
     /// A node whose realm has no vector service
-    #[arg(long, env = "SINEW_SERVER", default_value = "quic://127.0.0.1:4400")]
+    #[arg(long, env = "SINEW_SERVER", default_value = "tls://127.0.0.1:4400")]
     server: String,
 }
 
