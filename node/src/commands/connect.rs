@@ -9,6 +9,7 @@ use sinew_client::{
     AnnounceError, Client, ConnectError, ConnectionEvent, Events, FlushError, Limit, PublishError, Reconnect, Refusal,
     RefusedRun,
 };
+use sinew_link::DialError;
 use sinew_node::Address;
 use tokio::time::timeout;
 
@@ -39,6 +40,9 @@ fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
         _ => None,
     };
     let hint = match (&error, &common.identity) {
+        (ConnectError::Dial(DialError::TimedOut { .. }), None) if common.named_servers().is_empty() => {
+            Some("the node on this host may be stopped or overloaded".to_owned())
+        }
         (ConnectError::Dial(_), None) if common.named_servers().is_empty() => {
             Some("to start a node: sinew up".to_owned())
         }

@@ -103,10 +103,23 @@ fn data_dir(host: &HostFlags, command: &str) -> Result<PathBuf> {
         return Ok(dir);
     }
     let service = Some(PathBuf::from(SERVICE_DATA_DIR)).filter(|service| service.symlink_metadata().is_ok());
-    let Some(other) = running_nodes().into_iter().next().or(service) else { return Ok(dir) };
-    let (dir, other) = (dir.display(), other.display());
+    let mut others = running_nodes();
+    // A node has a line for each connection to its socket.
+    others.sort();
+    others.dedup();
+    let (found, other) = match (others.as_slice(), &service) {
+        ([], None) => return Ok(dir),
+        ([other], _) | ([], Some(other)) => {
+            (format!("node uses the data directory {}", other.display()), other.display().to_string())
+        }
+        (several, _) => {
+            let names: Vec<_> = several.iter().map(|other| other.display().to_string()).collect();
+            (format!("nodes use the data directories {}", names.join(", ")), "DIR".to_owned())
+        }
+    };
+    let dir = dir.display();
     Err(usage(format!(
-        "this host's node uses the data directory {other}, but yours is {dir}\n  \
+        "this host's {found}, but yours is {dir}\n  \
          for that node:       sudo sinew realm {command} --data-dir {other}\n  \
          for one of your own: sinew realm {command} --data-dir {dir}"
     )))

@@ -1,5 +1,7 @@
 //! Sends one HTTP/1.1 request on a new connection.
 
+use std::io::ErrorKind;
+
 use anyhow::Context;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -42,8 +44,11 @@ pub(super) async fn ask(admin: &Admin, method: Method, path: &str) -> anyhow::Re
     let request = request(address, method, path, admin)?;
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let hint = port.and_then(|port| Port::Admin.instead_of(port)).map(|hint| format!("; {hint}")).unwrap_or_default();
-    let connected = TcpStream::connect(address).await;
-    let stream = connected.map_err(|error| failure(Code::CannotConnect, format!("{error}{hint}")))?;
+    let stream = TcpStream::connect(address).await.map_err(|error| {
+        let has_no_node = hint.is_empty() && error.kind() == ErrorKind::ConnectionRefused;
+        let hint = if has_no_node { "; no node has its admin server there" } else { &hint };
+        failure(Code::CannotConnect, format!("{error}{hint}"))
+    })?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let connection = Connection(tokio::spawn(async move {
         // Connection errors surface when the body is read.
