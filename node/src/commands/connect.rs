@@ -40,7 +40,9 @@ fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
         _ => None,
     };
     let hint = match (&error, &common.identity) {
-        (ConnectError::Dial(DialError::TimedOut { .. }), None) if common.named_servers().is_empty() => {
+        (ConnectError::Dial(DialError::TimedOut { .. }) | ConnectError::Timeout { .. }, None)
+            if common.named_servers().is_empty() =>
+        {
             Some("the node on this host may be stopped or overloaded".to_owned())
         }
         (ConnectError::Dial(_), None) if common.named_servers().is_empty() => {
