@@ -374,13 +374,16 @@ impl Driver {
         self.snapshot_failed();
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);
+        if reason == Some(DownReason::Failed) {
+            // Also before it, so that no publish matches a member that is shown as lost.
+            self.pubsub.remote_away(&member.remote);
+        }
         self.context.members.remove(&peer);
         member.gone.cancel();
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
         if reason == Some(DownReason::Failed) {
             self.context.overlay.disconnect(peer);
-            self.pubsub.remote_away(&member.remote);
             self.away.insert(peer, member);
         } else {
             self.end(member);
