@@ -53,7 +53,7 @@ impl Connection {
                 Ok(now)
             }
             Verdict::KeepAlive => {
-                pipe.keep_alive(now);
+                pipe.keep_alive(self.signs.round_trip(), now);
                 Ok(now)
             }
         }

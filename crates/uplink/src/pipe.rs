@@ -141,8 +141,10 @@ impl Pipe {
         self.wants_ping = !self.is_waiting();
     }
 
-    /// Repeats the last acknowledgement, which the other end does not answer.
-    pub fn keep_alive(&mut self, now: Instant) {
+    /// Repeats the last acknowledgement, which the other end does not answer. So the transport's `round_trip`, unless it
+    /// is zero for unknown, takes the place of a ping's.
+    pub fn keep_alive(&mut self, round_trip: Duration, now: Instant) {
+        self.window.round_trip = Some(round_trip).filter(|time| !time.is_zero()).or(self.window.round_trip);
         self.owed.get_or_insert((0, now, now));
         self.hurry();
     }

@@ -104,10 +104,20 @@ fn an_idle_leaf_over_quic_lives_on_acknowledgements_and_notices_when_they_end() 
 #[test]
 fn a_keep_alive_is_a_sign_of_life_that_gets_no_answer() {
     let (mut leaf, mut hub, now) = (Pipe::default(), Pipe::default(), Instant::now());
-    leaf.keep_alive(now);
+    leaf.keep_alive(Duration::ZERO, now);
     let frame = leaf.next_frame(now).expect("is due at once");
     assert_eq!(hub.receive(&frame, now).ok(), Some(Received::Sign));
     assert_eq!([leaf.next_frame(now), hub.next_frame(now + Duration::from_secs(1))], [None, None]);
+}
+
+#[test]
+fn keep_alives_follow_the_round_trip_of_the_transport_if_it_knows_one() {
+    let mut pipe = Pipe::default();
+    let after = [50, 600, 0].map(|millis| {
+        pipe.keep_alive(Duration::from_millis(millis), Instant::now());
+        pipe.round_trip().map(|time| time.as_millis())
+    });
+    assert_eq!(after, [Some(50), Some(600), Some(600)]);
 }
 
 #[test]
