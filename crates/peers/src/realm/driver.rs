@@ -374,9 +374,11 @@ impl Driver {
         self.snapshot_failed();
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);
+        // Also before it, so that no publish matches a member that is shown as gone.
         if reason == Some(DownReason::Failed) {
-            // Also before it, so that no publish matches a member that is shown as lost.
             self.pubsub.remote_away(&member.remote);
+        } else {
+            self.pubsub.remove_remote(&member.remote);
         }
         self.context.members.remove(&peer);
         member.gone.cancel();
