@@ -68,16 +68,11 @@ need_commit() {
   git -C "$repository" cat-file -e "$1^{commit}" || fail "this clone lacks the commit $1; run: git fetch --unshallow"
 }
 
-# copy_work_tree DIR: copies the repository's files, with uncommitted changes.
-copy_work_tree() {
+# commit_work_tree DIR: makes a repository of the work tree, so that installs from git test uncommitted changes too.
+commit_work_tree() {
   mkdir -p "$1"
   git -C "$repository" ls-files -z --cached --others --exclude-standard |
     tar -C "$repository" --create --null --ignore-failed-read --files-from=- | tar -C "$1" --extract --touch
-}
-
-# commit_work_tree DIR: makes a repository of that copy, so that installs from git test uncommitted changes too.
-commit_work_tree() {
-  copy_work_tree "$1"
   git -C "$1" init --quiet
   git -C "$1" add --all
   git -C "$1" -c user.name=CI -c user.email=ci@localhost commit --quiet --no-gpg-sign --message 'Work tree'
