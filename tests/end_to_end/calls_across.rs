@@ -129,12 +129,19 @@ async fn everybody_is_asked_and_the_near_ones_first() -> Result<()> {
         words.sort_unstable();
         ensure!(words == ["a", "b", "c"], "{words:?}");
     }
-    let mut near = 0;
-    for _ in 0..100 {
-        near += usize::from(clients[0].call("who", "").await?.body == "a");
+    // Turns and keys below are exact only for a settled set of providers.
+    for node in &cluster.nodes {
+        node.knows("who", 3).await?;
     }
-    // A machine that is busy makes it look slower than it is, for a moment.
-    ensure!(near > 50, "the one of its own node was asked {near} times");
+    // One late answer makes the near provider look slow for a few seconds.
+    let near = async {
+        let mut in_a_row = 0;
+        while in_a_row < 50 {
+            in_a_row = if clients[0].call("who", "").await?.body == "a" { in_a_row + 1 } else { 0 };
+        }
+        anyhow::Ok(())
+    };
+    soon("50 answers in a row from the provider of its own node", near).await??;
     // In turn, and by a key.
     let mut words = Vec::new();
     for _ in 0..30 {

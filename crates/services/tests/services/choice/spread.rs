@@ -193,6 +193,20 @@ fn locals_first_while_they_have_room() {
 }
 
 #[test]
+fn a_local_whose_first_answer_was_slow_is_preferred_again_within_3_s() {
+    let mut candidates = remotes(3);
+    candidates[1].local = true;
+    let mut world = World::new(&candidates, &[400, 40_000, 400]);
+    assert_eq!(world.run(1, 1), [0, 1, 0]);
+    world.times[1] = 200;
+    let answered = world.now;
+    while world.now < answered + 3_000_000 {
+        world.run(100, 1);
+    }
+    assert_eq!(world.run(100, 1), [0, 100, 0]);
+}
+
+#[test]
 fn newcomers_begin_slowly() {
     let mut world = World::new(&remotes(3), &[200; 4]);
     world.run(1_000, 8);
