@@ -10,7 +10,8 @@ use sinew_peer_drivers::{Batch, PublishOptions, Receipts, SILENCE, SubscribeOpti
 /// Unacknowledged messages of the publisher at QoS 1.
 const IN_FLIGHT: usize = 64;
 
-const CONNECT: &[u8] = b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x00\x00\x00";
+/// With a keep-alive of an hour, because rumqttd refuses a client that has none.
+const CONNECT: &[u8] = b"\x10\x0c\x00\x04MQTT\x04\x02\x0e\x10\x00\x00";
 const CONNACK: &[u8] = b"\x20\x02\x00\x00";
 const PINGREQ: &[u8] = b"\xc0\x00";
 const PINGRESP: &[u8] = b"\xd0\x00";
