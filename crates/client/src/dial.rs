@@ -69,7 +69,7 @@ async fn exchange(greeting: &mut Greeting, server: &Address, request: &Control) 
     let sent = greeting.send(|out| encode_control(request, out)).await;
     // A full node may refuse and hang up before it reads the hello. Its reason is more useful than our write error.
     match (greeting.read_frame().await, sent) {
-        (Ok(Some(Frame { kind: FrameKind::Control, body })), _) => {
+        (Ok(Some(Frame { kind: FrameKind::Control, body, .. })), _) => {
             Control::decode(body).map_err(|error| violation(server, &error.to_string()))
         }
         (Ok(Some(_)), _) => Err(violation(server, NO_ANSWER)),

@@ -322,11 +322,11 @@ struct FrameHandler {
 impl Handler for FrameHandler {
     fn frame(&mut self, frame: Frame<'_>, _: Instant) -> Result<(), End> {
         match frame.kind {
-            FrameKind::Deliver => self.deliver(frame.body),
+            FrameKind::Deliver => self.deliver(frame),
             FrameKind::Control => self.control(Control::decode(frame.body)?),
             FrameKind::Publish => Err(End::violation("a node does not send publish frames")),
             FrameKind::Forward | FrameKind::Mesh => Err(End::violation("frames between nodes are not for clients")),
-            FrameKind::Stream => Ok(self.shared.on_stream_frame(frame.body)?),
+            FrameKind::Stream => Ok(self.shared.on_stream_frame(frame)?),
             FrameKind::Call => {
                 let frame = CallFrame::decode(frame.body)?;
                 self.shared.on_call_frame(self.link, &frame).map_err(End::violation)
@@ -340,16 +340,16 @@ impl Handler for FrameHandler {
 }
 
 impl FrameHandler {
-    /// Validates a run and copies it into its inbox. Later code relies on this validation.
-    fn deliver(&mut self, body: &[u8]) -> Result<(), End> {
-        let (header, block) = DeliverHeader::decode(body)?;
+    /// Validates a run and puts it into its inbox. Later code relies on this validation.
+    fn deliver(&mut self, frame: Frame<'_>) -> Result<(), End> {
+        let (header, block) = DeliverHeader::decode(frame.body)?;
         // Runs may still arrive for a subscription that was just dropped.
         let Some(inbox) = self.inbox(header.subscription) else { return Ok(()) };
         let topic = inbox.topic(header.topic).map_err(|error| End::violation(format!("invalid topic: {error}")))?;
         let entries = if header.flags.contains(Flags::PACKED) {
             Bytes::from(pack::unpack(block, header.entries_len, &self.shared.config.frame_limits)?)
         } else {
-            Bytes::copy_from_slice(block)
+            frame.keep(block)
         };
         let summary = entry::validate(&entries, &self.limits)?;
         if summary.messages != header.messages as usize {

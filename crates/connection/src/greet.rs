@@ -73,7 +73,7 @@ impl Greeting {
     /// Reads one frame. `None` if it is not a mesh frame.
     pub async fn read_mesh(&mut self) -> Result<Option<MeshControl>, End> {
         match self.read().await? {
-            Frame { kind: FrameKind::Mesh, body } => Ok(Some(MeshControl::decode(body)?)),
+            Frame { kind: FrameKind::Mesh, body, .. } => Ok(Some(MeshControl::decode(body)?)),
             other => control(other).map(|_| None),
         }
     }

@@ -37,7 +37,7 @@ pub struct LinkConfig {
     /// Upper bound of MTU discovery between hosts, as UDP payload bytes (1200 to 65527). Raise it to 8952 on a network
     /// with jumbo frames. Default 1452.
     pub remote_udp_payload: u16,
-    /// Maximum size of a reader's buffer in bytes, unless a single frame is larger. Default 256 KiB.
+    /// Maximum size of a reader's buffer in bytes, beside that of one large frame. Default 256 KiB.
     pub read_buffer: usize,
 }
 

@@ -29,6 +29,7 @@ mod config;
 mod connection_id;
 mod dialer;
 mod error;
+mod frame_buffer;
 mod identity;
 mod inline;
 mod link;

@@ -39,12 +39,11 @@ pub(crate) fn split(
 
 impl OverReader {
     /// Returns 0 at the end of the stream.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
+    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
         if self.aborted.is_set.load(Ordering::Acquire) {
             return Poll::Ready(Err(LinkError::ClosedHere));
         }
-        let mut room = ReadBuf::new(room);
-        match Pin::new(&mut self.stream).poll_read(cx, &mut room) {
+        match Pin::new(&mut self.stream).poll_read(cx, room) {
             Poll::Pending => {
                 *self.aborted.reader.lock() = Some(cx.waker().clone());
                 // The writer may have aborted before the waker was stored.
@@ -53,7 +52,7 @@ impl OverReader {
                 }
                 Poll::Pending
             }
-            Poll::Ready(result) => Poll::Ready(result.map(|()| room.filled().len()).map_err(LinkError::from)),
+            Poll::Ready(result) => Poll::Ready(result.map_err(LinkError::from)),
         }
     }
 }

@@ -327,14 +327,12 @@ impl QuicReader {
         &self.open.connection
     }
 
-    /// Reads all available bytes that fit. Returns 0 at the end of the stream.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
-        let mut room = ReadBuf::new(room);
-        self.stream.poll_read_buf(cx, &mut room).map(|read| match read {
-            Ok(()) => Ok(room.filled().len()),
-            Err(ReadError::Reset(_)) => Err(LinkError::Closed("the peer gave the link up".to_owned())),
-            Err(ReadError::ConnectionLost(error)) => Err(error_of(error)),
-            Err(other) => Err(LinkError::Transport(other.to_string())),
+    /// Reads all available bytes that fit. Reads nothing at the end of the stream.
+    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
+        self.stream.poll_read_buf(cx, room).map_err(|error| match error {
+            ReadError::Reset(_) => LinkError::Closed("the peer gave the link up".to_owned()),
+            ReadError::ConnectionLost(error) => error_of(error),
+            other => LinkError::Transport(other.to_string()),
         })
     }
 }

@@ -1,10 +1,14 @@
 use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use sinew_wire::{DecodeError, Frame, FrameHeader, FrameLimits, HEADER_LEN};
+use sinew_wire::{Frame, FrameLimits};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
+use crate::frame_buffer::{FrameBuffer, Room};
 use crate::over::OverReader;
 use crate::probe::Probe;
 use crate::quic::{self, QuicReader};
@@ -25,8 +29,8 @@ pub enum Fill {
 
 /// The receiving half of a link.
 ///
-/// Frames are borrowed from one buffer. It starts empty and grows under load to [`LinkConfig::read_buffer`], or to the
-/// size of one frame if that is larger. [`LinkReader::shrink`] frees it.
+/// Frames are borrowed from one buffer. It starts empty and grows under load to [`LinkConfig::read_buffer`], and
+/// [`LinkReader::shrink`] frees it. A frame of more than half that size is read into an allocation of its own.
 #[derive(Debug)]
 pub struct LinkReader {
     stream: ReadStream,
@@ -50,7 +54,7 @@ impl ReadStream {
         if let Self::Quic(stream) = self { Some(stream.connection()) } else { None }
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
+    fn poll_transport(&mut self, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
         match self {
             Self::Quic(stream) => stream.poll_read(cx, room),
             Self::Tls(stream) => stream.poll_read(cx, room),
@@ -68,7 +72,8 @@ impl ReadStream {
     ) -> Poll<(usize, Option<Result<Fill, LinkError>>)> {
         let mut count = 0;
         while let Some(left) = room.get_mut(count..).filter(|left| !left.is_empty()) {
-            match self.poll_read(cx, left) {
+            let mut left = ReadBuf::new(left);
+            match self.poll_transport(cx, &mut left).map_ok(|()| left.filled().len()) {
                 Poll::Ready(Ok(0)) => return Poll::Ready((count, Some(Ok(Fill::End)))),
                 Poll::Ready(Ok(read)) => count += read,
                 Poll::Ready(Err(error)) => return Poll::Ready((count, Some(Err(error)))),
@@ -77,6 +82,13 @@ impl ReadStream {
             }
         }
         Poll::Ready((count, None))
+    }
+}
+
+/// For [`AsyncReadExt::read_buf`], which is the safe way to read into memory without clearing it first.
+impl AsyncRead for ReadStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.poll_transport(cx, room).map_err(io::Error::other)
     }
 }
 
@@ -108,8 +120,14 @@ impl LinkReader {
                 Some(Err(error)) => return Err(error),
                 None => {}
             }
-            let (stream, room) = (&mut self.stream, self.buffer.room());
-            let (count, ending) = poll_fn(|cx| stream.poll_read_all(cx, room)).await;
+            let stream = &mut self.stream;
+            let (count, ending) = match self.buffer.room() {
+                Room::Shared(room) => poll_fn(|cx| stream.poll_read_all(cx, room)).await,
+                Room::Own(mut room) => match stream.read_buf(&mut room).await {
+                    Ok(count) => (count, (count == 0).then_some(Ok(Fill::End))),
+                    Err(error) => (0, Some(Err(error.downcast().unwrap_or_else(LinkError::from)))),
+                },
+            };
             self.buffer.filled(count);
             self.counts.read(count);
             self.ending = ending;
@@ -157,191 +175,5 @@ impl LinkReader {
     /// Frees the buffer if it is empty. Call it periodically: it keeps idle links small and costs busy ones little.
     pub fn shrink(&mut self) {
         self.buffer.shrink();
-    }
-}
-
-/// Initial buffer size: enough for control frames, and small enough for ten thousand idle clients.
-const INITIAL_SIZE: usize = 4 << 10;
-
-/// A reusable, contiguous buffer of received bytes that have not been returned as frames yet.
-///
-/// It grows only when received bytes fill it, never because a header announces a large frame. Under load it grows to
-/// `ceiling`, and beyond that only to hold a single frame.
-#[derive(Debug)]
-struct FrameBuffer {
-    bytes: Vec<u8>,
-    start: usize,
-    end: usize,
-    ceiling: usize,
-    limits: FrameLimits,
-    /// The last read filled the buffer, so more data was probably available.
-    was_full: bool,
-}
-
-impl FrameBuffer {
-    fn new(ceiling: usize, limits: FrameLimits) -> Self {
-        Self { bytes: Vec::new(), start: 0, end: 0, ceiling: ceiling.max(INITIAL_SIZE), limits, was_full: false }
-    }
-
-    /// Number of buffered bytes.
-    const fn len(&self) -> usize {
-        self.end - self.start
-    }
-
-    /// The header and total length of the first frame, if its header has arrived.
-    fn front(&self) -> Result<Option<(FrameHeader, usize)>, DecodeError> {
-        let Some(header) = self.bytes[self.start..self.end].first_chunk::<HEADER_LEN>() else { return Ok(None) };
-        let header = FrameHeader::decode(*header, &self.limits)?;
-        Ok(Some((header, HEADER_LEN + header.len)))
-    }
-
-    fn has_frame(&self) -> Result<bool, DecodeError> {
-        Ok(self.front()?.is_some_and(|(_, whole)| whole <= self.len()))
-    }
-
-    /// Takes the first frame, if it is complete.
-    fn next_frame(&mut self) -> Result<Option<Frame<'_>>, DecodeError> {
-        let Some((header, whole)) = self.front()? else { return Ok(None) };
-        if whole > self.len() {
-            return Ok(None);
-        }
-        let body = self.start + HEADER_LEN;
-        self.start += whole;
-        Ok(Some(Frame { kind: header.kind, body: &self.bytes[body..self.start] }))
-    }
-
-    /// Free space to read into, never empty. Call it only when no complete frame is buffered.
-    fn room(&mut self) -> &mut [u8] {
-        if self.start > 0 {
-            // Move the incomplete frame to the front.
-            self.bytes.copy_within(self.start..self.end, 0);
-            self.end -= self.start;
-            self.start = 0;
-        }
-        let size = self.bytes.len();
-        if size == 0 {
-            self.bytes.resize(INITIAL_SIZE, 0);
-        } else if self.end == size {
-            let frame = self.front().ok().flatten().map_or(usize::MAX, |(_, whole)| whole);
-            self.bytes.resize((size * 2).min(frame.max(self.ceiling)), 0);
-        } else if self.was_full && size < self.ceiling {
-            self.bytes.resize((size * 2).min(self.ceiling), 0);
-        }
-        &mut self.bytes[self.end..]
-    }
-
-    /// Records that `count` bytes were read into [`Self::room`].
-    fn filled(&mut self, count: usize) {
-        self.end += count;
-        debug_assert!(self.end <= self.bytes.len(), "a read stays within the buffer");
-        self.was_full = self.end == self.bytes.len();
-    }
-
-    /// Frees the memory if the buffer is empty.
-    fn shrink(&mut self) {
-        if self.len() == 0 {
-            self.bytes = Vec::new();
-            (self.start, self.end) = (0, 0);
-        }
-        self.was_full = false;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::BytesMut;
-    use proptest::prelude::*;
-    use sinew_wire::FrameKind;
-
-    use super::*;
-
-    fn buffer() -> FrameBuffer {
-        FrameBuffer::new(32 << 10, FrameLimits::default())
-    }
-
-    fn encode(bodies: &[Vec<u8>]) -> Vec<u8> {
-        let mut bytes = BytesMut::new();
-        for body in bodies {
-            FrameHeader { kind: FrameKind::Publish, len: body.len() }.encode(&mut bytes);
-            bytes.extend_from_slice(body);
-        }
-        bytes.to_vec()
-    }
-
-    /// Feeds `bytes` to the buffer in reads whose sizes cycle through `reads`.
-    fn read(buffer: &mut FrameBuffer, mut bytes: &[u8], reads: &[usize], shrink: bool) -> Vec<Vec<u8>> {
-        let mut frames = Vec::new();
-        for size in reads.iter().cycle() {
-            let room = buffer.room();
-            assert!(!room.is_empty());
-            let count = room.len().min(*size).min(bytes.len());
-            room[..count].copy_from_slice(&bytes[..count]);
-            buffer.filled(count);
-            bytes = &bytes[count..];
-            while let Some(frame) = buffer.next_frame().unwrap() {
-                frames.push(frame.body.to_vec());
-            }
-            if shrink {
-                buffer.shrink();
-            }
-            if bytes.is_empty() {
-                break;
-            }
-        }
-        frames
-    }
-
-    proptest! {
-        #[test]
-        fn any_split_gives_the_same_frames(
-            bodies in prop::collection::vec(
-                prop_oneof![4 => prop::collection::vec(any::<u8>(), 0..60), 1 => prop::collection::vec(any::<u8>(), 0..9000)],
-                1..40,
-            ),
-            reads in prop::collection::vec(1usize..20_000, 1..20),
-            shrink: bool,
-        ) {
-            let bytes = encode(&bodies);
-            prop_assert_eq!(read(&mut buffer(), &bytes, &reads, shrink), bodies);
-        }
-
-        #[test]
-        fn arbitrary_bytes_cause_no_panic_or_growth(bytes in prop::collection::vec(any::<u8>(), 0..3000)) {
-            let mut buffer = buffer();
-            buffer.room()[..bytes.len()].copy_from_slice(&bytes);
-            buffer.filled(bytes.len());
-            while let Ok(Some(_)) = buffer.next_frame() {}
-            prop_assert_eq!(buffer.bytes.len(), INITIAL_SIZE);
-        }
-    }
-
-    #[test]
-    fn grows_with_the_bytes_and_not_with_the_header() {
-        let mut buffer = buffer();
-        let announced = encode(&[vec![0; 1 << 20]]);
-        for (sent, expected) in
-            [(5, INITIAL_SIZE), (INITIAL_SIZE, 2 * INITIAL_SIZE), (40_000, 64 << 10), (700_000, 1 << 20)]
-        {
-            while buffer.len() < sent {
-                let have = buffer.len();
-                let room = buffer.room();
-                let count = room.len().min(sent - have);
-                room[..count].copy_from_slice(&announced[have..have + count]);
-                buffer.filled(count);
-            }
-            buffer.room();
-            assert_eq!(buffer.bytes.len(), expected, "after {sent} bytes");
-        }
-    }
-
-    #[test]
-    fn grows_to_the_ceiling_under_load_and_shrinks_when_idle() {
-        let mut buffer = buffer();
-        let bytes = encode(&vec![vec![1; 95]; 10_000]);
-        assert_eq!(read(&mut buffer, &bytes, &[usize::MAX], false).len(), 10_000);
-        assert_eq!(buffer.bytes.len(), 32 << 10);
-        buffer.shrink();
-        assert_eq!(buffer.bytes.capacity(), 0);
-        assert_eq!(buffer.room().len(), INITIAL_SIZE);
     }
 }

@@ -2,7 +2,7 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
@@ -90,17 +90,14 @@ fn established(stream: TlsStream<TcpStream>, begun: Instant) -> Result<Establish
 }
 
 impl TlsReader {
-    /// Reads one or more TLS records. Returns 0 at the end of the stream.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
+    /// Reads one or more TLS records. Reads nothing at the end of the stream.
+    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
         poll_read(&self.stream, cx, room)
     }
 }
 
-fn poll_read(shared: &Shared, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
-    let mut stream = shared.lock();
-    let mut room = ReadBuf::new(room);
-    ready!(Pin::new(&mut *stream).poll_read(cx, &mut room)).map_err(error_of_io)?;
-    Poll::Ready(Ok(room.filled().len()))
+fn poll_read(shared: &Shared, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
+    Pin::new(&mut *shared.lock()).poll_read(cx, room).map_err(error_of_io)
 }
 
 impl TlsWriter {
@@ -117,7 +114,8 @@ impl TlsWriter {
         poll_fn(|cx| Pin::new(&mut *self.0.lock()).poll_shutdown(cx)).await.map_err(error_of_io)?;
         let mut discarded = vec![0; 4 << 10];
         while Arc::strong_count(&self.0) == 1 {
-            if !matches!(poll_fn(|cx| poll_read(&self.0, cx, &mut discarded)).await, Ok(1..)) {
+            let mut room = ReadBuf::new(&mut discarded);
+            if poll_fn(|cx| poll_read(&self.0, cx, &mut room)).await.is_err() || room.filled().is_empty() {
                 break;
             }
         }

@@ -5,7 +5,7 @@ use std::mem::MaybeUninit;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use socket2::SockRef;
@@ -105,10 +105,8 @@ pub(crate) fn split(stream: UnixStream) -> (UnixReader, UnixWriter) {
 
 impl UnixReader {
     /// Returns 0 at the end of the stream.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<Result<usize, LinkError>> {
-        let mut room = ReadBuf::new(room);
-        ready!(Pin::new(&mut self.0).poll_read(cx, &mut room))?;
-        Poll::Ready(Ok(room.filled().len()))
+    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
+        Pin::new(&mut self.0).poll_read(cx, room).map_err(LinkError::from)
     }
 }
 

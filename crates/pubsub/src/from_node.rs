@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use hashbrown::HashSet;
 use lru::LruCache;
 use sinew_core::Interval;
@@ -129,7 +130,7 @@ impl Inbound {
     ///
     /// An error is the peer's fault and ends the link. The frame still counts as received, or the peer would resend it
     /// on the next link.
-    pub fn forward(&mut self, header: ForwardHeader<'_>, entries: &[u8], now: Instant) -> Result<(), Refusal> {
+    pub fn forward(&mut self, header: ForwardHeader<'_>, entries: Bytes, now: Instant) -> Result<(), Refusal> {
         self.count(header.entries_len.into(), now);
         if header.ack != 0 {
             self.remote.check_controls()?;
@@ -142,7 +143,7 @@ impl Inbound {
             }
             if let Some(source) = Source::of_topic(header.topic) {
                 self.searched = true;
-                return self.hub.merge_copies(entries, source, now);
+                return self.hub.merge_copies(&entries, source, now);
             }
         }
         let origin = Origin { peer: header.publisher, instance: header.instance };

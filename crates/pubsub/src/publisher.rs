@@ -192,7 +192,7 @@ impl Publisher {
     /// # Errors
     ///
     /// A message or the frame exceeds its limit, or the body contradicts the header. Both are the sender's fault.
-    pub fn read(&self, topic: Topic, block: Block<'_>, limits: &RunLimits, now: Instant) -> Result<Run, Refusal> {
+    pub fn read(&self, topic: Topic, block: Block, limits: &RunLimits, now: Instant) -> Result<Run, Refusal> {
         block.into_run(topic, &self.origin, limits, &self.hub.shared.budget, now)
     }
 

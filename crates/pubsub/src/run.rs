@@ -97,10 +97,10 @@ impl Run {
 }
 
 /// The unchecked body of a frame, with the header fields that describe it.
-#[derive(Debug, Clone, Copy)]
-pub struct Block<'a> {
-    /// The entries, packed or not.
-    pub bytes: &'a [u8],
+#[derive(Debug, Clone)]
+pub struct Block {
+    /// The entries, packed or not. Only their length is charged, so they must not pin a much larger allocation.
+    pub bytes: Bytes,
     /// Whether they are packed by lz4.
     pub packed: bool,
     /// Bytes of the entries, unpacked.
@@ -113,8 +113,8 @@ pub struct Block<'a> {
     pub ttl_ms: u32,
 }
 
-impl Block<'_> {
-    /// Validates the block and copies it once, into an allocation of exactly its size.
+impl Block {
+    /// Unpacks and validates the block.
     pub(crate) fn into_run(
         self,
         topic: Topic,
@@ -124,10 +124,10 @@ impl Block<'_> {
         now: Instant,
     ) -> Result<Run, Refusal> {
         let (entries, packed) = if self.packed {
-            let entries = pack::unpack(self.bytes, self.entries_len, &limits.frame)?;
-            (Bytes::from(entries), Some(Bytes::copy_from_slice(self.bytes)))
+            let entries = pack::unpack(&self.bytes, self.entries_len, &limits.frame)?;
+            (Bytes::from(entries), Some(self.bytes))
         } else {
-            (Bytes::copy_from_slice(self.bytes), None)
+            (self.bytes, None)
         };
         let summary = entry::validate(&entries, &limits.entry)?;
         if summary.messages != self.messages as usize {

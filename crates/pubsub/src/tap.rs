@@ -123,9 +123,9 @@ impl Announcer {
         let mut entries = BytesMut::with_capacity(entry.encoded_len());
         entry.encode(&mut entries);
         let block = Block {
-            bytes: &entries,
-            packed: false,
             entries_len: u32::try_from(entries.len()).unwrap_or(u32::MAX),
+            bytes: entries.freeze(),
+            packed: false,
             messages: 1,
             first_seq: self.next_seq,
             ttl_ms: 0,

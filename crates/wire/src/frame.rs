@@ -1,4 +1,4 @@
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 
 use crate::{Control, DecodeError, MAX_CONTROL, codec};
@@ -68,6 +68,20 @@ pub struct Frame<'a> {
     pub kind: FrameKind,
     /// The body.
     pub body: &'a [u8],
+    /// The allocation that holds the body, if this frame has one to itself.
+    pub allocation: Option<&'a Bytes>,
+}
+
+impl Frame<'_> {
+    /// Makes a part of the body outlive the frame. It is copied, unless it is nearly all of the frame's allocation:
+    /// queues count a part's length, so it must not pin much more.
+    #[inline]
+    pub fn keep(&self, part: &[u8]) -> Bytes {
+        match self.allocation {
+            Some(whole) if part.len() >= whole.len() - whole.len() / 8 => whole.slice_ref(part),
+            _ => Bytes::copy_from_slice(part),
+        }
+    }
 }
 
 /// Appends a whole control frame to `out`.

@@ -110,7 +110,7 @@ fn exercise_channel(bytes: &[u8]) {
     let _ = serde_json::from_slice::<Result<Vec<NodeReport>, AccessError>>(bytes);
     let mut assembler = Assembler::default();
     for body in bytes.split(|byte| *byte == b'\n') {
-        let Ok(message) = assembler.push(Frame { kind: FrameKind::Mesh, body }, 16) else { break };
+        let Ok(message) = assembler.push(Frame { kind: FrameKind::Mesh, body, allocation: None }, 16) else { break };
         assert!(message.is_none_or(|message| message.len() <= 16));
     }
 }

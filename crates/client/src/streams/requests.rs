@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_wire::DecodeError;
+use sinew_wire::{DecodeError, Frame};
 use sinew_wire::stream::{self, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
@@ -22,9 +22,9 @@ const TICK: Duration = Duration::from_millis(10);
 pub(super) type Answer = Result<(Response, Bytes), StreamError>;
 
 impl Shared {
-    pub(crate) fn on_stream_frame(&self, body: &[u8]) -> Result<(), DecodeError> {
-        let (id, response, entries) = stream::decode(body)?;
-        let entries = Bytes::copy_from_slice(entries);
+    pub(crate) fn on_stream_frame(&self, frame: Frame<'_>) -> Result<(), DecodeError> {
+        let (id, response, entries) = stream::decode(frame.body)?;
+        let entries = frame.keep(entries);
         self.with(|state| state.streams.on_response(id, response, entries));
         Ok(())
     }

@@ -216,14 +216,15 @@ impl Session {
         Ok(())
     }
 
-    fn publish(&mut self, body: &[u8], now: Instant) -> Result<(), Refusal> {
-        let (header, bytes) = PublishHeader::decode(body)?;
+    fn publish(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), Refusal> {
+        let (header, entries) = PublishHeader::decode(frame.body)?;
         let PublishHeader { flags, topic, entries_len, messages, first_seq, ttl_ms, deadline_ms } = header;
         let topic = self.publisher.topic(topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
         if sinew_topic::is_read_only(topic.as_str()) {
             return Err(Refusal::Reserved);
         }
-        let block = Block { bytes, packed: flags.contains(Flags::PACKED), entries_len, messages, first_seq, ttl_ms };
+        let (bytes, packed) = (frame.keep(entries), flags.contains(Flags::PACKED));
+        let block = Block { bytes, packed, entries_len, messages, first_seq, ttl_ms };
         let run = self.publisher.read(topic, block, &self.context.run_limits, now)?;
         let config = &self.context.config;
         if self.credit.receive(run.entries.len() as u64).is_err() {
@@ -413,7 +414,7 @@ impl Handler for Session {
     fn frame(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), End> {
         self.context.metrics.bytes_in.inc_by((HEADER_LEN + frame.body.len()) as u64);
         match frame.kind {
-            FrameKind::Publish => Ok(self.publish(frame.body, now)?),
+            FrameKind::Publish => Ok(self.publish(frame, now)?),
             FrameKind::Control => self.control(Control::decode(frame.body)?, now),
             FrameKind::Call => Ok(self.endpoint.frame(frame.body, now)?),
             FrameKind::Stream => self.stream_frame(frame.body, now),

@@ -347,7 +347,7 @@ impl Handler for Session<'_> {
                 self.member.activity.touch(now);
                 // Neither node counts messages on reserved topics.
                 let messages = if sinew_topic::is_reserved(header.topic) { 0 } else { u64::from(header.messages) };
-                self.inbound.forward(header, entries, now)?;
+                self.inbound.forward(header, frame.keep(entries), now)?;
                 self.batch_messages += messages;
             }
             FrameKind::Mesh => self.inbound.control(MeshControl::decode(frame.body)?, now)?,

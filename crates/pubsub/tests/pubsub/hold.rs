@@ -351,21 +351,21 @@ async fn what_is_wrong_with_a_frame_is_refused_once() {
     Entry { id: b"", headers: b"", payload: b"!" }.encode(&mut block);
     let inbound = mesh.inbound(1, 0);
     let before = inbound.received();
-    assert!(matches!(inbound.forward(header("a..b"), &block, now), Err(Refusal::InvalidName(_))));
-    assert!(matches!(inbound.forward(header("a"), &block[..8], now), Err(Refusal::Protocol(_))));
+    assert!(matches!(inbound.forward(header("a..b"), block.to_vec().into(), now), Err(Refusal::InvalidName(_))));
+    assert!(matches!(inbound.forward(header("a"), block[..8].to_vec().into(), now), Err(Refusal::Protocol(_))));
     let two = ForwardHeader { messages: 2, ..header("a") };
-    assert!(matches!(inbound.forward(two, &block, now), Err(Refusal::Protocol(_))));
+    assert!(matches!(inbound.forward(two, block.to_vec().into(), now), Err(Refusal::Protocol(_))));
     let packed = ForwardHeader { flags: Flags::DIRECT.with(Flags::PACKED), entries_len: u32::MAX, ..header("a") };
-    assert!(matches!(inbound.forward(packed, &block, now), Err(Refusal::Limit { .. })));
+    assert!(matches!(inbound.forward(packed, block.to_vec().into(), now), Err(Refusal::Limit { .. })));
     assert_eq!(inbound.received(), before + 4, "or the same would come again on the next link");
-    assert!(inbound.forward(header("a"), &block, now).is_ok());
+    assert!(inbound.forward(header("a"), block.to_vec().into(), now).is_ok());
     assert_eq!(inbound.received(), before + 5);
     assert_eq!(there.payloads(1), ["!"]);
     // A group that was never here.
     let inbound = mesh.inbound(1, 0);
     let groups = GroupList::new(["nobody"]).expect("a name");
     let for_group = ForwardHeader { flags: Flags::default(), groups: groups.as_groups(), ..header("a") };
-    assert!(inbound.forward(for_group, &block, now).is_ok());
+    assert!(inbound.forward(for_group, block.to_vec().into(), now).is_ok());
     assert!(there.read().is_empty());
 }
 

@@ -220,7 +220,7 @@ impl Mesh {
             match transit.pop_front() {
                 Some((FrameKind::Forward, body)) => {
                     let (header, entries) = ForwardHeader::decode(&body).expect("valid");
-                    inbound.forward(header, entries, now)?;
+                    inbound.forward(header, entries.to_vec().into(), now)?;
                 }
                 Some((FrameKind::Mesh, body)) => inbound.control(MeshControl::decode(&body).expect("valid"), now)?,
                 other => panic!("{other:?}"),
