@@ -368,6 +368,9 @@ impl Features {
     /// Reads a count of 0 in [`Control::Lagged`] or [`crate::MeshControl::MissedBy`] as a gap of unknown size.
     pub const UNCOUNTED_GAPS: Self = Self(1 << 14);
 
+    /// Supports [`crate::stream::Request::FetchPages`].
+    pub const STREAM_PAGES: Self = Self(1 << 15);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
@@ -398,6 +401,7 @@ impl Features {
         .with(Self::STREAM_TOPICS)
         .with(Self::STREAM_RULES)
         .with(Self::STREAM_COPIES)
+        .with(Self::STREAM_PAGES)
         .with(Self::UNCOUNTED_GAPS)
         .with(Self::LARGE_HEADERS)
         .with(Self::LARGE_PAYLOADS)

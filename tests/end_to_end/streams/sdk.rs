@@ -59,6 +59,26 @@ async fn pipelined_messages_of_all_sizes_keep_their_order() -> Result<()> {
 }
 
 #[tokio::test]
+async fn readers_of_many_pages_share_a_connection_and_get_each_message_once() -> Result<()> {
+    let (_node, client) = orders().await?;
+    let mut receipts = Vec::new();
+    for seq in 1..=1_000_usize {
+        let topic = if seq <= 900 { "orders.early" } else { "orders.late" };
+        receipts.push(client.message(topic).payload(vec![0; seq * 7_919 % 12_000]).send_durable().await?);
+    }
+    try_join_all(receipts).await?;
+    let readers = [("orders.>", 1_000), ("orders.early", 900)].repeat(8).into_iter().map(async |(filter, last)| {
+        let mut reader = client.stream("orders").filter(filter).read(Start::First).await?;
+        for seq in 1..=last {
+            assert_eq!(read(&mut reader).await?.seq(), seq);
+        }
+        assert!(matches!(soon("the end", reader.next()).await??, ReadEvent::CaughtUp));
+        anyhow::Ok(())
+    });
+    try_join_all(readers).await.map(drop)
+}
+
+#[tokio::test]
 async fn a_full_stream_refuses_or_reports_the_gap() -> Result<()> {
     let (_node, client) = orders().await?;
     let mut config = StreamConfig::new("orders", ["orders.>"]);

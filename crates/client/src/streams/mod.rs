@@ -23,6 +23,7 @@ pub(crate) mod error;
 mod manage;
 mod message;
 mod objects;
+mod pages;
 mod publish;
 mod purge;
 mod queue;

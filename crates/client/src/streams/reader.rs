@@ -1,6 +1,7 @@
 //! Reads a stream in order.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
 use sinew_wire::stream::{Fetch, Request, Scope, Start, StreamInfo, Which};
@@ -8,12 +9,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
 use super::message::{StoredMessage, Unread};
+use super::pages::Pages;
 use super::requests::Answer;
 use super::staleness::next_change;
 use crate::client::Client;
 
 /// The sequence numbers in one request. They fit its head together with the longest filter.
 const SELECT_NUMBERS: usize = 2_048;
+
+/// A reader that goes through a page in this time asks for several at once. A slower application would only hold more
+/// memory, and on a slower link the pages would delay the client's other requests.
+const QUICK_PAGE: Duration = Duration::from_millis(500);
 
 /// What a [`Reader`] yields.
 #[derive(Debug, Clone)]
@@ -34,7 +40,7 @@ pub enum ReadEvent {
 
 /// Yields the stored messages of a stream and then the new ones, each once and in order, across reconnects.
 ///
-/// It holds at most two pages of 256 KiB. The rest stays on the node's disk, so a slow reader delays nobody.
+/// It holds at most five pages of 256 KiB. The rest stays on the node's disk, so a slow reader delays nobody.
 pub struct Reader {
     client: Client,
     /// The messages to yield before those of `fetch`, ascending.
@@ -42,7 +48,9 @@ pub struct Reader {
     fetch: Fetch,
     /// Whether a replica must answer within the client's timeout.
     finite: bool,
-    request: Option<AbortOnDropHandle<Answer>>,
+    request: Option<Requested>,
+    /// When it began the current page, unless that is the first one, which is small.
+    page_begun: Option<Instant>,
     missed: u64,
     unread: Unread,
     phase: Phase,
@@ -50,6 +58,21 @@ pub struct Reader {
     /// The value of `is_stale` that the application has last seen.
     reported_stale: bool,
     stale_changed: AbortOnDropHandle<()>,
+}
+
+enum Requested {
+    Page(AbortOnDropHandle<Answer>),
+    Pages(Pages),
+}
+
+impl Requested {
+    /// `None` if the next page has to be requested anew. Cancel safe.
+    async fn answer(&mut self, client: &Client) -> Option<Answer> {
+        match self {
+            Self::Page(task) => Some(task.await.unwrap_or(Err(StreamError::Closed))),
+            Self::Pages(pages) => pages.next(client.shared()).await.map(Ok),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,11 +138,14 @@ impl Reader {
             fetch,
             finite,
             request: None,
+            page_begun: None,
             missed: 0,
             unread: Unread::default(),
             phase: Phase::Replaying,
         };
-        reader.accept(first)?;
+        if reader.accept(first)? {
+            reader.request();
+        }
         Ok(reader)
     }
 
@@ -147,6 +173,7 @@ impl Reader {
     /// Waits for the next page, or until `is_stale` changes.
     async fn wait(&mut self) -> Result<(), StreamError> {
         self.request();
+        let answer = OptionFuture::from(self.request.as_mut().map(|request| request.answer(&self.client)));
         tokio::select! {
             biased;
             ended = &mut self.stale_changed => {
@@ -154,10 +181,11 @@ impl Reader {
                 self.stale_changed = next_change(self.client.shared(), &self.fetch.stream, self.is_stale);
                 ended.map_err(|_| StreamError::Closed)
             }
-            Some(answer) = OptionFuture::from(self.request.as_mut()) => {
-                self.request = None;
-                self.accept(answer.unwrap_or(Err(StreamError::Closed)))?;
-                if self.request.is_some() {
+            Some(answer) = answer => {
+                let request = self.request.take();
+                let Some(answer) = answer else { return Ok(()) };
+                if self.accept(answer)? {
+                    self.read_ahead(request);
                     // Lets the next request go out before the application processes this page.
                     tokio::task::yield_now().await;
                 }
@@ -172,19 +200,32 @@ impl Reader {
     }
 
     fn request(&mut self) {
-        self.request
-            .get_or_insert_with(|| self.client.shared().poll(next_request(&self.selected, &self.fetch), self.finite));
+        self.request.get_or_insert_with(|| {
+            Requested::Page(self.client.shared().poll(next_request(&self.selected, &self.fetch), self.finite))
+        });
     }
 
-    fn accept(&mut self, answer: Answer) -> Result<(), StreamError> {
+    /// Makes sure that the next page is on its way. `previous` has brought the current one.
+    fn read_ahead(&mut self, previous: Option<Requested>) {
+        let is_quick = self.page_begun.replace(Instant::now()).is_some_and(|begun| begun.elapsed() < QUICK_PAGE);
+        self.request = match previous {
+            Some(Requested::Pages(pages)) if !pages.are_taken() => Some(pages),
+            _ if is_quick && self.selected.is_empty() => Pages::request(self.client.shared(), &self.fetch),
+            _ => None,
+        }
+        .map(Requested::Pages);
+        self.request();
+    }
+
+    /// Returns whether more messages may be stored.
+    fn accept(&mut self, answer: Answer) -> Result<bool, StreamError> {
         let (unread, page) = Unread::decode(answer?)?;
         (self.unread, self.missed) = (unread, page.missed);
         if !self.selected.is_empty() {
             let done =
                 if page.at_end { self.selected.len() } else { self.selected.partition_point(|seq| *seq < page.next) };
             self.selected.drain(..done.min(SELECT_NUMBERS));
-            self.request();
-            return Ok(());
+            return Ok(true);
         }
         self.fetch.from = page.next;
         // The replica that answers may be behind the one that reported `live_after`.
@@ -193,10 +234,7 @@ impl Reader {
             self.phase = Phase::LastPage;
         }
         self.fetch.wait = is_behind || self.phase != Phase::Replaying;
-        if !page.at_end {
-            self.request();
-        }
-        Ok(())
+        Ok(!page.at_end)
     }
 }
 

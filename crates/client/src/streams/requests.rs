@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_wire::{DecodeError, Frame};
 use sinew_wire::stream::{self, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
+use sinew_wire::{DecodeError, Frame};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
 use super::receipt::Receipt;
+use super::table::OpenRead;
 use super::writes::{NO_ANSWER, NOT_CONNECTED, Writes, backoff};
 use crate::clock::{deadline_in, wait_for};
 use crate::state::{LinkPhase, Shared, State};
@@ -68,8 +69,17 @@ impl Shared {
     }
 
     pub(super) async fn ask_once(&self, request: &Request, entries: &[u8]) -> Answer {
-        check_size(request)?;
         let (sender, response) = oneshot::channel();
+        self.send_read(request, entries, OpenRead::Single(sender))?;
+        match response.await {
+            Ok((Response::Rejected(rejection) | Response::NotExecuted(rejection), _)) => Err(rejection.into()),
+            Ok(answer) => Ok(answer),
+            Err(_disconnected) => Ok((Response::Interrupted, Bytes::new())),
+        }
+    }
+
+    pub(super) fn send_read(&self, request: &Request, entries: &[u8], read: OpenRead) -> Result<(), StreamError> {
+        check_size(request)?;
         self.with(|state| {
             state.check_streams()?;
             if state.phase != LinkPhase::Up {
@@ -79,15 +89,10 @@ impl Shared {
                 return Err(Rejection::lacks("the node", request.needs()).into());
             }
             state.streams.last_read += 1;
-            state.streams.reads.insert(state.streams.last_read, sender);
+            state.streams.reads.insert(state.streams.last_read, read);
             state.batch.frames(|out| stream::encode_frame(state.streams.last_read, request, entries, out));
             Ok(())
-        })?;
-        match response.await {
-            Ok((Response::Rejected(rejection) | Response::NotExecuted(rejection), _)) => Err(rejection.into()),
-            Ok(answer) => Ok(answer),
-            Err(_disconnected) => Ok((Response::Interrupted, Bytes::new())),
-        }
+        })
     }
 
     /// Executes a write that carries no message.

@@ -9,6 +9,7 @@ use sinew_wire::Features;
 use sinew_wire::stream::{Rejection, Response};
 use tokio::sync::{Notify, oneshot};
 
+use super::pages::PageSender;
 use super::writes::{WRITE_ID, Writes};
 
 /// Lets tasks wait for writes to end, without the client's lock.
@@ -17,6 +18,13 @@ pub(super) struct WriteSignals {
     pub(super) ended: Notify,
     /// Orders the publishers that wait for room.
     pub(super) turn: tokio::sync::Mutex<()>,
+}
+
+/// Where the responses to a read go.
+#[derive(Debug)]
+pub(super) enum OpenRead {
+    Single(oneshot::Sender<(Response, Bytes)>),
+    Pages(PageSender),
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +39,7 @@ pub(crate) struct StreamTable {
     pub(super) signals: Arc<WriteSignals>,
     /// A task runs the timers of the writes.
     pub(super) ticking: bool,
-    pub(super) reads: HashMap<u64, oneshot::Sender<(Response, Bytes)>>,
+    pub(super) reads: HashMap<u64, OpenRead>,
     pub(super) last_read: u64,
     /// The number of workers. A node redelivers their messages when the link ends.
     pub(super) workers: usize,
@@ -94,8 +102,14 @@ impl StreamTable {
             self.writes.on_response(id & !WRITE_ID, response, Instant::now());
             self.update_due();
             self.signals.ended.notify_waiters();
-        } else if let Some(read) = self.reads.remove(&id) {
-            let _cancelled = read.send((response, entries));
+            return;
+        }
+        match self.reads.remove(&id) {
+            Some(OpenRead::Single(read)) => _ = read.send((response, entries)),
+            Some(OpenRead::Pages(pages)) => {
+                self.reads.extend(pages.send(response, entries).map(|pages| (id, OpenRead::Pages(pages))));
+            }
+            None => {}
         }
     }
 }

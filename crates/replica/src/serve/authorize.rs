@@ -22,7 +22,7 @@ fn denied(Denied(reason): Denied) -> Rejection {
 pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Rejection> {
     match request {
         Request::Write(_, operation) => check_operation(permit, operation),
-        Request::Fetch(fetch) => check_patterns(permit, &fetch.topics, false),
+        Request::Fetch(fetch) | Request::FetchPages(fetch, _) => check_patterns(permit, &fetch.topics, false),
         Request::Select(scope, _) | Request::Topics(scope, _) => check_patterns(permit, &scope.topics, false),
         Request::Scan(scan) => check_patterns(permit, &scan.scope.topics, false),
         Request::Pull(pull) => check_consumer(permit, &pull.consumer),

@@ -19,6 +19,10 @@ const SOFT_BYTES: usize = 4 << 20;
 /// Above this the connection is closed, because the client sends requests without reading the responses.
 const MAX_BYTES: usize = 8 << 20;
 
+/// Above this, a reader gets only the first of the pages that it has asked for. So many readers on one connection do not
+/// reach [`SOFT_BYTES`] sooner than with one page each.
+const BACKLOG_BYTES: usize = 1 << 20;
+
 /// Responses up to this size are always queued.
 const SMALL_BYTES: usize = 4 << 10;
 
@@ -51,7 +55,16 @@ impl Outbox {
         self.send(id, &Response::unavailable("the node's queues are full"), Bytes::new());
     }
 
+    pub(super) fn has_backlog(&self) -> bool {
+        self.frames.0.lock().bytes > BACKLOG_BYTES
+    }
+
     pub(super) fn send(&self, id: u64, response: &Response, entries: Bytes) {
+        self.try_send(id, response, entries);
+    }
+
+    /// Returns `false` if the response was discarded, and the client told so.
+    pub(super) fn try_send(&self, id: u64, response: &Response, entries: Bytes) -> bool {
         let prefix = frame_prefix(id, response, entries.len());
         let len = prefix.len() + entries.len();
         let (mut queue, mut memory) = (self.frames.0.lock(), None);
@@ -68,19 +81,20 @@ impl Outbox {
             memory = self.budget.try_reserve(len).filter(|_| queue.bytes < SOFT_BYTES.min(self.budget.free()));
             if memory.is_none() {
                 drop(queue);
-                return self.defer(id);
+                self.defer(id);
+                return false;
             }
         }
         if queue.bytes > MAX_BYTES {
-            return self
-                .outgoing
-                .close(Refusal::Limit { limit: Limit::ControlQueue, allowed: MAX_BYTES as u64 }, false);
+            self.outgoing.close(Refusal::Limit { limit: Limit::ControlQueue, allowed: MAX_BYTES as u64 }, false);
+            return false;
         }
         queue.bytes += len;
         queue.frames.push_back(([prefix, entries], memory));
         if queue.frames.len() == 1 {
             self.outgoing.schedule(Arc::<Frames>::clone(&self.frames));
         }
+        true
     }
 }
 

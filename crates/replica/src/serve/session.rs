@@ -51,6 +51,8 @@ pub(super) struct Context {
 struct Open {
     id: u64,
     request: Request,
+    /// How many pages may follow the one that `request` fetches.
+    further_pages: u8,
     entries: Bytes,
     summary: Option<Summary>,
     received: Instant,
@@ -130,10 +132,14 @@ impl StreamSession {
         if body.len() - entries.len() > MAX_REQUEST_HEAD {
             return Err(Refusal::Protocol("the head of a stream request is too large".to_owned()));
         }
+        let (request, further_pages) = match request {
+            Request::FetchPages(fetch, pages) => (Request::Fetch(fetch), pages.saturating_sub(1)),
+            other => (other, 0),
+        };
         let cost = body.len() + REQUEST_OVERHEAD;
         let queued = self.window.try_reserve(cost).zip(self.budget.try_reserve(cost)).is_some_and(|memory| {
             let entries = Bytes::copy_from_slice(entries);
-            let open = Open { id, request, entries, summary, received, generation: 0, _memory: memory };
+            let open = Open { id, request, further_pages, entries, summary, received, generation: 0, _memory: memory };
             self.events.try_send(Event::Request(Box::new(open))).is_ok()
         });
         if !queued {
@@ -251,7 +257,19 @@ impl Task {
             }
             Err(rejection) => rejection.into(),
         };
-        self.outbox.send(open.id, &answer.response, answer.entries);
+        let is_sent = self.outbox.try_send(open.id, &answer.response, answer.entries);
+        if let (Request::Fetch(fetch), Response::Page(page)) = (&mut open.request, &answer.response)
+            && is_sent
+            && !page.at_end
+            && open.further_pages > 0
+        {
+            if self.outbox.has_backlog() {
+                return self.outbox.send(open.id, &Response::Done, Bytes::new());
+            }
+            (fetch.from, fetch.wait) = (page.next, false);
+            open.further_pages -= 1;
+            return self.request(open);
+        }
         let Request::Write(_, operation) = &open.request else { return };
         self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
         match (operation, answer.response, open.summary) {

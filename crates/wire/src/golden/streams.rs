@@ -38,13 +38,12 @@ fn requests() {
         current_only: false,
         wait: true,
     };
+    let fetched = format!("{A} 0200000000000000 {ZERO} 01 0300000000000000 {ZERO} 0400000000000000 00 01");
     let write = Request::Write(Sequence { number: 2, previous: 0, oldest: 1 }, Operation::Remove(a()));
     for (request, golden) in [
         (write, format!("00000000 0200000000000000 {ZERO} 0100000000000000 03000000 {A}")),
-        (
-            Request::Fetch(fetch),
-            format!("01000000 {A} 0200000000000000 {ZERO} 01 0300000000000000 {ZERO} 0400000000000000 00 01"),
-        ),
+        (Request::Fetch(fetch.clone()), format!("01000000 {fetched}")),
+        (Request::FetchPages(fetch, 4), format!("0e000000 {fetched} 04")),
         (Request::Get { topic: a(), stale: true }, format!("03000000 {A} 01")),
         (Request::List(List { name: Some(a()), ..List::default() }), format!("04000000 01 {A} 00 {ZERO} 00")),
         (Request::Consumers { stream: a(), after: String::new() }, format!("05000000 {A} {ZERO}")),

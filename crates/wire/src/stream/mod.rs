@@ -4,8 +4,8 @@
 //! log u8 = 0 | id u64 | head_len u32 | head | entries
 //! ```
 //!
-//! The head is a [`Request`] or a [`Response`], encoded by [`codec`]. Each request gets one response with its id.
-//! Readers and workers poll, so an open request is their credit for one response.
+//! The head is a [`Request`] or a [`Response`], encoded by [`codec`]. A response has the id of its request.
+//! Readers and workers poll, so an open request is their credit for one response, or with [`Request::FetchPages`] a few.
 //!
 //! Most of these types are also stored in the log. Never change their fields, and add variants only at the end.
 

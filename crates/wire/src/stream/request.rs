@@ -70,6 +70,9 @@ pub enum Request {
     Scan(Scan),
     /// Lists the streams that are copied across the uplink, or describes the one that is named.
     Copies(List),
+    /// Reads up to this many consecutive pages, each in a response with the request's id. Only the first one may wait.
+    /// They end early with a page that is at the end, or with any other response.
+    FetchPages(Fetch, u8),
 }
 
 impl Request {
@@ -80,6 +83,7 @@ impl Request {
             Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
             Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
             Self::Copies(_) => Features::STREAM_COPIES,
+            Self::FetchPages(..) => Features::STREAM_PAGES,
             _ => Features::default(),
         }
     }
