@@ -5,8 +5,9 @@ use crate::Identity;
 async fn pass(writer: &mut QuicWriter, reader: &mut QuicReader) {
     writer.send(&mut [Bytes::from_static(b"ping")]).await.expect("is sent");
     let mut room = [0; 4];
-    let read = poll_fn(|cx| reader.poll_read(cx, &mut room)).await.expect("is read");
-    assert_eq!(&room[..read], b"ping");
+    let mut room = ReadBuf::new(&mut room);
+    poll_fn(|cx| reader.poll_read(cx, &mut room)).await.expect("is read");
+    assert_eq!(room.filled(), b"ping");
 }
 
 /// Both sides of a link. The client has written once, so that the listener sees the stream.
@@ -26,7 +27,7 @@ async fn link() -> (Established, Established) {
     };
     let (accepted, dialled) = tokio::join!(accepting, dialling);
     let (mut accepted, dialled) = (accepted.expect("is accepted"), dialled.expect("is dialled"));
-    poll_fn(|cx| accepted.1.poll_read(cx, &mut [0; 4])).await.expect("the first word");
+    poll_fn(|cx| accepted.1.poll_read(cx, &mut ReadBuf::new(&mut [0; 4]))).await.expect("the first word");
     (accepted, dialled)
 }
 
