@@ -3,15 +3,11 @@
 //! This is only a shortcut. After any trouble the reader asks for a single page, which retries and reports errors.
 
 use bytes::Bytes;
-use sinew_wire::stream::{Fetch, Request, Response};
+use sinew_wire::stream::Response;
 use tokio::sync::mpsc;
 
-use super::table::OpenRead;
-use crate::clock::deadline_in;
-use crate::state::Shared;
-
 /// The pages of one request.
-const PAGES: u8 = 4;
+pub(super) const PAGES: u8 = 4;
 
 /// The reader's end of a request.
 #[derive(Debug)]
@@ -27,23 +23,15 @@ pub(super) struct PageSender {
     left: u8,
 }
 
-fn channel() -> (PageSender, Pages) {
+pub(super) fn channel() -> (PageSender, Pages) {
     let (sender, receiver) = mpsc::channel(PAGES.into());
     (PageSender { responses: sender, left: PAGES }, Pages { responses: receiver, left: PAGES })
 }
 
 impl Pages {
-    /// `None` while disconnected, or if the node is too old.
-    pub(super) fn request(shared: &Shared, fetch: &Fetch) -> Option<Self> {
-        let (sender, pages) = channel();
-        shared.send_read(&Request::FetchPages(fetch.clone(), PAGES), &[], OpenRead::Pages(sender)).ok()?;
-        Some(pages)
-    }
-
     /// The next page, or `None` if no more will come. Cancel safe.
-    pub(super) async fn next(&mut self, shared: &Shared) -> Option<(Response, Bytes)> {
-        let deadline = deadline_in(shared.config.stream_timeout);
-        let page = shared.clock.timeout_at(deadline, self.responses.recv()).await.ok()??;
+    pub(super) async fn next(&mut self) -> Option<(Response, Bytes)> {
+        let page = self.responses.recv().await?;
         self.left -= 1;
         Some(page)
     }

@@ -13,6 +13,7 @@ use super::pages::Pages;
 use super::requests::Answer;
 use super::staleness::next_change;
 use crate::client::Client;
+use crate::clock::deadline_in;
 
 /// The sequence numbers in one request. They fit its head together with the longest filter.
 const SELECT_NUMBERS: usize = 2_048;
@@ -70,7 +71,10 @@ impl Requested {
     async fn answer(&mut self, client: &Client) -> Option<Answer> {
         match self {
             Self::Page(task) => Some(task.await.unwrap_or(Err(StreamError::Closed))),
-            Self::Pages(pages) => pages.next(client.shared()).await.map(Ok),
+            Self::Pages(pages) => {
+                let shared = client.shared();
+                shared.clock.timeout_at(deadline_in(shared.config.stream_timeout), pages.next()).await.ok()?.map(Ok)
+            }
         }
     }
 }
@@ -210,7 +214,7 @@ impl Reader {
         let is_quick = self.page_begun.replace(Instant::now()).is_some_and(|begun| begun.elapsed() < QUICK_PAGE);
         self.request = match previous {
             Some(Requested::Pages(pages)) if !pages.are_taken() => Some(pages),
-            _ if is_quick && self.selected.is_empty() => Pages::request(self.client.shared(), &self.fetch),
+            _ if is_quick && self.selected.is_empty() => self.client.shared().fetch_pages(&self.fetch),
             _ => None,
         }
         .map(Requested::Pages);

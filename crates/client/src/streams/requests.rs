@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_wire::stream::{self, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
+use sinew_wire::stream::{self, Fetch, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
 use sinew_wire::{DecodeError, Frame};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
+use super::pages::{self, PAGES, Pages};
 use super::receipt::Receipt;
 use super::table::OpenRead;
 use super::writes::{NO_ANSWER, NOT_CONNECTED, Writes, backoff};
@@ -78,7 +79,14 @@ impl Shared {
         }
     }
 
-    pub(super) fn send_read(&self, request: &Request, entries: &[u8], read: OpenRead) -> Result<(), StreamError> {
+    /// Requests several pages at once. `None` while disconnected, or if the node is too old.
+    pub(super) fn fetch_pages(&self, fetch: &Fetch) -> Option<Pages> {
+        let (sender, pages) = pages::channel();
+        self.send_read(&Request::FetchPages(fetch.clone(), PAGES), &[], OpenRead::Pages(sender)).ok()?;
+        Some(pages)
+    }
+
+    fn send_read(&self, request: &Request, entries: &[u8], read: OpenRead) -> Result<(), StreamError> {
         check_size(request)?;
         self.with(|state| {
             state.check_streams()?;
