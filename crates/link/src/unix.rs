@@ -21,6 +21,10 @@ use crate::{Address, BindError, LinkError};
 /// Slices per vectored write: the kernel's limit.
 const SLICES: usize = 1024;
 
+/// Unlike TCP, a Unix socket does not grow its buffer. With the default, 208 KiB on Linux and 8 KiB on macOS, the two
+/// ends wake each other several times for one large write. The kernel may grant less, and uses only what is unread.
+const SEND_BUFFER: usize = 512 << 10;
+
 #[derive(Debug)]
 pub(crate) struct UnixReader(pub(crate) OwnedReadHalf);
 
@@ -99,6 +103,8 @@ pub(crate) fn name_of_peer(stream: &UnixStream) -> String {
 }
 
 pub(crate) fn split(stream: UnixStream) -> (UnixReader, UnixWriter) {
+    // A failure costs only speed.
+    let _refused = SockRef::from(&stream).set_send_buffer_size(SEND_BUFFER);
     let (reader, writer) = stream.into_split();
     (UnixReader(reader), UnixWriter(writer))
 }
