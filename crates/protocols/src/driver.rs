@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::future::{poll_fn, ready};
 use std::io;
 use std::pin::pin;
+use std::sync::LazyLock;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -29,7 +30,7 @@ const MAX_OUTPUT: usize = 4 << 20;
 /// The task yields after a read of this size, so that subscribers run while the messages are still in the CPU cache.
 const YIELD_BYTES: usize = 16 << 10;
 
-/// Empty buffers are freed this long after they were first used.
+/// Empty buffers are freed at most this long after they were first used.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest sleep, when nothing has a deadline.
@@ -76,9 +77,10 @@ impl<C: Codec> Driver<'_, C> {
             }
             // Deadlines mostly move later. Letting the timer fire early is cheaper than resetting it each time.
             let deadlines = [self.codec.deadline(), self.session.deadline(), self.shrink_at];
-            let deadline = deadlines.into_iter().flatten().fold(now + MAX_SLEEP, Instant::min).into();
-            if deadline < timer.deadline() || timer.is_elapsed() {
-                timer.as_mut().reset(deadline);
+            let deadline = deadlines.into_iter().flatten().fold(now + MAX_SLEEP, Instant::min);
+            if deadline < timer.deadline().into_std() || timer.is_elapsed() {
+                let early = full_second(deadline);
+                timer.as_mut().reset(if early > now { early } else { deadline }.into());
             }
             let is_paused = self.codec.is_paused();
             let may_read = !is_paused && self.connection.output.len() < MAX_OUTPUT;
@@ -92,7 +94,7 @@ impl<C: Codec> Driver<'_, C> {
             };
             now = Instant::now();
             self.handle(event, now).await?;
-            if now >= deadline.into_std() {
+            if now >= deadline {
                 self.tick(now)?;
             }
         }
@@ -120,7 +122,7 @@ impl<C: Codec> Driver<'_, C> {
     }
 
     fn read(&mut self, now: Instant) -> Result<(), End> {
-        self.shrink_at.get_or_insert(now + SHRINK_AFTER);
+        self.shrink_later(now);
         let used = self.codec.read(&self.connection.input, self.session, &mut self.connection.output, now);
         self.session.flush(now);
         self.connection.input.advance(used.map_err(ended_by_codec)?);
@@ -164,7 +166,7 @@ impl<C: Codec> Driver<'_, C> {
             self.swap_output();
         }
         if self.connection.output.capacity() > 0 {
-            self.shrink_at.get_or_insert(now + SHRINK_AFTER);
+            self.shrink_later(now);
         }
         match written {
             Poll::Ready(Err(error)) => return Err(self.write_failed(error).await),
@@ -176,6 +178,10 @@ impl<C: Codec> Driver<'_, C> {
 
     fn swap_output(&mut self) {
         self.connection.output = SPARE_OUTPUT.replace(std::mem::take(&mut self.connection.output));
+    }
+
+    fn shrink_later(&mut self, now: Instant) {
+        self.shrink_at.get_or_insert_with(|| full_second(now + SHRINK_AFTER));
     }
 
     fn tick(&mut self, now: Instant) -> Result<(), End> {
@@ -234,6 +240,13 @@ fn poll_connection(connection: &mut Connection, room: usize, has_more: bool, cx:
     } else {
         Poll::Pending
     }
+}
+
+/// Rounds a time down, so that the timers of all connections fire together. Waking a sleeping thread costs far more
+/// than running a task.
+fn full_second(at: Instant) -> Instant {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    at - Duration::new(0, at.saturating_duration_since(*START).subsec_nanos())
 }
 
 fn ended_by_codec(reason: Refusal) -> End {
