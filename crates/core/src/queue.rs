@@ -48,13 +48,13 @@ pub struct Queue<B, K = ()> {
     /// A push has run out of room since the last pop.
     is_full: bool,
     /// Only under [`Policy::Latest`].
-    index: Option<Index<K>>,
+    index: Option<Box<Index<K>>>,
 }
 
 impl<B: Batch, K: Eq + Hash> Queue<B, K> {
     /// An empty queue. Allocates nothing until the first push.
     pub fn new(limits: Limits, policy: Policy) -> Self {
-        let index = (policy == Policy::Latest).then(Index::new);
+        let index = (policy == Policy::Latest).then(|| Box::new(Index::new()));
         Self { batches: VecDeque::new(), messages: 0, bytes: 0, limits, policy, is_full: false, index }
     }
 
@@ -110,7 +110,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
             return dropped(batch, DropReason::QueueFull);
         }
         let slot = |index: &Index<K>| index.slot(&key);
-        while let Some(slot) = self.index.as_ref().and_then(slot)
+        while let Some(slot) = self.index.as_deref().and_then(slot)
             && let Some(queued) = self.batches.get_mut(slot)
         {
             let bytes = self.bytes.saturating_sub(queued.bytes()).saturating_add(batch.bytes());
@@ -200,7 +200,7 @@ impl<B: Batch, K: Eq + Hash> Queue<B, K> {
 
     /// Bytes allocated for the queue's own tables, excluding the messages. An empty queue frees most of them.
     pub fn memory(&self) -> usize {
-        self.batches.capacity() * size_of::<B>() + self.index.as_ref().map_or(0, Index::memory)
+        self.batches.capacity() * size_of::<B>() + self.index.as_deref().map_or(0, Index::memory)
     }
 
     const fn room(&self) -> Limits {

@@ -64,11 +64,11 @@ pub struct MqttCodec {
     timeout: Duration,
     last_input: Instant,
     /// Why the node has ended a subscription. MQTT can report that only by ending the session.
-    lost_subscription: Option<Refusal>,
+    lost_subscription: Option<Box<Refusal>>,
     /// The topic of the last delivered message: `name` in Sinew's form, and `topic` in MQTT's form.
     name: String,
     topic: String,
-    fields: Fields,
+    fields: Option<Box<Fields>>,
 }
 
 impl MqttCodec {
@@ -94,7 +94,7 @@ impl MqttCodec {
             lost_subscription: None,
             name: String::new(),
             topic: String::new(),
-            fields: Fields::default(),
+            fields: None,
         }
     }
 
@@ -116,7 +116,7 @@ impl MqttCodec {
         self.inbound.reset(connect.version);
         self.outbound.go_online(&connect);
         self.subscriptions.is_bridge = connect.is_bridge;
-        self.fields = Fields::default();
+        self.fields = None;
         self.session_expiry = connect.session_expiry;
         self.will = connect.will.map(Box::new);
         (self.timeout, self.last_input) = (connect.keep_alive * 3 / 2, now);
@@ -266,15 +266,16 @@ impl MqttCodec {
         // Level acked corresponds to QoS 1, and level fire to QoS 0.
         let level = if run.confirm.is_some() { Qos::One } else { Qos::Zero };
         self.outbound.begin_run(run.confirm, run.count);
+        let fields = self.fields.get_or_insert_default();
         for (_, entry) in Entries::new(run.entries) {
-            self.fields.set(entry.headers, version);
+            fields.set(entry.headers, version);
             let message = Message {
                 topic: &self.topic,
-                qos: self.fields.qos.unwrap_or(level).min(matched.qos),
-                retain: run.retained || (self.fields.retain && matched.retain_as_published),
+                qos: fields.qos.unwrap_or(level).min(matched.qos),
+                retain: run.retained || (fields.retain && matched.retain_as_published),
                 expires: run.expires,
                 subscription_ids: &matched.ids,
-                properties: &self.fields.properties,
+                properties: &fields.properties,
                 payload: entry.payload,
             };
             self.outbound.send(&message, run.confirm, session, out, now);
@@ -313,7 +314,7 @@ impl Codec for MqttCodec {
             }
             Item::Ended { subscription, reason } if self.subscriptions.is_filter(subscription) => {
                 self.session_expiry = Duration::ZERO;
-                self.lost_subscription = Some(reason.clone());
+                self.lost_subscription = Some(Box::new(reason.clone()));
             }
             Item::Ended { .. } | Item::Barrier(_) | Item::Direct(_) => {}
         }
@@ -339,7 +340,8 @@ impl Codec for MqttCodec {
         if self.deadline().is_none_or(|at| now < at) {
             return Ok(());
         }
-        let refusal = self.lost_subscription.take().unwrap_or(Refusal::Idle(self.timeout.as_millis() as u64));
+        let refusal =
+            self.lost_subscription.take().map_or(Refusal::Idle(self.timeout.as_millis() as u64), |lost| *lost);
         self.close(&refusal, output);
         Err(refusal)
     }

@@ -61,7 +61,7 @@ pub(crate) struct Subscriptions {
     /// Counts the changes of `numbers`.
     pub(crate) changes: u64,
     matched: Matched,
-    paused: Option<Progress>,
+    paused: Option<Box<Progress>>,
     gives_reasons: bool,
     /// The client is a bridge, so its subscriptions get the options No Local and Retain As Published. MQTT 3.1.1
     /// cannot request them, and without No Local the bridge would loop messages.
@@ -109,7 +109,7 @@ impl Subscriptions {
         let implied = if self.is_bridge { NO_LOCAL | RETAIN_AS_PUBLISHED } else { 0 };
         while codes.is_empty() || !body.is_empty() {
             if *budget == 0 {
-                self.paused = Some(Progress { packet_id, id, before_packet, codes, left: body.0.len() });
+                self.paused = Some(Box::new(Progress { packet_id, id, before_packet, codes, left: body.0.len() }));
                 return Ok(());
             }
             *budget -= 1;
@@ -133,7 +133,7 @@ impl Subscriptions {
 
     fn progress(&mut self, mut body: Reader<'_>, version: Version) -> Result<Progress, Violation> {
         if let Some(paused) = self.paused.take() {
-            return Ok(paused);
+            return Ok(*paused);
         }
         let packet_id = body.packet_id()?;
         let id = Properties::read(&mut body, version, properties::OF_SUBSCRIBE)?.number(properties::SUBSCRIPTION_ID);

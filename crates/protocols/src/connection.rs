@@ -68,9 +68,26 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Box<dyn ByteStream>, remote: Remote, pending: Option<Queued>, metrics: Metrics) -> Self {
+    /// Boxed, because a task keeps room for each copy of a value that its async functions pass on.
+    pub(crate) fn new(
+        stream: Box<dyn ByteStream>,
+        remote: Remote,
+        pending: Option<Queued>,
+        metrics: Metrics,
+    ) -> Box<Self> {
         let (input, output, payload, input_memory) = Default::default();
-        Self { input, output, payload, input_memory, remote, stream, written: 0, read_size: MIN_READ, pending, metrics }
+        Box::new(Self {
+            input,
+            output,
+            payload,
+            input_memory,
+            remote,
+            stream,
+            written: 0,
+            read_size: MIN_READ,
+            pending,
+            metrics,
+        })
     }
 
     /// From here on `max_clients` bounds the connection.
@@ -107,7 +124,13 @@ impl Connection {
     pub(crate) fn poll_fill(&mut self, max_bytes: usize, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.input.reserve(self.read_size);
         let mut room = (&mut self.input).limit(self.read_size.min(max_bytes));
-        let read = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx))?;
+        let Poll::Ready(read) = pin!(self.stream.read_buf(&mut room)).poll(cx)? else {
+            // An idle connection waits here, and needs no buffer for that.
+            if self.read_size == MIN_READ && self.input.is_empty() {
+                self.input = BytesMut::new();
+            }
+            return Poll::Pending;
+        };
         if read == 0 {
             return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
         }
@@ -160,7 +183,7 @@ impl Connection {
     }
 
     /// Writes `output` and closes the connection, within [`CLOSE_TIMEOUT`].
-    pub(crate) async fn close(mut self) {
+    pub(crate) async fn close(mut self: Box<Self>) {
         let closing = async {
             if self.shutdown().await.is_ok() {
                 // Closing with unread input would reset the connection, and the client could lose the last output.

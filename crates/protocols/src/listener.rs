@@ -154,7 +154,7 @@ impl Accepted {
     }
 
     /// As [`Accepted::into_stream`], for a codec.
-    pub(crate) async fn into_connection(self, context: &Context) -> Option<Connection> {
+    pub(crate) async fn into_connection(self: Box<Self>, context: &Context) -> Option<Box<Connection>> {
         let remote = self.remote;
         let (stream, pending) = self.into_stream(context).await?;
         Some(Connection::new(stream, remote, Some(pending), context.metrics.clone()))

@@ -93,8 +93,8 @@ impl Server {
             let Some(accepted) = accepted.identified(&server.context).await else { return };
             let tasks = &server.context.tasks;
             match protocol {
-                Protocol::Nats => tasks.spawn(server.nats.serve_tcp(accepted)),
-                Protocol::Mqtt => tasks.spawn(server.mqtt.serve_tcp(accepted)),
+                Protocol::Nats => tasks.spawn(server.nats.serve_tcp(Box::new(accepted))),
+                Protocol::Mqtt => tasks.spawn(server.mqtt.serve_tcp(Box::new(accepted))),
                 Protocol::Http => tasks.spawn(server.http.serve(accepted, console)),
             };
         });

@@ -72,7 +72,7 @@ pub struct ClientEntry {
     slot: ClientSlot,
     generation: u64,
     draining: bool,
-    close: (CloseReason, String),
+    close: Option<Box<(CloseReason, String)>>,
     _task: TaskTrackerToken,
 }
 
@@ -91,8 +91,8 @@ impl ClientEntry {
         let task = context.tasks.token();
         context.metrics.links_opened.inc();
         context.metrics.clients.inc();
-        let close = (CloseReason::Lost, "the connection ended".to_owned());
-        let entry = Self { context: Arc::clone(context), slot, generation: 1, draining: false, close, _task: task };
+        let entry =
+            Self { context: Arc::clone(context), slot, generation: 1, draining: false, close: None, _task: task };
         entry.log("client connected", None);
         entry
     }
@@ -130,6 +130,7 @@ impl ClientEntry {
     /// Waits for the next event. Cancel safe.
     pub async fn changed(&mut self) -> ClientEvent {
         let admission = &self.slot.client.admission;
+        let next_phase = if self.draining { &self.context.abort } else { &self.context.draining };
         tokio::select! {
             biased;
             () = admission.changed(self.generation) => {
@@ -137,11 +138,10 @@ impl ClientEntry {
                 admission.refusal().map_or(ClientEvent::Permissions, ClientEvent::Refused)
             }
             () = self.slot.client.dismissed.cancelled() => ClientEvent::Dismissed,
-            () = self.context.abort.cancelled(), if self.draining => ClientEvent::Abort,
-            () = self.context.draining.cancelled(), if !self.draining => {
-                self.draining = true;
-                ClientEvent::Drain
-            }
+            () = next_phase.cancelled() => match std::mem::replace(&mut self.draining, true) {
+                true => ClientEvent::Abort,
+                false => ClientEvent::Drain,
+            },
         }
     }
 
@@ -152,7 +152,7 @@ impl ClientEntry {
 
     /// Sets the reason that is counted and logged when the entry is dropped.
     pub fn set_close_reason(&mut self, reason: CloseReason, text: String) {
-        self.close = (reason, text);
+        self.close = Some(Box::new((reason, text)));
     }
 
     fn log(&self, event: &str, reason: Option<&str>) {
@@ -169,8 +169,10 @@ impl ClientEntry {
 impl Drop for ClientEntry {
     fn drop(&mut self) {
         self.context.metrics.clients.dec();
-        self.context.metrics.link_closed(self.close.0).inc();
-        self.log("client gone", Some(&self.close.1));
+        let (reason, text) =
+            self.close.as_deref().map_or((CloseReason::Lost, "the connection ended"), |(reason, text)| (*reason, text));
+        self.context.metrics.link_closed(reason).inc();
+        self.log("client gone", Some(text));
     }
 }
 

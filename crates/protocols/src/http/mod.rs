@@ -55,7 +55,7 @@ use crate::websocket::WebSocketStream;
 const MAX_BUFFER: usize = 64 << 10;
 
 /// Serves the NATS or MQTT client of a WebSocket.
-type Upgraded = Box<dyn Fn(Protocol, Connection) + Send + Sync>;
+type Upgraded = Box<dyn Fn(Protocol, Box<Connection>) + Send + Sync>;
 
 pub(crate) struct HttpServer {
     context: Arc<Context>,

@@ -24,6 +24,8 @@ const WILL_TIMEOUT: Duration = Duration::from_millis(1_500);
 const WILL_GRACE: Duration = Duration::from_secs(5);
 
 /// All that belongs to a session. A resumed session moves to the task of its new connection.
+///
+/// A node has many of these, so its parts box the state that an idle client lacks.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) session: ClientSession,

@@ -129,13 +129,13 @@ impl MqttServer {
         self.joined.get_or_init(|| realm::join(&self.sessions))
     }
 
-    pub(crate) async fn serve_tcp(self: Arc<Self>, accepted: Accepted) {
+    pub(crate) async fn serve_tcp(self: Arc<Self>, accepted: Box<Accepted>) {
         if let Some(connection) = Box::pin(accepted.into_connection(&self.context)).await {
             self.serve(connection).await;
         }
     }
 
-    pub(crate) async fn serve(self: Arc<Self>, mut connection: Connection) {
+    pub(crate) async fn serve(self: Arc<Self>, mut connection: Box<Connection>) {
         // The steps before and after `drive` are boxed, so that an idle session does not hold their memory.
         let (mut client, mut hold) = match Box::pin(self.connect(&mut connection)).await {
             Ok(connected) => connected,

@@ -71,7 +71,7 @@ struct Holder {
     takeover: oneshot::Sender<Takeover>,
     /// Notified when `request` or `Connecting::arrived` is set.
     changed: Arc<Notify>,
-    request: Option<Request>,
+    request: Option<Box<Request>>,
     /// Until the CONNACK.
     connecting: Option<Connecting>,
     /// From the CONNACK to the end of the connection.
@@ -145,7 +145,7 @@ impl State {
 
 impl Holder {
     fn ask(&mut self, request: Request) {
-        self.request = Some(request);
+        self.request = Some(Box::new(request));
         self.changed.notify_one();
     }
 }
@@ -334,7 +334,7 @@ impl Hold {
                 () = self.changed.notified() => {}
             }
             if let Some(request) = self.update(|holder| holder.request.take()) {
-                return request;
+                return *request;
             }
         }
     }

@@ -54,7 +54,7 @@ impl NatsServer {
     }
 
     /// Over TCP the `INFO` goes out in plain text, and TLS starts after it.
-    pub(crate) async fn serve_tcp(self: Arc<Self>, mut accepted: Accepted) {
+    pub(crate) async fn serve_tcp(self: Arc<Self>, mut accepted: Box<Accepted>) {
         let mut info = self.info(&accepted.remote);
         info.tls_required = accepted.tls.is_some();
         info.tls_verify = accepted.tls.as_ref().is_some_and(|tls| tls.verifies_clients);
@@ -63,12 +63,12 @@ impl NatsServer {
         // If the write fails, so does the next read.
         let _ = self.context.handshake_step(accepted.remote.address, accepted.stream.write_all(&line)).await;
         drop(line);
-        if let Some(connection) = accepted.into_connection(&self.context).await {
+        if let Some(connection) = Box::pin(accepted.into_connection(&self.context)).await {
             self.serve(connection, info).await;
         }
     }
 
-    pub(crate) async fn serve_websocket(self: Arc<Self>, mut connection: Connection) {
+    pub(crate) async fn serve_websocket(self: Arc<Self>, mut connection: Box<Connection>) {
         let info = self.info(&connection.remote);
         info.write(&mut connection.output);
         self.serve(connection, info).await;
@@ -90,7 +90,7 @@ impl NatsServer {
         }
     }
 
-    async fn serve(&self, mut connection: Connection, info: Info) {
+    async fn serve(&self, mut connection: Box<Connection>, info: Info) {
         // The steps before and after `run` are boxed, so that an idle session does not hold their memory.
         match Box::pin(self.log_in(&mut connection, &info)).await {
             Ok((mut session, client)) => {

@@ -48,7 +48,7 @@ impl ClientSession {
         // The queue has room of its own, so that a long read of a stream does not keep its messages back.
         let limit = if has_direct { output.len().min(2 * WRITE_BYTES) + WRITE_BYTES } else { WRITE_BYTES };
         while output.len() < limit && !matches!(self.payloads, Payloads::Shared(_)) {
-            if let Some((slice, subscription, confirm)) = self.copies.as_mut().and_then(Copies::next) {
+            if let Some((slice, subscription, confirm)) = self.copies.as_deref_mut().and_then(Copies::next) {
                 self.write_messages(slice, &[subscription], confirm, codec, output, now);
                 continue;
             }
@@ -56,7 +56,7 @@ impl ClientSession {
             match self.queue.pop(codec.room().min(ITEM_MESSAGES), WRITE_BYTES, now) {
                 Some(Queued::Messages { slice, subscriptions, confirm }) => {
                     if C::COPY_PER_SUBSCRIPTION && subscriptions.len() > 1 {
-                        self.copies = Some(Copies::new(slice, subscriptions, confirm));
+                        self.copies = Some(Box::new(Copies::new(slice, subscriptions, confirm)));
                     } else {
                         self.write_messages(slice, &subscriptions, confirm, codec, output, now);
                     }

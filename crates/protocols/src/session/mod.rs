@@ -68,7 +68,7 @@ pub(crate) struct ClientSession {
     /// Only for NATS clients.
     jetstream: Option<Box<sinew_jetstream::Connection>>,
     queue: Arc<SessionQueue>,
-    copies: Option<Copies>,
+    copies: Option<Box<Copies>>,
     /// How many messages of the current item the codec did not write, because their subscription had ended.
     declined: usize,
     payloads: Payloads,
@@ -212,9 +212,11 @@ impl ClientSession {
 
     /// Waits until there may be something to deliver. An error means that the session must end now. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<(), Refusal> {
+        // Boxed, so that the tasks of other protocols keep no room for it.
+        let jetstream = self.jetstream.as_mut().map(|jetstream| Box::pin(jetstream.changed()));
         tokio::select! {
             () = self.queue.ready() => {}
-            Some(()) = OptionFuture::from(self.jetstream.as_mut().map(|jetstream| jetstream.changed())) => {}
+            Some(()) = OptionFuture::from(jetstream) => {}
             event = self.presence.changed() => self.apply(event)?,
             () = self.unblocked.notified(), if self.runs.publisher.is_blocked() => {
                 self.runs.publisher.advance(Instant::now());

@@ -31,10 +31,12 @@ impl Presence {
     /// Waits for the next event. Cancel safe.
     pub(super) async fn changed(&mut self) -> ClientEvent {
         let of_entry = OptionFuture::from(self.entry.as_mut().map(ClientEntry::changed));
+        // Boxed, so that a task keeps no room for it during the first connection.
+        let of_permit = OptionFuture::from(self.generation.map(|seen| Box::pin(self.admission.changed(seen))));
         tokio::select! {
             biased;
             Some(event) = of_entry => event,
-            () = self.admission.changed(self.generation.unwrap_or(0)), if self.generation.is_some() => {
+            Some(()) = of_permit => {
                 self.generation = Some(self.admission.permit().generation());
                 self.admission.refusal().map_or(ClientEvent::Permissions, ClientEvent::Refused)
             }

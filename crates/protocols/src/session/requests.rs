@@ -32,12 +32,18 @@ pub(crate) struct Requests {
     pub(crate) timeout: Duration,
     context: Arc<Context>,
     permit: Permit,
-    /// Created at the first call. It enforces `max_calls_per_client`.
-    caller: Option<UnaryCaller>,
-    calls: FuturesUnordered<BoxFuture<'static, Finished>>,
+    /// Created at the first call.
+    calls: Option<Box<Calls>>,
     /// The reports of requests that went only to a service.
     pub(super) reports: Vec<PublishResult>,
     headers: BytesMut,
+}
+
+#[derive(Debug)]
+struct Calls {
+    /// Enforces `max_calls_per_client`.
+    caller: UnaryCaller,
+    open: FuturesUnordered<BoxFuture<'static, Finished>>,
 }
 
 /// A call that has ended.
@@ -52,8 +58,8 @@ pub(super) struct Finished {
 
 impl Requests {
     pub(super) fn new(context: Arc<Context>, permit: Permit) -> Self {
-        let (caller, calls, reports, headers) = Default::default();
-        Self { report_no_responders: false, timeout: Duration::ZERO, context, permit, caller, calls, reports, headers }
+        let (calls, reports, headers) = Default::default();
+        Self { report_no_responders: false, timeout: Duration::ZERO, context, permit, calls, reports, headers }
     }
 
     /// Publishes the request and calls the service, as far as the client may. Returns the sequence number.
@@ -115,15 +121,15 @@ impl Requests {
 
     fn call(&mut self, service: &str, request: &Publish<'_>, reply_to: &str, has_subscribers: bool, runs: &Runs) {
         let Context { calls, limits, .. } = &*self.context;
-        let caller = self.caller.get_or_insert_with(|| {
-            calls.unary_caller(runs.publisher.origin().peer, self.permit.clone(), limits.message.payload)
+        let Calls { caller, open } = &mut **self.calls.get_or_insert_with(|| {
+            let caller = calls.unary_caller(runs.publisher.origin().peer, self.permit.clone(), limits.message.payload);
+            Box::new(Calls { caller, open: FuturesUnordered::new() })
         });
         let headers = Headers::decode(request.headers).unwrap_or_default();
         let correlation = find_header(headers, CORRELATION_ID).map(Bytes::copy_from_slice);
         let call = caller.call(service, headers, request.payload, self.timeout);
         let (service, reply_to) = (service.to_owned(), reply_to.to_owned());
-        self.calls
-            .push(call.map(move |reply| Finished { service, reply_to, correlation, has_subscribers, reply }).boxed());
+        open.push(call.map(move |reply| Finished { service, reply_to, correlation, has_subscribers, reply }).boxed());
     }
 
     pub(crate) fn may_call(&self, service: &str) -> bool {
@@ -131,24 +137,24 @@ impl Requests {
     }
 
     pub(super) fn open_calls(&self) -> usize {
-        self.calls.len()
+        self.calls.as_ref().map_or(0, |calls| calls.open.len())
     }
 
     pub(crate) fn cancel_calls(&mut self) {
-        self.calls.clear();
+        self.calls.iter_mut().for_each(|calls| calls.open.clear());
     }
 
     /// Lets the open calls run until they end or time out. For its client a request is a message, which a disconnect
     /// does not take back.
     pub(super) fn leave_calls(self) {
-        if !self.calls.is_empty() {
-            tokio::spawn(self.context.abort.clone().run_until_cancelled_owned(self.calls.count()));
+        if let Some(calls) = self.calls.filter(|calls| !calls.open.is_empty()) {
+            tokio::spawn(self.context.abort.clone().run_until_cancelled_owned(calls.open.count()));
         }
     }
 
     /// Waits for the next call to end. Returns `None` at once if none is open. Cancel safe.
     pub(super) async fn finished(&mut self) -> Option<Finished> {
-        self.calls.next().await
+        self.calls.as_mut()?.open.next().await
     }
 
     /// Queues the reply for the client's own subscriptions.
