@@ -80,7 +80,10 @@ fn publish(runtime: &Runtime, options: &PublishOptions, tls: PathBuf) -> Result<
     Batch::new(&head, options.size, &[]).send(0..options.count, options, |bytes| {
         runtime.block_on(async {
             stream.write_all(bytes).await?;
-            Ok(stream.flush().await?)
+            stream.flush().await?;
+            // quinn sends in a task of its own, which runs only while this one waits.
+            tokio::task::yield_now().await;
+            Ok(())
         })
     })?;
     runtime.block_on(async {

@@ -15,6 +15,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const UDP_PAYLOAD: u16 = 6500;
 const UDP_BUFFER: usize = 4 << 20;
+const UNIX_BUFFER: usize = 512 << 10;
 const WINDOW: u32 = 2 << 20;
 
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -53,7 +54,7 @@ impl Listener {
                 Box::new(join(receive, send))
             }
             Self::Tls(listener, acceptor) => Box::new(acceptor.accept(buffered(listener.accept().await?.0)?).await?),
-            Self::Unix(listener) => Box::new(listener.accept().await?.0),
+            Self::Unix(listener) => Box::new(widened(listener.accept().await?.0)?),
         };
         greet(&mut stream).await?;
         Ok(stream)
@@ -74,7 +75,7 @@ pub async fn connect(url: &str, pem: &Path) -> Result<Stream> {
             let socket = buffered(TcpStream::connect(address).await?)?;
             Box::new(TlsConnector::from(tls::client(pem)?).connect(tls::server_name(), socket).await?)
         }
-        Some(("unix", path)) => Box::new(UnixStream::connect(path).await?),
+        Some(("unix", path)) => Box::new(widened(UnixStream::connect(path).await?)?),
         _ => bail!("{url} does not start with quic://, tls:// or unix://"),
     };
     greet(&mut stream).await?;
@@ -100,6 +101,11 @@ async fn greet(stream: &mut Stream) -> Result<()> {
 fn buffered(socket: TcpStream) -> Result<BufReader<TcpStream>> {
     socket.set_nodelay(true)?;
     Ok(BufReader::with_capacity(tls::READ_AHEAD, socket))
+}
+
+fn widened(socket: UnixStream) -> Result<UnixStream> {
+    rustix::net::sockopt::set_socket_send_buffer_size(&socket, UNIX_BUFFER)?;
+    Ok(socket)
 }
 
 fn endpoint(address: SocketAddr, server: Option<quinn::ServerConfig>) -> Result<Endpoint> {
