@@ -55,7 +55,7 @@ class Report:
     """The figures of one benchmark. One without an aim is shown and not judged."""
 
     def __init__(self, name):
-        self.name, self.lines, self.texts = name, [], []
+        self.name, self.lines, self.texts, self.details = name, [], [], []
 
     def at_least(self, figure, value, aim, unit=""):
         self.add(figure, value, aim, unit, ">=", value is not None and value >= aim)
@@ -79,12 +79,16 @@ class Report:
 
     def text(self, text):
         """A part of the document."""
-        self.texts.append(text)
+        self.texts += [text] if text else []
+
+    def detail(self, text):
+        """Printed, but no part of the document."""
+        self.details.append(text)
 
     def finish(self, options):
         """Prints the report, writes the requested files and returns the exit code."""
         text = "\n\n".join(self.texts)
-        print(f"{text}\n", flush=True)
+        print(*self.details, f"{text}\n", sep="\n\n", flush=True)
         for one in self.lines:
             print(line(one))
         if options.write:

@@ -5,10 +5,10 @@ import os
 import platform
 import shutil
 import subprocess
-import sys
 
 from .build import ROOT
 from .peers import NATS
+from .process import say
 
 DOCUMENT = ROOT / "docs/benchmarks.md"
 
@@ -41,10 +41,11 @@ def first_line(command):
 
 
 def write(name, text):
-    """Puts `text` between the markers of this name."""
+    """Puts `text` between the markers of this name. The page has none for most benchmarks."""
     begin, end = f"<!-- {name}:begin -->", f"<!-- {name}:end -->"
     old = DOCUMENT.read_text()
     if begin not in old or end not in old:
-        sys.exit(f"{DOCUMENT} has no {begin} ... {end} to write between")
+        say(f"nothing written: {DOCUMENT} has no {begin} ... {end}")
+        return
     head, rest = old.split(begin, 1)
     DOCUMENT.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end, 1)[1]}")
