@@ -218,6 +218,9 @@ pub trait Codec {
     /// Sends keep-alives and applies timeouts. May be called early.
     fn tick(&mut self, output: &mut BytesMut, now: Instant) -> Result<(), Refusal>;
 
+    /// Notes that the node is not reading the client's input, so that the time until `now` is no silence of the client.
+    fn excuse_silence(&mut self, _now: Instant) {}
+
     /// Schedules a notice that the node has begun to drain, if the protocol has one. May be called repeatedly.
     fn announce_drain(&mut self) {}
 

@@ -346,6 +346,10 @@ impl Codec for MqttCodec {
         Err(refusal)
     }
 
+    fn excuse_silence(&mut self, now: Instant) {
+        self.last_input = now;
+    }
+
     fn close(&mut self, reason: &Refusal, output: &mut BytesMut) {
         // After a DISCONNECT, libmosquitto 2.0 does not connect again. So a client that should come back gets none.
         if !matches!(reason, Refusal::Draining | Refusal::Unavailable(_)) {

@@ -83,8 +83,7 @@ impl<C: Codec> Driver<'_, C> {
                 timer.as_mut().reset(if early > now { early } else { deadline }.into());
             }
             let is_paused = self.codec.is_paused();
-            let may_read = !is_paused && self.connection.output.len() < MAX_OUTPUT;
-            let room = if may_read { self.session.input_room() } else { 0 };
+            let room = self.input_room();
             // In random order, because each of the first three may always be ready.
             let event = tokio::select! {
                 event = poll_fn(|cx| poll_connection(self.connection, room, has_more, cx)) => event,
@@ -95,6 +94,9 @@ impl<C: Codec> Driver<'_, C> {
             now = Instant::now();
             self.handle(event, now).await?;
             if now >= deadline {
+                if self.codec.deadline().is_some_and(|at| at <= now) {
+                    now = self.catch_up().await?;
+                }
                 self.tick(now)?;
             }
         }
@@ -119,6 +121,30 @@ impl<C: Codec> Driver<'_, C> {
             Event::Written(Ok(())) | Event::Session(Ok(())) | Event::Timer => {}
         }
         Ok(())
+    }
+
+    /// The most bytes to read now.
+    fn input_room(&mut self) -> usize {
+        let may_read = !self.codec.is_paused() && self.connection.output.len() < MAX_OUTPUT;
+        if may_read { self.session.input_room() } else { 0 }
+    }
+
+    /// Runs before the codec's timeouts, because a client is not silent if its ping lies unread: the node may be
+    /// overloaded, or may hold a publisher back. Returns the time afterwards.
+    async fn catch_up(&mut self) -> Result<Instant, End> {
+        // Lets the runtime notice which sockets have input.
+        yield_now().await;
+        let (room, now) = (self.input_room(), Instant::now());
+        if room > 0 {
+            if let Poll::Ready(read) = poll_fn(|cx| Poll::Ready(self.connection.poll_fill(room, cx))).await {
+                read.map_err(lost)?;
+                self.read(now)?;
+            }
+        } else if self.connection.output.is_empty() {
+            // A client that takes no output could be held back forever, so it has no excuse.
+            self.codec.excuse_silence(now);
+        }
+        Ok(now)
     }
 
     fn read(&mut self, now: Instant) -> Result<(), End> {

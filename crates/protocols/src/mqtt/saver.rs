@@ -144,6 +144,10 @@ impl Codec for Saving<'_> {
         self.codec.tick(output, now)
     }
 
+    fn excuse_silence(&mut self, now: Instant) {
+        self.codec.excuse_silence(now);
+    }
+
     fn close(&mut self, reason: &Refusal, output: &mut BytesMut) {
         self.codec.close(reason, output);
     }
