@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sinew_link::{Address, AddressError};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::dial::{Connector, Established, establish};
 use crate::error::messages::ConnectError;
@@ -14,6 +14,9 @@ use crate::error::messages::ConnectError;
 /// The delay before the next server is dialled in parallel. It is longer than a healthy handshake, so that the order of
 /// servers is respected, and shorter than the connect timeout.
 const HEAD_START: Duration = Duration::from_millis(500);
+
+/// How long a link to a node's slower address is held back, while its best address may still answer.
+const SECOND_CHANCE: Duration = Duration::from_secs(1);
 
 /// Parses addresses that are separated by commas.
 pub(crate) fn parse_servers(text: &str) -> Result<Vec<Address>, AddressError> {
@@ -84,9 +87,12 @@ impl Servers {
 pub(crate) struct Search {
     connector: Arc<Connector>,
     waiting: VecDeque<Address>,
-    is_one_node: bool,
+    /// The best address, if all are those of one node.
+    best: Option<Address>,
+    /// A link to another address of that node.
+    second_best: Option<Established>,
     dials: JoinSet<Result<Established, ConnectError>>,
-    /// When to dial the next server.
+    /// When to dial the next server, or to settle for `second_best`.
     next: Instant,
     failed: Option<ConnectError>,
 }
@@ -95,8 +101,9 @@ impl Search {
     fn new(connector: &Arc<Connector>, servers: VecDeque<Address>, is_one_node: bool) -> Self {
         Self {
             connector: Arc::clone(connector),
+            best: servers.front().filter(|_| is_one_node).cloned(),
+            second_best: None,
             waiting: servers,
-            is_one_node,
             dials: JoinSet::new(),
             next: Instant::now(),
             failed: None,
@@ -106,12 +113,34 @@ impl Search {
     /// Returns the first established link, or the error with the highest [`error_rank`]. Cancel safe. Dropping the
     /// search aborts the remaining dials.
     pub(crate) async fn found(&mut self) -> Result<Established, ConnectError> {
+        if self.second_best.is_none() {
+            let established = self.first().await?;
+            let Some(best) = self.best.clone().filter(|best| *best != established.server) else {
+                return Ok(established);
+            };
+            // A node that was just starting has refused its best address, or answers all at the same moment.
+            if self.dials.is_empty() {
+                self.dial(best);
+            }
+            (self.second_best, self.next) = (Some(established), Instant::now() + SECOND_CHANCE);
+        }
+        match timeout_at(self.next, self.dials.join_next()).await {
+            Ok(Some(Ok(Ok(best)))) => Ok(best),
+            _ => self.second_best.take().ok_or(ConnectError::NoServer),
+        }
+    }
+
+    fn dial(&mut self, server: Address) {
+        let connector = Arc::clone(&self.connector);
+        self.dials.spawn(async move { establish(&connector, &server).await });
+    }
+
+    async fn first(&mut self) -> Result<Established, ConnectError> {
         loop {
             if (self.dials.is_empty() || self.next <= Instant::now())
                 && let Some(server) = self.waiting.pop_front()
             {
-                let connector = Arc::clone(&self.connector);
-                self.dials.spawn(async move { establish(&connector, &server).await });
+                self.dial(server);
                 self.next = Instant::now() + HEAD_START;
             }
             tokio::select! {
@@ -120,7 +149,7 @@ impl Search {
                     Some(Ok(Ok(established))) => return Ok(established),
                     // A proven node reports a revocation, which holds on every other node too.
                     Some(Ok(Err(error))) if self.connector.trusted.is_some() && error.is_final() => return Err(error),
-                    Some(Ok(Err(error @ ConnectError::Refused { .. }))) if self.is_one_node => return Err(error),
+                    Some(Ok(Err(error @ ConnectError::Refused { .. }))) if self.best.is_some() => return Err(error),
                     Some(Ok(Err(error))) => self.note(error),
                     // A panic counts as a failed dial.
                     Some(Err(_)) => {}
