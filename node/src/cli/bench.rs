@@ -236,8 +236,6 @@ fn parse_call_size(text: &str) -> Result<usize, String> {
 
 fn parse_payload_size(text: &str) -> Result<usize, String> {
     let size = parse_size(text)?;
-    match usize::try_from(size) {
-        Ok(size @ 16..=0x10_0000) => Ok(size),
-        _ => Err(format!("{size} is not between 16 and 1048576 bytes")),
-    }
+    let fits = usize::try_from(size).ok().filter(|_| (16..=MAX_SIZE).contains(&size));
+    fits.ok_or_else(|| format!("{size} is not between 16 and {MAX_SIZE} bytes"))
 }
