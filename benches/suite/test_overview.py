@@ -1,3 +1,5 @@
+import contextlib
+import io
 import unittest
 
 from .overview import Column, overview
@@ -17,7 +19,8 @@ class System:
 
 
 def column(load, figures, *systems):
-    return Column(load, Turns(load, list(systems), 3, System.measure, str), figures)
+    with contextlib.redirect_stderr(io.StringIO()):
+        return Column(load, Turns(load, list(systems), 3, System.measure, str), figures)
 
 
 class Overview(unittest.TestCase):
