@@ -7,6 +7,7 @@ mod tokens;
 mod values;
 
 use std::fmt;
+use std::hash::Hash;
 
 use crate::{MAX_TOKENS, Pattern};
 use arena::{Arena, Id};
@@ -51,7 +52,7 @@ pub struct PatternTrie<V> {
     len: usize,
 }
 
-impl<V: Copy + Eq> PatternTrie<V> {
+impl<V: Copy + Eq + Hash> PatternTrie<V> {
     /// An empty trie.
     pub fn new() -> Self {
         Self { graph: Graph::new(), tokens: Tokens::default(), values: Arena::new(), len: 0 }
@@ -59,7 +60,7 @@ impl<V: Copy + Eq> PatternTrie<V> {
 
     /// Adds `value` under `pattern`. `false` when it was there already.
     ///
-    /// Takes time linear in the pattern, and in the number of values that it already has.
+    /// Takes time linear in the pattern.
     pub fn insert(&mut self, pattern: &Pattern, value: V) -> bool {
         let (rest, length) = ending(pattern);
         let mut path = Vec::with_capacity(MAX_TOKENS + 1);
@@ -101,7 +102,7 @@ impl<V: Copy + Eq> PatternTrie<V> {
 
     /// Removes `value` from `pattern`. Returns whether it was present.
     ///
-    /// Takes time linear in the pattern, and in the number of values that it has.
+    /// Takes time linear in the pattern.
     pub fn remove(&mut self, pattern: &Pattern, value: &V) -> bool {
         self.try_remove(pattern, value).is_some()
     }
@@ -254,13 +255,13 @@ impl<V: Copy + Eq> PatternTrie<V> {
     }
 }
 
-impl<V: Copy + Eq> Default for PatternTrie<V> {
+impl<V: Copy + Eq + Hash> Default for PatternTrie<V> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl<V: Copy + Eq> fmt::Debug for PatternTrie<V> {
+impl<V: Copy + Eq + Hash> fmt::Debug for PatternTrie<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PatternTrie").field("len", &self.len).field("nodes", &self.node_count()).finish_non_exhaustive()
     }

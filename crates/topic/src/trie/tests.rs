@@ -30,7 +30,7 @@ fn visits(trie: &PatternTrie<usize>, topic: &str) -> usize {
 
 /// Asserts that nothing is left behind of what was inserted.
 #[track_caller]
-fn assert_bare<V: Copy + Eq>(trie: &PatternTrie<V>) {
+fn assert_bare<V: Copy + Eq + Hash>(trie: &PatternTrie<V>) {
     assert!(trie.is_empty());
     assert_eq!(trie.node_count(), 1);
     assert_eq!(trie.values.len(), 0);
