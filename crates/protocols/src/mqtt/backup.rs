@@ -99,7 +99,7 @@ pub(super) async fn keep_backup(sessions: &Arc<Sessions>, mesh: &Mesh, mut chann
         if changes.is_empty() {
             return drop(backups.take(of, number));
         }
-        if let Err(error) = backups.apply(of, number, &changes, &sessions.config.budget) {
+        if let Err(error) = backups.apply(of, number, &changes) {
             sessions.counters.backups_refused.inc();
             warn!(node = %of.short(), %error, "the backup of another node's MQTT sessions is incomplete");
             break;

@@ -171,7 +171,7 @@ impl Client {
         self.publish_will().await;
         self.session.count_dropped(self.codec.stored() as u64);
         self.saver.remove();
-        self.session.finish().await;
+        self.finish_session().await;
     }
 
     /// Ends the session in favour of another with its key.
@@ -192,6 +192,11 @@ impl Client {
     /// Ends the session in this process, and leaves its record.
     pub(super) async fn close(mut self: Box<Self>) {
         self.session.discard_queued();
-        self.session.finish().await;
+        self.finish_session().await;
+    }
+
+    async fn finish_session(self: Box<Self>) {
+        // Boxed, because it is several times the size of a session, and each offline session's task would keep room for it.
+        Box::pin(self.session.finish()).await;
     }
 }

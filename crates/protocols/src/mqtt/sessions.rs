@@ -70,10 +70,10 @@ impl Sessions {
         });
         Arc::new(Self {
             context: Arc::clone(context),
+            backups: Backups::new(&config.budget, context.limits.max_clients),
             config,
             registry: Arc::default(),
             records: Arc::default(),
-            backups: Backups::default(),
             members,
             claims,
             sender,
@@ -252,5 +252,19 @@ async fn release(mut client: Box<Client>, Takeover { fate, done }: Takeover) {
             }
             client.finish().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_task_of_an_offline_session_is_small() {
+        fn future_size<F>(_: impl Fn(Arc<Sessions>, Box<Client>, Hold, Option<Request>) -> F) -> usize {
+            size_of::<F>()
+        }
+        let size = future_size(Sessions::disconnect);
+        assert!(size <= 3 << 10, "{size} bytes");
     }
 }
