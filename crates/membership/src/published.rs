@@ -1,6 +1,6 @@
 //! This node's published state, indexed by key and by version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::{Change, weight};
 use crate::wire::{PAGE_ROOM, Page};
@@ -16,7 +16,8 @@ pub(crate) struct Published {
     floor: u64,
     interests: usize,
     services: usize,
-    tombstones: usize,
+    /// Their versions.
+    tombstones: BTreeSet<u64>,
     bytes: usize,
 }
 
@@ -30,8 +31,8 @@ impl Published {
         self.interests + self.services
     }
 
-    pub(crate) const fn tombstones(&self) -> usize {
-        self.tombstones
+    pub(crate) fn tombstones(&self) -> usize {
+        self.tombstones.len()
     }
 
     /// Sets or removes a key. Returns the version from which it has this value.
@@ -66,10 +67,12 @@ impl Published {
             _ => {}
         }
         self.bytes = self.bytes - freed + taken;
-        self.tombstones += usize::from(value.is_none());
-        if let Some((old, had)) = self.entries.insert(key.clone(), (version, value)) {
+        if value.is_none() {
+            self.tombstones.insert(version);
+        }
+        if let Some((old, _)) = self.entries.insert(key.clone(), (version, value)) {
             self.order.remove(&old);
-            self.tombstones -= usize::from(had.is_none());
+            self.tombstones.remove(&old);
         }
         self.order.insert(version, key);
         self.version = version;
@@ -77,23 +80,13 @@ impl Published {
         Ok(version)
     }
 
-    /// Drops the oldest tombstones at the limit. It drops half of them, so that the scan runs rarely.
+    /// Drops the oldest tombstones beyond the limit.
     fn forget(&mut self, most: usize) {
-        if self.tombstones <= most {
-            return;
-        }
-        let surplus = self.tombstones - most / 2;
-        let oldest: Vec<u64> = self
-            .order
-            .iter()
-            .filter(|(_, key)| self.entries.get(*key).is_some_and(|(_, value)| value.is_none()))
-            .map(|(version, _)| *version)
-            .take(surplus)
-            .collect();
-        for version in oldest {
+        while self.tombstones.len() > most
+            && let Some(version) = self.tombstones.pop_first()
+        {
             if let Some(key) = self.order.remove(&version) {
                 self.entries.remove(&key);
-                self.tombstones -= 1;
             }
             self.floor = version;
         }

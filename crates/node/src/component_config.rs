@@ -22,6 +22,9 @@ const BEYOND_PENDING: usize = 64;
 /// Minimum total flow-control window of a listener's QUIC links, per direction. With less they slow each other down.
 const LEAST_WINDOWS: u64 = 2 << 20;
 
+/// The memory of an announced pattern or service with a name of 128 bytes.
+const KEY_BYTES: usize = 256;
+
 pub(crate) fn link(config: &Settings) -> LinkConfig {
     let defaults = LinkConfig::default();
     LinkConfig {
@@ -176,8 +179,10 @@ pub(crate) fn mesh(config: &Settings) -> MeshConfig {
         ..MeshConfig::new(config.realm.clone())
     };
     // The membership record must have room for every local subscription and service.
-    let keys = &mut made.membership.max_keys;
-    *keys = (*keys).max(config.limits.max_subscriptions).max(config.limits.max_services);
+    let membership = &mut made.membership;
+    membership.max_keys = membership.max_keys.max(config.limits.max_subscriptions).max(config.limits.max_services);
+    membership.max_node_bytes = membership.max_node_bytes.max(membership.max_keys.saturating_mul(KEY_BYTES));
+    membership.max_bytes = membership.max_bytes.max(membership.max_node_bytes.saturating_mul(2));
     made
 }
 
@@ -196,5 +201,8 @@ mod tests {
         config.limits.max_subscriptions = 300_000;
         config.limits.max_services = 200_000;
         assert_eq!((mesh(&config).membership.max_keys, forward(&config).max_patterns), (300_000, 300_000));
+        config.limits.max_subscriptions = 4_000_000;
+        let membership = mesh(&config).membership;
+        assert_eq!((membership.max_node_bytes, membership.max_bytes), (1_024_000_000, 2_048_000_000));
     }
 }
