@@ -3,7 +3,7 @@
 //! same function.
 #![no_main]
 
-#[path = "../../crates/access/tests/access/decoders.rs"]
+#[path = "../../crates/base/access/tests/access/decoders.rs"]
 mod decoders;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

@@ -2,7 +2,7 @@
 //! same function.
 #![no_main]
 
-#[path = "../../crates/import/tests/import/any_input.rs"]
+#[path = "../../crates/adapters/import/tests/import/any_input.rs"]
 mod any_input;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| any_input::exercise(input));

@@ -1,7 +1,7 @@
 //! A whole MQTT session, and the record of a retained value. The codec's property test runs the same function.
 #![no_main]
 
-#[path = "../../crates/mqtt/tests/mqtt/exercise.rs"]
+#[path = "../../crates/adapters/mqtt/tests/mqtt/exercise.rs"]
 mod exercise;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

@@ -2,7 +2,7 @@
 //! original. The crate's tests run the same function.
 #![no_main]
 
-#[path = "../../crates/stream/tests/stream/decoders.rs"]
+#[path = "../../crates/storage/stream/tests/stream/decoders.rs"]
 mod decoders;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| decoders::exercise(input));

@@ -11,7 +11,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 
 /// The crates of each layer, from the lowest.
 const LAYERS: &[&[&str]] = &[
-    &["sinew-topic", "sinew-wire"],
+    &["sinew-topic", "sinew-wire", "sinew-console"],
     &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
     &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store", "sinew-uplink"],
     &["sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],

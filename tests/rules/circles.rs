@@ -13,7 +13,7 @@ use syn::{Attribute, Item, UseTree, Visibility};
 type Name = Vec<String>;
 
 /// Folders that are as pure as the pure crates, inside a crate that is not.
-const PURE: &[&str] = &["crates/services/src/leases", "crates/services/src/choice"];
+const PURE: &[&str] = &["crates/messaging/services/src/leases", "crates/messaging/services/src/choice"];
 
 /// What one file declares and uses.
 #[derive(Debug, Default)]
@@ -141,10 +141,19 @@ impl Crate {
     }
 }
 
+fn crates_in(folder: PathBuf) -> Vec<PathBuf> {
+    if folder.join("Cargo.toml").exists() {
+        return vec![folder];
+    }
+
+    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    entries.filter(|path| path.is_dir()).flat_map(crates_in).collect()
+}
+
 /// Relative to this package, in which cargo runs its tests.
 fn product() -> impl Iterator<Item = Crate> {
-    let crates = std::fs::read_dir("../crates").unwrap().map(|entry| entry.unwrap().path());
-    let sources = crates.chain([PathBuf::from("../node")]).map(|root| root.join("src"));
+    let crates = crates_in(PathBuf::from("../crates"));
+    let sources = crates.into_iter().chain([PathBuf::from("../node")]).map(|root| root.join("src"));
     sources.chain([PathBuf::from("../crates/ledger/src/program")]).map(|src| Crate::read(&src))
 }
 
@@ -157,7 +166,7 @@ fn no_file_is_part_of_an_import_circle() {
 #[test]
 fn pure_folders_use_no_runtime_clock_or_randomness() {
     const IMPURE: &[&str] = &["tokio", "futures", "rand", "moka", "sinew_connection", "sinew_overlay", "sinew_observe"];
-    let services = Crate::read(Path::new("../crates/services/src"));
+    let services = Crate::read(Path::new("../crates/messaging/services/src"));
     let is_pure = |module: &Module| PURE.iter().any(|folder| module.file.starts_with(Path::new("..").join(folder)));
     let pure: Vec<_> = services.0.iter().filter(|(_, module)| is_pure(module)).collect();
     assert!(pure.len() > PURE.len(), "the folders have moved");

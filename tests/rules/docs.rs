@@ -101,7 +101,7 @@ fn files_that_pages_name_exist() -> Result<()> {
 #[test]
 fn the_protocol_page_has_every_message_and_limit() -> Result<()> {
     let page = fs::read_to_string(root().join("docs/protocol.md"))?.replace('\n', " ");
-    let code = fs::read_to_string(root().join("crates/wire/src/control.rs"))?;
+    let code = fs::read_to_string(root().join("crates/base/wire/src/control.rs"))?;
     let body = code.split("pub enum Control {").nth(1).and_then(|rest| rest.split("\n}").next()).context("the enum")?;
     let variants =
         body.lines().filter_map(|line| line.strip_prefix("    ")).filter(|line| line.starts_with(char::is_uppercase));

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { watchAlarms } from '../../../crates/observe/dashboard/js/alarms.js';
+import { watchAlarms } from '../../../crates/monitoring/console/web/js/alarms.js';
 
 const node = (more) => ({
   node: 'a',

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { who } from '../../../crates/observe/dashboard/js/console/access.js';
-import { folded } from '../../../crates/observe/dashboard/js/console/clients.js';
-import { indented } from '../../../crates/observe/dashboard/js/console/payload.js';
-import { nearlyMatches } from '../../../crates/observe/dashboard/js/console/topic.js';
-import { watchProblems } from '../../../crates/observe/dashboard/js/problems.js';
+import { who } from '../../../crates/monitoring/console/web/js/console/access.js';
+import { folded } from '../../../crates/monitoring/console/web/js/console/clients.js';
+import { indented } from '../../../crates/monitoring/console/web/js/console/payload.js';
+import { nearlyMatches } from '../../../crates/monitoring/console/web/js/console/topic.js';
+import { watchProblems } from '../../../crates/monitoring/console/web/js/problems.js';
 
 test('indented JSON keeps its numbers and strings', () => {
   assert.equal(indented('{"a": [1.0,{}],"b,":"x\\": {"}'), '{\n  "a": [\n    1.0,\n    {}\n  ],\n  "b,": "x\\": {"\n}');

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { Recent, passes } from '../../../crates/observe/dashboard/js/events.js';
+import { Recent, passes } from '../../../crates/monitoring/console/web/js/events.js';
 
 const event = (id, more = {}) => ({
   id,

@@ -10,7 +10,7 @@ import {
   rate,
   share,
   short,
-} from '../../../crates/observe/dashboard/js/format.js';
+} from '../../../crates/monitoring/console/web/js/format.js';
 
 const table = (format, rows) => rows.forEach(([value, words]) => assert.equal(format(value), words, String(value)));
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { History, ROWS, SPAN_S, isolated } from '../../../crates/observe/dashboard/js/history.js';
+import { History, ROWS, SPAN_S, isolated } from '../../../crates/monitoring/console/web/js/history.js';
 
 const frame = (time_ms, rate = 1) => ({
   time_ms,

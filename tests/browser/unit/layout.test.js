@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { inOrder, pairs, ring } from '../../../crates/observe/dashboard/js/layout.js';
+import { inOrder, pairs, ring } from '../../../crates/monitoring/console/web/js/layout.js';
 
 const names = ['c', 'a', 'b', 'e', 'd'];
 const nodes = names.map((node) => ({ node, region: node < 'c' ? 'eu' : 'us', state: 'up', links: [] }));

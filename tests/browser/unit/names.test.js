@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { abbreviate, nameOf, updateNames } from '../../../crates/observe/dashboard/js/names.js';
+import { abbreviate, nameOf, updateNames } from '../../../crates/monitoring/console/web/js/names.js';
 
 test('the id is shown if a name is missing or not unique', () => {
   const nodes = ['edge', 'pi', 'pi', null].map((name, i) => ({ name, node: `12D3KooWabcde${i}` }));
