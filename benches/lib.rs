@@ -1,1 +1,1 @@
-//! Benchmarks of the cores; `docs/benchmarks.md` says how to run them.
+//! Benchmarks of the cores; `docs/reference/benchmarks.md` says how to run them.

@@ -8,7 +8,7 @@ declare -A covers=(
     crates/mesh/overlay/src crates/mesh/membership/src crates/mesh/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src'
   ['dashboard in a browser']='tests/browser examples/wall crates/monitoring crates/node/src/live
     crates/node/src/snapshots.rs'
-  ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey docs/web.md'
+  ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey docs/guides/web.md'
   ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'

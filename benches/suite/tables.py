@@ -1,4 +1,4 @@
-"""Markdown tables, and their places in docs/benchmarks.md."""
+"""Markdown tables, and their places in docs/reference/benchmarks.md."""
 
 import datetime
 import os
@@ -10,7 +10,7 @@ from .build import ROOT
 from .peers import NATS
 from .process import say
 
-DOCUMENT = ROOT / "docs/benchmarks.md"
+DOCUMENT = ROOT / "docs/reference/benchmarks.md"
 
 
 def table(head, rows):

@@ -1,6 +1,6 @@
 #!/bin/sh
 # certificate.sh DIR: makes key.pem and certificate.pem, by which a node knows a client. Needs openssl 3.
-# The layout is explained in docs/protocol.md.
+# The layout is explained in docs/reference/protocol.md.
 set -eu
 umask 077
 cd "$1"

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Usage: sinew.py (sub PATTERN | pub TOPIC TEXT) [HOST [PORT]]. See docs/protocol.md. Needs Python 3.8 and openssl 3."""
+"""Usage: sinew.py (sub PATTERN | pub TOPIC TEXT) [HOST [PORT]]. See docs/reference/protocol.md. Needs Python 3.8 and openssl 3."""
 import os, socket, ssl, subprocess, sys, tempfile
 from struct import pack, unpack, unpack_from
 

@@ -411,7 +411,7 @@ async fn files_of_format_1_1_are_read() -> Result<()> {
     holds(&node, &["first", "second"]).await
 }
 
-/// `tests/store-format-1` is never regenerated: see `docs/store-format.md`.
+/// `tests/store-format-1` is never regenerated: see `docs/internals/store-format.md`.
 #[tokio::test]
 async fn files_of_format_1_are_read() -> Result<()> {
     let launch = Launch::new(ALONE)?;

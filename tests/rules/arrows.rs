@@ -1,4 +1,4 @@
-//! The dependency arrows of `docs/architecture.md`, asserted from the manifests.
+//! The dependency arrows of `docs/internals/architecture.md`, asserted from the manifests.
 //!
 //! Imports go down only: a crate uses the layers below its own, never a
 //! neighbour on the same layer. Some outside
@@ -128,7 +128,7 @@ fn broken_arrows(crates: &[Crate]) -> Vec<String> {
     for package in crates {
         let Some(own) = layer(&package.name) else {
             wrong.push(format!(
-                "{} has no layer: give it one in LAYERS of tests/rules/arrows.rs and in docs/architecture.md",
+                "{} has no layer: give it one in LAYERS of tests/rules/arrows.rs and in docs/internals/architecture.md",
                 package.name
             ));
             continue;

@@ -100,7 +100,7 @@ fn files_that_pages_name_exist() -> Result<()> {
 
 #[test]
 fn the_protocol_page_has_every_message_and_limit() -> Result<()> {
-    let page = fs::read_to_string(root().join("docs/protocol.md"))?.replace('\n', " ");
+    let page = fs::read_to_string(root().join("docs/reference/protocol.md"))?.replace('\n', " ");
     let code = fs::read_to_string(root().join("crates/base/wire/src/control.rs"))?;
     let body = code.split("pub enum Control {").nth(1).and_then(|rest| rest.split("\n}").next()).context("the enum")?;
     let variants =
@@ -109,11 +109,14 @@ fn the_protocol_page_has_every_message_and_limit() -> Result<()> {
         let name = variant.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
         assert!(
             page.contains(&format!("| {number} | `{name}` |")),
-            "docs/protocol.md has no row for {name}, number {number}"
+            "docs/reference/protocol.md has no row for {name}, number {number}"
         );
     }
     for (number, limit) in Limit::ALL.into_iter().enumerate() {
-        assert!(page.contains(&format!("{number} `{limit}`")), "docs/protocol.md doesn't list the limit {limit}");
+        assert!(
+            page.contains(&format!("{number} `{limit}`")),
+            "docs/reference/protocol.md doesn't list the limit {limit}"
+        );
     }
     Ok(())
 }

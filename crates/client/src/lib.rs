@@ -105,15 +105,25 @@
 mod manual {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
-    #[doc = include_str!("../../../docs/sdk.md")]
+    #[doc = include_str!("../../../docs/guides/rust.md")]
     struct Guide;
-    #[doc = include_str!("../../../docs/streams.md")]
+    #[doc = include_str!("../../../docs/guides/publish-subscribe.md")]
+    struct PublishSubscribe;
+    #[doc = include_str!("../../../docs/guides/calls.md")]
+    struct Calls;
+    #[doc = include_str!("../../../docs/guides/embedding.md")]
+    struct Embedding;
+    #[doc = include_str!("../../../docs/guides/queues.md")]
+    struct Queues;
+    #[doc = include_str!("../../../docs/guides/buckets.md")]
+    struct Buckets;
+    #[doc = include_str!("../../../docs/guides/streams.md")]
     struct Streams;
-    #[doc = include_str!("../../../docs/search.md")]
+    #[doc = include_str!("../../../docs/guides/search.md")]
     struct Search;
-    #[doc = include_str!("../../../docs/attention.md")]
+    #[doc = include_str!("../../../docs/guides/attention.md")]
     struct Attention;
-    #[doc = include_str!("../../../docs/tutorial.md")]
+    #[doc = include_str!("../../../docs/start/tutorial.md")]
     struct Tutorial;
 }
 

@@ -1,4 +1,4 @@
-//! The daily jobs of `docs/cli.md`, and saved contexts.
+//! The daily jobs of `docs/guides/cli.md`, and saved contexts.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;

@@ -49,7 +49,7 @@ async fn the_command_reference_is_the_help_of_the_program() -> Result<()> {
         let name = [&["sinew".to_owned()], &command[..]].concat().join(" ");
         write!(made, "\n## {name}\n\n```text\n{}\n```\n", help.trim_end())?;
     }
-    compare("commands.md", &made)
+    compare("reference/commands.md", &made)
 }
 
 /// The overview has two commands with their descriptions in a row, and ends with rows of bare names.
@@ -84,7 +84,7 @@ fn the_configuration_reference_is_the_table_of_keys() -> Result<()> {
         }
         writeln!(made, "| `{}` | {} | {} | {} |", key.name, default(key), key.accepts(), key.help)?;
     }
-    compare("configuration.md", &made)
+    compare("reference/configuration.md", &made)
 }
 
 /// As the program has them, at a home that is shown as `~`, and on a host with 4 GiB or more.

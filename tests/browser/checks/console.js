@@ -153,7 +153,7 @@ export async function everyPage({ page, requests, console: said, realm }) {
 
 /** The manual's snippet misses nothing when its stream is cut and a proxy then answers with 502. */
 export async function snippet({ browser, realm }) {
-  const manual = readFileSync(new URL('../../../docs/web.md', import.meta.url), 'utf8');
+  const manual = readFileSync(new URL('../../../docs/guides/web.md', import.meta.url), 'utf8');
   const code = manual.split('```').find((block) => block.includes('function follow')).slice('js'.length);
   const { page, context } = await openPage(browser, `${realm.http(1)}/`);
   await realm.sinew(1, 'stream', 'create', 'news');

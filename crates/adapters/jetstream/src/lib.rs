@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The client's own node answers, with that client's permissions, so nothing on `$JS.API` enters the mesh. [`mod@format`]
-//! holds JetStream's JSON, subjects and headers, and does no I/O. `docs/jetstream.md` lists what differs.
+//! holds JetStream's JSON, subjects and headers, and does no I/O. `docs/moving/jetstream.md` lists what differs.
 
 #![warn(missing_docs)]
 #![cfg_attr(not(feature = "server"), allow(dead_code))]

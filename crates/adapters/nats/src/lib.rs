@@ -1,8 +1,8 @@
 //! The server side of the core NATS client protocol, without I/O.
 //!
 //! A connection starts with the node's [`Info`] and the client's [`Connect`]. From then on a [`NatsCodec`] translates
-//! between the client's operations and its [session](sinew_core::session). `docs/nats.md` lists what differs from
-//! nats-server.
+//! between the client's operations and its [session](sinew_core::session). `docs/moving/nats.md` lists what differs
+//! from nats-server.
 
 #![warn(missing_docs)]
 

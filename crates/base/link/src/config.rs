@@ -4,7 +4,7 @@ use sinew_wire::FrameLimits;
 
 /// Limits, timeouts and buffer sizes of links, for both listeners and dialers.
 ///
-/// The defaults of the transport were measured: `docs/decisions/0003-quic-transport.md`.
+/// The defaults of the transport were measured: `docs/internals/decisions/0003-quic-transport.md`.
 #[derive(Debug, Clone)]
 pub struct LinkConfig {
     /// Largest frame bodies that a reader accepts. Checked against the frame header.

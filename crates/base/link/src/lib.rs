@@ -19,7 +19,7 @@
 //! waits for that.
 //!
 //! The API exposes no quinn, rustls or libp2p types, except the key pair that the overlay shares.
-//! `docs/decisions/0003-quic-transport.md` explains the defaults, with measurements.
+//! `docs/internals/decisions/0003-quic-transport.md` explains the defaults, with measurements.
 
 #![warn(missing_docs)]
 

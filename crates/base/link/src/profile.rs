@@ -1,4 +1,4 @@
-//! The lines that follow the key in a `NAME.id` file. `docs/access.md` describes the format.
+//! The lines that follow the key in a `NAME.id` file. `docs/internals/access-format.md` describes the format.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The `sinew-ledger` command. The manual is `docs/ledger.md`.
+//! The `sinew-ledger` command. The manual is `docs/guides/ledger.md`.
 
 mod appends;
 mod demo;

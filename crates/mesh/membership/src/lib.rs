@@ -15,8 +15,8 @@
 //!   with a different hash starts a comparison.
 //!
 //! [`MembershipConfig`] has all limits. Input that exceeds one is counted and rejected with a [`Refused`]. The crate is
-//! deterministic: time is an argument, and randomness comes from a seed. `docs/simulation.md` describes the tests that
-//! rely on this.
+//! deterministic: time is an argument, and randomness comes from a seed. `docs/internals/simulation.md` describes the
+//! tests that rely on this.
 
 #![warn(missing_docs)]
 

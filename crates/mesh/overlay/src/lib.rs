@@ -12,7 +12,7 @@
 //!
 //! The task awaits only the swarm, its queues and its timers. When a queue is full, the item is refused or dropped and
 //! counted in [`Counters`]. The API exposes no libp2p types: addresses are multiaddress strings, and peers are
-//! [`sinew_wire::PeerId`]. `docs/decisions/0005-overlay.md` lists which parts of libp2p are used.
+//! [`sinew_wire::PeerId`]. `docs/internals/decisions/0005-overlay.md` lists which parts of libp2p are used.
 
 #![warn(missing_docs)]
 

@@ -14,8 +14,8 @@
 //!   passes those of the other members to pub/sub and discovery.
 //! * `pool` decides which members have a link: it dials on demand, closes idle links and moves to better paths.
 //!
-//! [`Gateway`] is the handle for listeners and clients, [`Mesh`] the one for the realm. `docs/paths/peer-links.md`
-//! follows a link between two nodes from the dial to its end.
+//! [`Gateway`] is the handle for listeners and clients, [`Mesh`] the one for the realm.
+//! `docs/internals/paths/peer-links.md` follows a link between two nodes from the dial to its end.
 
 #![warn(missing_docs)]
 

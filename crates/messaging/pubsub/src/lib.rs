@@ -17,7 +17,7 @@
 //! message; queue limits and credit are measured in *entry bytes*.
 //!
 //! State is sharded by the first token of the topic. A shard is plain data behind locks that are never held across an
-//! await; `docs/decisions/0002-shards-are-locks.md` gives the reasons.
+//! await; `docs/internals/decisions/0002-shards-are-locks.md` gives the reasons.
 
 #![warn(missing_docs)]
 

@@ -11,7 +11,7 @@ use crate::question::Question;
 use crate::score::{Counts, Scorer, Totals};
 
 /// A service's *fit* is its score divided by the best possible score. Services with a lower fit than this are left out,
-/// unless they have half of the question's words. `docs/search.md` says how the value was chosen.
+/// unless they have half of the question's words. `docs/internals/search.md` says how the value was chosen.
 pub const MIN_FIT: f64 = 0.025;
 
 /// Maximum rows of a shortlist. It exceeds [`MAX_FOUND`], because a service may rank higher after the merge than on its

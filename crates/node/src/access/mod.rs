@@ -1,5 +1,5 @@
-//! Access control: joining and leaving a realm, and the files in the data directory. `docs/access-format.md` describes
-//! the files.
+//! Access control: joining and leaving a realm, and the files in the data directory. `docs/internals/access-format.md`
+//! describes the files.
 
 mod disk;
 mod history;

@@ -9,7 +9,7 @@
 //! | `aggregator` | aggregates all nodes' reports into frames while this node has viewers |
 //!
 //! Reports are ordinary messages on reserved topics. A node with viewers subscribes to them, which is what makes the
-//! other nodes report. `docs/paths/observe.md` follows an event through the code.
+//! other nodes report. `docs/internals/paths/observe.md` follows an event through the code.
 
 mod aggregator;
 mod history;

@@ -1,4 +1,4 @@
-//! The two formats of the file of retained values. `docs/retained.md` describes them.
+//! The two formats of the file of retained values. `docs/internals/retained.md` describes them.
 
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 

@@ -1,4 +1,4 @@
-//! The protocol between a *leaf* realm and its *hub*. `docs/leaves.md` describes what users see of it.
+//! The protocol between a *leaf* realm and its *hub*. `docs/operating/leaves.md` describes what users see of it.
 //!
 //! A *session* is what both ends remember of each other. It outlives connections: a [`Pipe`] counts its frames, and sends
 //! again what the last connection has lost. Apart from who dials and who runs the copies of streams, the ends are alike.

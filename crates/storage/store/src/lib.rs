@@ -1,4 +1,4 @@
-//! The files of the replicated log. `docs/store-format.md` describes their layout.
+//! The files of the replicated log. `docs/internals/store-format.md` describes their layout.
 //!
 //! [`open`] recovers a directory and returns its one [`Writer`] and a [`Store`] for any number of readers. All calls
 //! block. The log is a sequence of *batches*, numbered from 1. The *state* is a snapshot: the result of applying the

@@ -1,5 +1,5 @@
-//! Sessions in the form in which a node saves them and sends them to other nodes. `docs/mqtt-sessions.md` describes the
-//! format.
+//! Sessions in the form in which a node saves them and sends them to other nodes. `docs/internals/mqtt-sessions.md`
+//! describes the format.
 //!
 //! A [`Table`] holds one [`Record`] per session. A [`Follower`] encodes what has changed in a table, and
 //! [`Table::apply`] repeats these changes in another one.

@@ -1,5 +1,5 @@
-//! HTTP/1.1: the API, the files of the console, and the upgrade to WebSocket. `routes` lists the paths, and `docs/web.md`
-//! describes them.
+//! HTTP/1.1: the API, the files of the console, and the upgrade to WebSocket. `routes` lists the paths, and
+//! `docs/guides/web.md` describes them.
 
 mod admin;
 mod api;

@@ -1,5 +1,5 @@
 //! The file of a node's MQTT sessions: a journal of changes, which is rewritten when it has grown.
-//! `docs/mqtt-sessions.md` describes the format.
+//! `docs/internals/mqtt-sessions.md` describes the format.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};

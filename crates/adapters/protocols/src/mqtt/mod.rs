@@ -1,5 +1,5 @@
 //! Serves MQTT clients: the login, the takeover of a client identifier, and sessions that outlive their connection and
-//! their node. `docs/mqtt-sessions.md` explains how.
+//! their node. `docs/internals/mqtt-sessions.md` explains how.
 //!
 //! | files | job |
 //! |---|---|

@@ -1,7 +1,8 @@
 //! The membership in a simulated realm: virtual time, everything drawn from a seed, and a network that loses, delays,
 //! repeats, reorders and cuts; nodes that crash, leave, come back, and get no CPU.
 //!
-//! `SINEW_SEEDS` sets the number of seeds for small realms, and `SINEW_SEED` selects one. See `docs/simulation.md`.
+//! `SINEW_SEEDS` sets the number of seeds for small realms, and `SINEW_SEED` selects one. See
+//! `docs/internals/simulation.md`.
 
 mod back;
 mod far;
