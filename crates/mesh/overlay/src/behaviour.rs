@@ -28,7 +28,7 @@ use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, streams}
 /// Ping interval of each connection. Pings measure the round trip and are only a fallback for detecting dead peers,
 /// which the membership finds sooner.
 ///
-/// It must stay well below 8 s, after which a node of the first release closes a connection whose ping is unanswered.
+/// It must stay well below 8 s, after which a node of release 0.1.0 closes a connection whose ping is unanswered.
 /// On an idle connection libp2p-ping may answer only when its own timer wakes it.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -15,8 +15,8 @@ pub(super) const NAME: &str = "retained";
 /// The file is written anew when it exceeds twice its current records by this much.
 const SLACK: u64 = 1 << 20;
 
-/// A drain leaves up to this many bytes of records in the format of earlier releases, so that the node can be rolled
-/// back. It is more than they held by default.
+/// A drain leaves up to this many bytes of records in the format of release 0.1.1, so that the node can be rolled
+/// back. It is more than 0.1.1 held by default.
 const MAX_PLAIN: usize = 64 << 20;
 
 /// All methods block on the disk.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 
 const MAGIC: &[u8] = b"SINEWRET";
-/// All records under one checksum. Earlier releases read only this format.
+/// All records under one checksum. Release 0.1.1 reads only this format.
 const PLAIN: u32 = 1;
 /// Blocks of records, to which more can be appended.
 const BLOCKS: u32 = 2;
@@ -46,7 +46,7 @@ fn read_blocks(mut file: impl Read, mut restore: impl FnMut(&[u8]) -> io::Result
     if at == length { Ok(length) } else { Err(invalid("the file is damaged: a block ends after its end")) }
 }
 
-/// Writes a whole file that earlier releases can read.
+/// Writes a whole file that 0.1.1 can read.
 pub(super) fn write_plain(file: &mut impl Write, chunks: impl Iterator<Item = Bytes>) -> io::Result<()> {
     file.write_all(&[MAGIC, &PLAIN.to_le_bytes()].concat())?;
     let mut checksum = 0;

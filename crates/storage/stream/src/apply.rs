@@ -97,7 +97,7 @@ impl State {
 
     fn execute(&mut self, operation: Operation, peer: PeerId, block: Block<'_>) -> Response {
         let result = match operation {
-            // A leader of an earlier release proposes these, and refuses them when it applies them.
+            // A leader of 0.1.1 proposes these, and refuses them when it applies them.
             operation if !self.has_rules() && operation.needs_rules() => Err(Breach::Format.into()),
             Operation::Append(append) => {
                 return self.append(append, None, peer, block).map_or_else(Response::Rejected, Response::Appended);

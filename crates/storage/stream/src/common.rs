@@ -28,7 +28,7 @@ const MAX_RECENT: usize = 65_536;
 pub(crate) struct Common {
     pub(crate) tables: Box<dyn Tables>,
     /// Whether the log has switched to [`UNBOUNDED_FORMAT`]. Until then each item must have the effect that it has in
-    /// earlier releases.
+    /// release 0.1.1.
     pub(crate) is_unbounded: bool,
     /// Whether the log has switched to [`RULES_FORMAT`].
     pub(crate) has_rules: bool,

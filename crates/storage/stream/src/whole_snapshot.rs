@@ -1,6 +1,6 @@
 //! The snapshot that includes the contents of the tables: a version byte, then records, each after its length.
 //!
-//! A log keeps this form until it switches its format, so that earlier releases can open and copy it.
+//! A log keeps this form until it switches its format, so that release 0.1.1 can open and copy it.
 
 use std::sync::Arc;
 

@@ -153,7 +153,7 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     let consumers = if info.consumers > 0 { client.stream(name).consumers().await? } else { Vec::new() };
     let range =
         if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };
-    // A node of an earlier release knows no rules.
+    // A node of 0.1.1 knows no rules.
     let rules = client.stream_details(name).await.ok().and_then(|details| details.rules).as_ref().map(rule_words);
     let copy = client.copy_info(name).await.ok().flatten().and_then(|info| info.copy);
     let copied = copy.map(|copy| {

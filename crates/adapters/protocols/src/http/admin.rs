@@ -76,7 +76,7 @@ pub(super) async fn disconnect(survey: &Survey, asked: Asked) -> Result<Response
         Some((_, true)) => Ok(done()),
         None if !answers.missing.is_empty() => Err(HttpError(
             StatusCode::SERVICE_UNAVAILABLE,
-            format!("{node} does not answer, or is of an older release"),
+            format!("{node} does not answer, or is of an older release than 0.1.2"),
         )),
         _ => Err(HttpError(StatusCode::NOT_FOUND, format!("there is no client {session} on a node {node}"))),
     }

@@ -43,7 +43,7 @@ pub(super) struct Links {
     mesh: Option<Mesh>,
     answerer: Arc<Answerer>,
     idle: Mutex<HashMap<PeerId, Vec<(Channel, Instant)>>>,
-    /// The members of an older release, and when they said so.
+    /// The members of a release before 0.1.2, and when they said so.
     outdated: Mutex<HashMap<PeerId, Instant>>,
 }
 

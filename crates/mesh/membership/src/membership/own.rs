@@ -84,7 +84,7 @@ impl LocalNode {
         true
     }
 
-    /// Whether to accept an unsigned claim that this node once had a higher epoch. Nodes of the first release do not
+    /// Whether to accept an unsigned claim that this node once had a higher epoch. Nodes of release 0.1.0 do not
     /// send the signed record of a failed member. The limits on uptime and epoch prevent false claims from keeping this
     /// node busy or exhausting its epochs.
     pub(super) fn accepts_unsigned_epoch(&self, epoch: u64, now: Instant) -> bool {

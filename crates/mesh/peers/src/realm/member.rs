@@ -148,7 +148,7 @@ impl Member {
     /// Whether a link whose greeting names the epoch `said` belongs to this incarnation.
     ///
     /// Usually the epochs are equal. A node restarted with an earlier clock names an earlier epoch until it learns of
-    /// its old record, and its new record then replaces this entry. A node of the first release keeps naming the
+    /// its old record, and its new record then replaces this entry. A node of release 0.1.0 keeps naming the
     /// earlier epoch, so that epoch is accepted if no new record arrives.
     pub(crate) async fn is_incarnation(&self, said: u64) -> bool {
         match said.cmp(&self.epoch) {

@@ -170,7 +170,7 @@ async fn another_realm_or_epoch_is_refused() {
     }
 }
 
-/// A node of the first release whose clock went back has raised the epoch of its record, but not what it says on links.
+/// A node of release 0.1.0 whose clock went back has raised the epoch of its record, but not what it says on links.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_earlier_epoch_than_that_of_the_record_is_accepted() {
     let [node, disguise] = nodes(|_| {}).await;

@@ -344,7 +344,7 @@ impl Core {
     }
 
     pub(super) fn send(&mut self, to: u64, message: Option<Message>) {
-        // An earlier release would apply the batches by other rules.
+        // Release 0.1.1 would apply the batches by other rules.
         let known_format = self.contacts.get(&to).map_or(0, |contact| contact.format);
         let message = message
             .filter(|message| message.msg_type != MessageType::MsgAppend || known_format >= self.members().format);

@@ -27,7 +27,7 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
                 leader if leader == shared.config.node => execute_here(shared, request).await?,
                 leader => {
                     if matches!(request, StoreRequest::Upgrade) {
-                        // An earlier release could not even read the request.
+                        // Release 0.1.1 could not even read the request.
                         check_release(shared, leader, "the leader").await?;
                     }
                     call(shared, leader, &Call::Operator(request)).await?
@@ -121,7 +121,7 @@ async fn upgrade(shared: &Shared) -> Result<Status> {
 async fn check_release(shared: &Shared, node: PeerId, name: &str) -> Result<()> {
     let problem = match call::<Info>(shared, node, &Call::Info).await {
         Ok(info) if info.format >= FORMAT => return Ok(()),
-        Ok(_) => "runs an earlier release; upgrade that node first",
+        Ok(_) => concat!("runs an earlier release than ", env!("CARGO_PKG_VERSION"), "; upgrade that node first"),
         Err(_) => "does not answer; start it, or remove its replica first",
     };
     Err(LogError::Refused(format!("the log keeps its format, because {name} {problem}")))

@@ -84,7 +84,7 @@ impl Backlog {
             }
             let had_switched = self.applied.summary.members.has_switched();
             self.applied.apply(&record, application)?;
-            // An earlier release refuses the files only once the state file has the new format.
+            // Release 0.1.1 refuses the files only once the state file has the new format.
             self.wants_seal |= self.applied.summary.members.has_switched() && !had_switched;
         }
         Ok(!self.is_empty() && self.make_room(application)?)

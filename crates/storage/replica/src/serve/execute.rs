@@ -86,7 +86,7 @@ impl Executor {
             {
                 return reply.send(Response::NotExecuted(Breach::Format.into()));
             }
-            // A replica of an earlier release would stop at it.
+            // A replica of 0.1.1 would stop at it.
             Some(operation)
                 if operation.needs_rules() && self.local.is_leading() && !self.local.state.read().has_rules() =>
             {

@@ -160,7 +160,7 @@ impl Forwarder {
         let send = async {
             for id in 0.. {
                 let (errand, entries, reply) = if first.is_some() { first.take() } else { self.errands.recv().await }?;
-                // An earlier release would close the channel, and interrupt the requests of all clients.
+                // Release 0.1.1 would close the channel, and interrupt the requests of all clients.
                 let needed = needed_by(&errand);
                 if needed != Features::default() && self.local.log.lacks(peer, needed) {
                     reply.send(Rejection::lacks(&format!("the replica on node {}", peer.short()), needed));
