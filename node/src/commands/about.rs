@@ -34,7 +34,9 @@ pub(crate) fn completions(shell: Shell) -> anyhow::Result<Code> {
 pub(crate) fn version(output: Output) -> anyhow::Result<Code> {
     let version = env!("CARGO_PKG_VERSION");
     let protocol = sinew_node::PROTOCOL_VERSION;
-    let value = json!({ "name": "sinew", "version": version, "protocol": protocol });
+    let commit = option_env!("SINEW_COMMIT").filter(|commit| !commit.is_empty());
+
+    let value = json!({ "name": "sinew", "version": version, "protocol": protocol, "commit": commit });
     output.result(&value, format_args!("sinew {version} (protocol {protocol})"))?;
     Ok(Code::Ok)
 }

@@ -375,5 +375,6 @@ async fn completions_and_version_are_printed() -> Result<()> {
     }
     let version = sinew(&["version", "--json"]).await?;
     assert_eq!(version.json()?[0]["name"], json!("sinew"));
+    ensure!(version.json()?[0].get("commit").is_some(), "the key is there even if the commit is unknown");
     Ok(())
 }
