@@ -12,7 +12,7 @@ use axum::{Json, Router, body::Bytes, http::StatusCode};
 use futures::StreamExt;
 use serde_json::{Value, json};
 use sinew_client::{Client, Error, Event, PublishError, SubscribeError};
-use sinew_node::{Config, Node};
+use sinew_node::{Node, Settings};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -57,7 +57,7 @@ async fn events(State((client, stop)): App, Path(pattern): Path<String>) -> Resu
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().json().with_env_filter(std::env::var("RUST_LOG").as_deref().unwrap_or("info")).init();
-    let node = Node::start(Config::embedded("web")).await?;
+    let node = Node::start_with(Settings::embedded("web")).await?;
     let client = sinew_client::connect("memory://web").await?;
     let stop = CancellationToken::new();
     let routes = Router::new().route("/publish/{topic}", post(publish)).route("/events/{pattern}", get(events));

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
-use sinew_node::{Config, Mesh, Node};
+use sinew_node::{Node, Settings};
 use sinew_tests::{signal, soon};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
@@ -67,8 +67,11 @@ fn server(dir: &Path) -> String {
 }
 
 async fn node(dir: &Path) -> Result<Node> {
-    let mesh = Mesh { listen: Some(Vec::new()), ..Mesh::default() };
-    Ok(Node::start(Config { listen: Some(vec![server(dir).parse()?]), mesh, ..Config::embedded("test") }).await?)
+    let mut settings = Settings::embedded("test");
+    settings.listen = Some(vec![server(dir).parse()?]);
+    settings.mesh.listen = Some(Vec::new());
+
+    Ok(Node::start_with(settings).await?)
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
 //! A Sinew node inside your program: configuration, composition, ordered shutdown.
 //!
 //! ```no_run
-//! use sinew_node::{Config, Node};
+//! use sinew_node::{Node, Settings};
 //!
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-//! let node = Node::start(Config::default()).await?;
+//! let node = Node::start_with(Settings::default()).await?;
 //! println!("clients connect to {}", node.client_addresses()[0]);
 //! node.shutdown().await;
 //! # Ok(())
@@ -16,16 +16,23 @@
 //!
 //! The embedding program is an ordinary client. With a listener such as `memory://my-app` it connects without a socket,
 //! file or port: `sinew_client::connect("memory://my-app")`. The name must be unique within the process.
-//! [`Config::embedded`] has only that listener and opens no port. You can also combine it with others:
+//! [`Settings::embedded`] has only that listener and opens no port. Each key of the configuration file is a field of
+//! [`Settings`]. This node has a name, and also serves other processes and MQTT devices:
 //!
 //! ```no_run
-//! # use sinew_node::{Config, Node};
+//! # use sinew_node::{Node, Settings};
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-//! let listen = vec!["quic://127.0.0.1:4400".parse()?, "memory://my-app".parse()?];
-//! let node = Node::start(Config { listen: Some(listen), ..Config::default() }).await?;
+//! let mut settings = Settings::default();
+//! settings.name = Some("kitchen".to_owned());
+//! settings.listen = Some(vec!["quic://127.0.0.1:4400".parse()?, "memory://my-app".parse()?]);
+//! settings.protocol_listeners = vec!["mqtt://127.0.0.1:1883".parse()?];
+//!
+//! let node = Node::start_with(settings).await?;
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! [`Config`] and [`Node::start`] cover only the settings of release 0.1.0. `Settings::from` converts a `Config`.
 
 #![warn(missing_docs)]
 

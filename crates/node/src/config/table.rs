@@ -73,10 +73,10 @@ declare! {
     /// in `settings.limits`. [`KEYS`] lists each field's name in files, flags and the environment.
     ///
     /// ```
-    /// use sinew_node::{Config, Node, Settings};
+    /// use sinew_node::{Node, Settings};
     ///
     /// # async fn run() -> Result<(), sinew_node::StartError> {
-    /// let mut settings = Settings::from(Config::embedded("my-app"));
+    /// let mut settings = Settings::embedded("my-app");
     /// settings.name = Some("kitchen".to_owned());
     /// settings.limits.max_clients = 500;
     /// let node = Node::start_with(settings).await?;
