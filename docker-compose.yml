@@ -1,5 +1,5 @@
 # A mesh of five nodes on this host: docker compose up --build (or docker-compose, from version 1.29 on).
-# See docs/operating/cluster.md.
+# See docs/operating/containers.md.
 #
 # Clients on the host connect to quic://127.0.0.1:4401 ... 4405 (or tls://), admin servers are on 127.0.0.1:4601 ... 4605.
 # The service `demo` prints the console's address and a login, which also works for NATS (4222), MQTT (1883) and HTTP (4700).

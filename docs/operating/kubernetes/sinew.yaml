@@ -1,4 +1,4 @@
-# A cluster of three nodes. docs/operating/cluster.md explains these steps:
+# A cluster of three nodes. docs/operating/containers.md explains these steps:
 #
 #   sinew realm new plant --dir secrets --at sinew-0.sinew-nodes,sinew-1.sinew-nodes,sinew-2.sinew-nodes --server tls://127.0.0.1:4400
 #   kubectl create secret generic sinew-join --from-file=secrets/join
