@@ -14,14 +14,17 @@ fi
 export CARGO_TERM_COLOR=never GIT_TERMINAL_PROMPT=0
 # CI checks that a release installs and works, not how fast it is, so it is built without optimisation.
 export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
-export CARGO_PROFILE_RELEASE_OPT_LEVEL=0
-export PATH=${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
+export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_STRIP=none
+export PATH=$repository/.ci/lib/unoptimised:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
 export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
 static_target=x86_64-unknown-linux-gnu
+# The commits of 0.1.0 and 0.1.1, and that of 0.1.2.
+older_releases=(c45bf61 ef1b4b9)
+last_release=b4de42d5
 
-# like_release COMMAND...: runs it with the target and flags of packaging/release, so that cargo reuses its dependencies.
+# like_release COMMAND...: runs it with the target of packaging/release, so that cargo reuses its dependencies.
 like_release() {
-  CARGO_BUILD_TARGET=$static_target RUSTFLAGS='-C target-feature=+crt-static' "$@"
+  CARGO_BUILD_TARGET=$static_target "$@"
 }
 
 fail() {
