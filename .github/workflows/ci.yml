@@ -37,3 +37,20 @@ jobs:
           restore-keys: ci-
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run ${{ github.event_name == 'schedule' && '--all' || '' }}
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - name: Build the node, and send a message over each transport
+        run: |
+          cargo build --locked --package sinew
+          .ci/lib/try-binary target/debug/sinew
+      - name: Build the Python package, and start a node in it
+        run: |
+          pip install ./python --config-settings maturin.build-args='--profile dev'
+          python -c 'import sinew; sinew.blocking.embedded().close()'
