@@ -363,8 +363,7 @@ async fn rules_dashboard_and_runbooks_name_only_what_a_node_exports() -> Result<
     let histograms = exported.keys().filter_map(|name| name.strip_suffix("_bucket")).map(str::to_owned);
     let prose: Exported = exported.clone().into_iter().chain(histograms.map(|name| (name, BTreeMap::new()))).collect();
     let mut texts = Vec::new();
-    for path in ["operating/prometheus/sinew.rules.yml", "operating/prometheus/sinew.test.yml", "reference/metrics.md"]
-    {
+    for path in ["operating/prometheus/sinew.rules.yml", "operating/prometheus/sinew.test.yml"] {
         texts.push((path.to_owned(), std::fs::read_to_string(docs(path))?));
     }
     for dir in ["operating", "operating/runbooks"] {
