@@ -54,10 +54,10 @@ class Run:
 class Process:
     """A child whose output goes to files, so that no pipe can fill up."""
 
-    def __init__(self, command, scratch, stdin=subprocess.DEVNULL):
+    def __init__(self, command, scratch, stdin=subprocess.DEVNULL, label=None):
         self.command = [str(word) for word in command]
-        self.out = tempfile.NamedTemporaryFile(dir=scratch, suffix=".out", delete=False)
-        self.err = tempfile.NamedTemporaryFile(dir=scratch, suffix=".err", delete=False)
+        self.out = tempfile.NamedTemporaryFile(dir=scratch, prefix=label, suffix=".out", delete=False)
+        self.err = tempfile.NamedTemporaryFile(dir=scratch, prefix=label, suffix=".err", delete=False)
         self.child = subprocess.Popen(self.command, stdin=stdin, stdout=self.out, stderr=self.err)
 
     def text(self, stream):

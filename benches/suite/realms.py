@@ -4,17 +4,15 @@ import dataclasses
 import itertools
 import json
 import random
-import re
 import socket
 import subprocess
 import time
-import urllib.request
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from .launcher import Node
 from .process import Failed, Process, Run
 from .relay import HOST, Relay
-from .sinew import READY
 
 PATIENCE_SECS = 90
 # Below the ports that the kernel hands out, so that nobody takes one while its node is down.
@@ -53,10 +51,13 @@ class Site:
     quick: bool
     fleet: Callable[[], str]
 
-    def command(self, *words: object) -> list[str]:
+    def at_home(self) -> list[str]:
         """The realm keys stay in the scratch directory."""
         home = self.run.scratch
-        return ["env", f"--chdir={home}", f"HOME={home}", f"XDG_CONFIG_HOME={home}", *map(str, [self.binary, *words])]
+        return ["env", f"--chdir={home}", f"HOME={home}", f"XDG_CONFIG_HOME={home}"]
+
+    def command(self, *words: object) -> list[str]:
+        return [*self.at_home(), *map(str, [self.binary, *words])]
 
     def sinew(self, *words: object) -> str:
         done = subprocess.run(self.command(*words), capture_output=True, text=True, check=False)
@@ -77,44 +78,32 @@ class Site:
         return [f"--uplink={name}.id", *(f"--hub={relay.route(url) if relay else url}" for url in urls)]
 
 
-class Node:
-    process: Process
+class Member(Node):
+    """A node of a hub or a leaf."""
 
     def __init__(self, site: Site, name: str) -> None:
-        self.site, self.name = site, name
-        self.port, self.admin = spare_port(), f"{HOST}:{spare_port()}"
+        self.site = site
+        self.port = spare_port()
         self.mesh = f"/ip4/{HOST}/udp/{spare_port()}/quic-v1"
         self.socket = f"unix://{site.run.scratch}/{name}/sinew.sock"
-        self.flags: list[str] = []
 
-    def url(self, transport: str) -> str:
-        return f"{transport}://{HOST}:{self.port}"
-
-    def start(self) -> None:
         listeners = [f"--listen={url}" for url in (self.url("quic"), self.url("tls"), self.socket)]
-        self.process = self.site.start("up", "--json", "--name", self.name, "--data-dir", self.name, "--admin", self.admin, *listeners, *self.flags)
-        self.process.wait_for(READY, PATIENCE_SECS)
+        self.own_flags = ["--name", name, "--admin", f"{HOST}:{spare_port()}", *listeners]
+        super().__init__(site.run, site.binary, site.run.scratch / name, prefix=site.at_home())
 
-    def kill(self) -> None:
-        self.process.child.kill()
-        self.process.child.wait()
+    def url(self, scheme: str) -> str:
+        """Known before the start, so that realms can name each other."""
+        return f"{scheme}://{HOST}:{self.port}"
 
-    def page(self, path: str) -> str:
-        if (code := self.process.child.poll()) is not None:
-            raise Failed(f"{self.name} ended with {code}: {self.process.complaint()}")
-        with urllib.request.urlopen(f"http://{self.admin}{path}", timeout=PATIENCE_SECS) as answer:
-            return str(answer.read().decode())
+    def start_with(self, *flags: str) -> None:
+        self.flags = [*self.own_flags, *flags]
+        self.start()
 
     def links(self, to: str) -> list[dict[str, Any]]:
         return [link for link in json.loads(self.page("/api/v1/uplinks")) if link["to"] == to]
 
     def is_linked(self, to: str) -> bool:
         return any(link["state"] == "up" for link in self.links(to))
-
-    def metric(self, name: str, *labels: str) -> float:
-        """The sum of the samples that have all of these labels."""
-        samples = re.findall(rf"^{name}\{{(.*)\}} (\S+)", self.page("/metrics"), re.MULTILINE)
-        return sum(float(value) for found, value in samples if all(label in found for label in labels))
 
     def connections(self) -> float:
         return sum(self.metric("sinew_uplink_events_total", f'"{kind}"') for kind in ("sessions", "resumed"))
@@ -141,34 +130,32 @@ class Node:
 class Realm:
     def __init__(self, site: Site, name: str, size: int = 1) -> None:
         self.site, self.name = site, name
-        self.nodes = [Node(site, f"{name}{number}") for number in range(size)]
+        self.nodes = [Member(site, f"{name}{number}") for number in range(size)]
 
-    def mesh(self, node: Node) -> list[str]:
+    def mesh(self, node: Member) -> list[str]:
         seeds = [f"--bootstrap={other.mesh}" for other in self.nodes if other is not node]
         return [f"--mesh={node.mesh}", "--set=mesh.mdns=false", *seeds] if seeds else ["--mesh=off"]
 
     def start(self, *flags: str) -> "Realm":
         for node in self.nodes:
-            node.flags = [*self.mesh(node), *flags]
-            node.start()
+            node.start_with(*self.mesh(node), *flags)
         for node in self.nodes:
             self.joined(node, len(self.nodes) - 1)
         return self
 
-    def guest(self) -> Node:
+    def guest(self) -> Member:
         """Adds a node that has no link to the other realm."""
-        node = Node(self.site, f"{self.name}-guest")
-        node.flags = self.mesh(node)
-        node.start()
+        node = Member(self.site, f"{self.name}-guest")
+        node.start_with(*self.mesh(node))
         self.joined(node, len(self.nodes))
         return node
 
-    def joined(self, node: Node, peers: int) -> None:
+    def joined(self, node: Member, peers: int) -> None:
         until(f"the peers of {node.name}", lambda: sum(peer["state"] == "up" for peer in json.loads(node.page("/api/v1/peers"))) >= peers)
 
-    def linked(self, to: str, without: Node | None = None) -> Node:
+    def linked(self, to: str, without: Member | None = None) -> Member:
         """Waits for a node that has a link to the `hub`, or to a `leaf`."""
-        found: list[Node] = []
+        found: list[Member] = []
 
         def look() -> bool:
             found.extend(node for node in self.nodes if node is not without and node.is_linked(to))
@@ -177,10 +164,10 @@ class Realm:
         until(f"a link from {self.name} to a {to}", look)
         return found[0]
 
-    def other(self, node: Node) -> Node:
+    def other(self, node: Member) -> Member:
         return next(other for other in self.nodes if other is not node)
 
-    def leader(self) -> Node:
+    def leader(self) -> Member:
         """Waits until the log has a leader, and all nodes have a vote."""
         status: dict[str, Any] = {}
 

@@ -4,10 +4,10 @@ import json
 import re
 import urllib.request
 
+from .launcher import READY, Node
 from .process import Failed, Servers, wait_until
 
 MAX_SEEDS = 16  # the limit of mesh.bootstrap
-READY = r'^\{.*"event":\s*"ready".*\}'
 TRANSPORTS = {"quic": "QUIC", "tls": "TLS", "unix": "Unix sockets"}
 
 
@@ -37,15 +37,15 @@ class Mesh(Servers):
             directory.mkdir(mode=0o700)
             listeners = ["quic://127.0.0.1:0", "tls://127.0.0.1:0", f"unix://{directory}/sinew.sock"]
             mesh = ["--mesh", "/ip4/127.0.0.1/udp/0/quic-v1", "--set", "mesh.mdns=false"] if meshed else ["--mesh", "off"]
-            process = run.start([
-                binary, "up", "--json", "--data-dir", directory, "--admin", "127.0.0.1:0", *mesh,
+            node = Node(run, binary, directory, [
+                "--admin", "127.0.0.1:0", *mesh,
                 *(word for url in listeners for word in ("--listen", url)),
                 *(word for setting in settings for word in ("--set", setting)),
                 *(word for seed in self.seeds[:MAX_SEEDS] for word in ("--bootstrap", seed)),
-            ])
-            ready = json.loads(process.wait_for(READY).group(0))
+            ]).start()
+            ready = node.ready
             self.seeds += ready["mesh"]
-            self.processes.append(process)
+            self.processes.append(node.process)
             self.listeners.append(ready["client"])
             self.admins.append(ready["admin"].rstrip("/"))
             self.servers.append(next(url for url in ready["client"] if url.startswith(transport)))

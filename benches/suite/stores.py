@@ -1,9 +1,10 @@
-"""Sinew and JetStream behind one interface, for benches/streams and benches/jetstream-faults. The stream NAME stores the topics NAME.>."""
+"""Sinew and JetStream behind one interface, for benches/streams and benches/devices. The stream NAME stores the topics NAME.>."""
 
 import json
 import socket
 import subprocess
 
+from .launcher import Node
 from .peers import NATS
 from .process import Failed, Servers, free_port, wait_until
 from .sinew import READY, Mesh
@@ -78,13 +79,15 @@ class SinewStore(Store):
 
 
 class JetStream(Store):
-    def __init__(self, driver, always_sync, run, replicas):
+    def __init__(self, driver, always_sync, run, replicas, mqtt=()):
         self.run, self.driver, self.publisher, self.processes = run, [driver], [driver, "pub"], []
         self.servers, routes = ([f"127.0.0.1:{free_port()}" for _ in range(replicas)] for _ in range(2))
         for number, (server, route) in enumerate(zip(self.servers, routes)):
             config = {"server_name": f"n{number}", "listen": server, "jetstream": {"store_dir": str(run.scratch / f"n{number}")}}
             if always_sync:
                 config["jetstream"]["sync_interval"] = "always"
+            if mqtt:
+                config["mqtt"] = {"listen": mqtt[number]}
             if replicas > 1:
                 config["cluster"] = {"name": "bench", "listen": route, "routes": [f"nats://{other}" for other in routes]}
             path = run.scratch / f"n{number}.conf"
@@ -130,17 +133,20 @@ class JetStream(Store):
 class SinewJetStream(JetStream):
     """Sinew, used only through JetStream's API. A node keeps its ports when it restarts."""
 
-    def __init__(self, binary, driver, run, replicas):
+    def __init__(self, binary, driver, run, replicas, mqtt=()):
         self.run, self.binary, self.driver, self.publisher = run, binary, [driver], [driver, "pub"]
         self.servers, self.native = ([f"127.0.0.1:{free_port()}" for _ in range(replicas)] for _ in range(2))
         meshes = [f"/ip4/127.0.0.1/udp/{free_port()}/quic-v1" for _ in range(replicas)]
-        self.processes = [run.start([
-            binary, "up", "--json", "--name", f"n{number}", "--data-dir", run.scratch / f"n{number}", "--admin", "127.0.0.1:0",
+        self.nodes = [Node(run, binary, run.scratch / f"n{number}", [
+            "--name", f"n{number}", "--admin", "127.0.0.1:0", *(f"--listen=mqtt://{address}" for address in mqtt[number:number + 1]),
             "--listen", "quic://127.0.0.1:0", "--listen", f"tls://{self.native[number]}", "--listen", f"nats://{self.servers[number]}",
             "--mesh", mesh, "--set", "mesh.mdns=false", *(f"--bootstrap={other}" for other in meshes if other != mesh),
         ]) for number, mesh in enumerate(meshes)]
-        for process in self.processes:
-            process.wait_for(READY)
+        for node in self.nodes:
+            node.launch()
+        for node in self.nodes:
+            node.wait_until_ready()
+        self.processes = [node.process for node in self.nodes]
 
     def leader(self, stream):
         """Waits until all replicas vote and have caught up."""
@@ -157,5 +163,4 @@ class SinewJetStream(JetStream):
         return next(int(name[1:]) for name, role in roles.items() if role == "leader")
 
     def restart(self, index):
-        super().restart(index)
-        self.processes[index].wait_for(READY, WAIT_SECS)
+        self.processes[index] = self.nodes[index].start(WAIT_SECS).process
