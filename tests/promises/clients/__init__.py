@@ -1,0 +1,152 @@
+"""A client is a file whose `CLIENT` is a subclass of one of these. Each node gets one, in a thread of its own."""
+
+import abc
+import itertools
+import random
+import threading
+import traceback
+from collections.abc import Iterator
+from typing import Literal
+
+from ..history import Error, Notice, Outcome, Reading, Stored, Subscription, Violation, Write, now
+from ..rig.cluster import STREAM, Cluster
+from ..rig.host import Host
+
+# Short, so that faults cause refusals and unknown outcomes.
+DEADLINE_SECS = 2
+RETRY_SECS = 0.3
+
+
+class Client(abc.ABC):
+    # The kind of publisher whose messages it reads.
+    source = ""
+    # Whether it moves to another node when its own fails.
+    roams = False
+    # The most clients of this kind.
+    most: int | None = None
+    # The errors after which `work` is called again. Any other fails the run.
+    transient: tuple[type[Exception], ...] = ()
+
+    def __init__(self, kind: str, cluster: Cluster, host: Host, rate: float) -> None:
+        self.kind = kind
+        self.name = f"{kind}.{host.name}"
+        self.cluster = cluster
+        self.history = cluster.history
+        self.host = host
+        self.hosts = [host, *cluster.without(host)] if self.roams else [host]
+        self.rate = rate
+
+        self.progressed = 0.0
+        self.history.successes[self.name] = 0
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self.run, name=self.name, daemon=True)
+        self.prepare()
+
+    def prepare(self) -> None:  # noqa: B027
+        """Sets up what outlasts a connection."""
+
+    @abc.abstractmethod
+    def work(self) -> None:
+        """Connects, and works until `stopping` is set or the connection ends."""
+
+    def has_caught_up(self) -> bool:
+        """Asked when the publishers have stopped and the stream was read."""
+        return True
+
+    def run(self) -> None:
+        while not self.stopping.wait(RETRY_SECS):
+            try:
+                self.work()
+            except self.transient as error:
+                self.note(error)
+            except Exception:
+                self.history.failures.append(Violation(self.name, "the client has failed", now(), traceback.format_exc()))
+                return
+
+    def pause(self) -> float:
+        """Uneven, so that the clients together leave no moment untried."""
+        return random.uniform(0, 2 / self.rate)
+
+    def succeed(self, began: float) -> None:
+        self.progressed = began
+        self.history.successes[self.name] += 1
+
+    def note(self, error: Exception | str) -> None:
+        text = error if isinstance(error, str) else f"{type(error).__name__}: {error}"
+        self.history.errors.append(Error(self.name, text, now()))
+
+
+class Publisher(Client):
+    """Publishes numbered messages on a stored topic of its own."""
+
+    def prepare(self) -> None:
+        self.topic = f"{STREAM}.{self.name}"
+        self.numbers = itertools.count()
+
+    def begin(self) -> Write:
+        write = Write(self.name, next(self.numbers), now(), None if self.roams else self.host.name)
+        self.history.writes.append(write)
+        return write
+
+    def writes(self) -> Iterator[Write]:
+        """For a publisher with one message in flight. The first comes at once, to meet a node that has just started."""
+        while not self.stopping.is_set():
+            write = self.begin()
+            try:
+                yield write
+            finally:
+                write.answered = min(write.answered, now())
+
+            self.stopping.wait(self.pause())
+
+    def answer(self, write: Write, outcome: Outcome, seq: int | None = None) -> None:
+        write.answered = now()
+        write.outcome = outcome
+        write.seq = seq
+        if outcome in ("acknowledged", "taken"):
+            self.succeed(write.sent)
+
+
+class Subscriber(Client):
+    """Listens to one publisher on the next node, so that each count of missed messages belongs to that one."""
+
+    # It never sends a message twice.
+    source = "http"
+
+    def prepare(self) -> None:
+        neighbour = [*self.cluster.without(self.host), self.host][0]
+        self.subscription = Subscription(f"{self.source}.{neighbour.name}")
+        self.history.subscriptions[self.name] = self.subscription
+        self.topic = f"{STREAM}.{self.subscription.publisher}"
+        self.last = -1
+
+    def notice(self, kind: Literal["message", "missed", "gap"], value: int = 0) -> None:
+        self.subscription.notices.append(Notice(kind, value, now()))
+
+    def receive(self, payload: str) -> None:
+        self.last = int(payload.split()[1])
+        self.notice("message", self.last)
+        self.succeed(now())
+
+    def has_caught_up(self) -> bool:
+        return all(message.number <= self.last for message in self.history.stream if message.publisher == self.subscription.publisher)
+
+
+class Reader(Client):
+    """Reads the stored messages of one kind of publisher. The clients of one kind share them."""
+
+    roams = True
+    most: int | None = 1
+    once_in_order = False
+
+    def prepare(self) -> None:
+        self.topics = f"{STREAM}.{self.source}.*"
+        publishers = [f"{self.source}.{host.name}" for host in self.cluster.hosts]
+        self.reading = self.history.readings.setdefault(self.kind, Reading(publishers, self.once_in_order))
+
+    def receive(self, seq: int, payload: bytes) -> None:
+        self.reading.messages.append(Stored.of(seq, payload.decode()))
+        self.succeed(now())
+
+    def has_caught_up(self) -> bool:
+        return set(self.reading.messages) >= {message for message in self.history.stream if message.publisher in self.reading.publishers}

@@ -1,0 +1,80 @@
+"""What the MQTT clients share. Paho runs in the client's own thread, so that no new message overtakes those that it repeats."""
+
+from paho.mqtt import client as paho
+from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
+from paho.mqtt.reasoncodes import ReasonCode
+
+from ..history import Write, now
+from . import Client, Publisher
+
+# Paho gives up after twice this time without an answer, which is within a long fault.
+KEEP_ALIVE_SECS = 10
+IN_FLIGHT = 8
+QUOTA_EXCEEDED = 0x97
+
+
+def make(client: Client, version: MQTTProtocolVersion, clean_session: bool | None = None) -> paho.Client:
+    return paho.Client(CallbackAPIVersion.VERSION2, client.name, clean_session, protocol=version)
+
+
+def turn(mqtt: paho.Client, secs: float = 1) -> None:
+    if code := mqtt.loop(max(0, secs)):
+        raise ConnectionError(f"the MQTT connection has ended: {paho.error_string(code)}")
+
+
+def connect(client: Client, mqtt: paho.Client) -> None:
+    mqtt.connect(client.host.ip, keepalive=KEEP_ALIVE_SECS)
+    while not mqtt.is_connected():
+        turn(mqtt)
+
+
+class Device(Publisher):
+    """Has several messages in flight. After a reconnect, Paho sends the unanswered ones again."""
+
+    transient = (OSError,)
+    version = paho.MQTTv311
+    qos = 1
+    clean_session: bool | None = None
+
+    def prepare(self) -> None:
+        super().prepare()
+        self.in_flight: dict[int, Write] = {}
+        self.mqtt = make(self, self.version, self.clean_session)
+        self.mqtt.on_connect = lambda _client, _data, flags, reason, _properties: self.connected(reason, flags.session_present)
+        self.mqtt.on_publish = lambda _client, _data, packet, reason, _properties: self.answered(packet, reason)
+
+    def repeat_looks_new(self, write: Write) -> bool:
+        return True
+
+    def connected(self, reason: ReasonCode, has_session: bool) -> None:
+        if not reason.is_failure:
+            if self.clean_session is False and not has_session:
+                self.note("the node has no session")
+
+            for write in self.in_flight.values():
+                write.sends += self.repeat_looks_new(write)
+
+    def answered(self, packet: int, reason: ReasonCode) -> None:
+        write = self.in_flight.pop(packet)
+        if reason.is_failure:
+            self.note(str(reason))
+            # A refusal says nothing about an earlier attempt.
+            self.answer(write, "refused" if reason.value == QUOTA_EXCEEDED and write.sends == 1 else "unknown")
+        else:
+            self.answer(write, "acknowledged")
+
+    def work(self) -> None:
+        connect(self, self.mqtt)
+
+        due = now()
+        while self.in_flight or not self.stopping.is_set():
+            if now() >= due:
+                due = now() + self.pause()
+                if len(self.in_flight) < IN_FLIGHT and not self.stopping.is_set():
+                    write = self.begin()
+                    packet = self.mqtt.publish(self.topic.replace(".", "/"), write.payload, self.qos).mid
+                    self.in_flight[packet] = write
+
+            turn(self.mqtt, due - now())
+
+        self.mqtt.disconnect()

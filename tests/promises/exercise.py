@@ -1,0 +1,89 @@
+"""Lets the events happen while the clients work, and returns the history."""
+
+import argparse
+import contextlib
+import itertools
+import random
+import resource
+import time
+from collections.abc import Iterator
+
+from suite.process import Failed, Run, say
+
+from . import parts
+from .history import Event, History, Violation, now
+from .load import Load
+from .rig.cluster import Cluster
+
+CALM_SECS = 3
+
+
+def schedule(options: argparse.Namespace) -> Iterator[str]:
+    """Shuffled rounds, so that no event is left out for long."""
+    chance = random.Random(options.seed)
+    end = now() + options.seconds
+    rounds = (chance.sample(options.events, len(options.events)) for _ in itertools.count())
+    for number, name in enumerate(itertools.chain.from_iterable(rounds)):
+        if number >= options.least_events and now() > end:
+            break
+        yield name
+
+    yield "rest"
+
+
+def happen(name: str, cluster: Cluster, load: Load, chance: random.Random) -> None:
+    event = Event(name, now())
+    cluster.history.events.append(event)
+    say(f"{event.began:6.1f} s  {name}")
+
+    parts.load("events", name).happen(cluster, chance)
+    event.ended = now()
+
+    cluster.settle()
+    load.wait_for_progress()
+    event.recovered = now()
+
+
+@contextlib.contextmanager
+def noting_failure(history: History) -> Iterator[None]:
+    """What was recorded before a failure is still worth judging."""
+    try:
+        yield
+    except Failed as failure:
+        say(f"{now():6.1f} s  {failure}")
+        history.failures.append(Violation("the run", str(failure), now()))
+
+
+def exercise(run: Run, options: argparse.Namespace) -> History:
+    history = History()
+    on_images = any(getattr(parts.load("events", name), "NEEDS_IMAGES", False) for name in options.events)
+    cluster = Cluster(run, history, options, on_images)
+    load = Load(cluster, options.clients, options.rate)
+
+    with noting_failure(history):
+        cluster.create()
+    if history.failures:
+        return history
+
+    with noting_failure(history):
+        load.start()
+        for number, name in enumerate(schedule(options)):
+            time.sleep(CALM_SECS)
+            # A generator for each event, so that the course of one does not change the choices of the next.
+            happen(name, cluster, load, random.Random(f"{options.seed}/{number}"))
+
+    with noting_failure(history):
+        cluster.repair()
+        load.stop_writers()
+
+    with noting_failure(history):
+        history.keys = cluster.read_keys()
+        history.streams = cluster.read_everywhere()
+        load.wait_for_readers()
+
+    load.stop()
+    cluster.close()
+
+    usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+    say(f"{now():6.1f} s  done, with {sum(usage.ru_utime + usage.ru_stime for usage in usages) / now():.0%} of a core")
+    return history

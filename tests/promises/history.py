@@ -1,0 +1,175 @@
+"""What happened in a run, as plain data. Times are seconds since its start, by the monotonic clock."""
+
+import collections
+import math
+import time
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+START = time.monotonic()
+
+# "taken": the node has read a message that the protocol does not acknowledge. "refused": the client was told that it is not stored.
+Outcome = Literal["acknowledged", "taken", "refused", "unknown"]
+
+
+def now() -> float:
+    return time.monotonic() - START
+
+
+class Violation(NamedTuple):
+    who: str
+    what: str
+    at: float
+    example: str = ""
+
+
+class Stored(NamedTuple):
+    seq: int
+    publisher: str
+    number: int
+
+    @staticmethod
+    def of(seq: int, payload: str) -> "Stored":
+        publisher, number = payload.split()
+        return Stored(seq, publisher, int(number))
+
+
+@dataclass
+class Write:
+    publisher: str
+    number: int
+    sent: float
+    # None if the client moves between nodes.
+    node: str | None = None
+    answered: float = math.inf
+    outcome: Outcome = "unknown"
+    # Its place in the stream, if the acknowledgement names one.
+    seq: int | None = None
+    # How often it was sent in a way that lets the node take it for a new message.
+    sends: int = 1
+    # Whether it must keep its place even if its outcome is unknown.
+    always_in_order: bool = False
+
+    @property
+    def key(self) -> tuple[str, int]:
+        return self.publisher, self.number
+
+    @property
+    def payload(self) -> str:
+        return f"{self.publisher} {self.number}"
+
+    def violation(self, what: str) -> Violation:
+        return Violation(self.publisher, what, self.sent, f"message {self.number}")
+
+
+class Notice(NamedTuple):
+    """What a live subscriber got: a message's number, a count of missed ones, or a gap of unknown size."""
+
+    kind: Literal["message", "missed", "gap"]
+    value: int
+    at: float
+
+
+@dataclass
+class Subscription:
+    publisher: str
+    notices: list[Notice] = field(default_factory=list)
+
+
+@dataclass
+class Reading:
+    """What a reader, or the workers of one consumer, got of the stored messages of some publishers."""
+
+    publishers: list[str]
+    once_in_order: bool
+    messages: list[Stored] = field(default_factory=list)
+
+
+@dataclass
+class KeyOperation:
+    """`revision` is the one in the answer. A key without a value has the revision and the value 0."""
+
+    key: str
+    began: float
+    ended: float
+    result: Literal["read", "conflict", "acknowledged", "refused", "unknown"]
+    value: int = 0
+    revision: int = 0
+    condition: int | None = None
+
+
+class Health(NamedTuple):
+    """One `sinew check`."""
+
+    node: str
+    began: float
+    ended: float
+    ok: bool
+    text: str = ""
+
+
+class Error(NamedTuple):
+    client: str
+    text: str
+    at: float
+
+
+@dataclass
+class Life:
+    """One process of a node."""
+
+    node: str
+    began: float
+    ended: float = math.inf
+    crashed: bool = False
+
+
+@dataclass
+class Event:
+    """The fault has `ended` first, and later all replicas and clients have `recovered`."""
+
+    name: str
+    began: float
+    ended: float = math.inf
+    recovered: float = math.inf
+
+
+@dataclass
+class History:
+    # Only for finding a moment in the nodes' logs.
+    unix_start: float = field(default_factory=lambda: time.time() - now())
+    old_nodes: list[str] = field(default_factory=list)
+    lives: list[Life] = field(default_factory=list)
+    events: list[Event] = field(default_factory=list)
+    writes: list[Write] = field(default_factory=list)
+    subscriptions: dict[str, Subscription] = field(default_factory=dict)
+    readings: dict[str, Reading] = field(default_factory=dict)
+    key_operations: list[KeyOperation] = field(default_factory=list)
+    health: list[Health] = field(default_factory=list)
+    errors: list[Error] = field(default_factory=list)
+    # By client: how often it got what it asked for.
+    successes: dict[str, int] = field(default_factory=dict)
+    # What was found on the way, such as a panic or a client that is stuck.
+    failures: list[Violation] = field(default_factory=list)
+    # Read at the end: the stream through each node, and each key's revisions with their values.
+    streams: dict[str, list[Stored]] = field(default_factory=dict)
+    keys: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
+
+    @property
+    def stream(self) -> list[Stored]:
+        return next(iter(self.streams.values()), [])
+
+    def copies(self) -> collections.Counter[tuple[str, int]]:
+        return collections.Counter((message.publisher, message.number) for message in self.stream)
+
+    def missing(self, outcome: Outcome) -> list[Write]:
+        copies = self.copies()
+        return [write for write in self.writes if write.outcome == outcome and not copies[write.key]]
+
+    def event_at(self, at: float) -> Event | None:
+        """An event also hits the messages that are on their way when it begins."""
+        return next((event for event in self.events if event.began - 1 <= at <= event.recovered), None)
+
+    def life_at(self, node: str | None, at: float) -> Life:
+        """The node's last process that had begun by then."""
+        return next(life for life in reversed(self.lives) if life.node == node and life.began <= at)

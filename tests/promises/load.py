@@ -1,0 +1,58 @@
+"""All clients of a run."""
+
+import contextlib
+from collections.abc import Callable
+
+from suite.process import Failed, wait_until
+
+from . import parts
+from .clients import Client
+from .history import now
+from .rig.cluster import Cluster
+from .rig.host import PATIENCE_SECS
+
+
+class Load:
+    def __init__(self, cluster: Cluster, names: list[str], rate: float) -> None:
+        sources = {parts.load("clients", name).CLIENT.source for name in names} - {""}
+
+        self.clients: list[Client] = []
+        for name in sorted({*names, *sources}):
+            kind: type[Client] = parts.load("clients", name).CLIENT
+            self.clients += [kind(name, cluster, host, rate) for host in cluster.hosts[: kind.most]]
+
+    def start(self) -> None:
+        for client in self.clients:
+            client.thread.start()
+
+        self.wait_for_progress()
+
+    def wait_for(self, what: str, is_done: Callable[[Client], bool]) -> None:
+        with contextlib.suppress(Failed):
+            wait_until(what, lambda: all(is_done(client) or not client.thread.is_alive() for client in self.clients), PATIENCE_SECS, 0.2)
+
+        if stuck := [client.name for client in self.clients if not is_done(client)]:
+            raise Failed(f"with all nodes up, waited in vain for {what} of {', '.join(stuck)}")
+
+    def wait_for_progress(self) -> None:
+        since = now()
+        self.wait_for("progress", lambda client: client.progressed > since)
+
+    def stop_writers(self) -> None:
+        writers = [client for client in self.clients if not client.source]
+        for writer in writers:
+            writer.stopping.set()
+
+        self.wait_for("the last answer", lambda client: client not in writers or not client.thread.is_alive())
+
+    def wait_for_readers(self) -> None:
+        self.wait_for("the last message", lambda client: client.has_caught_up())
+
+    def stop(self) -> None:
+        for client in self.clients:
+            client.stopping.set()
+
+        end = now() + 10
+        for client in self.clients:
+            if client.thread.is_alive():
+                client.thread.join(end - now())

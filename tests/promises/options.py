@@ -1,0 +1,56 @@
+"""The command line."""
+
+import argparse
+import os
+import pathlib
+import random
+from collections.abc import Callable
+
+from suite.report import program
+
+from . import parts
+
+ABOUT = "Checks Sinew's promises on real nodes under faults. Exits with 1 if one is broken. Needs root."
+
+
+def some_of(folder: str) -> Callable[[str], list[str]]:
+    def names(text: str) -> list[str]:
+        if unknown := set(text.split(",")) - set(parts.names(folder)):
+            raise argparse.ArgumentTypeError(f"{min(unknown)!r} is none of {', '.join(parts.names(folder))}")
+        return text.split(",")
+
+    return names
+
+
+def parse() -> argparse.Namespace:
+    events = parts.names("events")
+    clients = parts.names("clients")
+
+    parser = argparse.ArgumentParser(description=ABOUT)
+    parser.add_argument("--sinew", type=program, required=True, metavar="BINARY", help="the binary to check")
+    parser.add_argument("--extension", type=pathlib.Path, metavar="LIBRARY", help="cargo's libsinew_python.so (default: the installed package)")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="picks the events and their victims (default: a new one)")
+    parser.add_argument("--seconds", type=float, default=180, help="no further event begins after this time (default 180)")
+    parser.add_argument("--events", type=some_of("events"), help=f"only these, and each at least once; comma separated, of {', '.join(events)}")
+    parser.add_argument("--clients", type=some_of("clients"), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
+    parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica (default 3)")
+    parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this earlier release")
+    parser.add_argument("--old-nodes", type=int, default=1, metavar="N", help="how many do (default 1)")
+    parser.add_argument("--rate", type=float, default=1, help="messages per second of each publisher (default 1)")
+    parser.add_argument("--transport", choices=["quic", "tls"], default="quic", help="of the SDK and the command (default quic)")
+    parser.add_argument("--keep", action="store_true", help="keep the logs, files and history of a run that passes, too")
+    options = parser.parse_args()
+
+    possible = [name for name in events if options.nodes >= getattr(parts.load("events", name), "LEAST_NODES", 1)]
+    if impossible := set(options.events or []) - set(possible):
+        parser.error(f"the event {min(impossible)} needs more nodes")
+    if options.rate <= 0:
+        parser.error("--rate must be above 0")
+    if options.extension and not options.extension.is_file():
+        parser.error(f"{options.extension} is not a file")
+    if os.geteuid() != 0:
+        parser.error("needs root: it makes network namespaces and mounts disks")
+
+    options.least_events = len(options.events or [])
+    options.events = options.events or possible
+    return options

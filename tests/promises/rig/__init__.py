@@ -1,0 +1,11 @@
+"""The nodes, with the networks and disks that events break."""
+
+import subprocess
+
+from suite.process import Failed
+
+
+def shell(*words: object) -> None:
+    done = subprocess.run(list(map(str, words)), capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise Failed(f"{' '.join(done.args)}: {done.stderr.strip()}")

@@ -1,0 +1,37 @@
+"""A network namespace for each node, on one bridge. The clients are on the bridge, and always reach every node."""
+
+from collections.abc import Iterable
+
+from suite.launcher import PATIENCE_SECS
+from suite.process import Run
+
+from . import shell
+
+BRIDGE = "nodes"
+
+
+def make_bridge() -> None:
+    shell("ip", "link", "set", "lo", "up")
+    # Without an address of its own, a bridge changes it when ports are added.
+    shell("ip", "link", "add", BRIDGE, "address", "02:00:00:00:00:fe", "type", "bridge")
+    shell("ip", "address", "add", "10.77.0.254/24", "dev", BRIDGE)
+    shell("ip", "link", "set", BRIDGE, "up")
+
+
+class Network:
+    def __init__(self, run: Run, number: int) -> None:
+        holder = run.start(["unshare", "--net", "sh", "-c", "echo ready; exec sleep infinity"])
+        holder.wait_for("ready", PATIENCE_SECS)
+        self.inside = ["nsenter", "--net", "--target", str(holder.child.pid)]
+        self.ip = f"10.77.0.{number}"
+
+        shell("ip", "link", "add", f"port{number}", "type", "veth", "peer", "name", "eth0", "netns", holder.child.pid)
+        shell("ip", "link", "set", f"port{number}", "master", BRIDGE, "up")
+        shell(*self.inside, "sh", "-ec", f"ip address add {self.ip}/24 dev eth0; ip link set eth0 up; ip link set lo up")
+
+    def drop_packets_from(self, ips: Iterable[str]) -> None:
+        chain = f"chain input {{ type filter hook input priority 0; ip saddr {{ {', '.join(ips)} }} drop; }}"
+        shell(*self.inside, "nft", f"table ip faults {{ {chain}; }}")
+
+    def heal(self) -> None:
+        shell(*self.inside, "nft", "flush ruleset")

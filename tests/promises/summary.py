@@ -1,0 +1,71 @@
+"""The tables and the verdict at the end of a run."""
+
+import collections
+import time
+from collections.abc import Sequence
+
+from .history import History, Violation, Write
+
+
+def table(rows: Sequence[Sequence[object]]) -> str:
+    widths = [max(len(str(cell)) for cell in column) for column in zip(*rows, strict=True)]
+    layout = "  ".join(f"{{:{'>' if index else '<'}{width}}}" for index, width in enumerate(widths))
+    return "\n".join(layout.format(*row) for row in rows)
+
+
+def kind_of(client: str) -> str:
+    return client.partition(".")[0]
+
+
+def publishers(history: History) -> str:
+    groups: dict[str, list[Write]] = collections.defaultdict(list)
+    for write in history.writes:
+        groups[kind_of(write.publisher) + " (old node)" * (write.node in history.old_nodes)].append(write)
+
+    copies = history.copies()
+    outcomes = ["acknowledged", "taken", "refused", "unknown"]
+    rows: list[Sequence[object]] = [["publisher", "sent", *outcomes, "stored", "twice", "acked, lost", "taken, lost", "longest wait"]]
+    for name, writes in sorted(groups.items()):
+        told = [sum(write.outcome == outcome for write in writes) for outcome in outcomes]
+        lost = collections.Counter(write.outcome for write in writes if not copies[write.key])
+        twice = sum(copies[write.key] > 1 for write in writes)
+        longest = max(write.answered - write.sent for write in writes)
+        rows.append([name, len(writes), *told, len(writes) - lost.total(), twice, lost["acknowledged"], lost["taken"], f"{longest:.1f} s"])
+
+    return table(rows)
+
+
+def other_clients(history: History) -> str:
+    kinds = set(map(kind_of, history.successes)) - {kind_of(write.publisher) for write in history.writes}
+
+    rows: list[Sequence[object]] = [["client", "received", "missed", "gaps", "errors"]]
+    for kind in sorted(kinds):
+        notices = [notice for name, one in history.subscriptions.items() if kind_of(name) == kind for notice in one.notices]
+        received = sum(count for name, count in history.successes.items() if kind_of(name) == kind)
+        missed = sum(notice.value for notice in notices if notice.kind == "missed")
+        gaps = sum(notice.kind == "gap" for notice in notices)
+        rows.append([kind, received, missed, gaps, sum(kind_of(error.client) == kind for error in history.errors)])
+
+    return table(rows)
+
+
+def verdict(history: History, violations: list[Violation]) -> str:
+    groups: dict[tuple[str, str, str], list[Violation]] = collections.defaultdict(list)
+    for violation in sorted(violations, key=lambda violation: violation.at):
+        event = history.event_at(violation.at)
+        during = f"{event.name} of {event.began:.0f} s" if event else "no event"
+        groups[during, kind_of(violation.who), violation.what].append(violation)
+
+    lines = []
+    for (during, kind, what), group in groups.items():
+        first = group[0]
+        clock = time.strftime("%H:%M:%SZ", time.gmtime(history.unix_start + first.at))
+        lines.append(f"during {during}: {kind}: {what} ({len(group)} x, first at {first.at:.1f} s, {clock}: {first.who} {first.example})")
+
+    result = f"FAILED: {len(violations)} violations" if violations else "PASSED: no violation"
+    return "\n".join([*lines, f"{result} in {len(history.events)} events"])
+
+
+def text(history: History, violations: list[Violation]) -> str:
+    tables = [publishers(history), other_clients(history)] if history.streams else []
+    return "\n" + "\n\n".join([*tables, verdict(history, violations)])

@@ -1,0 +1,110 @@
+"""Each check finds the fault that it is for, in a history that is otherwise sound."""
+
+import unittest
+
+from .checks import judge
+from .history import Error, Event, Health, History, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
+
+
+def history_with(*stored: int) -> History:
+    """The messages 0 to 2 were acknowledged at 10, 11 and 12 s, and these are in the stream."""
+    return History(
+        lives=[Life("n1", 0)],
+        writes=[Write("p", number, 10 + number, "n1", 10.1 + number, "acknowledged") for number in range(3)],
+        streams={"n1": [Stored(seq, "p", number) for seq, number in enumerate(stored, 1)]},
+    )
+
+
+class Checks(unittest.TestCase):
+    def expect(self, history: History, *found: str) -> None:
+        self.assertEqual([violation.what for violation in judge(history)], list(found))
+
+    def test_a_sound_history(self) -> None:
+        self.expect(history_with(0, 1, 2))
+
+    def test_loss(self) -> None:
+        history = history_with(0, 2)
+        self.expect(history, "acknowledged, but not stored")
+
+        history.writes[1].outcome = "unknown"
+        self.expect(history)
+
+    def test_an_old_node_may_lose_only_during_a_fault(self) -> None:
+        history = history_with(0, 2)
+        history.old_nodes = ["n1"]
+        self.expect(history, "acknowledged, but not stored")
+
+        history.events = [Event("kill", 10, 12, 13)]
+        self.expect(history)
+
+    def test_disorder(self) -> None:
+        self.expect(history_with(0, 2, 1), "stored after a later message")
+
+    def test_duplicates(self) -> None:
+        history = history_with(0, 1, 2, 1)
+        self.expect(history, "stored twice")
+
+        history.writes[1].sends = 2
+        self.expect(history)
+
+    def test_false_answers(self) -> None:
+        history = history_with(0, 1, 2)
+        history.writes[0].outcome = "refused"
+        history.writes[1].seq = 3
+        self.expect(history, "refused, but stored", "stored under another number than was acknowledged")
+
+    def test_readers(self) -> None:
+        history = history_with(0, 1, 2)
+        history.streams["n2"] = history.stream[:2]
+        history.readings["r"] = Reading(["p"], True, [history.stream[1], history.stream[0]])
+        self.expect(history, "has another stream than the first node", "stored, but never delivered", "read twice or out of order")
+
+    def test_a_subscriber_is_told_what_it_has_missed(self) -> None:
+        def told(*notices: Notice) -> History:
+            history = history_with(0, 1, 2)
+            history.subscriptions["s"] = Subscription("p", [Notice("message", 0, 10), *notices, Notice("message", 2, 12)])
+            return history
+
+        self.expect(told(), "neither received nor reported as missed")
+        self.expect(told(Notice("missed", 2, 12)), "received + missed is more than was sent")
+        self.expect(told(Notice("missed", 1, 12)))
+        self.expect(told(Notice("gap", 0, 12)))
+
+    def test_a_stale_read_of_a_key(self) -> None:
+        history = History(keys={"a": [(1, 7)]})
+        history.key_operations = [KeyOperation("a", 1, 3, "acknowledged", 7, 1), KeyOperation("a", 2, 5, "read")]
+        self.expect(history)
+
+        history.key_operations[1].began = 4
+        self.expect(history, "an operation that began later saw an earlier state")
+
+        history.keys = {}
+        self.expect(history, "an acknowledged put is lost")
+
+    def test_health_while_writes_fail(self) -> None:
+        history = history_with(0, 1, 2)
+        history.writes.append(Write("p", 3, 20, "n1"))
+        history.health = [Health("n1", 30, 31, True), Health("n1", 40, 41, True)]
+        self.expect(history, "`sinew check` is OK while writes fail")
+
+    def test_drops(self) -> None:
+        history = history_with(0, 2)
+        history.writes[1].outcome = "taken"
+        history.events = [Event("partition", 10, 30, 32)]
+        history.health = [Health("n1", 15, 16, True), Health("n1", 80, 81, True)]
+        self.expect(history)
+
+        history.health[1] = Health("n1", 50, 51, True)
+        history.events[0].name = "kill"
+        self.expect(history, "dropped, but `sinew check` was OK within 60 s", "taken by a node that did not crash, but not stored")
+
+    def test_health_returns(self) -> None:
+        history = History(events=[Event("kill", 10, 20, 22)], health=[Health("n1", 100, 101, False), Health("n1", 111, 112, False)])
+        self.expect(history, "`sinew check` is not OK 90 s after the fault")
+
+    def test_a_drain_that_shows(self) -> None:
+        history = History(events=[Event("drain", 10, 20, 22)], errors=[Error("jetstream.n1", "NoStreamResponseError", 11)])
+        self.expect(history, "NoStreamResponseError")
+
+    def test_no_progress(self) -> None:
+        self.expect(History(successes={"p": 0}), "made no progress")
