@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
-use sinew_wire::{Limit, MAX_RUN_BYTES, MAX_RUN_MESSAGES, PublishResult};
+use sinew_wire::{Limit, MAX_RUN_BYTES, MAX_RUN_MESSAGES, PublishResult, RefusedRun};
 use tokio::sync::oneshot;
 
 use crate::clock::{deadline_in, millis};
@@ -80,6 +80,9 @@ pub(crate) async fn publish_acked(
     let result = sent.map_err(|_| PublishError::NotSent(deadline))??;
     let timeout = deadline.saturating_add(GRACE);
     match shared.clock.timeout_at(deadline_in(timeout), result).await {
+        Ok(Ok(PublishResult { refusal: Some(RefusedRun::StoreUnavailable), .. })) => {
+            Err(PublishError::Unanswered(deadline))
+        }
         Ok(result) => outcome(result.ok()),
         Err(_) => Err(PublishError::Unanswered(timeout)),
     }

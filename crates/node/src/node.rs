@@ -235,6 +235,9 @@ impl Node {
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
         self.handles.leaves.drain(left(Step::Clients)).await;
+        if timeout(left(Step::Clients).max(GOODBYES), self.handles.streams.flush()).await.is_err() {
+            warn!("the drain timed out with unacknowledged messages still waiting for the store");
+        }
         if self.handles.log.view().borrow().stopping {
             // The leader may stop as soon as it hears that this node has finished.
             self.handles.realm.flush(left(Step::Clients).min(replicated_log::DRAIN_STEP)).await;

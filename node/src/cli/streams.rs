@@ -163,6 +163,12 @@ pub(crate) struct StreamSettings {
     /// How long message ids are remembered [default: 2m]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) dedup: Option<Duration>,
+    /// Acknowledge MQTT, HTTP and acked publishes without waiting until they are stored; JetStream's no_ack
+    #[arg(long, group = "acks")]
+    pub(crate) no_ack: bool,
+    /// End --no-ack
+    #[arg(long, group = "acks")]
+    pub(crate) ack: bool,
     /// Keep all streams of the realm on at least 1, 3 or 5 nodes
     #[arg(long, value_name = "N", value_parser = parse_replicas)]
     pub(crate) replicas: Option<u8>,

@@ -80,52 +80,40 @@ async fn live_delivery_survives_the_leader_and_reads_survive_the_majority() -> R
     Ok(())
 }
 
-const NOT_STORED: &str = "sinew_not_stored_total{reason=\"no_leader\"}";
-
-/// Publishes until the node has noticed that the leader is gone, and then checks that it counts exactly.
-async fn assert_counts_unstored(node: &Node, client: &Client) -> Result<()> {
-    let publish = async |topics: &[&str]| {
-        let before = node.metric(NOT_STORED).await?;
-        for topic in topics {
-            client.publish(*topic, "").await?;
-        }
-        client.flush().await?;
-        anyhow::Ok(node.metric(NOT_STORED).await? - before)
-    };
-    soon("a counted message", async {
-        while publish(&["orders.new"]).await? == 0.0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        anyhow::Ok(())
-    })
-    .await??;
-    assert_eq!(publish(&["orders.new", "weather", "orders.paid"]).await?, 2.0);
-    Ok(())
+/// Publishes while there is no leader. The message stays in the node's queue.
+async fn assert_unanswered(client: &Client, payload: &'static str) {
+    let result = client.message("orders.new").payload(payload).acked(Duration::from_millis(300)).await;
+    assert!(matches!(result, Err(sinew_client::PublishError::Unanswered(_))), "{result:?}");
 }
 
 #[tokio::test]
-async fn a_node_without_a_replica_counts_plain_publishes_while_there_is_no_leader() -> Result<()> {
-    let mut nodes = Cluster::joined(2, &[]).await?.nodes;
+async fn a_node_without_a_replica_keeps_plain_publishes_while_there_is_no_leader() -> Result<()> {
+    let nodes = Cluster::joined(2, &[]).await?.nodes;
     connect(&nodes[0]).await?.create_stream(StreamConfig::new("orders", ["orders.>"])).await?;
     nodes[1].metric_becomes("sinew_stream_table_entries{table=\"patterns\"}", |patterns| patterns == 1.0).await?;
     let client = connect(&nodes[1]).await?;
     let mut reader = client.stream("orders").read(Start::First).await?;
     client.publish("orders.new", "stored").await?;
     assert_eq!(read(&mut reader).await?.payload(), "stored");
-    assert_eq!(nodes[1].metric(NOT_STORED).await?, 0.0);
-    nodes.remove(0).terminate().await?;
-    assert_counts_unstored(&nodes[0], &client).await
+
+    signal(nodes[0].pid(), Signal::STOP)?;
+    client.publish("orders.new", "fire").await?;
+    assert_unanswered(&client, "acked").await;
+    signal(nodes[0].pid(), Signal::CONT)?;
+    assert_eq!(read(&mut reader).await?.payload(), "fire");
+    assert_eq!(read(&mut reader).await?.payload(), "acked");
+    Ok(())
 }
 
 #[tokio::test]
-async fn a_replica_that_is_cut_off_warns_its_readers_and_counts_plain_publishes() -> Result<()> {
+async fn a_replica_that_is_cut_off_warns_its_readers_and_acknowledges_nothing() -> Result<()> {
     let nodes = replicated(3).await?;
     let client = connect(&nodes[2]).await?;
     let bucket = client.bucket("config").await?;
     let mut watch = bucket.watch(">").await?;
     let signal_others = |which| nodes[..2].iter().try_for_each(|node| signal(node.pid(), which));
     signal_others(Signal::STOP)?;
-    assert_counts_unstored(&nodes[2], &client).await?;
+    assert_unanswered(&client, "").await;
     assert!(matches!(client.stream("orders").read(Start::First).await?.next().await?, ReadEvent::Stale));
     while soon("the warning", watch.next()).await?? != WatchEvent::Stale {}
     signal_others(Signal::CONT)?;

@@ -187,6 +187,11 @@ impl MqttCodec {
         self.will_seq.is_some()
     }
 
+    /// Whether QoS 2 messages of an earlier connection wait for their result. A saved session does not know them.
+    pub const fn awaits_results(&self) -> bool {
+        self.inbound.has_carried()
+    }
+
     const fn version(&self) -> Version {
         self.outbound.encoder.version
     }
@@ -310,7 +315,7 @@ impl Codec for MqttCodec {
             Item::Published(result) => {
                 let run = result.first_seq..result.first_seq + u64::from(result.messages);
                 self.will_seq.take_if(|seq| run.contains(seq));
-                self.inbound.settle(result, output);
+                self.inbound.settle(result, output, now);
             }
             Item::Ended { subscription, reason } if self.subscriptions.is_filter(subscription) => {
                 self.session_expiry = Duration::ZERO;
@@ -332,7 +337,7 @@ impl Codec for MqttCodec {
     fn deadline(&self) -> Option<Instant> {
         match self.lost_subscription {
             Some(_) => Some(self.last_input),
-            None => (!self.timeout.is_zero()).then(|| self.last_input + self.timeout),
+            None => self.inbound.close_at.or_else(|| (!self.timeout.is_zero()).then(|| self.last_input + self.timeout)),
         }
     }
 
@@ -340,8 +345,13 @@ impl Codec for MqttCodec {
         if self.deadline().is_none_or(|at| now < at) {
             return Ok(());
         }
-        let refusal =
-            self.lost_subscription.take().map_or(Refusal::Idle(self.timeout.as_millis() as u64), |lost| *lost);
+        let refusal = match self.lost_subscription.take() {
+            Some(lost) => *lost,
+            None if self.inbound.close_at.is_some() => {
+                Refusal::Unavailable("too many messages wait for their acknowledgement: send them again".to_owned())
+            }
+            None => Refusal::Idle(self.timeout.as_millis() as u64),
+        };
         self.close(&refusal, output);
         Err(refusal)
     }

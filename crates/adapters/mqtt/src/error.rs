@@ -42,7 +42,7 @@ impl Reason {
     pub(crate) const fn of_refused_run(refusal: RefusedRun) -> Self {
         match refusal {
             RefusedRun::Denied => Self::NotAuthorized,
-            RefusedRun::Draining => Self::UnspecifiedError,
+            RefusedRun::Draining | RefusedRun::StoreRefused => Self::UnspecifiedError,
             _ => Self::QuotaExceeded,
         }
     }

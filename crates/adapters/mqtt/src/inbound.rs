@@ -1,11 +1,11 @@
 //! Messages from the client, and their acknowledgements.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use sinew_core::session::Session;
-use sinew_wire::{Limit, PublishResult};
+use sinew_wire::{Limit, PublishResult, RefusedRun};
 
 use crate::error::{Reason, Violation};
 use crate::headers::Envelope;
@@ -18,6 +18,8 @@ use crate::packet::{self, Qos, Version, write};
 pub(crate) const RECEIVE_MAXIMUM: u16 = 1024;
 /// How many topic aliases a client may define.
 pub(crate) const MAX_ALIASES: u16 = 64;
+/// How long a connection that must be closed waits for the acknowledgements of its earlier messages.
+const CLOSE_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Inbound {
@@ -32,6 +34,45 @@ pub(crate) struct Inbound {
     pending: VecDeque<PendingAck>,
     /// The identifiers of QoS 2 messages that are published and await their PUBREL.
     pub(crate) unreleased: BTreeSet<u16>,
+    carried: Option<Box<Carried>>,
+    /// When to close the connection, so that the client sends again what the node could not take.
+    pub(crate) close_at: Option<Instant>,
+}
+
+/// The QoS 2 messages of earlier connections that have no result yet. A repetition must wait for it.
+#[derive(Debug, Default)]
+struct Carried {
+    by_seq: BTreeMap<u64, u16>,
+    ids: BTreeSet<u16>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Answer {
+    Ack(Reason),
+    /// The message is not acknowledged, and neither is any later one.
+    SendAgain,
+    /// That of the carried message with the same identifier.
+    AsCarried,
+}
+
+impl Answer {
+    /// The answer to one message of a run.
+    fn of(result: &PublishResult, seq: u64, version: Version) -> Self {
+        use RefusedRun::{Denied, RetainedFull, StoreFull, StoreRefused, StoreUnavailable};
+        match result.refusal {
+            // A message without subscribers is a success too: some clients treat code 0x10 as an error.
+            None => Self::Ack(Reason::Success),
+            Some(StoreFull | StoreRefused | StoreUnavailable) if seq - result.first_seq < result.delivered => {
+                Self::Ack(Reason::Success)
+            }
+            Some(StoreUnavailable) => Self::SendAgain,
+            // MQTT 3 has no error codes. It gets an acknowledgement only if sending again would not help.
+            Some(refusal) if version == Version::V5 || matches!(refusal, Denied | RetainedFull | StoreRefused) => {
+                Self::Ack(Reason::of_refused_run(refusal))
+            }
+            Some(_) => Self::SendAgain,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +81,7 @@ struct PendingAck {
     qos: Qos,
     /// The message's sequence number. One that was not published repeats the previous number, to keep them sorted.
     seq: u64,
-    outcome: Option<Reason>,
+    outcome: Option<Answer>,
 }
 
 impl Inbound {
@@ -54,12 +95,35 @@ impl Inbound {
             aliases: BTreeMap::new(),
             pending: VecDeque::new(),
             unreleased: BTreeSet::new(),
+            carried: None,
+            close_at: None,
         }
     }
 
     /// Forgets everything that belongs to a connection rather than to the session.
     pub(crate) fn reset(&mut self, version: Version) {
-        *self = Self { unreleased: std::mem::take(&mut self.unreleased), ..Self::new(version, self.max_payload) };
+        let mut unreleased = std::mem::take(&mut self.unreleased);
+        let mut carried = self.carried.take();
+        for ack in self.pending.iter().filter(|ack| ack.qos == Qos::Two) {
+            match ack.outcome {
+                None => {
+                    let carried = carried.get_or_insert_default();
+                    carried.by_seq.insert(ack.seq, ack.id);
+                    carried.ids.insert(ack.id);
+                }
+                Some(Answer::Ack(Reason::Success) | Answer::AsCarried) => {}
+                Some(_) => _ = unreleased.remove(&ack.id),
+            }
+        }
+        *self = Self { unreleased, carried, ..Self::new(version, self.max_payload) };
+    }
+
+    pub(crate) const fn has_carried(&self) -> bool {
+        self.carried.is_some()
+    }
+
+    pub(crate) fn is_carried(&self, id: u16) -> bool {
+        self.carried.as_ref().is_some_and(|carried| carried.ids.contains(&id))
     }
 
     #[inline]
@@ -86,7 +150,8 @@ impl Inbound {
             return Err(Violation::too_large(Limit::MessageBytes, self.max_payload));
         }
         if qos != Qos::Zero && !self.admit(id, qos)? {
-            self.settle_now(id, qos, Reason::Success, out);
+            let answer = if self.is_carried(id) { Answer::AsCarried } else { Answer::Ack(Reason::Success) };
+            self.settle_now(id, qos, answer, out, now);
             return Ok(());
         }
         let prepared =
@@ -94,7 +159,7 @@ impl Inbound {
         match prepared.and_then(|()| session.publish(self.envelope.message(&self.name, body.0), now)) {
             _ if qos == Qos::Zero => {}
             Ok(seq) => self.pending.push_back(PendingAck { id, qos, seq, outcome: None }),
-            Err(refusal) => self.settle_now(id, qos, Reason::of_refusal(&refusal), out),
+            Err(refusal) => self.settle_now(id, qos, Answer::Ack(Reason::of_refusal(&refusal)), out, now),
         }
         Ok(())
     }
@@ -146,26 +211,47 @@ impl Inbound {
         Ok(is_new)
     }
 
-    fn settle_now(&mut self, id: u16, qos: Qos, outcome: Reason, out: &mut BytesMut) {
+    fn settle_now(&mut self, id: u16, qos: Qos, outcome: Answer, out: &mut BytesMut, now: Instant) {
         let seq = self.pending.back().map_or(0, |last| last.seq);
         self.pending.push_back(PendingAck { id, qos, seq, outcome: Some(outcome) });
-        self.write_settled(out);
+        self.write_settled(out, now);
     }
 
     /// Acknowledges the messages of a run.
-    pub(crate) fn settle(&mut self, result: &PublishResult, out: &mut BytesMut) {
-        // A message without subscribers is a success too: some clients treat code 0x10 as an error.
-        let outcome = result.refusal.map_or(Reason::Success, Reason::of_refused_run);
+    pub(crate) fn settle(&mut self, result: &PublishResult, out: &mut BytesMut, now: Instant) {
         let start = self.pending.partition_point(|ack| ack.seq < result.first_seq);
         let end = result.first_seq + u64::from(result.messages);
         for ack in self.pending.range_mut(start..).take_while(|ack| ack.seq < end) {
-            ack.outcome.get_or_insert(outcome);
+            if *ack.outcome.get_or_insert_with(|| Answer::of(result, ack.seq, self.version)) == Answer::SendAgain {
+                self.close_at.get_or_insert(now + CLOSE_DELAY);
+            }
         }
-        self.write_settled(out);
+
+        while let Some(carried) = &mut self.carried
+            && let Some((&seq, &id)) = carried.by_seq.range(result.first_seq..end).next()
+        {
+            carried.by_seq.remove(&seq);
+            carried.ids.remove(&id);
+            if Answer::of(result, seq, self.version) != Answer::Ack(Reason::Success) {
+                self.unreleased.remove(&id);
+            }
+        }
+        self.carried.take_if(|carried| carried.by_seq.is_empty());
+        self.write_settled(out, now);
     }
 
-    fn write_settled(&mut self, out: &mut BytesMut) {
-        while let Some(&PendingAck { id, qos, outcome: Some(outcome), .. }) = self.pending.front() {
+    fn write_settled(&mut self, out: &mut BytesMut, now: Instant) {
+        while let Some(&PendingAck { id, qos, outcome: Some(answer), .. }) = self.pending.front() {
+            let outcome = match answer {
+                Answer::Ack(outcome) => outcome,
+                Answer::AsCarried if self.is_carried(id) => return,
+                Answer::AsCarried if self.unreleased.contains(&id) => Reason::Success,
+                Answer::AsCarried | Answer::SendAgain => {
+                    self.close_at = Some(now);
+                    return;
+                }
+            };
+
             self.pending.pop_front();
             write::ack(if qos == Qos::One { packet::PUBACK } else { packet::PUBREC }, self.version, id, outcome, out);
             if qos == Qos::Two && outcome != Reason::Success {

@@ -389,6 +389,10 @@ impl Features {
     /// A node that knows [`crate::MeshControl::Behind`].
     pub const BEHIND: Self = Self(1 << 24);
 
+    /// A node that writes its clients' plain publishes to their streams, and knows [`crate::forward::Flags::STORED`].
+    /// A client that knows [`RefusedRun::StoreUnavailable`].
+    pub const PLAIN_WRITES: Self = Self(1 << 25);
+
     /// All features of this version.
     pub const OURS: Self = Self::LZ4
         .with(Self::LIMITS)
@@ -406,6 +410,7 @@ impl Features {
         .with(Self::LARGE_HEADERS)
         .with(Self::LARGE_PAYLOADS)
         .with(Self::BEHIND)
+        .with(Self::PLAIN_WRITES)
         .with(Self::PASSED_ON)
         .with(Self::MISSED_BY)
         .with(Self::CHANNELS)
@@ -547,7 +552,8 @@ pub struct PublishResult {
     pub messages: u32,
     /// Deliveries that were due: for every message, the subscribers that matched it.
     pub matched: u64,
-    /// Deliveries confirmed (level acked), or queued for their subscriber (level fire).
+    /// Deliveries confirmed (level acked), or queued for their subscriber (level fire). With a refusal of the store,
+    /// the number of messages at the start of the run that are stored.
     pub delivered: u64,
     /// Deliveries known not to have happened.
     pub dropped: u64,
@@ -575,4 +581,10 @@ pub enum RefusedRun {
     Denied,
     /// The messages were delivered, but there is no room to retain the last one. Only for MQTT and HTTP clients.
     RetainedFull,
+    /// The messages were delivered, but their stream has not confirmed them. It may still store them.
+    StoreUnavailable,
+    /// The messages were delivered, but their stream or its disks are full. Only for MQTT and HTTP clients.
+    StoreFull,
+    /// The messages were delivered, but their stream can never take them. Only for MQTT and HTTP clients.
+    StoreRefused,
 }

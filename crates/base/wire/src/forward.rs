@@ -38,6 +38,8 @@ flags! {
         /// The sender received the run for queue groups whose local members cannot take it. Only a receiver without
         /// members may forward it again. Sent only to nodes with [`crate::Features::PASSED_ON`].
         PASSED_ON = 4,
+        /// The publisher's node writes the run to its stream. Sent only to nodes with [`crate::Features::PLAIN_WRITES`].
+        STORED = 5,
     }
 }
 

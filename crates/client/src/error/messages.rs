@@ -156,7 +156,8 @@ pub enum PublishError {
     /// The connection was lost after the message was queued. It may have been delivered.
     #[error("disconnected before the result was known")]
     Disconnected,
-    /// The node sent no result, even well after the deadline. The message may have been delivered.
+    /// The node sent no result, even well after the deadline, or the topic's stream did not answer by then. The message
+    /// may have been delivered and stored.
     #[error("no result within {0:?}")]
     Unanswered(Duration),
     /// The client was closed, or has given up on connecting.

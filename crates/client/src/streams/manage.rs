@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    ConsumerInfo, CopyDirection, CopyInfo, List, Operation, Rejection, Request, Response, StreamConfig, StreamDetails,
-    StreamInfo, StreamKind, check_name,
+    ConsumerInfo, CopyDirection, CopyInfo, List, Operation, Rejection, Request, Response, StreamConfig,
+    StreamDefinition, StreamDetails, StreamInfo, StreamKind, StreamRules, check_name,
 };
 
 use super::error::StreamError;
@@ -123,6 +123,28 @@ impl Client {
     /// running node has an uplink.
     pub async fn copy_stream(&self, name: &str, direction: Option<CopyDirection>) -> Result<(), StreamError> {
         self.shared().execute(Operation::SetCopy { stream: name.to_owned(), direction }).await
+    }
+
+    /// Sets whether publishers on a stream's topics are acknowledged without waiting for the store. Acknowledged messages
+    /// can then be lost. It is JetStream's `no_ack`, so JetStream publishes get no answer. Durable publishes always wait.
+    ///
+    /// # Errors
+    /// [`Rejection::Invalid`] for a bucket or a queue.
+    pub async fn set_no_ack(&self, name: &str, no_ack: bool) -> Result<(), StreamError> {
+        let StreamDetails { config, rules, .. } = self.stream_details(name).await?;
+        if rules.as_ref().is_some_and(|rules| rules.no_ack) == no_ack {
+            return Ok(());
+        }
+        if config.kind != StreamKind::Stream {
+            return Err(Rejection::Invalid(format!("a {} always waits for the store", config.kind)).into());
+        }
+
+        // These allow what a stream without rules does.
+        let first_rules =
+            || StreamRules { alias: name.to_owned(), allow_ttl: true, allow_direct: true, ..StreamRules::default() };
+        let rules = StreamRules { no_ack, ..rules.unwrap_or_else(first_rules) };
+        let definition = StreamDefinition { config, rules, exists: true, next_seq: 0 };
+        self.shared().execute(Operation::Define(Box::new(definition))).await
     }
 
     /// A stream with the state of its copy.

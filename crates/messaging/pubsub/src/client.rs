@@ -1,7 +1,7 @@
 //! What pub/sub keeps for each connected client.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use sinew_wire::Features;
 use crate::confirm::{Ack, Outcome, PendingAck, PendingAcks, Reply, Wants};
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
+use crate::stored::capture::Acknowledge;
 
 /// The state that a client's publisher and subscriptions share.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub struct ClientState {
     pub(crate) filters_wide_patterns: AtomicBool,
     /// It stands for [another realm](crate::FarSide).
     pub(crate) is_far: AtomicBool,
+    /// Set if its subscriptions are the [captures](crate::stored::capture) of a stream.
+    pub(crate) capture: OnceLock<Acknowledge>,
 }
 
 impl ClientState {
@@ -50,6 +53,7 @@ impl ClientState {
             silent: AtomicBool::new(false),
             filters_wide_patterns: AtomicBool::new(false),
             is_far: AtomicBool::new(false),
+            capture: OnceLock::new(),
         })
     }
 

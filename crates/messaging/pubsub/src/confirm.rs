@@ -11,6 +11,7 @@ use sinew_connection::Outgoing;
 use sinew_wire::{Control, PublishResult, RefusedRun};
 
 use crate::report::PendingEvent;
+use crate::stored::wait::{Fate, StoreWait};
 
 /// What a publisher waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +92,10 @@ struct Tally {
     /// Released when the result is sent.
     slot: Option<ResultSlot>,
     report: Option<Box<PendingEvent>>,
+    /// Set if a stream stores the run.
+    store: Option<Box<StoreWait>>,
+    /// See [`Ack::expect_all`].
+    expects_all: bool,
 }
 
 impl Ack {
@@ -115,7 +120,15 @@ impl Ack {
         Arc::new(Self {
             wants,
             deadline,
-            tally: Mutex::new(Tally { result, open: None, reply: Some(reply), slot, report: None }),
+            tally: Mutex::new(Tally {
+                result,
+                open: None,
+                reply: Some(reply),
+                slot,
+                report: None,
+                store: None,
+                expects_all: false,
+            }),
         })
     }
 
@@ -126,6 +139,29 @@ impl Ack {
         tally.result.duplicates = duplicates;
         tally.open = Some(matched);
         self.send_if_settled(&mut tally);
+    }
+
+    /// Makes the result wait for the store too. Call it before [`Ack::begin`].
+    pub(crate) fn await_store(&self, wait: StoreWait) {
+        self.tally.lock().store = Some(Box::new(wait));
+    }
+
+    pub(crate) fn settle_store(&self, first_seq: u64, messages: u64, fate: Fate) {
+        let mut tally = self.tally.lock();
+        if let Some(store) = &mut tally.store {
+            store.settle(first_seq, messages, fate);
+            self.send_if_settled(&mut tally);
+        }
+    }
+
+    /// Counts a subscriber that another node no longer has as unknown, because it may be the stream.
+    pub(crate) fn expect_all(&self) {
+        self.tally.lock().expects_all = true;
+    }
+
+    /// Adds a refusal to the result of a run that is delivered all the same.
+    pub(crate) fn note_refusal(&self, refusal: RefusedRun) {
+        self.tally.lock().result.refusal = Some(refusal);
     }
 
     /// Refuses the whole run.
@@ -150,11 +186,14 @@ impl Ack {
 
     /// Replaces `expected` deliveries with the outcome that another node reports. Its numbers are untrusted: deliveries
     /// that they don't account for count as unknown.
-    pub(crate) fn settled_elsewhere(&self, expected: u64, outcome: Outcome) {
+    pub(crate) fn settled_elsewhere(&self, expected: u64, mut outcome: Outcome) {
         let mut tally = self.tally.lock();
         let Some(open) = tally.open else { return };
         let expected = expected.min(open);
         tally.open = Some(open - expected);
+        if tally.expects_all {
+            outcome.matched = outcome.matched.max(expected);
+        }
         let delivered = outcome.delivered.min(outcome.matched);
         let dropped = outcome.dropped.min(outcome.matched - delivered);
         let unknown = outcome.matched - delivered - dropped;
@@ -168,6 +207,7 @@ impl Ack {
 
     /// The deadline has passed: all open deliveries count as unknown.
     pub(crate) fn expire(&self) {
+        self.tally.lock().store.iter_mut().for_each(|store| store.expire());
         self.unknown(u64::MAX);
     }
 
@@ -195,8 +235,11 @@ impl Ack {
     }
 
     fn send_if_settled(&self, tally: &mut Tally) {
-        if tally.open != Some(0) {
+        if tally.open != Some(0) || tally.store.as_ref().is_some_and(|store| store.is_open()) {
             return;
+        }
+        if let Some(store) = tally.store.take() {
+            store.add_to(&mut tally.result);
         }
         tally.open = None;
         tally.slot = None;

@@ -13,6 +13,7 @@ use crate::node::Remote;
 use crate::node_queue::Forwarded;
 use crate::route::{Audience, Route};
 use crate::run::Slice;
+use crate::stored::intake::Account;
 use crate::subscription::Subscription;
 use crate::workers::Job;
 
@@ -45,6 +46,8 @@ enum Blocked {
     Share(Arc<str>, Slice),
     /// The workers have not finished this publisher's earlier runs.
     BehindWorkers(Arc<Route>, Slice, Audience),
+    /// The run is queued for the store, which is far behind this publisher.
+    Store(Arc<Account>),
 }
 
 /// The destination of a blocked part.
@@ -71,14 +74,22 @@ impl Delivery {
 
     /// A part of the run that is blocked.
     pub(crate) fn blocked_slice(&self) -> Option<&Slice> {
-        self.blocked.first().map(|blocked| match blocked {
-            Blocked::Queue(_, slice) | Blocked::Share(_, slice) | Blocked::BehindWorkers(_, slice, _) => slice,
-            Blocked::Remote(_, item) => &item.slice,
-            Blocked::Worker(_, job) => &job.slice,
+        self.blocked.iter().find_map(|blocked| match blocked {
+            Blocked::Queue(_, slice) | Blocked::Share(_, slice) | Blocked::BehindWorkers(_, slice, _) => Some(slice),
+            Blocked::Remote(_, item) => Some(&item.slice),
+            Blocked::Worker(_, job) => Some(&job.slice),
+            Blocked::Store(_) => None,
         })
     }
 
-    /// Delivers the parts of a run and returns how many other nodes get a copy. Must not be called while blocked.
+    /// Blocks the publisher after the current run, if it is too far ahead of the store.
+    pub(crate) fn wait_for_store(&mut self, account: Arc<Account>) {
+        if self.hub.intake.blocks(&account, &self.woken) {
+            self.blocked.push(Blocked::Store(account));
+        }
+    }
+
+    /// Delivers the parts of a run and returns how many other nodes get a copy. No earlier run may be blocked.
     pub(crate) fn deliver_all(&mut self, route: &Arc<Route>, slices: &[Slice], audience: &Audience) -> usize {
         self.reached = 0;
         for slice in slices {
@@ -110,6 +121,9 @@ impl Delivery {
             } else {
                 self.offer_all(route, &route.direct, slice);
             }
+        }
+        if let Some(capture) = route.capture_for(audience) {
+            self.offer(capture, slice.clone());
         }
         let Audience::Here { groups, .. } = audience else {
             self.deliver_to_groups_and_nodes(route, slice);
@@ -273,6 +287,8 @@ impl Delivery {
                 Blocked::Remote(remote, item) => self.forward(&remote, item),
                 Blocked::Worker(worker, job) => self.push_to_worker(worker, job),
                 Blocked::BehindWorkers(route, slice, audience) => self.deliver(&route, &slice, &audience),
+                Blocked::Store(_) if give_up => {}
+                Blocked::Store(account) => self.wait_for_store(account),
             }
         }
     }
@@ -299,6 +315,7 @@ impl Delivery {
         for blocked in std::mem::take(&mut self.blocked) {
             match blocked {
                 Blocked::Queue(subscription, slice) => subscription.miss(&slice, reason),
+                Blocked::Store(_) => {}
                 Blocked::Remote(remote, item) => remote.miss(&item, reason),
                 Blocked::Share(name, share) => {
                     miss_share(&self.hub, &self.hub.route(&share.run().topic), &name, &share, reason)
@@ -320,7 +337,7 @@ impl Delivery {
 pub(crate) fn miss_all(hub: &Hub, route: &Route, slice: &Slice, audience: &Audience, reason: DropReason) {
     if audience.has_direct() {
         route.count_absent(slice);
-        for subscription in &route.direct {
+        for subscription in route.direct.iter().chain(route.capture_for(audience)) {
             subscription.miss(slice, reason);
         }
     }

@@ -11,6 +11,7 @@ use sinew_topic::{Pattern, Topic};
 use sinew_wire::MAX_LARGE_PAYLOAD;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
+use sinew_wire::stream::is_stored_by_sender;
 use sinew_wire::{MeshControl, Refusal};
 use tokio::sync::Notify;
 use tracing::warn;
@@ -182,6 +183,7 @@ impl Inbound {
             direct: header.flags.contains(Flags::DIRECT),
             groups: Arc::clone(&self.groups),
             passed_on: header.flags.contains(Flags::PASSED_ON),
+            stored: header.flags.contains(Flags::STORED) || is_stored_by_sender(origin.instance),
         };
         let submission = Submission {
             run,
@@ -285,6 +287,7 @@ impl Inbound {
         let is_up_to_date = known == self.hub.interest.version();
         let meant = |subscription: &&Arc<Subscription>| {
             subscription.group().map(|group| &**group) == group
+                && (subscription.client.capture.get().is_none() || !self.remote.writes_itself())
                 && (is_up_to_date || known >= subscription.since_version)
         };
         let listeners = shard.listeners(pattern);

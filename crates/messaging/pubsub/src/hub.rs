@@ -30,6 +30,7 @@ use crate::route_cache::RouteTotals;
 use crate::run::Origin;
 use crate::shard::{LockedRoute, Shard};
 use crate::sightings::Sightings;
+use crate::stored::intake::Intake;
 use crate::subscriber::Shared;
 use crate::subscription::Subscription;
 use crate::workers::{MAX_JOBS, Worker};
@@ -65,6 +66,7 @@ pub(crate) struct Hub {
     pub(crate) route_cache: CacheCounters,
     pub(crate) interest: InterestFeed,
     pub(crate) sightings: Sightings,
+    pub(crate) intake: Intake,
     pub(crate) blocking_changed: Notify,
     pub(crate) suspended: Mutex<Suspended>,
     /// The local members of queue groups, by the address of their `ClientState` and their key.
@@ -128,6 +130,7 @@ impl PubSub {
         let route_cache = metrics.cache("plan");
         let dedup = Mutex::new(Dedup::new(config.dedup_ids, config.dedup_window));
         Self(Arc::new(Hub {
+            intake: Intake::new(Arc::clone(&budget)),
             shared: Arc::new(Shared {
                 config,
                 forwarding,

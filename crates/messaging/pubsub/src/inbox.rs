@@ -59,7 +59,7 @@ pub(crate) fn keep_private(topic: &Topic, matched: &mut Matched) {
 pub(crate) fn shared_with(mut matched: Matched, is_addressed: impl Fn(&Interested) -> bool) -> Option<Matched> {
     matched.remote.retain(|interested| interested.owner.is_some());
     matched.local.retain(|subscription| is_inbox_subscription(subscription));
-    matched.unstored = None;
+    matched.stored = None;
     matched.remote.iter().any(is_addressed).then_some(matched)
 }
 

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::inbox;
 use crate::reach::NodeInterest;
+use crate::stored::capture::{Acknowledge, Mark};
 use crate::subscription::Subscription;
 use crate::subscription::spec::{Kind, Owner};
 
@@ -47,6 +48,8 @@ struct State {
 struct PatternEntry {
     direct: u32,
     blocking: u32,
+    /// Set if one of the direct subscriptions is a capture.
+    capture: Option<Acknowledge>,
     groups: HashMap<Arc<str>, GroupSize>,
     announced: Option<NodeInterest>,
     /// How many of the direct subscriptions have an interval, in all and by interval.
@@ -165,6 +168,7 @@ impl InterestFeed {
                 entry.direct += 1;
                 entry.recount(Interval::ZERO, subscription.every());
                 entry.blocking += u32::from(blocking);
+                entry.capture = subscription.client.capture.get().copied().or(entry.capture);
             }
         });
     }
@@ -184,6 +188,7 @@ impl InterestFeed {
                 entry.direct -= 1;
                 entry.recount(subscription.every(), Interval::ZERO);
                 entry.blocking -= u32::from(blocking);
+                entry.capture.take_if(|_| subscription.client.capture.get().is_some());
             }
         });
     }
@@ -239,11 +244,39 @@ impl InterestFeed {
 
     /// Takes constant time, because the list of groups is built only in [`Self::take`].
     fn update(&self, pattern: &Pattern, is_delayed: bool, change: impl FnOnce(&mut PatternEntry)) {
-        let mut state = self.state.lock();
-        let State { patterns, dirty, delayed, due } = &mut *state;
+        let is_news = self.state.lock().update(pattern, is_delayed, change);
+        if is_news {
+            self.changed.notify_one();
+        }
+    }
+}
+
+impl State {
+    /// Changes a pattern, and with it the mark of its capture. Returns whether the consumer must be woken.
+    fn update(&mut self, pattern: &Pattern, is_delayed: bool, change: impl FnOnce(&mut PatternEntry)) -> bool {
+        let mut mark = None;
+        let is_news = self.update_one(pattern, is_delayed, |entry| {
+            let had_capture = entry.capture.is_some();
+            change(entry);
+            mark = match entry.capture {
+                Some(acknowledge) => Some(Mark { direct: entry.direct, acknowledge }.encode()),
+                None => had_capture.then(NodeInterest::default),
+            };
+        });
+
+        let Some((mark, name)) = mark.and_then(|mark| Some((mark, Mark::name(pattern)?))) else { return is_news };
+        let is_mark_news = self.update_one(&name, false, |entry| {
+            entry.direct = mark.direct;
+            entry.blocking = mark.blocking;
+        });
+        is_news || is_mark_news
+    }
+
+    fn update_one(&mut self, pattern: &Pattern, is_delayed: bool, change: impl FnOnce(&mut PatternEntry)) -> bool {
+        let Self { patterns, dirty, delayed, due } = self;
         let entry = patterns.entry(pattern.clone()).or_default();
         change(entry);
-        let is_news = if entry.is_unused() {
+        if entry.is_unused() {
             patterns.remove(pattern);
             dirty.remove(pattern);
             delayed.remove(pattern);
@@ -255,10 +288,6 @@ impl InterestFeed {
             is_first
         } else {
             dirty.insert(pattern.clone())
-        };
-        drop(state);
-        if is_news {
-            self.changed.notify_one();
         }
     }
 }

@@ -173,7 +173,7 @@ impl Remote {
             self.drop_locked(state, &item, DropReason::NodeAway);
             return None;
         }
-        if let Some(held) = state.held.get_mut(&*item.slice.run().origin) {
+        if let Some(held) = state.hold_of(&item) {
             if !held.lagging {
                 held.waiters.add(waiter);
                 return Some(item);
@@ -343,6 +343,16 @@ impl Remote {
 }
 
 impl State {
+    /// Set if the node has put the publisher on hold.
+    fn hold_of(&mut self, item: &Forwarded) -> Option<&mut OnHold> {
+        if self.held.is_empty() {
+            return None;
+        }
+
+        let features = self.link.as_ref().map_or(Features::OURS, |link| link.features);
+        self.held.get_mut(&item.slice.numbered_for(features).0)
+    }
+
     /// Whether anything is unsent or unacknowledged.
     fn is_pending(&self) -> bool {
         !self.backlog.closed

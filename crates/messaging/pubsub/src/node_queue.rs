@@ -351,19 +351,23 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     if slice.is_foreign() && features.contains(Features::PASSED_ON) {
         flags = flags.with(Flags::PASSED_ON);
     }
+    if slice.is_stored() && features.contains(Features::PLAIN_WRITES) {
+        flags = flags.with(Flags::STORED);
+    }
+    let (origin, first_seq) = slice.numbered_for(features);
     let counts_hops = slice.is_foreign() && features.contains(Features::HOPS);
     let header = ForwardHeader {
         flags,
         hops: if counts_hops { run.hops.saturating_add(1) } else { 0 },
         topic: run.topic.as_str(),
         messages: slice.messages() as u32,
-        first_seq: slice.first_seq(),
+        first_seq,
         entries_len: slice.bytes() as u32,
         ttl_ms: run.expires.map_or(0, |at| millis(at.saturating_duration_since(now))),
         ack: token,
         deadline_ms,
-        instance: run.origin.instance,
-        publisher: run.origin.peer,
+        instance: origin.instance,
+        publisher: origin.peer,
         groups: item.to.groups.as_groups(),
     };
     header.encode(packed.map_or_else(|| slice.bytes(), Bytes::len), batch.head());

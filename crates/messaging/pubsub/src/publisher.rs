@@ -5,6 +5,7 @@ mod admit;
 mod lag;
 mod requests;
 mod results;
+mod store;
 mod waiting;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,6 +30,8 @@ use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
 use crate::route::{Audience, Part, Route};
 use crate::run::{Block, Origin, Run, Slice};
+use crate::stored::intake::Account;
+use crate::stored::wait::Patience;
 use crate::trace::TracedRun;
 use crate::verdict::LastVerdict;
 
@@ -92,6 +95,9 @@ pub struct Publisher {
     processed: u64,
     /// Entry bytes of the run that is blocked.
     blocked_bytes: u64,
+    patience: Patience,
+    /// From its first message on a stored topic on.
+    account: Option<Arc<Account>>,
 }
 
 #[derive(Debug)]
@@ -109,7 +115,7 @@ enum Parts {
 }
 
 impl Parts {
-    fn slices(&self) -> &[Slice] {
+    fn slices(&mut self) -> &mut [Slice] {
         match self {
             Self::Whole(whole) => whole,
             Self::Split(parts) => parts,
@@ -171,6 +177,8 @@ impl Publisher {
             acks_open: Arc::default(),
             processed: 0,
             blocked_bytes: 0,
+            patience: Patience::Deadline,
+            account: None,
         }
     }
 
@@ -307,14 +315,17 @@ impl Publisher {
         let refused = wants.is_some() && ack.is_none();
         if refused && matches!(self.sender, Sender::Client(_)) {
             // `open_ack` has sent the refusal.
-            return;
+            return self.cut(run.first_seq);
         }
         run.ack.clone_from(&ack);
         let is_traced =
             run.any_headers && matches!(self.sender, Sender::Client(_)) && self.hub.shared.metrics.spans.wanted();
         let traced = is_traced.then(|| TracedRun::new(&run));
+        let mut whole = None;
         let (route, mut parts, duplicates) = if (run.any_id || retain) && reply_route.is_none() {
-            let (route, slices, duplicates) = self.admit(run, &audience, retain, require_subscribers, now);
+            let (slice, via) = self.slice_of(run, &audience);
+            whole = Some(slice.clone());
+            let (route, slices, duplicates) = self.admit(slice, via, retain, require_subscribers, now);
             self.hub.shared.metrics.duplicates.inc_by(u64::from(duplicates));
             (route, Parts::Split(slices), duplicates)
         } else {
@@ -322,18 +333,22 @@ impl Publisher {
             (route, Parts::Whole([self.slice_of(run, &audience).0]), 0)
         };
         let route = self.without_echo(route);
+        if let Some(stored) = &route.stored {
+            let whole = whole.unwrap_or_else(|| parts.slices()[0].clone());
+            self.store(stored, whole, parts.slices());
+        }
         if any_headers
             && !route.remotes.is_empty()
             && let Some(marked) = self.mark_requests(parts.slices())
         {
             parts = Parts::Split(marked);
         }
-        let slices = parts.slices();
+        let slices = &*parts.slices();
         let due = u64::from(messages - duplicates) * audience.matched(&route);
         match &self.sender {
             // The node's own messages are not counted.
             Sender::Client(_) if !self.is_node_itself => {
-                route.count_published(u64::from(messages), &self.origin);
+                route.count_published(u64::from(messages));
                 self.hub.sightings.note(slices, now);
                 self.hub.shared.metrics.published.inc_by(u64::from(messages));
             }

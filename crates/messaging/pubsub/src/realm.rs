@@ -14,7 +14,10 @@ use crate::inbox::{self, Place};
 use crate::node::Remote;
 use crate::reach::NodeInterest;
 use crate::route::Interested;
-use crate::stored_topics::StoredTopics;
+use crate::stored::capture::Mark;
+use crate::stored::intake::Intake;
+use crate::stored::topics::StoredTopics;
+use crate::subscription::spec::Owner;
 
 impl PubSub {
     /// Sets this node's id, which reply addresses and demand messages carry. Only the first call counts.
@@ -55,7 +58,7 @@ impl PubSub {
             notify_if(known.remove(announced).is_some_and(|key| self.remove_interest(key, announced)));
             return true;
         };
-        let (pattern, owner) = inbox::from_announced(announced);
+        let (pattern, owner) = from_announced(announced);
         let key = match known.get(announced) {
             Some(key) => *key,
             None if known.len() >= self.0.shared.forwarding.max_patterns => return false,
@@ -68,14 +71,15 @@ impl PubSub {
                 key
             }
         };
-        let interested = Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner };
+        let mark = Mark::pattern(announced).map(|_| Mark::decode(&interest));
+        let interested = Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner, mark };
         self.0.shards_of(&interested.pattern).iter().for_each(|shard| notify_if(shard.set_interest(key, &interested)));
         true
     }
 
     /// Returns whether the interest included a subscription with policy `block`.
     fn remove_interest(&self, key: u64, announced: &Pattern) -> bool {
-        let (pattern, owner) = inbox::from_announced(announced);
+        let (pattern, owner) = from_announced(announced);
         if let Some((inbox, owner)) = sinew_topic::inbox(pattern.as_str()).zip(owner) {
             self.0.inboxes.release(inbox, owner, Place::Elsewhere);
         }
@@ -92,6 +96,12 @@ impl PubSub {
     pub fn set_stored_topics(&self, topics: StoredTopics) {
         let topics = Arc::new(topics);
         self.0.shards.iter().for_each(|shard| shard.set_stored(Arc::clone(&topics)));
+        self.0.followers.touch_all();
+    }
+
+    /// The messages on those topics that wait to be stored.
+    pub fn intake(&self) -> &Intake {
+        &self.0.intake
     }
 
     /// Removes a node that has left or restarted. Its queued runs count as dropped, and those in flight as lost or
@@ -146,7 +156,7 @@ impl PubSub {
         let interests = remote.interests.lock();
         let mut shards = vec![false; self.0.shards.len()];
         for pattern in interests.iter().flat_map(HashMap::keys) {
-            match inbox::from_announced(pattern).0.first_token() {
+            match from_announced(pattern).0.first_token() {
                 Some(first) => shards[self.0.shard_index(first)] = true,
                 None => shards.fill(true),
             }
@@ -156,4 +166,9 @@ impl PubSub {
         concerned.for_each(|(shard, _)| shard.invalidate_routes());
         self.0.followers.touch_all();
     }
+}
+
+/// The pattern that an announcement stands for, and its owner if it is the claim of an inbox.
+fn from_announced(announced: &Pattern) -> (Pattern, Option<Owner>) {
+    Mark::pattern(announced).map_or_else(|| inbox::from_announced(announced), |marked| (marked, None))
 }

@@ -9,15 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use sinew_core::{Batch, share};
-use sinew_observe::Counter;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::forward::{GroupList, MAX_GROUPS};
-use sinew_wire::stream::is_stored_by_sender;
 
 use crate::group::{Group, GroupNode};
 use crate::node::Remote;
 use crate::reach::{Listener, NodeInterest, Recipients};
-use crate::run::{Origin, Slice};
+use crate::run::Slice;
+use crate::stored::capture::{Acknowledge, Mark};
 use crate::subscription::Subscription;
 use crate::subscription::absence::RouteCounter;
 use crate::subscription::merge::merge_shared;
@@ -48,8 +47,7 @@ pub(crate) struct Route {
     /// Subscriptions outside of queue groups on other nodes.
     remote_direct: u64,
     pub(crate) counts: Arc<TopicCounts>,
-    /// See [`Matched::unstored`].
-    unstored: Option<Counter>,
+    pub(crate) stored: Option<Stored>,
     /// The matches that this route was built from. Kept only if a subscription has `no_local`: when that client
     /// publishes, it needs a separate route that omits its own subscription.
     with_echo: Option<Box<Matched>>,
@@ -82,9 +80,17 @@ pub(crate) struct TopicCounts {
 pub(crate) struct Matched {
     pub(crate) local: Vec<Arc<Subscription>>,
     pub(crate) remote: Vec<Interested>,
-    /// Counts the messages that a stream misses. A stream gets its messages through a subscription on the leader's
-    /// node. This field is set if the topic belongs to a stream, but the stream's subscription was not found.
-    pub(crate) unstored: Option<Counter>,
+    pub(crate) stored: Option<Stored>,
+}
+
+/// The stream of a topic. It counts as one subscriber.
+#[derive(Debug, Clone)]
+pub(crate) struct Stored {
+    pub(crate) acknowledge: Acknowledge,
+    /// On the leader, the subscription that takes what other nodes do not store themselves.
+    pub(crate) capture: Option<Arc<Subscription>>,
+    /// The leader is of a release before 0.1.3, so its capture is among the route's subscribers.
+    pub(crate) has_older_capture: bool,
 }
 
 /// Another node that is interested in a pattern.
@@ -95,6 +101,8 @@ pub(crate) struct Interested {
     pub(crate) interest: Arc<NodeInterest>,
     /// The login that has subscribed, if the pattern is an inbox.
     pub(crate) owner: Option<Owner>,
+    /// Set if this is only the mark of a capture.
+    pub(crate) mark: Option<Mark>,
 }
 
 impl Route {
@@ -145,7 +153,7 @@ impl Route {
             absent,
             remote_direct,
             counts,
-            unstored: matched.unstored,
+            stored: matched.stored,
             with_echo,
             has_surplus: AtomicBool::new(false),
             asked: Mutex::default(),
@@ -161,6 +169,17 @@ impl Route {
 
     /// Expected deliveries per message in the whole realm.
     pub(crate) fn matched(&self) -> u64 {
+        self.subscribers() + u64::from(self.stored.as_ref().is_some_and(|stored| !stored.has_older_capture))
+    }
+
+    /// The capture, if it gets a run for this audience.
+    pub(crate) fn capture_for(&self, audience: &Audience) -> Option<&Arc<Subscription>> {
+        let capture = self.stored.as_ref()?.capture.as_ref();
+        capture.filter(|_| matches!(audience, Audience::Here { direct: true, stored: false, .. }))
+    }
+
+    /// As [`Self::matched`], without the stream.
+    fn subscribers(&self) -> u64 {
         self.direct.len() as u64 + self.remote_direct + self.groups.len() as u64
     }
 
@@ -168,6 +187,7 @@ impl Route {
     pub(crate) fn matched_here(&self) -> u64 {
         let here = self.groups.iter().filter(|group| !group.members.is_empty()).count();
         (self.direct.len() + here) as u64
+            + u64::from(self.stored.as_ref().is_some_and(|stored| stored.capture.is_some()))
     }
 
     /// Whether no subscription of its shard has changed since it was built.
@@ -224,26 +244,10 @@ impl Route {
         self.away.iter().find_map(|node| Some((&node.0, find(node)?)))
     }
 
-    pub(crate) fn count_published(&self, messages: u64, origin: &Origin) {
+    pub(crate) fn count_published(&self, messages: u64) {
         self.counts.published.fetch_add(messages, Ordering::Relaxed);
         if self.matched() == 0 {
             self.counts.unheard.fetch_add(messages, Ordering::Relaxed);
-        }
-        if let Some(unstored) = &self.unstored
-            && !is_stored_by_sender(origin.instance)
-        {
-            self.count_unstored(unstored, messages);
-        }
-    }
-
-    #[cold]
-    fn count_unstored(&self, unstored: &Counter, messages: u64) {
-        let before = unstored.inc_by(messages);
-        let total = before + messages;
-        // Logs each time that the total doubles.
-        if total.checked_ilog2() > before.checked_ilog2() {
-            tracing::warn!(topic = %self.topic, total,
-                "no leader is reachable, so the stream might miss messages; publish with level durable to be sure");
         }
     }
 }
@@ -379,6 +383,8 @@ pub(crate) enum Audience {
         groups: Arc<GroupList>,
         /// The share comes by way of an intermediate node, whose own group members had no room for it.
         passed_on: bool,
+        /// The publisher's node writes it to its stream.
+        stored: bool,
     },
 }
 
@@ -396,13 +402,13 @@ impl Audience {
         matches!(self, Self::Here { passed_on: true, .. })
     }
 
-    /// Expected deliveries per message. A group listed in `groups` counts even if its last local member has left.
+    /// Expected deliveries per message, without the intake. A group listed in `groups` counts even if its last local member has left.
     pub(crate) fn matched(&self, route: &Route) -> u64 {
         match self {
-            Self::Realm => route.matched(),
+            Self::Realm => route.subscribers(),
             Self::Here { direct, groups, .. } => {
                 let direct = if *direct { route.direct.len() } else { 0 };
-                (direct + groups.as_groups().len()) as u64
+                (direct + groups.as_groups().len()) as u64 + u64::from(route.capture_for(self).is_some())
             }
         }
     }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use sinew_connection::WriteBatch;
 use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::Topic;
+use sinew_wire::stream::DURABLE_INSTANCE;
 use sinew_wire::{Features, PeerId, Refusal, entry, pack};
 
 use crate::config::RunLimits;
@@ -162,7 +163,14 @@ impl Slice {
     /// Flag: the messages are requests whose replies must come back to this node.
     const REQUESTS: u32 = 1 << 28;
 
-    const MARKS: u32 = Self::FOREIGN | Self::QUEUED | Self::PASSED_ON | Self::REQUESTS;
+    /// Flag: this node writes the messages to their stream.
+    const STORED: u32 = 1 << 27;
+
+    /// Flag, with [`Self::STORED`]: this node has numbered the messages, and their publisher does not know the numbers.
+    const NUMBERED_HERE: u32 = 1 << 26;
+
+    const MARKS: u32 =
+        Self::FOREIGN | Self::QUEUED | Self::PASSED_ON | Self::REQUESTS | Self::STORED | Self::NUMBERED_HERE;
 
     /// [`Slice::unpinned`] copies a slice if its run is at least this many times larger.
     const SMALL_PART: usize = 8;
@@ -195,6 +203,29 @@ impl Slice {
 
     pub(crate) fn into_requests(self) -> Self {
         Self { first: self.first | Self::REQUESTS, ..self }
+    }
+
+    pub(crate) const fn is_stored(&self) -> bool {
+        self.first & Self::STORED != 0
+    }
+
+    pub(crate) const fn mark_stored(&mut self, is_numbered_here: bool) {
+        self.first |= Self::STORED | if is_numbered_here { Self::NUMBERED_HERE } else { 0 };
+    }
+
+    /// The publisher and the first sequence number under which a node with `features` gets it.
+    ///
+    /// A node before 0.1.3 may become the leader at any time, and would store all but durable messages a second time.
+    #[inline]
+    pub(crate) fn numbered_for(&self, features: Features) -> (Origin, u64) {
+        let origin = Origin::clone(&self.run.origin);
+        if !self.is_stored() || features.contains(Features::PLAIN_WRITES) || !features.contains(Features::STREAMS) {
+            return (origin, self.first_seq());
+        }
+
+        // The connections of one login then look like one publisher, so each gets a range of numbers to itself.
+        let range = if self.first & Self::NUMBERED_HERE == 0 { 0 } else { origin.instance >> 44 << 32 };
+        (Origin { instance: DURABLE_INSTANCE, ..origin }, self.first_seq() + range)
     }
 
     /// Marks a slice that has left a queue, so that a report does not count it twice.

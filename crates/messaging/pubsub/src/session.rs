@@ -13,6 +13,7 @@ use crate::hub::PubSub;
 use crate::run::{Run, Slice};
 use crate::shared_queue::SharedQueue;
 use crate::shared_queue::item::Queued;
+use crate::stored::capture::Acknowledge;
 use crate::subscriber::Lagging;
 use crate::subscription::Subscription;
 use crate::trace::trace_delivery;
@@ -37,6 +38,13 @@ impl PubSub {
         let queue = Arc::new(SharedQueue::new(key, limits, Arc::clone(&self.0.shared)));
         let client = ClientState::with_queue(Features::ACCESS, permit, Some(Arc::clone(&queue)));
         SessionQueue { pubsub: self.clone(), client, queue }
+    }
+
+    /// Creates the leader's queue for a stream. It gets only the messages that their own node does not store.
+    pub fn capture_queue(&self, limits: Limits, acknowledge: Acknowledge) -> SessionQueue {
+        let queue = self.session_queue(Permit::unrestricted(), limits);
+        queue.client.capture.get_or_init(|| acknowledge);
+        queue
     }
 }
 

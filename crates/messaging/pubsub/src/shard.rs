@@ -14,7 +14,7 @@ use crate::retained::local::{Retained, RetainedTotals};
 use crate::retained::replay::Replay;
 use crate::route::{Interested, Matched, Route};
 use crate::route_cache::{RouteCache, RouteTotals};
-use crate::stored_topics::StoredTopics;
+use crate::stored::topics::StoredTopics;
 use crate::subscription::Subscription;
 
 /// The topics whose first token hashes to this shard, and every pattern that could match one of them.
@@ -35,7 +35,7 @@ struct Patterns {
     subscriptions: HashMap<u64, Arc<Subscription>>,
     /// The patterns of other nodes. Their keys never collide with those of `subscriptions`.
     interests: HashMap<u64, Interested>,
-    stored: Option<Arc<StoredTopics>>,
+    stored: Arc<StoredTopics>,
 }
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Shard {
             trie: PatternTrie::new(),
             subscriptions: HashMap::new(),
             interests: HashMap::new(),
-            stored: None,
+            stored: Arc::default(),
         };
         let state = ShardState {
             routes: RouteCache::new(Arc::clone(routes)),
@@ -146,7 +146,7 @@ impl Shard {
 
     pub(crate) fn set_stored(&self, topics: Arc<StoredTopics>) {
         // Swapping lets the previous value, which may be large, be dropped after the locks are released.
-        let mut other = Some(topics);
+        let mut other = topics;
         self.change(|patterns, _| std::mem::swap(&mut patterns.stored, &mut other));
     }
 
@@ -169,7 +169,8 @@ impl Shard {
     /// The other nodes that are interested in exactly this pattern.
     pub(crate) fn interested(&self, pattern: &Pattern) -> Vec<Interested> {
         let patterns = self.patterns.read();
-        patterns.trie.get(pattern).iter().filter_map(|key| patterns.interests.get(key).cloned()).collect()
+        let all = patterns.trie.get(pattern).iter().filter_map(|key| patterns.interests.get(key));
+        all.filter(|other| other.mark.is_none()).cloned().collect()
     }
 
     /// The pattern of each subscription and interest.
@@ -201,7 +202,7 @@ impl Patterns {
             Some(_) => {}
             None => matched.remote.extend(self.interests.get(&key).cloned()),
         });
-        matched.unstored = self.stored.as_ref().and_then(|stored| stored.unstored(topic, &matched));
+        self.stored.separate(topic, &mut matched);
         inbox::keep_private(topic, &mut matched);
         matched
     }

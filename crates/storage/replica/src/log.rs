@@ -88,7 +88,7 @@ impl Log {
         }
     }
 
-    /// Waits until a local replica runs, and leads if it is the only one. Before that, plain publishes are not stored.
+    /// Waits until a local replica runs, and leads if it is the only one.
     pub(crate) async fn started(&self) {
         let (shared, begun) = (&self.shared, Instant::now());
         let (mut applied, mut advanced) = (0, begun);
@@ -120,10 +120,25 @@ impl Log {
         !self.shared.other_replicas().is_empty()
     }
 
+    /// Waits until [`Log::has_other_replicas`]. Cancel safe.
+    pub(crate) async fn other_replica_found(&self) {
+        let Some(network) = &self.shared.network else { return std::future::pending().await };
+        let mut changes = network.changes();
+        while !self.has_other_replicas() {
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
     /// Whether the release of another node is known to lack a feature.
     pub(crate) fn lacks(&self, node: PeerId, feature: Features) -> bool {
         let features = self.shared.network.as_ref().and_then(|network| network.features(node));
         features.is_some_and(|features| !features.contains(feature))
+    }
+
+    pub(crate) fn config(&self) -> &LogConfig {
+        &self.shared.config
     }
 
     pub(crate) fn why_unavailable(&self) -> LogError {

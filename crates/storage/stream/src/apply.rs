@@ -79,6 +79,7 @@ impl State {
                     response
                 })
             }
+            Item::Plain { writer, number, runs } => self.write_plain(writer, number, &runs, block),
             Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
             Item::Pull(pull) if !self.has_rules() && pull.consumer.needs_rules() => {
                 Response::Rejected(Breach::Format.into())

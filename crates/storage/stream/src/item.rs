@@ -8,7 +8,7 @@
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
-use sinew_wire::stream::{Operation, Pull, Sequence};
+use sinew_wire::stream::{Append, Operation, Pull, Sequence};
 use sinew_wire::{DecodeError, Features, PeerId};
 
 use crate::copy_step::CopyStep;
@@ -45,6 +45,37 @@ pub enum Item {
     Closed(ClientId),
     /// A change that the uplink with this id makes. It needs format 5 of the log.
     Copy(PeerId, Box<CopyStep>),
+    /// Plain publishes of a node's clients, stored once. It needs format 6 of the log.
+    Plain {
+        /// The node's writer.
+        writer: ClientId,
+        /// Increases with each write. A writer has only one open.
+        number: u64,
+        /// Their entries follow the head, in this order.
+        runs: Vec<PlainRun>,
+    },
+}
+
+/// Consecutive messages of one publisher on one topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlainRun {
+    /// The client that has published them.
+    pub publisher: PeerId,
+    /// Their topic, which selects the stream.
+    pub topic: String,
+    /// The number of entries.
+    pub messages: u32,
+    /// The size of the entries.
+    pub bytes: u32,
+    /// Whether a message has an id.
+    pub any_id: bool,
+}
+
+impl PlainRun {
+    /// The append that stores the run.
+    pub fn append(&self) -> Append {
+        Append { topic: self.topic.clone(), messages: self.messages, any_id: self.any_id, ..Append::default() }
+    }
 }
 
 impl Item {
@@ -52,7 +83,7 @@ impl Item {
     pub const fn operation(&self) -> Option<&Operation> {
         match self {
             Self::Write { operation, .. } | Self::Unnumbered(_, operation) => Some(operation),
-            Self::Pull(_) | Self::Closed(_) | Self::Copy(..) => None,
+            Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } => None,
         }
     }
 
@@ -60,6 +91,7 @@ impl Item {
     pub fn needs(&self) -> Features {
         match self {
             Self::Copy(..) => Features::STREAM_COPIES,
+            Self::Plain { .. } => Features::PLAIN_WRITES,
             _ => self.operation().map(Operation::needs).unwrap_or_default(),
         }
     }

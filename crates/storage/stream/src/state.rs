@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sinew_topic::{Pattern, PatternTrie};
-use sinew_wire::stream::{Lineage, Rejection, StreamKind, StreamLimit};
+use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, StreamConfig, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
-use crate::common::{COPIES_FORMAT, Common, RULES_FORMAT};
+use crate::common::{COPIES_FORMAT, Common, PLAIN_WRITES_FORMAT, RULES_FORMAT};
 use crate::ids::Ids;
 use crate::stream::Stream;
 use crate::tables::{MemoryTables, Tables};
@@ -73,6 +73,7 @@ impl State {
     /// Applies all later batches in this format, from `UNBOUNDED_FORMAT` on. Every replica must do so after the same batch.
     pub fn switch_format(&mut self, format: u8) {
         (self.common.has_rules, self.common.has_copies) = (format >= RULES_FORMAT, format >= COPIES_FORMAT);
+        self.common.has_plain_writes = format >= PLAIN_WRITES_FORMAT;
         for stream in self.streams.values_mut().filter(|_| self.common.has_copies) {
             stream.lineage.get_or_insert_with(|| Lineage { born: self.common.now, ..Lineage::default() });
         }
@@ -93,6 +94,11 @@ impl State {
         self.common.has_copies
     }
 
+    /// Whether the log's format has [`crate::Item::Plain`]. If not, the leader must not propose it.
+    pub const fn has_plain_writes(&self) -> bool {
+        self.common.has_plain_writes
+    }
+
     /// Its tables.
     pub fn tables(&self) -> &dyn Tables {
         &*self.common.tables
@@ -101,6 +107,12 @@ impl State {
     /// The log time at which something expires, or 0 during a large job. The leader then adds a batch, even an empty one.
     pub fn next_due(&self) -> Option<u64> {
         if self.trash.is_empty() { self.timers.first().map(|(due, _)| *due) } else { Some(0) }
+    }
+
+    /// The settings of the streams that clients can publish to, and whether each has opted out of acknowledging.
+    pub fn published_streams(&self) -> impl Iterator<Item = (&StreamConfig, bool)> {
+        let streams = self.streams.values().filter(|stream| stream.config.name != DEAD_LETTERS);
+        streams.map(|stream| (&stream.config, stream.rules().is_some_and(|rules| rules.no_ack)))
     }
 
     /// The topics of all streams.

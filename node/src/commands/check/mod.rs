@@ -3,6 +3,7 @@
 mod report;
 mod samples;
 mod uplinks;
+mod writes;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -58,6 +59,8 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
         drops(check, (&before, &after), seconds),
     ];
     findings.extend(store(&readiness["store"]));
+    findings.extend(writes::failing(&after));
+    findings.extend(writes::lost(&after));
     findings.extend(tables(&after));
     findings.extend(invite(&after, SystemTime::now()));
     findings.extend(links(check, &pool));

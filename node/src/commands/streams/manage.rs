@@ -71,6 +71,10 @@ async fn set(
 
 /// Adds the requested replicas, and prints where the stream is stored.
 async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSettings, output: Output) -> Result<()> {
+    if settings.no_ack || settings.ack {
+        client.set_no_ack(&config.name, settings.no_ack).await?;
+    }
+
     let direction = [(settings.to_hub, CopyDirection::ToHub), (settings.from_hub, CopyDirection::FromHub)];
     let direction = direction.into_iter().find_map(|(is_given, direction)| is_given.then_some(direction));
     if direction.is_some() || settings.no_copy {
@@ -196,6 +200,7 @@ fn rule_words(rules: &StreamRules) -> Vec<String> {
         (rules.retention == Retention::WorkQueue, "removes acknowledged messages"),
         (rules.retention == Retention::Interest, "keeps only what a consumer needs"),
         (rules.sealed, "sealed"),
+        (rules.no_ack, "acknowledgements do not wait for the store"),
         (rules.deny_delete, "no deletes"),
         (rules.deny_purge, "no purges"),
         (wants_memory, "on disk, although memory was asked for"),

@@ -292,6 +292,7 @@ impl StreamConfig {
             max_msgs_per_subject: or_unlimited(config.keep_last.filter(|last| *last < u64::MAX)),
             discard: if config.full == WhenFull::Refuse { Discard::New } else { Discard::Old },
             duplicate_window: time::nanos(config.dedup),
+            no_ack: stream.rules.as_ref().is_some_and(|rules| rules.no_ack),
             ..noted.unwrap_or_else(|| Self {
                 retention: if config.kind == StreamKind::Queue { Retention::WorkQueue } else { Retention::Limits },
                 max_consumers: -1,

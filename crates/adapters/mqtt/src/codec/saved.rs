@@ -51,8 +51,9 @@ impl MqttCodec {
             will.put(&mut out);
         }
         // An identifier that has been released since would make a later message look like a repetition.
-        let unreleased = self.inbound.unreleased.iter().take(if is_connected { 0 } else { usize::MAX });
-        put_len(unreleased.len(), &mut out);
+        // One without a result would make the next node acknowledge a message that may never be stored.
+        let unreleased = self.inbound.unreleased.iter().filter(|id| !is_connected && !self.inbound.is_carried(**id));
+        put_len(unreleased.clone().count(), &mut out);
         unreleased.for_each(|id| out.put_u16(*id));
         self.outbound.put_in_flight(clock, &mut out);
         // Without the spare capacity, because a node keeps one for every session.

@@ -58,6 +58,10 @@ fn options(parameters: &Parameters, payload: &[u8]) -> Result<PublishOptions, Ht
 fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Response, HttpError> {
     let &PublishResult { matched, delivered, dropped, unknown, duplicates, refusal, .. } = result;
     if let Some(refusal) = refusal {
+        if let Some((status, reason)) = not_stored(refusal, unknown > 0) {
+            return Err(HttpError(status, format!("published on {topic}, but {reason}")));
+        }
+
         let (status, reason) = match refusal {
             RefusedRun::NoSubscribers => (StatusCode::NOT_FOUND, "it has no subscribers"),
             RefusedRun::Denied => (StatusCode::FORBIDDEN, "the access list does not allow it"),
@@ -79,6 +83,22 @@ fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Resp
     }
     let status = if is_acked && delivered < matched { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::OK };
     Ok(json_response(status, &body))
+}
+
+const fn not_stored(refusal: RefusedRun, is_unknown: bool) -> Option<(StatusCode, &'static str)> {
+    Some(match refusal {
+        RefusedRun::StoreUnavailable if is_unknown => {
+            (StatusCode::GATEWAY_TIMEOUT, "its stream did not answer in time, and may still store it")
+        }
+        RefusedRun::StoreUnavailable => {
+            (StatusCode::SERVICE_UNAVAILABLE, "not stored: too many messages wait for the store")
+        }
+        RefusedRun::StoreFull => (StatusCode::INSUFFICIENT_STORAGE, "not stored: its stream or the disks are full"),
+        RefusedRun::StoreRefused => {
+            (StatusCode::CONFLICT, "not stored: it is too large for its stream, or the stream is read-only")
+        }
+        _ => return None,
+    })
 }
 
 pub(super) async fn request(session: &mut ClientSession, asked: Asked) -> Result<Response, HttpError> {

@@ -20,6 +20,8 @@ use crate::session::{ClientSession, Taken};
 
 /// The longest wait for a will to reach the queues of its subscribers.
 const WILL_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The longest that a session waits for the results of its QoS 2 messages before it is saved or moves.
+const RESULTS_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a node has failed, its clients have this long to connect again before their wills are published.
 const WILL_GRACE: Duration = Duration::from_secs(5);
 
@@ -128,6 +130,13 @@ impl Client {
         self.codec.publish_will(&mut self.session, now);
         self.session.flush(now);
         let _ = timeout(WILL_TIMEOUT, self.store_while(|client| client.codec.is_will_pending())).await;
+    }
+
+    /// Without these results, another node would publish the repetitions of QoS 2 messages. Cancel safe.
+    pub(super) async fn await_results(&mut self) {
+        if self.codec.awaits_results() {
+            let _late = timeout(RESULTS_TIMEOUT, self.store_while(|client| client.codec.awaits_results())).await;
+        }
     }
 
     /// Stores messages until the will is due, the session expires or the node ends it. Cancel safe.

@@ -37,8 +37,9 @@ use sinew_connection::End;
 use sinew_core::session::Codec;
 use sinew_mqtt::names::DOLLAR;
 use sinew_mqtt::saved::{Link, Status};
-use sinew_mqtt::{Connect, MqttCodec, MqttConfig};
+use sinew_mqtt::{Connect, MqttCodec, MqttConfig, Version};
 use sinew_observe::{Counter, Readings};
+use sinew_pubsub::Patience;
 use sinew_wire::Refusal;
 use tokio_util::sync::CancellationToken;
 
@@ -202,6 +203,7 @@ impl MqttServer {
         client.session.queue().block_reported(true);
         client.session.queue().filter_wide_patterns();
         client.session.settles = true;
+        client.session.set_patience(if connect.version == Version::V5 { Patience::Answer } else { Patience::Room });
         client.session.outlives_drain = !connect.session_expiry.is_zero();
         client.session.will_topic = connect.will.as_ref().map(|will| will.name.as_str().into());
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);

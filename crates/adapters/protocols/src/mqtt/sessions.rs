@@ -148,6 +148,7 @@ impl Sessions {
         if !client.is_persistent() {
             return client.finish().await;
         }
+        client.await_results().await;
         client.saver.set_key(&client.key());
         client.set_link(Link::Offline);
         self.keep(client, hold, request).await;

@@ -71,8 +71,8 @@ impl ClientSession {
                 }
                 Some(Queued::Published(result)) => {
                     self.runs.reported();
-                    if result.refusal == Some(RefusedRun::QueueMemory) {
-                        self.warn_once(Loss::Accepted, None, "the node's queues are at limits.queue_memory");
+                    if let Some(cause) = result.refusal.and_then(cause_of) {
+                        self.warn_once(Loss::Accepted, None, cause);
                     }
                     codec.write(Item::Published(&result), self, output, now);
                 }
@@ -154,5 +154,16 @@ impl ClientSession {
                 () = sleep_until(deadline) => {}
             }
         }
+    }
+}
+
+const fn cause_of(refusal: RefusedRun) -> Option<&'static str> {
+    match refusal {
+        RefusedRun::QueueMemory => Some("the node's queues are at limits.queue_memory"),
+        RefusedRun::OpenAcks => Some("it has more than limits.max_open_acks messages in flight"),
+        RefusedRun::StoreUnavailable => Some("too many messages wait for the store"),
+        RefusedRun::StoreFull => Some("its stream or the disks are full"),
+        RefusedRun::StoreRefused => Some("it is too large for its stream, or the stream is read-only"),
+        _ => None,
     }
 }

@@ -28,7 +28,7 @@ use sinew_core::Limits;
 use sinew_core::session::{Publish, PublishOptions, Session, Subscribe};
 use sinew_observe::{CloseReason, DropReason};
 use sinew_peers::{ClientEntry, ClientEvent};
-use sinew_pubsub::{Origin, Queued, SessionQueue, Submission};
+use sinew_pubsub::{Origin, Patience, Queued, SessionQueue, Submission};
 use sinew_wire::entry::Entry;
 use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::Notify;
@@ -178,6 +178,10 @@ impl ClientSession {
     /// the replies that the node generates for the client's requests.
     pub(crate) fn instance(&self) -> u64 {
         self.runs.publisher.origin().instance
+    }
+
+    pub(crate) fn set_patience(&mut self, patience: Patience) {
+        self.runs.publisher.set_patience(patience);
     }
 
     pub(crate) fn may_publish(&mut self, topic: &str) -> Result<(), Refusal> {

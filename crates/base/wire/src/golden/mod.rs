@@ -52,6 +52,9 @@ fn enums_without_fields() {
         RefusedRun::Draining,
         RefusedRun::Denied,
         RefusedRun::RetainedFull,
+        RefusedRun::StoreUnavailable,
+        RefusedRun::StoreFull,
+        RefusedRun::StoreRefused,
     ];
     assert_plain_enum(&refused);
 }

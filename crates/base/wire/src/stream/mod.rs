@@ -31,7 +31,9 @@ pub use request::{
     Append, ConsumerRef, Fetch, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, TopicQuery, Verdict,
     Which,
 };
-pub use response::{Appended, ConsumerInfo, CopyInfo, Label, Page, Response, StoredRun, StreamInfo, TopicInfo};
+pub use response::{
+    Appended, ConsumerInfo, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun, StreamInfo, TopicInfo,
+};
 pub use rules::{
     Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,
 };

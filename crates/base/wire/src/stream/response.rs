@@ -6,6 +6,7 @@ use super::config::{ConsumerConfig, StreamConfig};
 use super::copy::{Copied, CopyState, Lineage, Position};
 use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
+use super::rules::Breach;
 use crate::PeerId;
 
 /// The head of a frame from a node to its client.
@@ -50,6 +51,8 @@ pub enum Response {
     Copies(Vec<CopyInfo>, Option<String>),
     /// Only nodes ask for this.
     Copied(Box<Copied>),
+    /// The messages of a node's write of plain publishes that were not stored, in order, and the cause of the first.
+    Skipped(Vec<Skipped>, Rejection),
 }
 
 /// The stored messages of one topic.
@@ -207,5 +210,39 @@ impl ConsumerInfo {
     /// Describes a consumer without messages.
     pub const fn new(config: ConsumerConfig) -> Self {
         Self { config, pending: 0, in_progress: 0, retrying: 0, dead: 0, missed: 0 }
+    }
+}
+
+/// Consecutive messages of a write that were not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Skipped {
+    /// The position of the first among all messages of the write.
+    pub first: u32,
+    /// How many they are.
+    pub messages: u32,
+    /// Why they were not stored.
+    pub reason: SkipReason,
+}
+
+/// What a [`Rejection`] means for the publisher of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SkipReason {
+    /// No stream stores its topic, so nothing is lost.
+    NoStream,
+    /// The stream may take it later.
+    Full,
+    /// The stream will never take it.
+    Refused,
+}
+
+impl From<&Rejection> for SkipReason {
+    fn from(rejection: &Rejection) -> Self {
+        match rejection {
+            Rejection::NoLog | Rejection::NoStreamFor(_) => Self::NoStream,
+            Rejection::Full(_) | Rejection::DiskFull | Rejection::Limit { .. } => Self::Full,
+            Rejection::Unavailable(_) | Rejection::Store(_) => Self::Full,
+            other if *other == Breach::Importing.into() => Self::Full,
+            _ => Self::Refused,
+        }
     }
 }

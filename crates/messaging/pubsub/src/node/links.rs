@@ -15,6 +15,11 @@ use crate::node_queue::{Forwarded, RunSummary, Sent};
 use crate::subscriber::wake_all;
 
 impl Remote {
+    /// Whether the node writes its clients' messages to their streams, so that no capture misses them.
+    pub(crate) fn writes_itself(&self) -> bool {
+        self.state.lock().link.as_ref().is_some_and(|link| link.features.contains(Features::PLAIN_WRITES))
+    }
+
     /// Switches to a new link after its handshake, in which the node has stated `received` and `window`.
     ///
     /// Returns the link's outgoing queue, to which the caller adds pings and the goodbye. The queues of earlier links

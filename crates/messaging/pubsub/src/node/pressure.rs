@@ -17,7 +17,7 @@ impl Remote {
     pub(crate) fn fill(self: &Arc<Self>, item: Forwarded) -> Option<Forwarded> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        if state.backlog.closed || self.is_away() || state.held.contains_key(&*item.slice.run().origin) {
+        if state.backlog.closed || self.is_away() || state.hold_of(&item).is_some() {
             return Some(item);
         }
         let rest = self.fill_locked(state, item);
@@ -28,7 +28,7 @@ impl Remote {
     /// Notifies `waiter` as soon as there is room for the share.
     pub(crate) fn await_room(&self, item: &Forwarded, waiter: &Arc<Notify>) {
         let mut state = self.state.lock();
-        if let Some(held) = state.held.get_mut(&*item.slice.run().origin) {
+        if let Some(held) = state.hold_of(item) {
             held.waiters.add(waiter);
         } else if self.load.get() < Load::FULL && state.queue.fits_waiting(item) {
             drop(state);
@@ -59,7 +59,7 @@ impl Remote {
         let reason = if gone { DropReason::NodeGone } else { DropReason::BlockTimeout };
         if gone || item.slice.is_acked() {
             self.drop_locked(state, &item, reason);
-        } else if let Some(held) = state.held.get_mut(&*item.slice.run().origin) {
+        } else if let Some(held) = state.hold_of(&item) {
             held.lagging = true;
             self.drop_locked(state, &item, reason);
         } else {

@@ -58,7 +58,7 @@ impl Hub {
             }
             state.retained.keep(slice, now);
         } else if let Some(ack) = &slice.run().ack {
-            ack.refuse(RefusedRun::RetainedFull);
+            ack.note_refusal(RefusedRun::RetainedFull);
         }
     }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::{Publisher, Sender};
-use crate::route::{Audience, Route};
-use crate::run::{Run, Slice};
+use crate::route::Route;
+use crate::run::Slice;
 use crate::shard::LockedRoute;
 
 impl Publisher {
@@ -14,16 +14,15 @@ impl Publisher {
     #[inline(never)]
     pub(super) fn admit(
         &mut self,
-        run: Run,
-        audience: &Audience,
+        slice: Slice,
+        via: u64,
         retain: bool,
         required: bool,
         now: Instant,
     ) -> (Arc<Route>, Vec<Slice>, u32) {
         // A share that a second node has passed on was already de-duplicated. Checking again could drop it, because a
         // copy for other subscribers may have brought the same ids here.
-        let any_id = run.any_id && !audience.is_passed_on();
-        let (slice, via) = self.slice_of(run, audience);
+        let any_id = slice.run().any_id && !slice.is_passed_on();
         if !any_id && !retain {
             return (self.find_route(&slice.run().topic), vec![slice], 0);
         }

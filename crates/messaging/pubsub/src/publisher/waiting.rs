@@ -1,6 +1,7 @@
 //! The runs and pings that wait behind a blocked run.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use sinew_observe::DropReason;
@@ -112,6 +113,8 @@ impl Publisher {
 impl Drop for Publisher {
     /// Counts the remaining runs as dropped. A connection normally drains its publisher first.
     fn drop(&mut self) {
+        self.account.iter().for_each(|account| account.is_closed.store(true, Ordering::Relaxed));
+
         let reason = DropReason::Draining;
         self.delivery.miss_blocked(reason);
         for waiting in std::mem::take(&mut self.waiting) {
@@ -119,7 +122,11 @@ impl Drop for Publisher {
                 && self.check(&run.topic).is_ok()
             {
                 let route = self.find_route(&run.topic);
-                miss_all(&self.hub, &route, &Slice::whole(Arc::new(run)), &audience, reason);
+                let mut slices = [Slice::whole(Arc::new(run))];
+                if let Some(stored) = &self.without_echo(Arc::clone(&route)).stored {
+                    self.store(stored, slices[0].clone(), &mut slices);
+                }
+                miss_all(&self.hub, &route, &slices[0], &audience, reason);
             }
         }
     }

@@ -45,7 +45,7 @@ impl Route {
         matched
             .local
             .retain(|local| is_meant(local.group().map(|name| &**name)) && !Arc::ptr_eq(&local.client, client));
-        matched.unstored.take_if(|_| !is_meant(None));
+        matched.stored.take_if(|_| !is_meant(None));
         for other in &mut matched.remote {
             let interest = Arc::make_mut(&mut other.interest);
             interest.groups.retain(|(name, _)| is_meant(Some(name)));
@@ -69,7 +69,13 @@ impl Route {
     /// The route of a reply to the node of its requester, if that is known, and to `matched`. It is never current.
     pub(crate) fn to_node(topic: Topic, remote: Option<Arc<Remote>>, mut matched: Matched, workers: usize) -> Self {
         let interest = Arc::new(NodeInterest { direct: 1, ..NodeInterest::default() });
-        let node = remote.map(|remote| Interested { remote, pattern: topic.clone().into(), interest, owner: None });
+        let node = remote.map(|remote| Interested {
+            remote,
+            pattern: topic.clone().into(),
+            interest,
+            owner: None,
+            mark: None,
+        });
         matched.remote.extend(node);
         Self { generation: u64::MAX, ..Self::new(topic, Arc::default(), matched, workers, Arc::default()) }
     }

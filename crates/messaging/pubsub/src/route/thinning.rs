@@ -13,8 +13,8 @@ impl Route {
     pub(crate) fn demand(&self) -> Interval {
         let local = self.direct.iter().map(|subscription| subscription.every());
         let remote = self.remotes.iter().filter_map(|node| Some(node.remote.every(node.direct.as_ref()?)));
-        let groups = self.groups.first().map(|_| Interval::ZERO);
-        local.chain(remote).chain(groups).min().unwrap_or(Interval::PAUSED)
+        let all = (!self.groups.is_empty() || self.stored.is_some()).then_some(Interval::ZERO);
+        local.chain(remote).chain(all).min().unwrap_or(Interval::PAUSED)
     }
 
     /// Counts the result of a subscriber's `thin`. Returns whether the subscriber has taken the slice.

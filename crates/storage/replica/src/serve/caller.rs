@@ -117,7 +117,9 @@ impl Caller {
 
     async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         check_operation(&self.permit, &operation)?;
-        accepted(self.send(Errand::Propose(Item::Unnumbered(self.peer, operation)), entries).await.response)
+        let answer = self.send(Errand::Propose(Item::Unnumbered(self.peer, operation)), entries).await;
+        self.context.local.metrics.failures.note_response(&answer.response);
+        accepted(answer.response)
     }
 
     async fn send(&self, errand: Errand, entries: Bytes) -> Answer {

@@ -1,6 +1,7 @@
-//! Stores plain publishes: the leader's node subscribes to the topics of all streams.
+//! Stores the plain publishes of nodes before 0.1.3: the leader's node subscribes to the topics of all streams.
 //!
-//! Each stream has its own queue and lane, so that a flood blocks only the publishers of its stream.
+//! These subscriptions also show the streams to other nodes and realms. A captured message is proposed once, and only
+//! here, because a second leader may have got it too.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
@@ -11,20 +12,21 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use sinew_access::Permit;
 use sinew_core::{Batch, Limits};
-use sinew_pubsub::{ClientState, PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec};
+use sinew_pubsub::{
+    ClientState, Loss, PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec, is_too_large,
+};
 use sinew_stream::{Item, Outcome, parse_patterns};
-use sinew_topic::Pattern;
-use sinew_wire::entry::Entries;
-use sinew_wire::stream::{Append, DEAD_LETTERS, Operation, Response, is_stored_by_sender};
-use sinew_wire::{MAX_PAYLOAD, MAX_RUN_MESSAGES, Policy};
+use sinew_topic::{Pattern, Topic};
+use sinew_wire::stream::{Append, Operation, Response, is_stored_by_sender};
+use sinew_wire::{MAX_RUN_MESSAGES, Policy};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::lanes::{Source, entries_of};
 use super::local::Local;
+use super::topics_file::acknowledge;
 use crate::error::LogError;
 use crate::proposals::{Lane, Turn};
 
@@ -46,8 +48,8 @@ pub trait Settle: Debug + Send + Sync {
 pub(super) struct Capture {
     local: Arc<Local>,
     pubsub: PubSub,
-    /// By the name of the stream.
-    streams: Mutex<HashMap<String, Subscriptions>>,
+    /// By the name of the stream, and whether it has opted out of acknowledging.
+    streams: Mutex<HashMap<(String, bool), Subscriptions>>,
     /// One for each [`Inflow`].
     tasks: Mutex<JoinSet<()>>,
 }
@@ -62,17 +64,18 @@ impl Capture {
         let mut streams = self.streams.lock();
         let mut wanted = HashMap::new();
         if self.local.is_leading() {
-            wanted.extend(self.local.state.read().streams().map(|info| (info.config.name, info.config.topics)));
-            wanted.remove(DEAD_LETTERS);
+            for (config, no_ack) in self.local.state.read().published_streams() {
+                wanted.insert((config.name.clone(), no_ack), config.topics.clone());
+            }
         }
         // Streams give up their topics before new streams take them, so that no message is stored twice.
-        streams.retain(|name, _| wanted.contains_key(name));
-        for (name, subscriptions) in streams.iter_mut() {
-            subscriptions.set(wanted.remove(name).unwrap_or_default());
+        streams.retain(|stream, _| wanted.contains_key(stream));
+        for (stream, subscriptions) in streams.iter_mut() {
+            subscriptions.set(wanted.remove(stream).unwrap_or_default());
         }
-        for (name, topics) in wanted {
-            let subscriptions = self.start(&name);
-            streams.entry(name).or_insert(subscriptions).set(topics);
+        for ((name, no_ack), topics) in wanted {
+            let subscriptions = self.start(&name, no_ack);
+            streams.entry((name, no_ack)).or_insert(subscriptions).set(topics);
         }
     }
 
@@ -83,8 +86,9 @@ impl Capture {
         tasks.join_all().await;
     }
 
-    fn start(&self, stream: &str) -> Subscriptions {
-        let (queue, ended) = (self.pubsub.session_queue(Permit::unrestricted(), QUEUE), CancellationToken::new());
+    fn start(&self, stream: &str, no_ack: bool) -> Subscriptions {
+        let queue = self.pubsub.capture_queue(QUEUE, acknowledge(no_ack));
+        let ended = CancellationToken::new();
         let subscriptions = Subscriptions {
             pubsub: self.pubsub.clone(),
             client: Arc::clone(queue.client()),
@@ -125,7 +129,7 @@ impl Subscriptions {
             match self.pubsub.subscribe(spec, &self.client, Instant::now(), || {}) {
                 Ok(subscription) => drop(self.active.insert(pattern, subscription)),
                 Err(error) => {
-                    tracing::warn!(%pattern, %error, "only durable publishes are stored for these topics");
+                    tracing::warn!(%pattern, %error, "the plain publishes of older nodes are not stored for these topics");
                     self.topics.clear();
                 }
             }
@@ -163,9 +167,19 @@ impl Inflow {
             match item {
                 Queued::Messages { slice, confirm, .. } if is_too_large(&slice) => self.refuse(&slice, confirm),
                 Queued::Messages { slice, confirm, .. } if !is_stored_by_sender(slice.run().origin.instance) => {
-                    proposed.push(self.conclude(self.propose(&slice).await, slice.messages() as u64, confirm));
+                    proposed.push(self.conclude(
+                        self.propose(&slice).await,
+                        slice.run().topic.clone(),
+                        slice.messages() as u32,
+                        confirm,
+                    ));
                 }
-                Queued::Gap { missed, .. } => _ = self.local.metrics.lost_queue_full.inc_by(missed),
+                Queued::Gap { missed, .. } => self.local.metrics.losses.count(
+                    Loss::QueueFull,
+                    missed,
+                    "",
+                    "they were dropped on their way from an older node",
+                ),
                 _ => {}
             }
             tokio::task::consume_budget().await;
@@ -173,9 +187,8 @@ impl Inflow {
     }
 
     fn refuse(&self, slice: &Slice, confirm: Option<u64>) {
-        let topic = &slice.run().topic;
-        tracing::warn!(%topic, "a message was not stored, because a stream holds none above 1 MiB");
-        self.local.metrics.lost_rejected.inc();
+        let topic = slice.run().topic.as_str();
+        self.local.metrics.losses.count(Loss::Refused, 1, topic, "a stream holds no message above 1 MiB");
         confirm.into_iter().for_each(|token| self.queue.client().confirm_except(token, 1));
     }
 
@@ -207,27 +220,22 @@ impl Inflow {
     async fn conclude(
         &self,
         proposal: Result<oneshot::Receiver<Outcome>, LogError>,
-        messages: u64,
+        topic: Topic,
+        messages: u32,
         confirm: Option<u64>,
     ) {
-        let metrics = &self.local.metrics;
-        let outcome = async { proposal?.await.map_err(|_| LogError::NotLeader) }.await;
-        let (counter, lost) = match &outcome {
-            Ok(Outcome::Response(Response::Appended(run))) => {
-                (&metrics.lost_rejected, messages - u64::from(run.messages))
-            }
-            Err(LogError::NotLeader) => (&metrics.lost_no_leader, messages),
-            _ => (&metrics.lost_rejected, messages),
+        let response = match proposal {
+            Ok(outcome) => match outcome.await {
+                Ok(Outcome::Response(response)) => response,
+                _ => Response::Interrupted,
+            },
+            Err(error) => Response::NotExecuted(error.into()),
         };
-        counter.inc_by(lost);
+        let lost = self.local.metrics.count_lost(topic.as_str(), messages, &response);
+
         // Without an outcome, the next leader may still store the messages, so the publisher's result stays unknown.
-        if let (Ok(_), Some(token)) = (outcome, confirm) {
+        if let Some(token) = confirm.filter(|_| response != Response::Interrupted) {
             self.queue.client().confirm_except(token, lost);
         }
     }
-}
-
-/// A message above [`RUN_BYTES`] leaves the queue alone.
-fn is_too_large(slice: &Slice) -> bool {
-    Entries::new(slice.block()).next().is_some_and(|(_, entry)| entry.payload.len() > MAX_PAYLOAD)
 }

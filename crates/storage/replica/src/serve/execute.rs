@@ -80,16 +80,8 @@ impl Executor {
             Errand::Propose(item) => item,
         };
         match item.operation() {
-            _ if item.needs() == Features::STREAM_COPIES
-                && self.local.is_leading()
-                && !self.local.state.read().has_copies() =>
-            {
-                return reply.send(Response::NotExecuted(Breach::Format.into()));
-            }
-            // A replica of 0.1.1 would stop at it.
-            Some(operation)
-                if operation.needs_rules() && self.local.is_leading() && !self.local.state.read().has_rules() =>
-            {
+            // A replica of an older release would stop at it.
+            _ if self.local.is_leading() && !self.is_in_format(&item) => {
                 return reply.send(Response::NotExecuted(Breach::Format.into()));
             }
             // Most often the command was meant for a leaf, and went to its hub.
@@ -111,6 +103,15 @@ impl Executor {
             _ => {}
         }
         self.local.propose_for(&item, entries, reply);
+    }
+
+    fn is_in_format(&self, item: &Item) -> bool {
+        let state = &self.local.state;
+        match item.needs() {
+            Features::PLAIN_WRITES => state.read().has_plain_writes(),
+            Features::STREAM_COPIES => state.read().has_copies(),
+            _ => !item.operation().is_some_and(Operation::needs_rules) || state.read().has_rules(),
+        }
     }
 
     /// Answers only when the new topics are captured and in all catalogs, so that any publish after the answer is stored.

@@ -44,6 +44,7 @@ pub(super) fn turn_of(item: &Item) -> Turn {
         }
         Item::Unnumbered(peer, _) => released.unwrap_or_else(|| Source::Caller(*peer).lane()),
         Item::Copy(peer, _) => Source::Caller(*peer).lane(),
+        Item::Plain { writer, .. } => Source::Client(writer.peer, writer.instance).lane(),
         Item::Pull(pull) => Source::Worker(pull.worker).lane(),
     };
     Turn { lane, after: released, entries: entries_of(item) }
@@ -57,8 +58,10 @@ pub(super) fn entries_of(item: &Item) -> usize {
             CopyStep::Store { runs, .. } => runs.len() as u64,
             _ => 1,
         },
-        // Buckets and queues, whose topics are reserved, index each message. Other streams index a run as one.
-        (_, Some(Operation::Append(append))) if append.any_id || is_reserved(&append.topic) => append.messages.into(),
+        (Item::Plain { runs, .. }, _) => {
+            runs.iter().map(|run| index_entries(&run.topic, run.any_id, run.messages)).sum()
+        }
+        (_, Some(Operation::Append(append))) => index_entries(&append.topic, append.any_id, append.messages),
         (_, Some(Operation::Ack { ranges, .. })) => {
             ranges.iter().map(|(first, last)| length(*first, *last)).fold(0, u64::saturating_add)
         }
@@ -69,6 +72,11 @@ pub(super) fn entries_of(item: &Item) -> usize {
         _ => 1,
     };
     usize::try_from(entries).unwrap_or(usize::MAX)
+}
+
+/// Buckets and queues, whose topics are reserved, index each message. Other streams index a run as one.
+pub(super) fn index_entries(topic: &str, any_id: bool, messages: u32) -> u64 {
+    if any_id || is_reserved(topic) { messages.into() } else { 1 }
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ impl Local {
             log,
             state: RwLock::default(),
             failure: Failure::default(),
-            metrics: StreamMetrics::default(),
+            metrics: StreamMetrics { losses: Arc::clone(pubsub.intake().losses()), ..StreamMetrics::default() },
             read_slots: Arc::new(Semaphore::new(READ_SLOTS)),
             read_ahead: ReadAhead::default(),
             topics_changed: watch::Sender::new(rand::random()),
@@ -133,7 +133,7 @@ impl Local {
         }
         let kind = match (item, item.operation().and_then(Operation::append)) {
             (_, Some(append)) if !append.delete => Proposal::Data,
-            (Item::Copy(..), _) if !entries.is_empty() => Proposal::Data,
+            (Item::Copy(..) | Item::Plain { .. }, _) if !entries.is_empty() => Proposal::Data,
             _ => Proposal::Control,
         };
         proposed.last_ticket = proposed.last_ticket.wrapping_add(1);

@@ -2,10 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
 
 use sinew_observe::{Counter, Histogram, Readings};
+use sinew_pubsub::{Loss, Losses};
 use sinew_stream::State;
-use sinew_wire::stream::StreamLimit;
+use sinew_wire::stream::{Rejection, Response, StreamLimit};
+
+use super::failures::Failures;
+
+/// For how long `sinew check` warns of a lost message.
+const RECENT: Duration = Duration::from_secs(60);
 
 /// Consumers with a series of their own. Only those with the most pending messages get one.
 const MAX_SERIES: usize = 1_000;
@@ -15,26 +22,49 @@ pub(super) struct StreamMetrics {
     pub(super) durable: Histogram,
     pub(super) stored: Counter,
     pub(super) deferred: Counter,
-    pub(super) lost_queue_full: Counter,
-    pub(super) lost_no_leader: Counter,
-    pub(super) lost_rejected: Counter,
+    pub(super) losses: Arc<Losses>,
+    pub(super) failures: Arc<Failures>,
     /// The patterns of all streams, as far as this node knows them.
     pub(super) patterns: Arc<AtomicU64>,
 }
 
 impl StreamMetrics {
+    /// Counts the messages of an append that its response does not confirm, and returns their number.
+    pub(super) fn count_lost(&self, topic: &str, messages: u32, response: &Response) -> u64 {
+        let stored = if let Response::Appended(stored) = response { stored.messages } else { 0 };
+        let lost = u64::from(messages.saturating_sub(stored));
+        match response {
+            Response::Appended(_) => self.losses.count(Loss::StreamFull, lost, topic, "the stream is full"),
+            Response::NotExecuted(cause @ Rejection::Unavailable(_)) => {
+                self.losses.count(Loss::NoLeader, lost, topic, cause)
+            }
+            Response::NotExecuted(cause) | Response::Rejected(cause) => {
+                self.losses.count(Loss::Refused, lost, topic, cause)
+            }
+            _ => self.losses.count(Loss::Unknown, lost, topic, "the leader was lost before it answered"),
+        }
+        lost
+    }
+
     pub(super) fn export(&self, readings: &Readings) {
-        let Self { durable, stored, deferred, lost_queue_full, lost_no_leader, lost_rejected, .. } = self.clone();
+        let Self { durable, stored, deferred, losses, failures, .. } = self.clone();
         readings.histogram("durable", "Time from a durable publish to its acknowledgement", durable);
         readings.counter("stored", "Messages that this replica has applied to streams", move || stored.get());
         let help = "Stream requests that clients had to repeat because a queue was full";
         readings.counter("stream_requests_deferred", help, move || deferred.get());
-        let lost = [("queue_full", lost_queue_full), ("no_leader", lost_no_leader), ("rejected", lost_rejected)];
+
+        let help = "For how long writes of this node's clients have been failing or waiting; 0 if none do";
+        readings.gauge("store_failing_seconds", help, move || failures.duration(Instant::now()).as_secs());
+
+        let recent = Arc::clone(&losses);
+        let help = "1 if sinew_not_stored_total has grown within the last minute";
+        readings
+            .gauge("not_stored_recently", help, move || recent.latest().is_some_and(|at| at.elapsed() < RECENT).into());
         readings.counters_by(
             "not_stored",
             "Plain publishes on the topics of streams that might not have been stored",
             ["reason"],
-            move || lost.iter().map(|(reason, messages)| ([(*reason).to_owned()], messages.get())).collect(),
+            move || losses.by_reason().map(|(reason, messages)| ([reason.to_owned()], messages)).collect(),
         );
     }
 }

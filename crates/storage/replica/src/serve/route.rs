@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_stream::Item;
-use sinew_wire::stream::{self, Rejection, Response};
+use sinew_wire::stream::{self, Breach, Rejection, Response};
 use sinew_wire::{Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -163,7 +163,11 @@ impl Forwarder {
                 // Release 0.1.1 would close the channel, and interrupt the requests of all clients.
                 let needed = needed_by(&errand);
                 if needed != Features::default() && self.local.log.lacks(peer, needed) {
-                    reply.send(Rejection::lacks(&format!("the replica on node {}", peer.short()), needed));
+                    reply.send(match needed {
+                        // Its log cannot have the format either, and the writer has another way for that case.
+                        Features::PLAIN_WRITES => Breach::Format.into(),
+                        _ => Rejection::lacks(&format!("the replica on node {}", peer.short()), needed),
+                    });
                     continue;
                 }
                 if open.lock().len() >= MAX_CHANNEL_ERRANDS {

@@ -271,6 +271,7 @@ impl Task {
             return self.request(open);
         }
         let Request::Write(_, operation) = &open.request else { return };
+        self.context.local.metrics.failures.note_response(&answer.response);
         self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
         match (operation, answer.response, open.summary) {
             (Operation::Append(append) | Operation::Put(append, _), Response::Appended(stored), Some(summary)) => {

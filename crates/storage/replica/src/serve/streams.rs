@@ -25,6 +25,7 @@ use super::errand::Errand;
 use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
 use super::metrics::{consumer_lag, table_limits, table_sizes};
+use super::plain;
 use super::route::Router;
 use super::session::{Context, StreamSession};
 use super::tables::Failure;
@@ -35,12 +36,14 @@ use crate::log::Log;
 use crate::machine::{Application, Batch};
 
 const LEADER_POLL: Duration = Duration::from_millis(50);
+const FLUSH_POLL: Duration = Duration::from_millis(5);
 
 /// Serves stream requests on one node, with or without a replica. Its tasks end when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Streams {
     context: Arc<Context>,
     opened: CancellationToken,
+    tracker: Arc<TopicTracker>,
     _stop: Arc<DropGuard>,
 }
 
@@ -50,12 +53,13 @@ impl Streams {
         let executor = Arc::new(Executor::new(Arc::new(Local::new(log, &pubsub)), pubsub.clone(), mesh));
         let stopped = CancellationToken::new();
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
-        let tracker = TopicTracker::new(Arc::clone(&executor.local), pubsub.clone());
-        tokio::spawn(stopped.clone().run_until_cancelled_owned(tracker.run()));
         let local = Arc::clone(&executor.local);
-        let context =
-            Context { router: Router::start(executor, &stopped), local, pubsub, budget, stopped: stopped.clone() };
-        Self { context: Arc::new(context), opened: CancellationToken::new(), _stop: Arc::new(stopped.drop_guard()) }
+        let tracker = Arc::new(TopicTracker::new(Arc::clone(&local), pubsub.clone()));
+
+        let router = Router::start(executor, &stopped);
+        let context = Arc::new(Context { router, local, pubsub, budget, stopped: stopped.clone() });
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(plain::run(Arc::clone(&context))));
+        Self { context, opened: CancellationToken::new(), tracker, _stop: Arc::new(stopped.drop_guard()) }
     }
 
     /// Waits for the local replica, if there is one, and then lets clients in. Call it after [`Log::start`].
@@ -64,6 +68,7 @@ impl Streams {
         let _opened = self.opened.clone().drop_guard();
         self.local().log.started().await;
         self.context.router.executor.capture.resubscribe();
+        tokio::spawn(self.context.stopped.clone().run_until_cancelled_owned(Arc::clone(&self.tracker).run()));
     }
 
     /// Waits until [`Streams::open`] has returned. What a client published before that would miss its stream. Cancel safe.
@@ -78,7 +83,14 @@ impl Streams {
         }
     }
 
-    /// Takes no more plain publishes, and waits until those that are queued are stored.
+    /// Waits until the plain publishes of this node's clients are stored, or their stream is full. Cancel safe.
+    pub async fn flush(&self) {
+        while self.context.pubsub.intake().unheld_bytes() > 0 {
+            tokio::time::sleep(FLUSH_POLL).await;
+        }
+    }
+
+    /// Takes no more plain publishes from older nodes, and waits until those that are queued are stored.
     pub async fn store_queued(&self) {
         self.context.router.executor.capture.finish().await;
     }
@@ -158,6 +170,10 @@ impl Streams {
     /// Registers the metrics.
     pub fn export(&self, readings: &Readings) {
         self.local().metrics.export(readings);
+        let context = Arc::downgrade(&self.context);
+        readings.gauge("store_waiting_bytes", "Memory of the plain publishes that wait to be stored", move || {
+            context.upgrade().map_or(0, |context| context.pubsub.intake().bytes() as u64)
+        });
         let help = "Messages that a consumer has not acknowledged yet";
         readings.gauges_by(
             "consumer_lag",

@@ -1,110 +1,221 @@
-//! Keeps pub/sub informed of the streams' topics and of the leader, so that the publisher's node counts the plain
-//! publishes that are not stored.
+//! Keeps pub/sub informed of the streams' topics, so that the publisher's node knows what to store.
+//!
+//! Any replica's word adds a pattern, but only a current one's removes it. A pattern too many costs a needless write,
+//! and one too few loses messages.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sinew_pubsub::{PubSub, StoredTopics, StoringNode};
-use sinew_stream::parse_patterns;
+use sinew_pubsub::{PubSub, StoredTopics};
 use sinew_topic::Pattern;
-use sinew_wire::stream::{self, List, Request, Response};
+use sinew_wire::stream::{self, DEAD_LETTERS, List, Request, Response, StreamConfig};
+use sinew_wire::{Features, PeerId};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::errand::Errand;
 use super::execute::channel_message;
 use super::local::Local;
+use super::topics_file::{self, Patterns, acknowledge};
 use crate::error::{LogError, Result};
+use crate::shared::LogConfig;
 
 /// The least pause between two requests to the leader. Each pattern adds a millisecond, because all are sent each time.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(2);
 
+#[derive(Debug)]
 pub(super) struct TopicTracker {
     local: Arc<Local>,
     pubsub: PubSub,
-    patterns: Vec<Pattern>,
-    leader: Option<StoringNode>,
+    known: watch::Sender<Known>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Known {
+    patterns: Patterns,
+    leader: Option<PeerId>,
 }
 
 impl TopicTracker {
-    pub(super) const fn new(local: Arc<Local>, pubsub: PubSub) -> Self {
-        Self { local, pubsub, patterns: Vec::new(), leader: None }
+    /// Starts with the topics in the data directory.
+    pub(super) fn new(local: Arc<Local>, pubsub: PubSub) -> Self {
+        let LogConfig { data_dir, realm, .. } = local.log.config();
+        let saved = data_dir.as_ref().map(|path| topics_file::load(path, realm)).unwrap_or_default();
+
+        let tracker = Self { local, pubsub, known: watch::Sender::default() };
+        tracker.replace(saved, None);
+        tracker
     }
 
-    /// Never returns.
-    pub(super) async fn run(mut self) {
+    /// Call it once the log has started, which until then seems not to exist. Never returns.
+    pub(super) fn run(self: Arc<Self>) -> impl Future<Output = ()> {
+        let saved = self.known.borrow().patterns.clone();
+        self.read_replica();
+        async move {
+            tokio::join!(self.follow(), self.keep_saved(saved));
+        }
+    }
+
+    async fn follow(&self) {
         let mut changes = self.local.topics_changed.subscribe();
         loop {
+            let is_exact = self.read_replica();
             let has_replica = self.local.has_replica();
-            if has_replica {
-                self.read_replica();
-            }
             tokio::select! {
                 _ = changes.changed() => {}
                 () = self.follow_leader(), if !has_replica => {}
+                current = self.local.log.read_index(), if has_replica && !is_exact => match current {
+                    Ok(()) => self.replace(self.replica_patterns(), self.leader()),
+                    Err(_) => sleep(PAUSE).await,
+                },
             }
         }
     }
 
-    fn read_replica(&mut self) {
-        let patterns = self.local.state.read().patterns().cloned().collect();
-        let (leader, own) = (self.local.view.borrow().leader, self.local.log.node());
-        self.set(patterns, leader.map(|node| if node == own { StoringNode::Local } else { StoringNode::Remote(node) }));
+    /// Returns whether the local replica has all the patterns that are known.
+    fn read_replica(&self) -> bool {
+        let was_leading = self.local.is_leading();
+        let patterns = self.replica_patterns();
+        if was_leading && self.local.is_leading() {
+            self.replace(patterns, self.leader());
+            return true;
+        }
+
+        self.add(&patterns, self.leader());
+        self.known.borrow().patterns == patterns
+    }
+
+    fn replica_patterns(&self) -> Patterns {
+        self.local.state.read().published_streams().flat_map(|(config, no_ack)| patterns_of(config, no_ack)).collect()
+    }
+
+    fn leader(&self) -> Option<PeerId> {
+        self.local.view.borrow().leader
     }
 
     /// Asks again whenever a leader may have changed its subscriptions. Never returns.
-    async fn follow_leader(&mut self) {
-        // The first leader's subscriptions can arrive before the record that says that it has a replica.
-        let mut expects_log = false;
+    async fn follow_leader(&self) {
         loop {
             let retries = match self.ask_leader().await {
                 Ok(()) => false,
-                Err(LogError::NoLog) => expects_log,
+                Err(LogError::NoLog) => {
+                    self.replace(Patterns::new(), None);
+                    self.local.log.other_replica_found().await;
+                    self.local.topics_learned.send_replace(());
+                    continue;
+                }
                 Err(_) => {
-                    self.set(self.patterns.clone(), None);
+                    let stale = async { self.ask(self.local.log.any_replica().await?, true).await };
+                    self.add(&stale.await.unwrap_or_default(), None);
                     true
                 }
             };
-            sleep(PAUSE + Duration::from_millis(self.patterns.len() as u64)).await;
-            expects_log = tokio::select! {
-                () = self.pubsub.remote_blocking_changed() => true,
-                () = sleep(RETRY), if retries => false,
-            };
+
+            let patterns = self.known.borrow().patterns.len();
+            sleep(PAUSE + Duration::from_millis(patterns as u64)).await;
+            tokio::select! {
+                () = self.pubsub.remote_blocking_changed() => {}
+                () = sleep(RETRY), if retries => {}
+            }
             self.local.topics_learned.send_replace(());
         }
     }
 
-    async fn ask_leader(&mut self) -> Result<()> {
+    async fn ask_leader(&self) -> Result<()> {
         let log = &self.local.log;
-        if !log.has_other_replicas() {
+        if !log.has_other_replicas() && self.known.borrow().patterns.is_empty() {
             return Err(LogError::NoLog);
         }
-        let leader = Some(log.leader().await?).filter(|node| *node != log.node()).ok_or(LogError::NotLeader)?;
-        // The router would keep its channel open, and so connect every node to the leader for good.
-        let mut channel = log.connect(leader).await?;
-        let (mut patterns, mut next) = (Vec::new(), Some(String::new()));
-        while let Some(after) = next {
-            let errand = Errand::Read(Request::List(List { after, ..List::default() }));
-            channel.send_bytes(channel_message(0, &errand, &[])).await?;
-            let Ok((_, Response::Streams(streams, more), _)) = stream::decode(&channel.receive_bytes().await?) else {
-                return Err(LogError::NotLeader);
-            };
-            patterns.extend(streams.iter().flat_map(|info| parse_patterns(&info.config.topics).unwrap_or_default()));
-            next = more;
-        }
-        self.set(patterns, Some(StoringNode::Remote(leader)));
+
+        let leader = log.leader().await?;
+        self.replace(self.ask(leader, false).await?, Some(leader));
         Ok(())
     }
 
-    fn set(&mut self, patterns: Vec<Pattern>, leader: Option<StoringNode>) {
+    async fn ask(&self, node: PeerId, stale: bool) -> Result<Patterns> {
+        let log = &self.local.log;
+        if node == log.node() {
+            return Err(LogError::NotLeader);
+        }
+
+        // The router would keep its channel open, and so connect every node to the leader for good.
+        let mut channel = log.connect(node).await?;
+        let mut patterns = Patterns::new();
+        let mut next = Some(String::new());
+        while let Some(after) = next {
+            let list = List { after, stale, ..List::default() };
+            let request = match stale || log.lacks(node, Features::STREAM_RULES) {
+                true => Request::List(list),
+                false => Request::StreamDetails { list, gaps: false },
+            };
+            channel.send_bytes(channel_message(0, &Errand::Read(request), &[])).await?;
+
+            next = match stream::decode(&channel.receive_bytes().await?) {
+                Ok((_, Response::Streams(streams, more), _)) => {
+                    patterns.extend(streams.iter().flat_map(|stream| patterns_of(&stream.config, false)));
+                    more
+                }
+                Ok((_, Response::StreamDetails(streams, more), _)) => {
+                    for stream in streams {
+                        patterns.extend(patterns_of(&stream.config, stream.rules.is_some_and(|rules| rules.no_ack)));
+                    }
+                    more
+                }
+                _ => return Err(LogError::NotLeader),
+            };
+        }
+        Ok(patterns)
+    }
+
+    fn add(&self, patterns: &Patterns, leader: Option<PeerId>) {
+        let mut all = patterns.clone();
+        all.extend(self.known.borrow().patterns.clone());
+        self.replace(all, leader);
+    }
+
+    fn replace(&self, patterns: Patterns, leader: Option<PeerId>) {
         // Each change makes all routes stale.
-        if (&patterns, leader) != (&self.patterns, self.leader) {
-            let metrics = &self.local.metrics;
-            self.pubsub.set_stored_topics(StoredTopics::new(&patterns, leader, metrics.lost_no_leader.clone()));
-            metrics.patterns.store(patterns.len() as u64, Ordering::Relaxed);
-            (self.patterns, self.leader) = (patterns, leader);
-            self.local.topics_learned.send_replace(());
+        let known = Known { patterns, leader };
+        if known == *self.known.borrow() {
+            return;
+        }
+
+        let parse = |(pattern, no_ack): (&String, &bool)| Some((Pattern::parse(pattern).ok()?, acknowledge(*no_ack)));
+        let older_leader = leader.filter(|leader| self.local.log.lacks(*leader, Features::PLAIN_WRITES));
+        self.pubsub.set_stored_topics(StoredTopics::new(known.patterns.iter().filter_map(parse), older_leader));
+
+        self.local.metrics.patterns.store(known.patterns.len() as u64, Ordering::Relaxed);
+        self.known.send_replace(known);
+        self.local.topics_learned.send_replace(());
+    }
+
+    async fn keep_saved(&self, mut saved: Patterns) {
+        let LogConfig { data_dir: Some(data_dir), realm, .. } = self.local.log.config() else { return };
+        let mut changes = self.known.subscribe();
+        let mut has_failed = false;
+        while changes.wait_for(|known| known.patterns != saved).await.is_ok() {
+            let patterns = self.known.borrow().patterns.clone();
+            let save = {
+                let data_dir = data_dir.clone();
+                let realm = realm.clone();
+                let patterns = patterns.clone();
+                move || topics_file::save(&data_dir, realm, patterns)
+            };
+
+            let Ok(result) = tokio::task::spawn_blocking(save).await else { return };
+            match &result {
+                Ok(()) => saved = patterns,
+                Err(_) if has_failed => {}
+                Err(error) => tracing::warn!(%error, "cannot save the stored topics in the data directory"),
+            }
+            has_failed = result.is_err();
+            sleep(if has_failed { RETRY } else { PAUSE }).await;
         }
     }
+}
+
+fn patterns_of(config: &StreamConfig, no_ack: bool) -> impl Iterator<Item = (String, bool)> {
+    config.topics.iter().filter(|_| config.name != DEAD_LETTERS).map(move |pattern| (pattern.clone(), no_ack))
 }

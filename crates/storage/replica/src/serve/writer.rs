@@ -198,6 +198,7 @@ impl<T> Writer<T> {
         let position = (errand & ((1 << NUMBER_BITS) - 1)).wrapping_sub(self.first) as usize;
         let Some(write) = self.writes.get_mut(position).filter(|write| write.response.is_none()) else { return };
         let is_latest = write.errand == Some(errand);
+        self.caller.context.local.metrics.failures.note_response(&response);
         match response {
             Response::Interrupted | Response::NotExecuted(_) if !is_latest => {}
             Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_)) => {
@@ -235,8 +236,8 @@ impl<T> Writer<T> {
         self.bytes -= write.entries.len() + OVERHEAD;
         let metrics = &self.caller.context.local.metrics;
         match (write.operation.as_ref().and_then(Operation::append), &response) {
-            (Some(append), Response::Appended(stored)) if write.is_published => {
-                metrics.lost_rejected.inc_by((append.messages - stored.messages).into());
+            (Some(append), _) if write.is_published => {
+                _ = metrics.count_lost(&append.topic, append.messages, &response)
             }
             (Some(append), Response::Appended(stored)) => {
                 let now = Instant::now();
@@ -245,12 +246,6 @@ impl<T> Writer<T> {
                     self.stored.publish(append, *stored, write.entries, summary_of(append), now);
                 }
             }
-            (Some(append), Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_)))
-                if write.is_published =>
-            {
-                metrics.lost_no_leader.inc_by(append.messages.into());
-            }
-            (Some(append), _) if write.is_published => _ = metrics.lost_rejected.inc_by(append.messages.into()),
             _ => {}
         }
         self.send();

@@ -1,0 +1,93 @@
+//! Passes a client's runs on stored topics to the intake. This is the one place that decides who waits for the store.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use sinew_core::Batch;
+use sinew_wire::Features;
+use sinew_wire::stream::is_stored_by_sender;
+
+use super::{Publisher, Sender};
+use crate::client::ClientState;
+use crate::confirm::Wants;
+use crate::route::Stored;
+use crate::run::Slice;
+use crate::stored::capture::Acknowledge;
+use crate::stored::intake::Account;
+use crate::stored::losses::Loss;
+use crate::stored::wait::{Fate, Patience, Refusals, StoreWait};
+
+impl Publisher {
+    /// Sets how long results wait for the store. Call it for each new connection of a session.
+    ///
+    /// After [`sinew_wire::RefusedRun::StoreUnavailable`], the connection of a client without a deadline must be closed:
+    /// none of its later messages that ask for a result is stored.
+    pub fn set_patience(&mut self, patience: Patience) {
+        self.patience = patience;
+        self.account.iter().for_each(|account| account.cut_at.store(u64::MAX, Relaxed));
+    }
+
+    /// Keeps the messages from `seq` on out of the store, because a patient client will send them again.
+    pub(super) fn cut(&mut self, seq: u64) {
+        self.account().cut_at.fetch_min(seq, Relaxed);
+    }
+
+    fn account(&mut self) -> Arc<Account> {
+        Arc::clone(self.account.get_or_insert_with(|| self.hub.intake.account()))
+    }
+
+    /// Queues a run for its stream. `fresh` are its parts without duplicates, which subscribers get next.
+    #[inline(never)]
+    pub(super) fn store(&mut self, stored: &Stored, whole: Slice, fresh: &mut [Slice]) {
+        let Sender::Client(client) = &self.sender else { return };
+        if is_stored_by_sender(self.origin.instance) {
+            return;
+        }
+
+        let refusals = refusals_of(client);
+        let ack = whole.run().ack.clone();
+        let messages = whole.messages() as u64;
+        let new: u64 = fresh.iter().map(|slice| slice.messages() as u64).sum();
+
+        // An older leader confirms only what it has stored itself. Any other copy would keep the result open.
+        if stored.has_older_capture && whole.is_acked() && new == messages && !self.hub.intake.is_stalled() {
+            return ack.iter().for_each(|ack| ack.expect_all());
+        }
+
+        fresh.iter_mut().for_each(|slice| slice.mark_stored(refusals == Refusals::All));
+        let deliveries = if stored.has_older_capture { 0 } else { new };
+        let account = self.account();
+        let intake = &self.hub.intake;
+
+        // The SDK's report at level fire says only that a message is queued. Other protocols have no second answer.
+        let waits = |wants| {
+            stored.acknowledge == Acknowledge::WhenStored && (wants == Wants::Confirmed || refusals == Refusals::All)
+        };
+        match ack {
+            Some(ack) if waits(ack.wants) => {
+                ack.await_store(StoreWait::new(messages, deliveries, self.patience, refusals));
+                // Duplicates go too, since their first copy may not be stored. The stream knows their ids.
+                intake.push(whole, &account, Some(self.patience));
+            }
+            ack => {
+                let lost = fresh.iter().map(|slice| intake.push(slice.clone(), &account, None)).sum();
+                let mut queued = StoreWait::new(lost, deliveries, Patience::Deadline, Refusals::None);
+                queued.settle(0, lost, Fate::Lost(Loss::QueueFull));
+                if let Some(ack) = ack {
+                    ack.await_store(queued);
+                }
+            }
+        }
+        self.delivery.wait_for_store(account);
+    }
+}
+
+fn refusals_of(client: &ClientState) -> Refusals {
+    if client.queue.is_some() && !client.is_far.load(Relaxed) {
+        Refusals::All
+    } else if client.features.contains(Features::PLAIN_WRITES) {
+        Refusals::UnknownOutcome
+    } else {
+        Refusals::None
+    }
+}

@@ -1,0 +1,277 @@
+//! The queue of a node's plain publishes that wait for the store.
+//!
+//! While the store works, a publisher that is far ahead of it is blocked. While it is *stalled*, nobody is, so that live
+//! subscribers go on getting their messages. The queue then fills, and beyond its bound messages are lost and counted.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+
+use parking_lot::Mutex;
+use sinew_core::{Batch, Budget};
+use sinew_wire::entry::Entries;
+use sinew_wire::{MAX_PAYLOAD, MAX_RUN_MESSAGES};
+use tokio::sync::Notify;
+
+use super::losses::{Loss, Losses};
+use super::wait::{Fate, Patience};
+use crate::run::{Run, Slice};
+use crate::subscriber::{Waiters, wake_all};
+
+/// About half a minute of 10,000 small messages a second.
+const MAX_BYTES: usize = 128 << 20;
+
+/// How far one publisher may be ahead of the store. That bounds how long its flood delays the others.
+const PUBLISHER_BYTES: usize = 4 << 20;
+
+/// Readers load a stored run as a whole, so a larger one is split.
+const RUN_BYTES: usize = 64 << 10;
+
+/// The plain publishes of all clients of a node, until its writer has stored them.
+#[derive(Debug)]
+pub struct Intake {
+    queue: Mutex<VecDeque<Unstored>>,
+    filled: Notify,
+    blocked: Mutex<Waiters>,
+    is_stalled: AtomicBool,
+    totals: Arc<Totals>,
+    budget: Arc<Budget>,
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    /// The weight of all [`Unstored`] messages, wherever they are.
+    bytes: AtomicUsize,
+    /// The part of it that waits for room in a stream.
+    held: AtomicUsize,
+    losses: Arc<Losses>,
+}
+
+/// One publisher's part of the intake.
+#[derive(Debug)]
+pub(crate) struct Account {
+    totals: Arc<Totals>,
+    /// Without the messages that are held.
+    bytes: AtomicUsize,
+    /// The sequence number from which a patient client has to send again. Its later messages must not overtake those.
+    pub(crate) cut_at: AtomicU64,
+    pub(crate) is_closed: AtomicBool,
+}
+
+impl Intake {
+    pub(crate) fn new(budget: Arc<Budget>) -> Self {
+        Self {
+            queue: Mutex::default(),
+            filled: Notify::new(),
+            blocked: Mutex::default(),
+            is_stalled: AtomicBool::new(false),
+            totals: Arc::default(),
+            budget,
+        }
+    }
+
+    pub(crate) fn account(&self) -> Arc<Account> {
+        Arc::new(Account {
+            totals: Arc::clone(&self.totals),
+            bytes: AtomicUsize::new(0),
+            cut_at: AtomicU64::new(u64::MAX),
+            is_closed: AtomicBool::new(false),
+        })
+    }
+
+    /// Queues messages, and returns how many it could not take. With `patience`, their run's result waits for them.
+    pub(crate) fn push(&self, slice: Slice, account: &Arc<Account>, patience: Option<Patience>) -> u64 {
+        let has_room = slice.run().memory.is_some() && self.bytes() < self.limit();
+        let mut rest = Some(Unstored::new(slice, account, patience, false));
+        let mut lost = 0;
+        while let Some(all) = rest {
+            let count = match all.slice.bytes() {
+                ..=RUN_BYTES => all.slice.messages(),
+                _ => all.slice.messages_within(RUN_BYTES),
+            };
+            let (part, others) = all.split(count.clamp(1, MAX_RUN_MESSAGES));
+            rest = others;
+
+            if is_too_large(&part.slice) {
+                lost += part.lose(Loss::Refused, "a stream holds no message above 1 MiB");
+            } else if !has_room || part.is_cut() {
+                lost += part.lose(Loss::QueueFull, "too many messages wait for the store");
+            } else {
+                self.queue.lock().push_back(part);
+                self.filled.notify_one();
+            }
+        }
+        lost
+    }
+
+    /// Whether a publisher must wait before its next run. If so, `waiter` is notified when that may have changed.
+    pub(crate) fn blocks(&self, account: &Account, waiter: &Arc<Notify>) -> bool {
+        let is_ahead = || {
+            let share = if self.unheld_bytes() > self.limit() / 4 { 0 } else { PUBLISHER_BYTES };
+            account.bytes.load(Relaxed) > share && !self.is_stalled()
+        };
+        is_ahead() && {
+            self.blocked.lock().add(waiter);
+            is_ahead()
+        }
+    }
+
+    /// Waits until there may be something to take. Only one task may wait. Cancel safe.
+    pub async fn filled(&self) {
+        self.filled.notified().await;
+    }
+
+    /// Takes all queued messages, in the order of their arrival. They count against the bound until they are dropped.
+    pub fn take(&self) -> VecDeque<Unstored> {
+        std::mem::take(&mut self.queue.lock())
+    }
+
+    /// Lets the blocked publishers try again. Call it after each write, and when one does not end.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Relaxed);
+        wake_all(self.blocked.lock().take());
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Relaxed)
+    }
+
+    /// The memory of all messages that wait.
+    pub fn bytes(&self) -> usize {
+        self.totals.bytes.load(Relaxed)
+    }
+
+    /// As [`Intake::bytes`], without the messages that wait for room in a stream.
+    pub fn unheld_bytes(&self) -> usize {
+        self.bytes().saturating_sub(self.totals.held.load(Relaxed))
+    }
+
+    /// Whether more messages may wait for room. They get half of the queue, so that a full stream stops no other.
+    pub fn may_hold(&self) -> bool {
+        self.totals.held.load(Relaxed) < self.limit() / 2
+    }
+
+    /// Like every queue, it may not use more memory than remains free.
+    fn limit(&self) -> usize {
+        MAX_BYTES.min(self.budget.free())
+    }
+
+    /// What this node could not store.
+    pub fn losses(&self) -> &Arc<Losses> {
+        &self.totals.losses
+    }
+}
+
+/// Whether the first message exceeds what any stream can hold.
+pub fn is_too_large(slice: &Slice) -> bool {
+    Entries::new(slice.block()).next().is_some_and(|(_, entry)| entry.payload.len() > MAX_PAYLOAD)
+}
+
+/// Messages on their way to the store. If they are dropped without an outcome, they count as unknown.
+#[derive(Debug)]
+pub struct Unstored {
+    slice: Slice,
+    account: Arc<Account>,
+    patience: Option<Patience>,
+    weight: usize,
+    is_held: bool,
+    is_settled: bool,
+}
+
+impl Unstored {
+    fn new(slice: Slice, account: &Arc<Account>, patience: Option<Patience>, is_held: bool) -> Self {
+        let weight = slice.bytes() + slice.run().topic.as_str().len() + Run::OVERHEAD;
+        let new = Self { slice, account: Arc::clone(account), patience, weight, is_held, is_settled: false };
+        account.totals.bytes.fetch_add(weight, Relaxed);
+        new.share().fetch_add(weight, Relaxed);
+        new
+    }
+
+    fn share(&self) -> &AtomicUsize {
+        if self.is_held { &self.account.totals.held } else { &self.account.bytes }
+    }
+
+    /// The messages.
+    pub const fn slice(&self) -> &Slice {
+        &self.slice
+    }
+
+    /// Whether its publisher is still there, and waits even while the stream is full.
+    pub fn waits_for_room(&self) -> bool {
+        self.patience == Some(Patience::Room) && !self.account.is_closed.load(Relaxed)
+    }
+
+    /// Whether its publisher waits without a deadline, and learns the outcome of each message.
+    pub fn is_patient(&self) -> bool {
+        self.patience.is_some_and(|patience| patience != Patience::Deadline)
+    }
+
+    /// Whether its publisher will send it again, after an earlier message that was lost.
+    pub fn is_cut(&self) -> bool {
+        self.is_patient() && self.slice.first_seq() >= self.account.cut_at.load(Relaxed)
+    }
+
+    /// Notes that it waits for room in its stream, which does not block its publisher.
+    pub fn hold(&mut self) {
+        self.share().fetch_sub(self.weight, Relaxed);
+        self.is_held = true;
+        self.share().fetch_add(self.weight, Relaxed);
+    }
+
+    /// The first `messages`, which must not be 0, and the others if there are any.
+    pub fn split(mut self, messages: usize) -> (Self, Option<Self>) {
+        if messages >= self.slice.messages() {
+            return (self, None);
+        }
+
+        self.is_settled = true;
+        let front = self.slice.split_front(messages);
+        let part = |slice| Self::new(slice, &self.account, self.patience, self.is_held);
+        (part(front), Some(part(self.slice.clone())))
+    }
+
+    /// The messages are on disk.
+    pub fn stored(mut self) {
+        self.settle(Fate::Stored);
+    }
+
+    /// No stream stores the topic any more.
+    pub fn without_stream(mut self) {
+        self.settle(Fate::NoStream);
+    }
+
+    /// Counts the messages as lost, and returns their number.
+    pub fn lose(mut self, loss: Loss, cause: impl Display) -> u64 {
+        self.count(loss, cause);
+        self.slice.messages() as u64
+    }
+
+    fn count(&mut self, loss: Loss, cause: impl Display) {
+        if self.is_patient() && !matches!(loss, Loss::StreamFull | Loss::Refused) {
+            self.account.cut_at.fetch_min(self.slice.first_seq(), Relaxed);
+        }
+
+        let topic = self.slice.run().topic.as_str();
+        self.account.totals.losses.count(loss, self.slice.messages() as u64, topic, cause);
+        self.settle(Fate::Lost(loss));
+    }
+
+    fn settle(&mut self, fate: Fate) {
+        self.is_settled = true;
+        if let Some(ack) = &self.slice.run().ack {
+            ack.settle_store(self.slice.first_seq(), self.slice.messages() as u64, fate);
+        }
+    }
+}
+
+impl Drop for Unstored {
+    fn drop(&mut self) {
+        if !self.is_settled {
+            self.count(Loss::Unknown, "the node has stopped before the store answered");
+        }
+        self.account.totals.bytes.fetch_sub(self.weight, Relaxed);
+        self.share().fetch_sub(self.weight, Relaxed);
+    }
+}
