@@ -12,14 +12,11 @@ LEAST_NODES = 3
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
     alone = chance.choice([cluster.settle(), chance.choice(cluster.hosts)])
-    others = cluster.without(alone)
-    alone.drop_packets_from(others)
-    for host in others:
-        host.drop_packets_from([alone])
+    cluster.cut_off(alone)
     end = now() + LONG_FAULT_SECS
 
     expect(not alone.can_store(), "the minority has acknowledged a publish")
-    others[0].wait_until_it_stores()
+    cluster.without(alone)[0].wait_until_it_stores()
 
     time.sleep(max(0, end - now()))
     cluster.repair()

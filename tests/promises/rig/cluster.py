@@ -80,6 +80,11 @@ class Cluster:
                 raise Failed(f"the replicas have not settled within {PATIENCE_SECS} s; {host.name} says {status}")
             time.sleep(0.5)
 
+    def cut_off(self, alone: Host) -> None:
+        alone.drop_packets_from(self.without(alone))
+        for host in self.without(alone):
+            host.drop_packets_from([alone])
+
     def repair(self) -> None:
         for host in self.hosts:
             host.network.heal()
