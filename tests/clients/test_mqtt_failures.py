@@ -94,7 +94,7 @@ def test_after_a_crash_only_the_clients_that_stay_away_have_their_wills_publishe
     assert watcher.payloads(1) == ["will of away"] and watcher.received() == []
 
 
-@pytest.mark.parametrize("damage", ["cut", "zeros", "flipped"])
+@pytest.mark.parametrize("damage", ["cut", "zeros", "garbled"])
 def test_a_damaged_file_gives_what_is_whole_and_is_reported(nodes, mqtt, damage):
     node = nodes.node()
     leave_session(node, mqtt)
@@ -104,7 +104,7 @@ def test_a_damaged_file_gives_what_is_whole_and_is_reported(nodes, mqtt, damage)
     node.stop()
     path = node.directory / "mqtt-sessions"
     front, back = path.read_bytes().split(b"second")
-    path.write_bytes(front + {"cut": b"", "zeros": bytes(len(back) + 6), "flipped": b"secone" + back}[damage])
+    path.write_bytes(front + {"cut": b"", "zeros": bytes(len(back) + 6), "garbled": b"SECOND" + back}[damage])
     node.start()
     messages = resume(node, mqtt).received()
     assert ([message.payload for message in messages], gaps(messages)) == ([b"first"], [True])

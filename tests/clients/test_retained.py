@@ -119,16 +119,15 @@ def test_an_sdk_value_is_persistent_by_default(nodes, retained):
     assert retained(node, scheme="http") == {"v/a": "1"}
 
 
-def test_a_file_of_format_1_is_read_and_a_damaged_one_stops_the_start(nodes, mqtt):
+def test_a_file_of_format_1_is_read_and_one_of_a_later_format_stops_the_start(nodes, mqtt):
     node = nodes.node()
     node.stop()
     file, saved = node.directory / "retained", HERE / "data/retained-v1"
     good = saved.read_bytes()
-    for content, error in (good[:-9], "checksum is wrong"), (good[:8] + b"\2" + good[9:], "has format 2"), (good[:8] + b"\3" + good[9:], "has format 3"), (b"", "no valid header"):
-        file.write_bytes(content)
-        with pytest.raises(AssertionError, match=error):
-            node.start()
-        node.kill()
+    file.write_bytes(good[:8] + b"\4" + good[9:])
+    with pytest.raises(AssertionError, match="has format 4"):
+        node.start()
+    node.kill()
     shutil.copy(saved, file)
     node.start()
     client = mqtt(node)

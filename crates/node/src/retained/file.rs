@@ -7,6 +7,9 @@ use std::time::Instant;
 
 use sinew_pubsub::{PubSub, RetainedMark};
 use sinew_store::atomic_file;
+use sinew_store::journal::{self, Damage};
+use sinew_wire::retained::Record;
+use tracing::warn;
 
 use super::format;
 
@@ -33,13 +36,37 @@ pub(super) struct RetainedFile {
 impl RetainedFile {
     /// Loads the values into `pubsub`, if the file exists.
     pub(super) fn open(path: PathBuf, pubsub: PubSub) -> io::Result<Self> {
-        let restore = |records: &[u8]| pubsub.restore_retained(records, Instant::now()).map_err(io::Error::other);
+        let restore =
+            |records: &[u8]| are_well_formed(records) && pubsub.restore_retained(records, Instant::now()).is_ok();
+        let mut damage = Damage::default();
         let end = match File::open(&path) {
-            Ok(file) => format::read(BufReader::new(file), restore)?,
+            Ok(file) => format::read(BufReader::new(file), &mut damage, restore)?,
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        Ok(Self { path, saved: pubsub.retained_mark(), pubsub, end })
+
+        let mut file = Self { path, saved: pubsub.retained_mark(), pubsub, end };
+        if !damage.is_none() {
+            file.replace_damaged(damage);
+        }
+        Ok(file)
+    }
+
+    /// The node starts anyway: the other nodes send it the values that it lacks.
+    fn replace_damaged(&mut self, Damage { mended, lost_bytes }: Damage) {
+        let kept = journal::keep_damaged(&self.path);
+        warn!(path = %self.path.display(), mended, lost_bytes, ?kept, "the file of retained values is damaged or cut off");
+
+        self.end = None;
+        if let Err(error) = self.rewrite() {
+            warn!(path = %self.path.display(), %error, "could not save the retained values");
+        }
+    }
+
+    fn rewrite(&mut self) -> io::Result<()> {
+        let all = self.pubsub.retained_since(&RetainedMark::default());
+        self.end = Some(atomic_file::replace(&self.path, |file| format::write_blocks(file, all))?);
+        Ok(())
     }
 
     /// Saves the changes. Returns the bytes appended.
@@ -57,8 +84,7 @@ impl RetainedFile {
             self.end = Some(new_end).filter(|_| !self.pubsub.forgot_retained_since(&self.saved));
         }
         if self.end.is_none() {
-            let all = self.pubsub.retained_since(&RetainedMark::default());
-            self.end = Some(atomic_file::replace(&self.path, |file| format::write_blocks(file, all))?);
+            self.rewrite()?;
         }
         self.saved = mark;
         Ok(appended)
@@ -88,4 +114,14 @@ impl RetainedFile {
         format::set_length(&mut file, end)?;
         file.sync_data().map(|()| end)
     }
+}
+
+/// Checked before any of them is restored, because wider damage can pass for one flipped bit.
+fn are_well_formed(mut records: &[u8]) -> bool {
+    while !records.is_empty() {
+        if Record::decode(&mut records).is_err() {
+            return false;
+        }
+    }
+    true
 }

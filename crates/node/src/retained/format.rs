@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
+use sinew_store::journal::{self, Damage, Layout};
 
 const MAGIC: &[u8] = b"SINEWRET";
 /// All records under one checksum. Release 0.1.1 reads only this format.
@@ -13,37 +14,65 @@ const BLOCKS: u32 = 2;
 /// Where a file of blocks states its length.
 const LENGTH_AT: u64 = 12;
 const FIRST_BLOCK: u64 = 24;
-const BLOCK_HEAD: u64 = 8;
 
-/// Passes the records to `restore`, in their order. Returns where to append, if the format allows it.
-pub(super) fn read(mut file: impl Read, mut restore: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<Option<u64>> {
-    let header: [u8; LENGTH_AT as usize] = take(&mut file).unwrap_or_default();
-    let version = header.strip_prefix(MAGIC).and_then(|rest| rest.try_into().ok());
-    match u32::from_le_bytes(version.ok_or_else(|| invalid("the file has no valid header"))?) {
-        PLAIN => {
-            let mut rest = Vec::new();
-            file.read_to_end(&mut rest)?;
-            let (records, checksum) = rest.split_last_chunk().ok_or_else(wrong_checksum)?;
-            restore(checked(records, *checksum)?).map(|()| None)
-        }
-        BLOCKS => read_blocks(file, restore).map(Some),
-        other => Err(invalid(&format!("the file has format {other}, and this release reads formats 1 and 2"))),
+/// Passes the records to `restore`, in their order, which returns whether they were well-formed. Adds what was wrong to
+/// `damage`. Returns where to append, if the format allows it.
+pub(super) fn read(
+    mut file: impl Read,
+    damage: &mut Damage,
+    mut restore: impl FnMut(&[u8]) -> bool,
+) -> io::Result<Option<u64>> {
+    let mut start = Vec::new();
+    file.by_ref().take(FIRST_BLOCK).read_to_end(&mut start)?;
+    let Some((version, after_version)) = start.get(MAGIC.len()..).and_then(<[u8]>::split_first_chunk) else {
+        damage.lost_bytes += LENGTH_AT;
+        return Ok(None);
+    };
+
+    // A later format must differ from both in two bits or more, or this release takes it for damage.
+    let version = u32::from_le_bytes(*version);
+    let has_magic = start.starts_with(MAGIC);
+    if has_magic && [PLAIN, BLOCKS].iter().all(|known| (version ^ known).count_ones() > 1) {
+        let text = format!("the file has format {version}, and this release reads formats 1 and 2");
+        return Err(io::Error::new(ErrorKind::InvalidData, text));
     }
+    damage.mended += u64::from(!has_magic || !matches!(version, PLAIN | BLOCKS));
+
+    let length = if version == PLAIN { None } else { stated_length(after_version, damage) };
+    if version == BLOCKS || length.is_some() || (!has_magic && version != PLAIN) {
+        return read_blocks(file, length, damage, restore).map(|()| length);
+    }
+
+    let mut rest = after_version.to_vec();
+    file.read_to_end(&mut rest)?;
+    let is_restored = rest
+        .split_last_chunk_mut()
+        .is_some_and(|(records, checksum)| damage.check(records, u32::from_le_bytes(*checksum)) && restore(records));
+    if !is_restored {
+        damage.lost_bytes += LENGTH_AT + rest.len() as u64;
+    }
+    Ok(None)
+}
+
+fn stated_length(bytes: &[u8], damage: &mut Damage) -> Option<u64> {
+    let mut length = *bytes.first_chunk::<8>()?;
+    let checksum = u32::from_le_bytes(*bytes[length.len()..].first_chunk()?);
+    damage.check(&mut length, checksum).then(|| u64::from_le_bytes(length))
 }
 
 /// What follows the stated length is an append that a crash has interrupted.
-fn read_blocks(mut file: impl Read, mut restore: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<u64> {
-    let (length, checksum) = (take(&mut file)?, take(&mut file)?);
-    checked(&length, checksum).map_err(|_| invalid("the file has format 2, but its header is damaged"))?;
-    let (length, mut at, mut records) = (u64::from_le_bytes(length), FIRST_BLOCK, Vec::new());
-    while at < length {
-        let (size, checksum) = (u64::from(u32::from_le_bytes(take(&mut file)?)), take(&mut file)?);
-        records.clear();
-        file.by_ref().take(size).read_to_end(&mut records)?;
-        restore(checked(&records, checksum)?)?;
-        at += BLOCK_HEAD + size;
-    }
-    if at == length { Ok(length) } else { Err(invalid("the file is damaged: a block ends after its end")) }
+fn read_blocks(
+    file: impl Read,
+    length: Option<u64>,
+    damage: &mut Damage,
+    restore: impl FnMut(&[u8]) -> bool,
+) -> io::Result<()> {
+    let mut blocks = file.take(length.unwrap_or(u64::MAX).saturating_sub(FIRST_BLOCK));
+    let layout = Layout { number: u32::from_le_bytes, may_be_torn: length.is_none() };
+    journal::read(&mut blocks, layout, damage, restore)?;
+
+    damage.lost_bytes += if length.is_some() { blocks.limit() } else { FIRST_BLOCK - LENGTH_AT };
+    Ok(())
 }
 
 /// Writes a whole file that 0.1.1 can read.
@@ -81,36 +110,17 @@ pub(super) fn set_length(file: &mut (impl Write + Seek), length: u64) -> io::Res
     file.write_all(&[&length[..], &crc32c(&length).to_le_bytes()].concat())
 }
 
-fn take<const N: usize>(file: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    match file.read_exact(&mut bytes) {
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(invalid("the file is damaged: it is cut short")),
-        read => read.map(|()| bytes),
-    }
-}
-
-fn checked(bytes: &[u8], checksum: [u8; 4]) -> io::Result<&[u8]> {
-    if crc32c(bytes) == u32::from_le_bytes(checksum) { Ok(bytes) } else { Err(wrong_checksum()) }
-}
-
-fn wrong_checksum() -> io::Error {
-    invalid("the file is damaged: its checksum is wrong")
-}
-
-fn invalid(why: &str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, why)
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Cursor;
 
     use super::*;
 
-    fn content(file: &[u8]) -> io::Result<String> {
+    fn content(file: &[u8]) -> (String, Damage) {
         let mut all = Vec::new();
-        read(file, |records| all.write_all(records))?;
-        Ok(String::from_utf8(all).unwrap())
+        let mut damage = Damage::default();
+        read(file, &mut damage, |records| all.write_all(records).is_ok()).unwrap();
+        (String::from_utf8(all).unwrap(), damage)
     }
 
     fn file_of(chunks: [&'static str; 2]) -> (Cursor<Vec<u8>>, u64) {
@@ -124,21 +134,26 @@ mod tests {
         let (mut file, length) = file_of(["one ", "two "]);
         let end = append(&mut file, length, [Bytes::from("three")].into_iter()).unwrap();
         for crash in length..=end {
-            assert_eq!(content(&file.get_ref()[..crash as usize]).unwrap(), "one two ");
+            assert_eq!(content(&file.get_ref()[..crash as usize]), ("one two ".to_owned(), Damage::default()));
         }
         set_length(&mut file, end).unwrap();
-        assert_eq!(content(file.get_ref()).unwrap(), "one two three");
+        assert_eq!(content(file.get_ref()), ("one two three".to_owned(), Damage::default()));
     }
 
     #[test]
-    fn every_cut_and_every_flipped_bit_is_noticed() {
-        let good = file_of(["one ", "two "]).0.into_inner();
-        for at in 0..good.len() {
-            assert!(content(&good[..at]).is_err(), "cut at {at}");
-            for bit in 0..8 {
-                let mut damaged = good.clone();
-                damaged[at] ^= 1 << bit;
-                assert!(content(&damaged).is_err(), "bit {bit} of byte {at}");
+    fn every_cut_is_noticed_and_every_flipped_bit_is_mended() {
+        let mut plain = Vec::new();
+        write_plain(&mut plain, [Bytes::from("one and two")].into_iter()).unwrap();
+
+        for good in [plain, file_of(["one ", "and two"]).0.into_inner()] {
+            for at in 0..good.len() {
+                assert!(content(&good[..at]).1.lost_bytes > 0, "cut at {at}");
+                for bit in 0..8 {
+                    let mut damaged = good.clone();
+                    damaged[at] ^= 1 << bit;
+                    let mended = ("one and two".to_owned(), Damage { mended: 1, lost_bytes: 0 });
+                    assert_eq!(content(&damaged), mended, "bit {bit} of byte {at}");
+                }
             }
         }
     }

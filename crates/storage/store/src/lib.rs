@@ -19,6 +19,7 @@ mod error;
 mod fuzz;
 mod header;
 mod import;
+pub mod journal;
 #[cfg(any(test, feature = "simulation"))]
 mod memory;
 mod record;

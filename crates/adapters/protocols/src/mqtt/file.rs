@@ -1,7 +1,7 @@
 //! The file of a node's MQTT sessions: a journal of changes, which is rewritten when it has grown.
 //! `docs/internals/mqtt-sessions.md` describes the format.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,16 +11,19 @@ use sinew_core::Budget;
 use sinew_mqtt::saved::Table;
 use sinew_observe::Counter;
 use sinew_store::atomic_file;
+use sinew_store::journal::{self, Damage, Layout};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::records::{PIECE_BYTES, Place, Records, clock};
+use super::records::{FILE_PIECE_BYTES, Place, Records, clock};
 
 const NAME: &str = "mqtt-sessions";
 const MAGIC: &[u8; 8] = b"SINEWMQS";
+/// A later one must differ in two bits or more, or this release takes it for damage.
 const VERSION: u32 = 1;
+const LAYOUT: Layout = Layout { number: u32::from_be_bytes, may_be_torn: true };
 
 /// The pause after a write, which gathers the next changes.
 const GATHER: Duration = Duration::from_millis(10);
@@ -45,12 +48,11 @@ pub struct SessionFileError {
 pub(super) fn read(data_dir: &Path, budget: &Arc<Budget>) -> Result<(Table, bool), SessionFileError> {
     let (path, mut table) = (data_dir.join(NAME), Table::default());
     match read_into(&path, &mut table, budget) {
-        Ok(0) => Ok((table, true)),
-        Ok(bytes) => {
+        Ok(damage) if damage.is_none() => Ok((table, true)),
+        Ok(Damage { mended, lost_bytes }) => {
             // The node starts anyway: a crash during a write leaves the same signs, and clients can subscribe again.
-            let kept = path.with_extension("damaged");
-            warn!(path = %path.display(), bytes, kept = %kept.display(), "the end of the MQTT sessions is damaged or cut off");
-            fs::copy(&path, kept).map_or_else(|error| warn!(%error, "could not keep a copy"), drop);
+            let kept = journal::keep_damaged(&path);
+            warn!(path = %path.display(), mended, lost_bytes, ?kept, "the file of MQTT sessions is damaged or cut off");
             Ok((table, false))
         }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok((table, true)),
@@ -58,33 +60,27 @@ pub(super) fn read(data_dir: &Path, budget: &Arc<Budget>) -> Result<(Table, bool
     }
 }
 
-/// Returns the number of bytes from the first piece that is incomplete or damaged.
-fn read_into(path: &Path, table: &mut Table, budget: &Arc<Budget>) -> io::Result<u64> {
-    let file = File::open(path)?;
-    let (mut left, mut file, mut header) = (file.metadata()?.len(), BufReader::new(file), [[0; 4]; 3]);
-    if file.read_exact(header.as_flattened_mut()).is_err() || header[..2].as_flattened() != MAGIC {
-        return Ok(left.max(1));
+fn read_into(path: &Path, table: &mut Table, budget: &Arc<Budget>) -> io::Result<Damage> {
+    let mut file = BufReader::new(File::open(path)?);
+    let mut header = [[0; 4]; 3];
+    match file.read_exact(header.as_flattened_mut()) {
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            return Ok(Damage { mended: 0, lost_bytes: size_of_val(&header) as u64 });
+        }
+        read => read?,
     }
+
+    let has_magic = header[..2].as_flattened() == MAGIC;
     let version = u32::from_be_bytes(header[2]);
-    if version != VERSION {
+    if has_magic && (version ^ VERSION).count_ones() > 1 {
         return Err(io::Error::other(format!(
             "the file has format {version}, and this release reads format {VERSION}"
         )));
     }
-    left -= size_of_val(&header) as u64;
-    let (mut front, mut piece) = ([[0; 4]; 2], Vec::new());
-    while let Some(after_front) = left.checked_sub(size_of_val(&front) as u64) {
-        file.read_exact(front.as_flattened_mut())?;
-        let [len, checksum] = front.map(u32::from_be_bytes);
-        let Some(after) = after_front.checked_sub(len.into()).filter(|_| len > 0) else { break };
-        piece.resize(len as usize, 0);
-        file.read_exact(&mut piece)?;
-        if crc32c::crc32c(&piece) != checksum || table.apply(&piece, budget, clock()).is_err() {
-            break;
-        }
-        left = after;
-    }
-    Ok(left)
+
+    let mut damage = Damage { mended: u64::from(!has_magic || version != VERSION), lost_bytes: 0 };
+    journal::read(file, LAYOUT, &mut damage, |piece| table.apply(piece, budget, clock()).is_ok())?;
+    Ok(damage)
 }
 
 /// Writes the changes of the records until `closed` is cancelled, and then the last ones.
@@ -165,7 +161,7 @@ impl Journal {
             while let written @ 1.. = self.write_piece(file)? {
                 bytes += written as u64;
                 most = most.saturating_sub(written);
-                if most == 0 || written < PIECE_BYTES {
+                if most == 0 || written < FILE_PIECE_BYTES {
                     break;
                 }
             }

@@ -11,8 +11,11 @@ use tokio_util::task::TaskTracker;
 
 use super::key::Key;
 
-/// Changes are written and sent in pieces of about this size.
+/// Changes are sent in pieces of about this size.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
+
+/// The pieces in the file are small, because a damaged one is lost with all its sessions.
+pub(super) const FILE_PIECE_BYTES: usize = 4 << 10;
 
 pub(super) fn clock() -> Clock {
     Clock { now: Instant::now(), unix_ms: wall_clock_ms() }
@@ -99,7 +102,11 @@ impl Records {
     /// The next piece of what the copy lacks, if there is any.
     pub(super) fn changes(&self, place: Place) -> Option<Bytes> {
         let State { table, followers } = &mut *self.state.lock();
-        let changes = followers[place as usize].as_mut()?.changes(table, PIECE_BYTES, clock());
+        let enough = match place {
+            Place::File => FILE_PIECE_BYTES,
+            Place::Backup => PIECE_BYTES,
+        };
+        let changes = followers[place as usize].as_mut()?.changes(table, enough, clock());
         (!changes.is_empty()).then(|| changes.freeze())
     }
 
