@@ -14,6 +14,9 @@ pub const RULES_FORMAT: u8 = 4;
 /// The format of the log from which streams can be copied across an uplink.
 pub const COPIES_FORMAT: u8 = 5;
 
+/// The format of the log from which it knows that a stream was created again.
+pub const INCARNATIONS_FORMAT: u8 = 6;
+
 /// The format of the log from which one write of a node can hold the messages of many publishers.
 pub const PLAIN_WRITES_FORMAT: u8 = 6;
 
@@ -37,6 +40,8 @@ pub(crate) struct Common {
     pub(crate) has_rules: bool,
     /// Whether the log has switched to [`COPIES_FORMAT`].
     pub(crate) has_copies: bool,
+    /// Whether the log has switched to [`INCARNATIONS_FORMAT`].
+    pub(crate) has_incarnations: bool,
     /// Whether the log has switched to [`PLAIN_WRITES_FORMAT`].
     pub(crate) has_plain_writes: bool,
     /// The time of the last batch, in milliseconds since 1970.
@@ -62,6 +67,7 @@ impl Common {
             is_unbounded: false,
             has_rules: false,
             has_copies: false,
+            has_incarnations: false,
             has_plain_writes: false,
             now: 0,
             runs: 0,

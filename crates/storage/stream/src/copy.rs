@@ -27,12 +27,13 @@ fn key_of(source: &str) -> Fields {
 }
 
 impl State {
-    /// One page of the streams that are copied. A stream that is asked for by name is listed in any case.
+    /// One page of the streams that are copied. A stream that is asked for by name or pattern is listed in any case.
     pub fn copies(&self, list: &List) -> Result<Response, Rejection> {
         if list.name.is_some() && !self.has_copies() {
             return Err(Breach::Format.into());
         }
-        let streams = self.listed(list)?.filter(|stream| list.name.is_some() || stream.copy.is_some());
+        let is_asked_for = list.name.is_some() || list.pattern.is_some();
+        let streams = self.listed(list)?.filter(|stream| is_asked_for || stream.copy.is_some());
         let rows = streams.map(|stream| CopyInfo {
             stream: stream.info(),
             lineage: stream.lineage.clone().unwrap_or_default(),

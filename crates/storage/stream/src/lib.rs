@@ -25,6 +25,7 @@ pub mod erasures;
 mod expire;
 mod filter;
 mod ids;
+mod incarnation;
 mod index;
 mod item;
 mod key;
@@ -51,8 +52,9 @@ mod whole_snapshot;
 mod work;
 
 pub use apply::{Effects, Outcome};
-pub use common::{COPIES_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT};
+pub use common::{COPIES_FORMAT, INCARNATIONS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT};
 pub use copy_step::{CopyStep, CopyTarget};
+pub use incarnation::incarnation;
 pub use item::{ClientId, FormatError, Item, PlainRun};
 pub use read::Selection;
 pub use run::{Location, Piece};

@@ -10,6 +10,7 @@ use sinew_wire::stream::{
 
 use crate::common::STEP;
 use crate::consumer::{Consumer, Progress, millis};
+use crate::incarnation::MARK;
 use crate::key::Section;
 use crate::open;
 use crate::state::State;
@@ -72,6 +73,9 @@ impl State {
 
     pub(crate) fn remove(&mut self, name: &str) -> Result<(), Rejection> {
         let stream = self.detach(self.named(name)?.id);
+        if self.common.has_incarnations {
+            self.removed.insert(&stream.config);
+        }
         self.common.keys -= stream.counted_keys();
         self.common.runs -= stream.index.runs;
         self.trash.add(stream.index.owner, &[Section::Runs, Section::Topics, Section::Expiries, Section::Keys]);
@@ -90,7 +94,8 @@ impl State {
 
     fn add(&mut self, config: StreamConfig, patterns: Vec<Pattern>) -> u64 {
         self.last_id += 1;
-        let lineage = self.has_copies().then(|| Lineage { born: self.common.now, ..Lineage::default() });
+        let restores = self.removed.has_predecessor_of(&config).then_some((MARK, self.last_id)).into_iter().collect();
+        let lineage = self.has_copies().then_some(Lineage { born: self.common.now, restores });
         self.attach(Stream { lineage, ..Stream::new(self.last_id, config, patterns) });
         self.last_id
     }

@@ -34,6 +34,8 @@ const TALLY: u8 = 8;
 const UNACKNOWLEDGED: u8 = 9;
 /// This occurs from format 5 on.
 const LINEAGE: u8 = 10;
+/// This occurs from format 6 on.
+const REMOVED: u8 = 11;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -99,6 +101,7 @@ impl State {
                 .for_each(|(number, response)| put(out, RESPONSE, &(client, known.expires, number, response)));
         }
         self.trash.0.iter().for_each(|range| put(out, TRASH, range));
+        self.removed.0.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|hashes| put(out, REMOVED, &hashes));
         let (last_id, last_consumer) = (self.last_id, self.last_consumer);
         put(
             out,
@@ -185,6 +188,7 @@ impl State {
                 self.clients.keep_until(client, expires).responses.push_back((number, response));
             }
             TRASH => self.trash.0.push_back(decode(record)?),
+            REMOVED => self.removed.0.extend(decode::<Vec<u64>>(record)?),
             END => {
                 let (End { now, last_id, last_consumer, is_unbounded }, ids) = decode(record)?;
                 (self.common.now, self.common.is_unbounded) = (now, is_unbounded);

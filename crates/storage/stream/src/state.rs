@@ -6,8 +6,9 @@ use sinew_topic::{Pattern, PatternTrie};
 use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, StreamConfig, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
-use crate::common::{COPIES_FORMAT, Common, PLAIN_WRITES_FORMAT, RULES_FORMAT};
+use crate::common::{COPIES_FORMAT, Common, INCARNATIONS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT};
 use crate::ids::Ids;
+use crate::incarnation::{Removed, incarnation};
 use crate::stream::Stream;
 use crate::tables::{MemoryTables, Tables};
 use crate::tally::Exhausted;
@@ -32,6 +33,7 @@ pub struct State {
     pub(crate) clients: Clients,
     pub(crate) ids: Ids,
     pub(crate) trash: Trash,
+    pub(crate) removed: Removed,
     /// The next deadline of each stream that has one, with the stream's id.
     pub(crate) timers: BTreeSet<(u64, u64)>,
     /// The streams that the current batch has touched.
@@ -59,6 +61,7 @@ impl State {
             routes,
             last_id: 0,
             last_consumer: 0,
+            removed: Removed::default(),
             common,
             clients,
             ids,
@@ -73,6 +76,7 @@ impl State {
     /// Applies all later batches in this format, from `UNBOUNDED_FORMAT` on. Every replica must do so after the same batch.
     pub fn switch_format(&mut self, format: u8) {
         (self.common.has_rules, self.common.has_copies) = (format >= RULES_FORMAT, format >= COPIES_FORMAT);
+        self.common.has_incarnations = format >= INCARNATIONS_FORMAT;
         self.common.has_plain_writes = format >= PLAIN_WRITES_FORMAT;
         for stream in self.streams.values_mut().filter(|_| self.common.has_copies) {
             stream.lineage.get_or_insert_with(|| Lineage { born: self.common.now, ..Lineage::default() });
@@ -162,8 +166,10 @@ impl State {
         self.last_id += renewed.len() as u64;
         for (&old, &id) in &renewed {
             let mut stream = Stream { id, ..self.detach(old) };
-            if let Some(Lineage { restores, .. }) = &mut stream.lineage {
-                restores.drain(..restores.len().saturating_sub(MAX_RESTORES - 1));
+            if let Some(lineage) = &mut stream.lineage {
+                let kept = usize::from(incarnation(lineage).is_some());
+                let restores = &mut lineage.restores;
+                restores.drain(kept..restores.len().saturating_sub(MAX_RESTORES - 1).max(kept));
                 restores.push((old, stream.last_seq));
             }
             self.attach(stream);

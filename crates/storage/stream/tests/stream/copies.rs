@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use sinew_stream::{COPIES_FORMAT, CopyStep, CopyTarget, Item, State};
+use sinew_stream::{COPIES_FORMAT, CopyStep, CopyTarget, INCARNATIONS_FORMAT, Item, State, incarnation};
 use sinew_wire::stream::{
     Append, Breach, CopiedRun, CopyDirection, CopyInfo, List, Operation, Position, Rejection, Response, StreamConfig,
     WhenFull,
@@ -215,4 +215,29 @@ fn format_5_is_still_read_and_written() {
     log.restart();
     assert_eq!(contents(&log), ["3=3", "8=8"]);
     assert_eq!(store(&mut log, leaf(&["anna/log"]), None, &[]), Ok(Some(4)));
+}
+
+#[test]
+fn a_stream_that_is_created_again_has_an_incarnation_from_format_6_on() {
+    let mut log = log(StreamConfig::bucket("b"), None);
+    let create_again = |log: &mut TestLog, format| {
+        log.state.switch_format(format);
+        log.execute(Operation::Remove("b".to_owned()), &[]);
+        log.restart();
+        log.state.switch_format(format);
+        log.execute(Operation::Create(StreamConfig::bucket("b")), &[]);
+        incarnation(&info(log).lineage)
+    };
+    assert_eq!(create_again(&mut log, COPIES_FORMAT), None);
+    assert_eq!(create_again(&mut log, INCARNATIONS_FORMAT), Some(3));
+    assert_eq!(create_again(&mut log, INCARNATIONS_FORMAT), Some(4));
+
+    // The snapshot holds the hashes of `b` and `$kv.b.>`, which must never change.
+    let snapshot = log.state.snapshot();
+    for hash in [0x509c_20b3_79fe_0e5a, 0xae3c_5c6b_89da_dec6] {
+        assert!(snapshot.windows(8).any(|bytes| bytes == u64::to_le_bytes(hash)));
+    }
+
+    (0..40).for_each(|clock| log.state.renew_stream_ids(clock));
+    assert_eq!(incarnation(&info(&log).lineage), Some(4));
 }
