@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_access::Permit;
 use sinew_core::Budget;
 use sinew_peers::Services;
-use sinew_replica::serve::Streams;
+use sinew_replica::serve::{StoreClient, Streams};
 use sinew_uplink::Standing;
 use sinew_wire::PeerId;
 use tokio::sync::watch;
@@ -32,6 +33,12 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// It repeats no request, because a copy that has failed first asks for its position again.
+    pub(crate) fn store(&self, peer: PeerId, permit: Permit) -> StoreClient {
+        const DEADLINE: Duration = Duration::from_secs(60);
+        StoreClient::new(self.streams.caller(peer, permit), DEADLINE).with_patience(Duration::ZERO)
+    }
+
     /// Runs a task until the node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         tokio::spawn(self.stopped.clone().run_until_cancelled_owned(task));

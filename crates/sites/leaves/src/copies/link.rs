@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sinew_replica::serve::Caller;
+use sinew_replica::serve::StoreClient;
 use sinew_uplink::message::{Answer, Ask, Message, Violation, encode};
 use sinew_uplink::{Lane, MAX_MESSAGE, Pipe};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -75,7 +75,7 @@ impl Copies {
     }
 
     /// Starts and ends the tasks of a leaf. Returns the patterns of all its copies, if they may have changed.
-    pub(crate) fn follow_plans(&mut self, caller: &Caller, status: &Arc<Mutex<LinkStatus>>) -> Option<Vec<String>> {
+    pub(crate) fn follow_plans(&mut self, store: &StoreClient, status: &Arc<Mutex<LinkStatus>>) -> Option<Vec<String>> {
         let Self::Leaf { plans, has_new_plans, tasks, asked, .. } = self else { return None };
         if !(std::mem::take(has_new_plans) | plans.has_changed().unwrap_or(false)) {
             return None;
@@ -85,8 +85,8 @@ impl Copies {
         status.lock().copies.retain(|name, _| tasks.contains_key(name));
         for plan in &plans {
             tasks.entry(plan.name.clone()).or_insert_with(|| {
-                let (caller, hub, status) = (caller.clone(), asked.0.clone(), Arc::clone(status));
-                let task = CopyTask { plan: plan.clone(), caller, hub, status, failures: 0 };
+                let (store, hub, status) = (store.clone(), asked.0.clone(), Arc::clone(status));
+                let task = CopyTask { plan: plan.clone(), store, hub, status, failures: 0 };
                 (plan.clone(), AbortOnDropHandle::new(tokio::spawn(task.run())))
             });
         }
@@ -127,7 +127,7 @@ impl Copies {
     pub(crate) fn asked(
         &mut self,
         (stream, number, ask, body): (String, u64, Ask, Bytes),
-        caller: &Caller,
+        store: &StoreClient,
         status: &Mutex<LinkStatus>,
     ) -> Result<(), Violation> {
         let Self::Hub { leaf, open, answered } = self else { return Err(Violation::new("only a leaf runs copies")) };
@@ -142,9 +142,9 @@ impl Copies {
         if let Ask::Store(_, page) = &ask {
             (copy.is_to_hub, copy.backlog) = (true, page.behind);
         }
-        let (caller, leaf, answered, name) = (caller.clone(), Arc::clone(leaf), answered.0.clone(), stream.clone());
+        let (store, leaf, answered, name) = (store.clone(), Arc::clone(leaf), answered.0.clone(), stream.clone());
         let task = tokio::spawn(async move {
-            let result = answer(&caller, &leaf, &name, ask, body).await.map_err(|rejection| rejection.to_string());
+            let result = answer(&store, &leaf, &name, ask, body).await.map_err(|rejection| rejection.to_string());
             let _session_has_ended = answered.send(Event::Answered(name, number, result)).await;
         });
         open.insert(stream, (number, AbortOnDropHandle::new(task)));

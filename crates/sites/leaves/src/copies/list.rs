@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::Permit;
-use sinew_replica::serve::Caller;
-use sinew_wire::stream::{CopyDirection, CopyInfo, List, Rejection, Request, Response};
+use sinew_replica::serve::StoreClient;
+use sinew_wire::stream::{CopyDirection, CopyInfo, Rejection};
 use tokio::sync::watch;
 
 use crate::context::Context;
@@ -30,7 +30,7 @@ pub(crate) struct Plan {
 
 #[derive(Debug)]
 pub(crate) struct CopyList {
-    caller: Caller,
+    store: StoreClient,
     pub(crate) plans: watch::Sender<Vec<Plan>>,
     pub(crate) latest: Mutex<Vec<CopyInfo>>,
     /// Keeps an older answer from replacing a newer one.
@@ -40,7 +40,7 @@ pub(crate) struct CopyList {
 impl CopyList {
     pub(crate) fn new(context: &Context) -> Self {
         let (plans, latest, loading) = Default::default();
-        Self { caller: context.streams.caller(context.node, Permit::unrestricted()), plans, latest, loading }
+        Self { store: context.store(context.node, Permit::unrestricted()), plans, latest, loading }
     }
 
     /// Returns once the list is known, and keeps it current from then on. Without it, copied topics would also cross live.
@@ -72,31 +72,18 @@ impl CopyList {
     /// Keeps the last list while no replica answers.
     pub(crate) async fn load(&self, may_be_stale: bool) -> Result<(), Rejection> {
         let _turn = self.loading.lock().await;
-        let mut copies = match self.ask(may_be_stale).await {
+        let mut copies = match self.store.copies(may_be_stale).await {
             Err(Rejection::NoLog) => return Ok(()),
             copies => copies?,
         };
         if may_be_stale && self.plans.borrow().iter().any(|plan| !plans_of(&copies).contains(plan)) {
             // It may be only this replica that lacks a copy.
-            copies = self.ask(false).await?;
+            copies = self.store.copies(false).await?;
         }
         let plans = plans_of(&copies);
         self.plans.send_if_modified(|known| std::mem::replace(known, plans) != *known);
         *self.latest.lock() = copies;
         Ok(())
-    }
-
-    async fn ask(&self, stale: bool) -> Result<Vec<CopyInfo>, Rejection> {
-        let (mut copies, mut next) = (Vec::new(), Some(String::new()));
-        while let Some(after) = next {
-            let request = Request::Copies(List { after, stale, ..List::default() });
-            let (Response::Copies(page, more), _) = self.caller.ask(&request).await? else {
-                return Err(super::source::interrupted());
-            };
-            copies.extend(page);
-            next = more;
-        }
-        Ok(copies)
     }
 }
 

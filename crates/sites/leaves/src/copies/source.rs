@@ -2,29 +2,16 @@
 
 use bytes::Bytes;
 use sinew_observe::wall_clock_ms;
-use sinew_replica::serve::{Caller, parse_patterns};
+use sinew_replica::serve::{StoreClient, parse_patterns};
 use sinew_topic::overlaps;
 use sinew_uplink::message::Page;
 use sinew_uplink::{Resume, resume};
 use sinew_wire::entry::Entries;
-use sinew_wire::stream::{
-    self, CopiedRun, CopyInfo, Fetch, List, Position, Rejection, Request, Response, StoredRun, StreamKind,
-};
-
-pub(super) fn interrupted() -> Rejection {
-    Rejection::Unavailable("the leader has changed".to_owned())
-}
-
-pub(super) async fn info(caller: &Caller, name: &str, stale: bool) -> Result<CopyInfo, Rejection> {
-    match caller.ask(&Request::Copies(List { name: Some(name.to_owned()), stale, ..List::default() })).await? {
-        (Response::Copies(mut found, _), _) => found.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned())),
-        _ => Err(interrupted()),
-    }
-}
+use sinew_wire::stream::{self, CopiedRun, CopyInfo, Fetch, Position, Rejection, StoredRun, StreamKind};
 
 /// The stored messages after a number. With `topics`, only those that match.
 pub(super) async fn fetch(
-    caller: &Caller,
+    store: &StoreClient,
     source: &CopyInfo,
     topics: Option<&[String]>,
     (after, wait): (u64, bool),
@@ -41,24 +28,21 @@ pub(super) async fn fetch(
         current_only: false,
         wait,
     };
-    match caller.ask(&Request::Fetch(fetch)).await? {
-        (Response::Page(page), entries) => Ok((page, entries)),
-        _ => Err(interrupted()),
-    }
+    store.fetch_runs(fetch).await
 }
 
 /// Waits until there is a page after `position`, or a bucket no longer has this many `messages`.
 ///
 /// With `topics` it reads for a mirror, and otherwise for the hub.
 pub(super) async fn read(
-    caller: &Caller,
+    store: &StoreClient,
     (name, topics): (&str, Option<&[String]>),
     (position, messages): (Option<Position>, Option<u64>),
 ) -> Result<(Page, Bytes), Rejection> {
-    let mut source = info(caller, name, true).await?;
+    let mut source = store.copy_info(name, true).await?;
     if resume(&source, position).is_restart {
         // It may be only this replica that lacks the copied messages.
-        source = info(caller, name, false).await?;
+        source = store.copy_info(name, false).await?;
     }
     if let Some(topics) = topics {
         let (wanted, stored) = (parse_patterns(topics)?, parse_patterns(&source.stream.config.topics)?);
@@ -77,11 +61,14 @@ pub(super) async fn read(
             (is_mirrored_bucket && seq == source.stream.last_seq).then_some(source.stream.messages)
         };
         let must_answer = is_restart || count(&source, after).is_some_and(|count| Some(count) != messages);
-        let (page, entries) = fetch(caller, &source, topics, (after, !must_answer)).await?;
+        let (page, entries) = fetch(store, &source, topics, (after, !must_answer)).await?;
         let id = source.stream.id;
-        (after, missed, source) = (page.next.saturating_sub(1), missed + page.missed, info(caller, name, true).await?);
+        after = page.next.saturating_sub(1);
+        missed += page.missed;
+
+        source = store.copy_info(name, true).await?;
         if source.stream.id != id {
-            return Err(interrupted());
+            return Err(Rejection::Unavailable(format!("{name} was just created again")));
         } else if must_answer || !page.runs.is_empty() || (missed > 0 && page.at_end) {
             let page = Page {
                 runs: described(page.runs, &entries),

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_core::backoff;
-use sinew_replica::serve::{Caller, CopyStep, CopyTarget};
+use sinew_replica::serve::{CopyStep, CopyTarget, StoreClient};
 use sinew_uplink::message::{Answer, Ask, Page};
-use sinew_wire::stream::{CopyDirection, Position, Rejection, Response};
+use sinew_wire::stream::{CopyDirection, Position, Rejection};
 use tokio::sync::{mpsc, oneshot};
 
 use super::list::Plan;
-use super::source::{info, interrupted, read};
+use super::source::read;
 use crate::status::{CopyStatus, LinkStatus, printable};
 
 /// The pause after a first failure, and after many.
@@ -32,7 +32,7 @@ pub(crate) type Asked = (String, Ask, Bytes, oneshot::Sender<Result<(Answer, Byt
 #[derive(Debug)]
 pub(crate) struct CopyTask {
     pub(crate) plan: Plan,
-    pub(crate) caller: Caller,
+    pub(crate) store: StoreClient,
     pub(crate) hub: mpsc::Sender<Asked>,
     pub(crate) status: Arc<Mutex<LinkStatus>>,
     pub(crate) failures: u32,
@@ -112,7 +112,7 @@ impl CopyTask {
         let mut read_to = in_hub;
         self.confirm(in_hub, 0).await?;
         loop {
-            let (page, entries) = read(&self.caller, (&self.plan.name, None), (read_to, None)).await.map_err(here)?;
+            let (page, entries) = read(&self.store, (&self.plan.name, None), (read_to, None)).await.map_err(here)?;
             if !page.runs.is_empty() {
                 in_hub = self.store_in_hub(in_hub, page.clone(), entries).await?;
             }
@@ -125,20 +125,12 @@ impl CopyTask {
     async fn confirm(&self, position: Option<Position>, missed: u64) -> Result<(), String> {
         let Some(position) = position.filter(|position| position.stream_id == self.plan.id) else { return Ok(()) };
         let step = CopyStep::Confirm { stream: self.plan.name.clone(), position, missed };
-        while self.step(step.clone()).await?.is_some() {}
+        while self.store.trim_copy(step.clone()).await.map_err(here)?.is_some() {}
         Ok(())
     }
 
-    /// Returns where the next step has to start, if one is needed.
-    async fn step(&self, step: CopyStep) -> Result<Option<u64>, String> {
-        match self.caller.copy(step, Bytes::new()).await.map_err(here)? {
-            Response::Purged { next, .. } => Ok(next),
-            _ => Err(here(interrupted())),
-        }
-    }
-
     async fn receive(&mut self) -> Result<Infallible, String> {
-        let own = info(&self.caller, &self.plan.name, false).await.map_err(here)?;
+        let own = self.store.copy_info(&self.plan.name, false).await.map_err(here)?;
         let (mut position, mut messages) = (own.copy.and_then(|copy| copy.position), None);
         // How many more messages the hub's bucket is known to have, because the leaf may not read them.
         let (mut hidden, mut pruned) = (None, None::<Instant>);
@@ -148,9 +140,7 @@ impl CopyTask {
             let Page { next, is_restart, missed, keep_last, .. } = page;
             let target = CopyTarget::Mirror { stream: self.plan.name.clone(), keep_last, is_restart, missed };
             let step = CopyStep::Store { target, expected: position, next, runs: page.runs.clone() };
-            let Response::Copied(copied) = self.caller.copy(step, entries).await.map_err(here)? else {
-                return Err(here(interrupted()));
-            };
+            let copied = self.store.store_copy(step, entries).await.map_err(here)?;
             self.advanced(&page);
             (position, messages) = (copied.position, page.messages.filter(|_| copied.position == Some(next)));
             // A purge leaves no marker, and a deletion only for an hour. So the counts are compared too.
@@ -171,7 +161,7 @@ impl CopyTask {
     }
 
     async fn lacking(&self, theirs: u64) -> Result<i128, String> {
-        let own = info(&self.caller, &self.plan.name, false).await.map_err(here)?;
+        let own = self.store.copy_info(&self.plan.name, false).await.map_err(here)?;
         Ok(i128::from(theirs) - i128::from(own.stream.messages))
     }
 
@@ -186,7 +176,8 @@ impl CopyTask {
             let mut next = Some(from);
             while let Some(first) = next {
                 let (stream, within) = (self.plan.name.clone(), (first, through.min(last)));
-                next = self.step(CopyStep::Prune { stream, within, kept: kept.clone() }).await?;
+                next =
+                    self.store.trim_copy(CopyStep::Prune { stream, within, kept: kept.clone() }).await.map_err(here)?;
             }
             from = if through < from { u64::MAX } else { through.saturating_add(1) };
         }

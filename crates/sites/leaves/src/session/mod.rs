@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::{Channel, End, sleep_until};
 use sinew_core::Interval;
-use sinew_replica::serve::Caller;
+use sinew_replica::serve::StoreClient;
 use sinew_uplink::message::{Message, Violation, encode};
 use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
 
@@ -71,7 +71,7 @@ pub(crate) struct Session {
     retained: RetainedSync,
     has_digest: bool,
     copies: Copies,
-    caller: Caller,
+    store: StoreClient,
     /// The wants of queue groups, while the link is absent.
     suspended: Vec<Want>,
     /// The last [`Message::Settle`] that was sent.
@@ -116,7 +116,7 @@ impl Session {
             retained,
             has_digest: false,
             copies,
-            caller: context.streams.caller(key, permit),
+            store: context.store(key, permit),
             suspended: Vec::new(),
             settle_sent: 0,
             settle_asked: None,
@@ -253,7 +253,7 @@ impl Session {
     fn flush(&mut self, now: Instant) -> Result<Option<Option<Instant>>, Event> {
         let absent_at = self.check_absence(now)?;
         // A message may follow at once on the answer to a new copy, so the plans come first.
-        if let Some(patterns) = self.copies.follow_plans(&self.caller, &self.status) {
+        if let Some(patterns) = self.copies.follow_plans(&self.store, &self.status) {
             self.outflow.set_copied(&patterns);
             let told = patterns.into_iter().take(2_048).collect();
             self.pipe.send(Lane::Control, encode(&Message::Copied(told), &[]));

@@ -75,7 +75,7 @@ impl Session {
             Message::RetainedEnd(buckets) => self.retained.compared(buckets, &self.outflow, terms, now),
             Message::Copied(patterns) if !self.is_leaf => self.outflow.set_copied(&patterns),
             Message::Ask(stream, number, ask) => {
-                self.copies.asked((stream, number, ask, body), &self.caller, &self.status)?
+                self.copies.asked((stream, number, ask, body), &self.store, &self.status)?
             }
             Message::Answer(number, answer) => self.copies.answered(number, answer, body),
             Message::Above(keys) if self.is_leaf => return Err(Event::Above(keys)),

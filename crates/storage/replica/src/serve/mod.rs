@@ -12,6 +12,7 @@ mod advisories;
 mod authorize;
 mod caller;
 mod capture;
+mod client;
 mod copy;
 mod errand;
 mod execute;
@@ -35,6 +36,7 @@ mod writer;
 
 pub use caller::Caller;
 pub use capture::Settle;
+pub use client::{AppendError, Cursor, Found, Incarnation, StoreClient, StoredMessage, of_kind};
 pub use session::StreamSession;
 pub use sinew_stream::{ANY_WORKER, CopyStep, CopyTarget, parse_patterns};
 pub use streams::Streams;

@@ -1,0 +1,211 @@
+//! Describes streams, their consumers and their topics.
+
+use std::time::Duration;
+
+use sinew_wire::stream::{
+    ConsumerDetails, ConsumerInfo, CopyInfo, List, Rejection, Request, Response, Scope, StreamDetails, StreamInfo,
+    StreamKind, TopicInfo, TopicQuery,
+};
+
+use super::cursor::Incarnation;
+use super::requests::{Answer, StoreClient, unexpected};
+
+/// How long a listing waits for the leader before it asks any replica.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+
+impl StoreClient {
+    /// One page of streams, and the name to go on after. Without a leader any replica answers, so that reading continues.
+    pub async fn list(&self, list: List) -> Result<(Vec<StreamInfo>, Option<String>), Rejection> {
+        match self.ask_leader_first(Request::List, list).await {
+            Ok((Response::Streams(streams, next), _)) => Ok((streams, next)),
+            Ok(_) => Err(unexpected()),
+            Err(Rejection::NoLog) => Ok((Vec::new(), None)),
+            Err(rejection) => Err(rejection),
+        }
+    }
+
+    async fn ask_leader_first(&self, request: fn(List) -> Request, list: List) -> Answer {
+        let wait = LEADER_WAIT.min(self.deadline);
+        match self.within(wait).ask(request(list.clone())).await {
+            Err(Rejection::Unavailable(_)) => {
+                self.within(self.deadline - wait).ask(request(List { stale: true, ..list })).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// One stream, as [`Self::list`] describes it.
+    pub async fn find(&self, name: &str) -> Result<StreamInfo, Rejection> {
+        only(self.list(named(name)).await?.0, name)
+    }
+
+    /// The incarnation of the stream that stores a topic now.
+    ///
+    /// Ask before reading or writing. If the stream is replaced in between, the position then matches nothing.
+    pub async fn incarnation_at(&self, topic: &str) -> Result<Incarnation, Rejection> {
+        self.ask_incarnation(topic, false).await
+    }
+
+    pub(super) async fn ask_incarnation(&self, topic: &str, stale: bool) -> Result<Incarnation, Rejection> {
+        let list = List { pattern: Some(topic.to_owned()), stale, ..List::default() };
+        let stream = with_lineage(self.ask(Request::Copies(list)).await)?;
+        Ok(Incarnation(stream.and_then(|stream| sinew_stream::incarnation(&stream.lineage))))
+    }
+
+    /// The incarnation of a stream that [`Self::list`] has found. It needs no leader either.
+    pub async fn incarnation_of(&self, info: &StreamInfo) -> Result<Incarnation, Rejection> {
+        let list = List { pattern: info.config.topics.first().cloned(), ..List::default() };
+        match with_lineage(self.ask_leader_first(Request::Copies, list).await)? {
+            Some(found) if found.stream.id != info.id => {
+                Err(Rejection::Unavailable(format!("{} was just created again", info.config.name)))
+            }
+            found => Ok(Incarnation(found.and_then(|stream| sinew_stream::incarnation(&stream.lineage)))),
+        }
+    }
+
+    /// A stream with its rules, and with its `gaps` if they are asked for.
+    pub async fn details(&self, name: &str, gaps: bool) -> Result<StreamDetails, Rejection> {
+        match self.ask(Request::StreamDetails { list: named(name), gaps }).await?.0 {
+            Response::StreamDetails(streams, _) => only(streams, name),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Visits all streams, or those that store some of `pattern`.
+    pub async fn each_stream(
+        &self,
+        pattern: Option<String>,
+        mut visit: impl FnMut(StreamDetails),
+    ) -> Result<(), Rejection> {
+        let request = |after| Request::StreamDetails {
+            list: List { pattern: pattern.clone(), after, ..List::default() },
+            gaps: false,
+        };
+        let page = |response| {
+            let Response::StreamDetails(streams, next) = response else { return Err(unexpected()) };
+            streams.into_iter().for_each(&mut visit);
+            Ok(next)
+        };
+
+        match self.pages(request, page).await {
+            Err(Rejection::NoLog) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// A stream and all its consumers.
+    pub async fn consumers(&self, stream: &str) -> Result<(StreamInfo, Vec<ConsumerInfo>), Rejection> {
+        let mut described = None;
+        let mut all = Vec::new();
+        let page = |response| {
+            let Response::Consumers(info, consumers, next) = response else { return Err(unexpected()) };
+            described = Some(*info);
+            all.extend(consumers);
+            Ok(next)
+        };
+
+        self.pages(|after| Request::Consumers { stream: stream.to_owned(), after }, page).await?;
+        Ok((described.ok_or_else(unexpected)?, all))
+    }
+
+    /// A stream without its count of topics, and its consumer of this name if it has one.
+    pub async fn consumer(
+        &self,
+        stream: &str,
+        name: &str,
+    ) -> Result<(StreamDetails, Option<ConsumerDetails>), Rejection> {
+        let request =
+            Request::ConsumerDetails { stream: stream.to_owned(), name: Some(name.to_owned()), after: String::new() };
+        match self.ask(request).await?.0 {
+            Response::ConsumerDetails(stream, mut found, _) => Ok((*stream, found.pop())),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Visits the consumers of a stream, with their rules.
+    pub async fn each_consumer(&self, stream: &str, mut visit: impl FnMut(ConsumerDetails)) -> Result<(), Rejection> {
+        let page = |response| {
+            let Response::ConsumerDetails(_, consumers, next) = response else { return Err(unexpected()) };
+            consumers.into_iter().for_each(&mut visit);
+            Ok(next)
+        };
+        self.pages(|after| Request::ConsumerDetails { stream: stream.to_owned(), name: None, after }, page).await
+    }
+
+    /// Visits the topics of the messages up to `through`. One topic may come several times in a row, each time with a
+    /// part of its count.
+    pub async fn each_topic(
+        &self,
+        scope: &Scope,
+        through: u64,
+        mut visit: impl FnMut(TopicInfo),
+    ) -> Result<(), Rejection> {
+        let page = |response| {
+            let Response::Topics(topics, next) = response else { return Err(unexpected()) };
+            topics.into_iter().for_each(&mut visit);
+            Ok(next.map(Some))
+        };
+        self.pages(|after| Request::Topics(scope.clone(), TopicQuery { after, through, counted: true }), page).await
+    }
+
+    /// The streams that are copied across the uplink. With `stale`, any replica may answer.
+    pub async fn copies(&self, stale: bool) -> Result<Vec<CopyInfo>, Rejection> {
+        let mut all = Vec::new();
+        let page = |response| {
+            let Response::Copies(copies, next) = response else { return Err(unexpected()) };
+            all.extend(copies);
+            Ok(next)
+        };
+
+        self.pages(|after| Request::Copies(List { after, stale, ..List::default() }), page).await?;
+        Ok(all)
+    }
+
+    /// A stream as the source or the target of a copy. With `stale`, any replica may answer.
+    pub async fn copy_info(&self, name: &str, stale: bool) -> Result<CopyInfo, Rejection> {
+        match self.ask(Request::Copies(List { stale, ..named(name) })).await?.0 {
+            Response::Copies(found, _) => only(found, name),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// `page` takes a response, and returns where the next request starts.
+    async fn pages<K: Default>(
+        &self,
+        request: impl Fn(K) -> Request,
+        mut page: impl FnMut(Response) -> Result<Option<K>, Rejection>,
+    ) -> Result<(), Rejection> {
+        let mut next = Some(K::default());
+        while let Some(after) = next {
+            next = page(self.ask(request(after)).await?.0)?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails with [`Rejection::Conflict`] if the stream is of another kind.
+pub fn of_kind(info: StreamInfo, wanted: StreamKind) -> Result<StreamInfo, Rejection> {
+    match info.config.kind {
+        kind if kind == wanted => Ok(info),
+        kind => Err(Rejection::Conflict(format!("{} is a {kind}, not a {wanted}", info.config.name))),
+    }
+}
+
+fn named(name: &str) -> List {
+    List { name: Some(name.to_owned()), ..List::default() }
+}
+
+fn only<T>(mut streams: Vec<T>, name: &str) -> Result<T, Rejection> {
+    streams.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned()))
+}
+
+/// A replica of an earlier release lists nothing, or lacks the request. Its log has no incarnations.
+fn with_lineage(answer: Answer) -> Result<Option<CopyInfo>, Rejection> {
+    match answer {
+        Ok((Response::Copies(mut found, _), _)) => Ok(found.pop()),
+        Ok(_) => Err(unexpected()),
+        Err(Rejection::NoLog) => Ok(None),
+        Err(Rejection::Store(problem)) if problem.contains("is too old") => Ok(None),
+        Err(rejection) => Err(rejection),
+    }
+}

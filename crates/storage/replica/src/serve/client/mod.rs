@@ -1,0 +1,17 @@
+//! The client of the store inside the node, which JetStream, HTTP and the leaves share.
+//!
+//! A [`Caller`](super::Caller) sends one request once. A [`StoreClient`] repeats it through an election, ends it at a
+//! deadline, follows pages, and gives each response its type.
+
+mod cursor;
+mod listings;
+mod message;
+mod reads;
+mod requests;
+mod writes;
+
+pub use cursor::{Cursor, Incarnation};
+pub use listings::of_kind;
+pub use message::{Found, StoredMessage};
+pub use requests::StoreClient;
+pub use writes::AppendError;
