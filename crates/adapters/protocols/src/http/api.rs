@@ -63,7 +63,10 @@ impl Api {
         headers: &HeaderMap,
     ) -> Result<Box<Login>, HttpError> {
         let target = Target::of(uri.path_and_query().map_or("", |url| url.as_str()));
-        let login = self.tickets.login(ticket, &target, Instant::now()).filter(|_| method == Method::GET);
+        let login = self
+            .tickets
+            .login(ticket, &target, Instant::now())
+            .filter(|_| matches!(*method, Method::GET | Method::HEAD));
         let text = "the ticket has expired, or is for another URL or node: get a new one with POST /ticket";
         client.log_in(login.ok_or_else(|| HttpError(StatusCode::UNAUTHORIZED, text.to_owned()))?, headers).await
     }

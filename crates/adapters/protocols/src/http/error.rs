@@ -3,6 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
+use sinew_replica::serve::AppendError;
 use sinew_wire::stream::Rejection;
 use sinew_wire::{Limit, Refusal};
 
@@ -36,6 +37,16 @@ impl From<Rejection> for HttpError {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self(status, rejection.to_string())
+    }
+}
+
+impl From<AppendError> for HttpError {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::Refused(rejection) => rejection.into(),
+            AppendError::Replaced => Self(StatusCode::PRECONDITION_FAILED, error.to_string()),
+            AppendError::Unknown => Self(StatusCode::GATEWAY_TIMEOUT, error.to_string()),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! A response that goes on: JSON lines, or server-sent events.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -9,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::json;
+use sinew_replica::serve::Cursor;
 
 use super::asked::Asked;
 use super::error::HttpError;
@@ -71,13 +73,13 @@ impl Events {
     }
 
     /// Sets what a browser sends as `Last-Event-ID`.
-    pub(super) fn position(&mut self, id: u64) {
+    pub(super) fn position(&mut self, id: impl Display) {
         if self.is_sse {
             self.chunk.put_slice(format!("id: {id}\n\n").as_bytes());
         }
     }
 
-    pub(super) fn message(&mut self, id: Option<u64>, message: &impl Serialize) {
+    pub(super) fn message(&mut self, id: Option<Cursor>, message: &impl Serialize) {
         self.put(id.map(|id| format!("id: {id}\n")), message);
         self.left = self.left.saturating_sub(1);
     }

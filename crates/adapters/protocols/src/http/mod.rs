@@ -9,6 +9,7 @@ mod console;
 mod error;
 mod events;
 mod exchange;
+mod linger;
 mod login;
 mod message;
 mod openapi;
@@ -24,8 +25,9 @@ mod topics;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -44,9 +46,10 @@ use self::api::Api;
 use self::client::HttpClient;
 pub use self::console::Console;
 use self::error::{HttpError, ok};
+use self::linger::{Lent, lend};
 use self::origin::{Origins, cors_headers};
 use crate::address::Protocol;
-use crate::connection::{ByteStream, Connection, Remote};
+use crate::connection::{Connection, Remote};
 use crate::context::Context;
 use crate::listener::Accepted;
 use crate::websocket::WebSocketStream;
@@ -81,19 +84,29 @@ impl HttpServer {
         let Ok(Ok(1)) = context.handshake_step(remote.address, accepted.stream.peek(&mut [0])).await else { return };
         let Some((stream, pending)) = accepted.into_stream(context).await else { return };
         let client = Arc::new(HttpClient::new(Arc::clone(context), console, remote, pending));
-        if let Some(Err(error)) = context.abort.run_until_cancelled(self.serve_requests(stream, client)).await {
+
+        let (stream, linger) = lend(stream);
+        let serving = self.serve_requests(stream, Arc::clone(&client), Arc::clone(&linger.has_body));
+        if let Some(Err(error)) = context.abort.run_until_cancelled(serving).await {
             debug!(protocol = "http", remote = %remote.address, %error, "connection failed");
+        }
+
+        // Only a connection that counts against a limit may linger, so that their number has a bound.
+        if client.may_stay() {
+            context.draining.run_until_cancelled(linger.discard_input()).await;
         }
     }
 
     /// Not an `async fn`, in which the compiler cannot prove that hyper's connection is `Send`.
     fn serve_requests(
         self: &Arc<Self>,
-        stream: Box<dyn ByteStream>,
+        stream: Lent,
         client: Arc<HttpClient>,
+        has_body: Arc<AtomicBool>,
     ) -> BoxFuture<'static, hyper::Result<()>> {
         let (server, watched) = (Arc::clone(self), Arc::clone(&client));
         let service = service_fn(move |request: Request<Incoming>| {
+            has_body.store(!request.body().is_end_stream(), Ordering::Relaxed);
             let (server, client) = (Arc::clone(&server), Arc::clone(&client));
             async move { Ok::<_, Infallible>(server.respond(&client, request.map(Body::new)).await) }.boxed()
         });

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::Query;
 use axum::http::Uri;
+use serde_json::Value;
 use sinew_wire::MAX_ID;
 use sinew_wire::stream::Start;
 
@@ -20,11 +21,14 @@ const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1_000;
 
 /// Has no `Debug`, because one may be a ticket.
-pub(super) struct Parameters(Vec<(String, String)>);
+pub(super) struct Parameters {
+    pairs: Vec<(String, String)>,
+    known: Vec<&'static str>,
+}
 
 impl Parameters {
     /// `known` are separated by spaces. In names, `_` may stand for `-`.
-    pub(super) fn parse(uri: &Uri, known: &str) -> Result<Self, HttpError> {
+    pub(super) fn parse(uri: &Uri, known: &'static str) -> Result<Self, HttpError> {
         let Query(mut pairs): Query<Vec<(String, String)>> =
             Query::try_from_uri(uri).map_err(|error| HttpError::bad_request(error.body_text()))?;
         let known: Vec<_> = known.split_whitespace().collect();
@@ -38,11 +42,27 @@ impl Parameters {
                 return Err(HttpError::bad_request(format!("unknown parameter {typed:?}: this path takes {known}")));
             }
         }
-        Ok(Self(pairs))
+        Ok(Self { pairs, known })
+    }
+
+    /// Adds the parameters in a form or a JSON object, unless the URL has them. Returns whether the body held nothing else.
+    pub(super) fn add_from_body(&mut self, body: &[u8]) -> bool {
+        let Some(fields) = fields_of(body.trim_ascii()) else { return false };
+
+        let mut is_understood = true;
+        for (name, value) in fields {
+            let name = name.replace('_', "-");
+            match self.known.iter().find(|known| **known == name && !value.is_empty()) {
+                Some(known) if self.text(known).is_none() => self.pairs.push((name, value)),
+                Some(_) => {}
+                None => is_understood = false,
+            }
+        }
+        is_understood
     }
 
     pub(super) fn all(&self, name: &'static str) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(move |(found, _)| found == name).map(|(_, value)| value.as_str())
+        self.pairs.iter().filter(move |(found, _)| found == name).map(|(_, value)| value.as_str())
     }
 
     /// An empty value counts as absent.
@@ -121,6 +141,24 @@ impl Parameters {
             let with_plus = text.rsplit_once(' ').map(|(time, offset)| format!("{time}+{offset}"));
             parse_start(text).or_else(|error| with_plus.map_or(Err(error), |text| parse_start(&text)))
         })
+    }
+}
+
+/// The media type is not looked at, because curl calls everything a form.
+fn fields_of(body: &[u8]) -> Option<Vec<(String, String)>> {
+    let text = |value| match value {
+        Value::String(text) => text,
+        Value::Null => String::new(),
+        other => other.to_string(),
+    };
+
+    match serde_json::from_slice(body) {
+        Ok(Value::Object(fields)) => Some(fields.into_iter().map(|(name, value)| (name, text(value))).collect()),
+        Ok(Value::Null) => Some(Vec::new()),
+        _ => {
+            let uri = Uri::try_from([b"/?", body].concat()).ok()?;
+            Query::try_from_uri(&uri).ok().map(|Query(fields)| fields)
+        }
     }
 }
 

@@ -136,8 +136,7 @@ pub(super) fn matching(path: &str) -> impl Iterator<Item = &'static Route> {
 
 impl Route {
     pub(super) fn accepts(&self, method: &Method) -> bool {
-        let has_head = matches!(self.action, Action::Last | Action::Store(StoreAction::GetKey));
-        method == self.method || method == Method::HEAD && has_head
+        method == self.method || method == Method::HEAD && self.method == "GET"
     }
 
     /// The decoded names in a path of this route.

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use axum::http::Method;
 use axum::response::Response;
 use bytes::Bytes;
 use serde_json::json;
@@ -26,7 +27,9 @@ pub(super) fn subscribe(mut session: ClientSession, asked: &Asked) -> Result<Res
     let (mut events, parameters, pattern) = (Events::new(asked)?, &asked.parameters, &pattern(&asked.name));
     parameters.refuse(&["follow"], "it needs from")?;
     let every = parameters.get("every", str::parse::<Interval>)?.unwrap_or(Interval::ZERO).duration();
-    let (group, last) = (parameters.text("queue"), parameters.switch("last")?);
+    let last = parameters.switch("last")?;
+    // A response without a body would lose its share of the group's messages.
+    let group = parameters.text("queue").filter(|_| asked.request.method() != Method::HEAD);
     session.subscribe(Subscribe { pattern, group, last, every, ..Subscribe::default() }, Instant::now())?;
     // A browser that has seen an id sends it when it reconnects. Its value does not matter: nothing is replayed.
     events.position(0);

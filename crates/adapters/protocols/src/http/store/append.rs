@@ -3,10 +3,12 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
+use sinew_replica::serve::{AppendError, StoreClient};
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{Append, Appended, DEAD_PREFIX, StreamConfig};
+use sinew_wire::stream::{Append, Appended, DEAD_PREFIX, Rejection, StreamConfig};
 
-use super::log::Log;
+use super::open::open;
+use crate::context::Context;
 use crate::http::asked::Asked;
 use crate::http::error::{HttpError, ok};
 use crate::http::message;
@@ -24,7 +26,9 @@ pub(in crate::http) async fn publish(session: &mut ClientSession, asked: Asked) 
         asked.parameters.refuse(&["retain", "clear", "require-subscribers"], "it does not go with level=durable")?;
     }
     let append = Append { topic: topic.clone(), ttl_ms: asked.parameters.millis("ttl")?, ..Append::default() };
-    let appended = store(&Log::of(session)?, append, None, asked).await.map_err(|HttpError(status, text)| {
+    let store = open(session)?;
+    let context = session.shared_context();
+    let appended = store_body(&store, &context, append, None, asked).await.map_err(|HttpError(status, text)| {
         let advice = match status {
             StatusCode::NOT_FOUND if is_store_topic(&topic) => "use POST /push/QUEUE or PUT /kv/BUCKET/KEY",
             StatusCode::NOT_FOUND => "create one with PUT /streams/NAME",
@@ -41,27 +45,32 @@ pub(in crate::http) async fn publish(session: &mut ClientSession, asked: Asked) 
 }
 
 /// Creates `if_missing` if no stream stores the topic.
-pub(super) async fn store(
-    log: &Log,
+pub(super) async fn store_body(
+    store: &StoreClient,
+    context: &Context,
     append: Append,
     if_missing: Option<StreamConfig>,
     asked: Asked,
 ) -> Result<Appended, HttpError> {
     let Asked { parameters, request, .. } = asked;
-    let (id, limit) = (parameters.id()?, parameters.timeout(&log.context)?);
-    let (headers, payload) = match append.delete {
-        true => Default::default(),
-        false => message::read(request, &parameters, &log.context).await?,
-    };
-    log.context.check_headers(&headers)?;
+    let id = parameters.id()?;
+    let timed = store.within(parameters.timeout(context)?);
+
+    let (headers, payload) = message::read(request, &parameters, context).await?;
+    context.check_headers(&headers)?;
     let entry = Entry { id, headers: &headers, payload: &payload };
-    match (log.append(&append, entry, limit).await, if_missing) {
-        (Err(HttpError(StatusCode::NOT_FOUND, _)), Some(config)) => {
-            log.ensure(config).await?;
-            log.append(&append, entry, limit).await
+
+    match (timed.append(&append, entry, None).await, if_missing) {
+        (Err(error), Some(config)) if lacks_stream(&error) => {
+            store.ensure(&config).await?;
+            Ok(timed.append(&append, entry, None).await?)
         }
-        (appended, _) => appended,
+        (appended, _) => Ok(appended?),
     }
+}
+
+pub(super) const fn lacks_stream(error: &AppendError) -> bool {
+    matches!(error, AppendError::Refused(Rejection::NoLog | Rejection::NoStreamFor(_)))
 }
 
 pub(super) fn receipt(field: &str, name: &str, Appended { first_seq, duplicate, voters, .. }: Appended) -> Value {

@@ -3,28 +3,32 @@
 use std::time::Duration;
 
 use axum::response::Response;
+use sinew_replica::serve::{StoreClient, StoredMessage};
 use sinew_wire::stream::{
-    Append, ConsumerInfo, ConsumerRef, Operation, Pull, QUEUE_CONSUMER, Rejection, Request, Start, StreamConfig,
-    StreamInfo, StreamKind, Verdict, check_name,
+    Append, ConsumerInfo, ConsumerRef, Operation, Pull, QUEUE_CONSUMER, Rejection, Start, StreamConfig, StreamInfo,
+    StreamKind, Verdict, check_name,
 };
+use tracing::info;
 
-use super::append::{receipt, store};
-use super::log::Log;
-use super::stored::Stored;
+use super::append::{receipt, store_body};
+use super::stored;
+use crate::context::Context;
 use crate::http::asked::Asked;
 use crate::http::error::{HttpError, done, ok};
+use crate::http::message::read_body;
 
 /// How long a take waits. The usual proxy waits 30 s or more. Even a job that is ready needs a write to the log.
 const WAIT: Duration = Duration::from_secs(20);
 const MIN_WAIT: Duration = Duration::from_secs(1);
 
-pub(super) async fn push(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+pub(super) async fn push(store: &StoreClient, context: &Context, asked: Asked) -> Result<Response, HttpError> {
     let queue = asked.name.clone();
     check_name(&queue)?;
     // The last token is reserved for priorities.
     let append =
         Append { topic: format!("$queue.{queue}.5"), delay_ms: asked.parameters.millis("delay")?, ..Append::default() };
-    Ok(ok(&receipt("queue", &queue, store(log, append, Some(StreamConfig::queue(&queue)), asked).await?)))
+    let appended = store_body(store, context, append, Some(StreamConfig::queue(&queue)), asked).await?;
+    Ok(ok(&receipt("queue", &queue, appended)))
 }
 
 fn reference(info: StreamInfo, name: &str, known: Option<&ConsumerInfo>) -> ConsumerRef {
@@ -33,15 +37,20 @@ fn reference(info: StreamInfo, name: &str, known: Option<&ConsumerInfo>) -> Cons
     ConsumerRef { stream: info.config.name, stream_id: info.id, name: name.to_owned(), topics }
 }
 
-pub(super) async fn take(log: &Log, Asked { name: stream, parameters, .. }: Asked) -> Result<Response, HttpError> {
+pub(super) async fn take(
+    store: &StoreClient,
+    context: &Context,
+    Asked { name: stream, mut parameters, request, .. }: Asked,
+) -> Result<Response, HttpError> {
+    parameters.add_from_body(&read_body(request.into_body(), context).await?);
     let wait = parameters.get("wait", humantime::parse_duration)?.unwrap_or(WAIT);
     let (ack_wait, start) = (parameters.duration("ack-wait")?, parameters.start()?.unwrap_or(Start::First));
     let max_deliveries = parameters.positive("max-deliveries")?.map(|n| u32::try_from(n).unwrap_or(u32::MAX));
     let (named, name) = (parameters.text("consumer").is_some(), parameters.text("consumer").unwrap_or(QUEUE_CONSUMER));
-    let (info, consumers) = match log.consumers(&stream).await {
+    let (info, consumers) = match store.consumers(&stream).await {
         Err(Rejection::NoLog | Rejection::NoSuchStream(_)) if !named => {
-            log.ensure(StreamConfig::queue(&stream)).await?;
-            log.consumers(&stream).await?
+            store.ensure(&StreamConfig::queue(&stream)).await?;
+            store.consumers(&stream).await?
         }
         found => found?,
     };
@@ -57,41 +66,35 @@ pub(super) async fn take(log: &Log, Asked { name: stream, parameters, .. }: Aske
         ack_wait.is_none_or(|wait| wait == config.ack_wait) && max_deliveries.is_none_or(|n| n == config.max_deliveries)
     });
     if !is_as_asked {
-        log.execute(Operation::Consume {
-            consumer: consumer.clone(),
-            filtered: false,
-            start,
-            ack_wait,
-            max_deliveries,
-        })
-        .await?;
+        let consumer = consumer.clone();
+        store.execute(Operation::Consume { consumer, filtered: false, start, ack_wait, max_deliveries }).await?;
     }
-    let mut worker = Worker { log, consumer, id: rand::random(), is_pulling: true };
-    let Ok(taken) = tokio::time::timeout(wait.min(log.context.limits.max_deadline).max(MIN_WAIT), worker.pull()).await
+    let mut worker = Worker { store, consumer, id: rand::random(), is_pulling: true };
+    let Ok(taken) = tokio::time::timeout(wait.min(context.limits.max_deadline).max(MIN_WAIT), worker.pull()).await
     else {
         return Ok(done());
     };
     worker.is_pulling = !matches!(taken, Ok(_) | Err(Rejection::Denied(_)));
     let (job, ConsumerRef { stream, stream_id, name, .. }) = (taken?, &worker.consumer);
-    let mut shown = job.as_message(None);
+    let mut shown = stored::as_message(&job, None);
     shown["receipt"] = format!("{stream}.{name}.{stream_id}.{}.{}", job.seq, worker.id).into();
     Ok(ok(&shown))
 }
 
 /// If the client leaves or the wait ends, a job that the pull gets all the same goes back to the queue.
 struct Worker<'a> {
-    log: &'a Log,
+    store: &'a StoreClient,
     consumer: ConsumerRef,
     id: u64,
     is_pulling: bool,
 }
 
 impl Worker<'_> {
-    async fn pull(&self) -> Result<Stored, Rejection> {
+    async fn pull(&self) -> Result<StoredMessage, Rejection> {
         let mut pull = Pull { consumer: self.consumer.clone(), worker: self.id, number: 0, max: 1 };
         loop {
             pull.number += 1;
-            if let Some(job) = self.log.read(Request::Pull(pull.clone())).await?.0.pop() {
+            if let Some(job) = self.store.pull(&pull).await?.messages.pop() {
                 return Ok(job);
             }
         }
@@ -101,20 +104,29 @@ impl Worker<'_> {
 impl Drop for Worker<'_> {
     fn drop(&mut self) {
         if self.is_pulling {
-            self.log.caller.release(self.consumer.clone(), self.id);
+            self.store.release(self.consumer.clone(), self.id);
         }
     }
 }
 
 pub(super) async fn acknowledge(
-    log: &Log,
-    Asked { name: receipt, parameters, .. }: Asked,
+    store: &StoreClient,
+    context: &Context,
+    Asked { name: receipt, mut parameters, request, .. }: Asked,
 ) -> Result<Response, HttpError> {
     let parts: Vec<_> = receipt.split('.').collect();
     let numbers: Option<Vec<u64>> = parts.iter().skip(2).map(|part| part.parse().ok()).collect();
     let ([stream, name, ..], Some(&[stream_id, seq, worker])) = (&parts[..], numbers.as_deref()) else {
         return Err(HttpError::bad_request("this is not the receipt of a job"));
     };
+
+    // A body that is not understood may report a failure, and the default would delete the job.
+    let is_understood = parameters.add_from_body(&read_body(request.into_body(), context).await?);
+    if !is_understood && parameters.text("as").is_none() {
+        info!(stream, consumer = name, seq, "refused an acknowledgement whose body names no outcome");
+        return Err(HttpError::bad_request("the body names no outcome: add ?as=done, retry, progress or dead"));
+    }
+
     let delay = parameters.get("delay", humantime::parse_duration)?;
     let retry = Verdict::Retry(delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)));
     let verdicts =
@@ -123,9 +135,9 @@ pub(super) async fn acknowledge(
     if verdict != retry {
         parameters.refuse(&["delay"], "it needs as=retry")?;
     }
-    let (info, consumers) = log.consumers(stream).await?;
+    let (info, consumers) = store.consumers(stream).await?;
     let known = consumers.iter().find(|consumer| consumer.config.name == *name);
     let consumer = ConsumerRef { stream_id, ..reference(info, name, known) };
-    log.execute(Operation::Ack { consumer, worker, verdict, ranges: vec![(seq, seq)] }).await?;
+    store.execute(Operation::Ack { consumer, worker, verdict, ranges: vec![(seq, seq)] }).await?;
     Ok(done())
 }

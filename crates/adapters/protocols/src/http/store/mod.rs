@@ -1,10 +1,11 @@
 //! The paths of streams, buckets and queues.
 
 mod append;
+mod conditions;
 mod dead;
 mod jobs;
 mod keys;
-mod log;
+mod open;
 mod pages;
 mod replay;
 mod stored;
@@ -13,7 +14,7 @@ mod streams;
 use axum::response::Response;
 
 pub(super) use self::append::{is_store_topic, publish};
-use self::log::Log;
+use self::open::open;
 pub(super) use self::replay::{replay, watch};
 use super::asked::Asked;
 use super::error::HttpError;
@@ -25,28 +26,29 @@ pub(super) async fn respond(
     session: &mut ClientSession,
     asked: Asked,
 ) -> Result<Response, HttpError> {
-    let log = &Log::of(session)?;
+    let store = &open(session)?;
+    let context = &session.shared_context();
     match action {
-        StoreAction::ListStreams => streams::list(log, asked).await,
-        StoreAction::GetStream => streams::show(log, asked).await,
-        StoreAction::CreateStream => streams::create(log, asked).await,
-        StoreAction::ChangeStream => streams::change(log, asked).await,
-        StoreAction::RemoveStream => streams::remove(log, asked).await,
-        StoreAction::ListMessages => pages::messages(log, asked).await,
-        StoreAction::ListConsumers => streams::consumers(log, asked).await,
-        StoreAction::RemoveConsumer => streams::remove_consumer(log, asked).await,
-        StoreAction::ListKeys => keys::list(log, asked).await,
-        StoreAction::GetKey => keys::get(log, asked).await,
-        StoreAction::PutKey => keys::write(log, asked, false).await,
-        StoreAction::DeleteKey => keys::write(log, asked, true).await,
-        StoreAction::Push => jobs::push(log, asked).await,
+        StoreAction::ListStreams => streams::list(store, asked).await,
+        StoreAction::GetStream => streams::show(store, asked).await,
+        StoreAction::CreateStream => streams::create(store, asked).await,
+        StoreAction::ChangeStream => streams::change(store, asked).await,
+        StoreAction::RemoveStream => streams::remove(store, asked).await,
+        StoreAction::ListMessages => pages::messages(store, asked).await,
+        StoreAction::ListConsumers => streams::consumers(store, asked).await,
+        StoreAction::RemoveConsumer => streams::remove_consumer(store, asked).await,
+        StoreAction::ListKeys => keys::list(store, asked).await,
+        StoreAction::GetKey => keys::get(store, context, asked).await,
+        StoreAction::PutKey => keys::write(store, context, asked, false).await,
+        StoreAction::DeleteKey => keys::write(store, context, asked, true).await,
+        StoreAction::Push => jobs::push(store, context, asked).await,
         StoreAction::Take => tokio::select! {
-            taken = jobs::take(log, asked) => taken,
+            taken = jobs::take(store, context, asked) => taken,
             reason = session.closed() => Err(reason.into()),
         },
-        StoreAction::Acknowledge => jobs::acknowledge(log, asked).await,
-        StoreAction::ListDeadLetters => dead::list(log, asked).await,
-        StoreAction::Requeue => dead::requeue(log, asked).await,
-        StoreAction::DropDeadLetter => dead::discard(log, asked).await,
+        StoreAction::Acknowledge => jobs::acknowledge(store, context, asked).await,
+        StoreAction::ListDeadLetters => dead::list(store, asked).await,
+        StoreAction::Requeue => dead::requeue(store, asked).await,
+        StoreAction::DropDeadLetter => dead::discard(store, asked).await,
     }
 }

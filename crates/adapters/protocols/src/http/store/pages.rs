@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use axum::response::Response;
 use serde_json::{Value, json};
-use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamInfo};
+use sinew_replica::serve::{Found, StoreClient, StoredMessage};
+use sinew_wire::stream::{Fetch, Rejection, Start, StreamInfo};
 use tokio::time::{Instant, timeout_at};
 
-use super::log::Log;
-use super::stored::Stored;
+use super::stored;
 use crate::http::asked::{Asked, pattern};
 use crate::http::error::{HttpError, ok};
 use crate::http::parameters::Parameters;
@@ -25,15 +25,18 @@ pub(super) const SEARCH_TIME: Duration = Duration::from_millis(500);
 pub(super) struct Shape {
     pub(super) limit: usize,
     preview: Option<usize>,
-    show: fn(&Stored, Option<usize>) -> Value,
+    show: fn(&StoredMessage, Option<usize>) -> Value,
 }
 
 impl Shape {
-    pub(super) fn new(parameters: &Parameters, show: fn(&Stored, Option<usize>) -> Value) -> Result<Self, HttpError> {
+    pub(super) fn new(
+        parameters: &Parameters,
+        show: fn(&StoredMessage, Option<usize>) -> Value,
+    ) -> Result<Self, HttpError> {
         Ok(Self { limit: parameters.limit()?, preview: parameters.preview()?, show })
     }
 
-    fn row(&self, message: &Stored) -> Row {
+    fn row(&self, message: &StoredMessage) -> Row {
         let entry = message.entry();
         let bytes = entry.headers.len() + entry.payload.len().min(self.preview.unwrap_or(usize::MAX));
         Row { seq: message.seq, bytes, shown: (self.show)(message, self.preview) }
@@ -75,30 +78,33 @@ pub(super) fn fetch(info: &StreamInfo, filter: Option<String>, start: Start) -> 
     }
 }
 
-pub(super) async fn messages(log: &Log, Asked { name, parameters, .. }: Asked) -> Result<Response, HttpError> {
-    let (shape, filter) = (Shape::new(&parameters, Stored::as_message)?, parameters.text("match").map(pattern));
+pub(super) async fn messages(
+    store: &StoreClient,
+    Asked { name, parameters, .. }: Asked,
+) -> Result<Response, HttpError> {
+    let (shape, filter) = (Shape::new(&parameters, stored::as_message)?, parameters.text("match").map(pattern));
     let (start, before) = (parameters.start()?, parameters.positive("before")?);
     if start.is_some() {
         parameters.refuse(&["before"], "it does not go with from")?;
     }
-    let fetch = fetch(&log.find(&name).await?, filter, start.unwrap_or(Start::First));
+    let fetch = fetch(&store.find(&name).await?, filter, start.unwrap_or(Start::First));
     let (rows, next) = match start {
-        Some(_) => forwards(log, fetch, shape, |_| true).await?,
-        None => backwards(log, &fetch, before.unwrap_or(u64::MAX), shape).await?,
+        Some(_) => forwards(store, fetch, shape, |_| true).await?,
+        None => backwards(store, &fetch, before.unwrap_or(u64::MAX), shape).await?,
     };
     Ok(ok(&json!({ "messages": shown(rows), "next": next })))
 }
 
 /// The oldest messages from the start of `fetch` on.
 pub(super) async fn forwards(
-    log: &Log,
+    store: &StoreClient,
     mut fetch: Fetch,
     shape: Shape,
-    keep: fn(&Stored) -> bool,
+    keep: fn(&StoredMessage) -> bool,
 ) -> Result<Rows, Rejection> {
     let (mut rows, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + SEARCH_TIME);
     loop {
-        let (messages, page) = log.read(Request::Fetch(fetch.clone())).await?;
+        let Found { messages, page, .. } = store.fetch(&fetch).await?;
         for message in messages.iter().filter(|message| keep(message)) {
             if rows.len() >= shape.limit || bytes >= PAGE_BYTES {
                 return Ok((rows, Some(message.seq)));
@@ -119,7 +125,12 @@ pub(super) async fn forwards(
 
 /// The newest messages before a sequence number, newest first. The log reads only forwards, so this reads stretches
 /// that lie further and further back.
-pub(super) async fn backwards(log: &Log, fetch: &Fetch, before: u64, shape: Shape) -> Result<Rows, Rejection> {
+pub(super) async fn backwards(
+    store: &StoreClient,
+    fetch: &Fetch,
+    before: u64,
+    shape: Shape,
+) -> Result<Rows, Rejection> {
     let (first, deadline) = (fetch.from, Instant::now() + SEARCH_TIME);
     let (mut rows, mut end, mut length) =
         (Vec::new(), before.min(fetch.live_after.saturating_add(1)), shape.limit as u64);
@@ -127,7 +138,7 @@ pub(super) async fn backwards(log: &Log, fetch: &Fetch, before: u64, shape: Shap
     loop {
         let (start, room) = (end.saturating_sub(length).max(first).min(end), shape.limit - rows.len());
         let bytes = PAGE_BYTES.saturating_sub(rows.iter().map(|row: &Row| row.bytes).sum());
-        let reading = stretch(log, Fetch { from: start, ..fetch.clone() }, end, (room, bytes), shape);
+        let reading = stretch(store, Fetch { from: start, ..fetch.clone() }, end, (room, bytes), shape);
         let (found, is_cut) = match std::mem::take(&mut is_first) {
             true => reading.await?,
             false => match timeout_at(deadline, reading).await {
@@ -146,7 +157,7 @@ pub(super) async fn backwards(log: &Log, fetch: &Fetch, before: u64, shape: Shap
 
 /// The last messages before `end` that fit the room, and whether earlier ones did not.
 async fn stretch(
-    log: &Log,
+    store: &StoreClient,
     mut fetch: Fetch,
     end: u64,
     (room, room_bytes): (usize, usize),
@@ -154,7 +165,7 @@ async fn stretch(
 ) -> Result<(VecDeque<Row>, bool), Rejection> {
     let (mut rows, mut bytes, mut is_cut) = (VecDeque::new(), 0, false);
     loop {
-        let (mut messages, page) = log.read(Request::Fetch(fetch.clone())).await?;
+        let Found { mut messages, page, .. } = store.fetch(&fetch).await?;
         messages.retain(|message| message.seq < end);
         is_cut |= messages.len() > room;
         for message in &messages[messages.len().saturating_sub(room)..] {

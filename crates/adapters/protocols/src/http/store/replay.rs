@@ -1,4 +1,4 @@
-//! Follows a stream from a position: `GET /sub` with `from`, and `GET /watch`. An event's id is its sequence number.
+//! Follows a stream from a position: `GET /sub` with `from`, and `GET /watch`. An event's id is its [`Cursor`].
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -7,22 +7,23 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use sinew_connection::End;
-use sinew_wire::stream::{Fetch, List, Page, Rejection, Request, Start, StreamInfo, StreamKind};
+use sinew_replica::serve::{Cursor, Found, Incarnation, StoreClient, StoredMessage, of_kind};
+use sinew_wire::stream::{Fetch, List, Page, Rejection, Start, StreamInfo, StreamKind};
 
-use super::log::{Log, of_kind};
+use super::open::open;
 use super::pages::fetch;
-use super::stored::Stored;
+use super::stored;
 use crate::http::asked::{Asked, pattern};
 use crate::http::error::HttpError;
 use crate::http::events::{Events, Feed, respond};
 use crate::session::ClientSession;
 
-type Read = Result<(Vec<Stored>, Page), Rejection>;
+type Read = Result<Found, Rejection>;
 
 pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
     asked.parameters.refuse(&["queue", "last", "every"], "it does not go with from")?;
-    let (log, filter, start) = (Log::of(&session)?, pattern(&asked.name), asked.parameters.start()?);
-    let (streams, _) = log.list(List { pattern: Some(filter.clone()), ..List::default() }).await?;
+    let (store, filter, start) = (open(&session)?, pattern(&asked.name), asked.parameters.start()?);
+    let (streams, _) = store.list(List { pattern: Some(filter.clone()), ..List::default() }).await?;
     let info = match &streams[..] {
         [] => return Err(Rejection::NoStreamFor(filter).into()),
         [info] => info,
@@ -32,53 +33,60 @@ pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Res
             return Err(HttpError::bad_request(text));
         }
     };
-    let fetch = fetch(info, Some(filter), resumed(&asked, info)?.or(start).unwrap_or(Start::First));
-    follow(session, log, fetch, Stored::as_message, asked).await
+
+    let incarnation = store.incarnation_of(info).await?;
+    let fetch = fetch(info, Some(filter), resumed(&asked, info, incarnation)?.or(start).unwrap_or(Start::First));
+    follow(session, store, fetch, incarnation, stored::as_message, asked).await
 }
 
 pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
-    let (log, start) = (Log::of(&session)?, asked.parameters.start()?);
-    let info = of_kind(log.find(&asked.name).await?, StreamKind::Bucket)?;
-    let (keys, start) = (format!("$kv.{}.{}", asked.name, pattern(&asked.second)), resumed(&asked, &info)?.or(start));
+    let (store, start) = (open(&session)?, asked.parameters.start()?);
+    let info = of_kind(store.find(&asked.name).await?, StreamKind::Bucket)?;
+    let incarnation = store.incarnation_of(&info).await?;
+
+    let (keys, start) =
+        (format!("$kv.{}.{}", asked.name, pattern(&asked.second)), resumed(&asked, &info, incarnation)?.or(start));
     let fetch = Fetch { current_only: start.is_none(), ..fetch(&info, Some(keys), start.unwrap_or(Start::First)) };
-    follow(session, log, fetch, Stored::as_key, asked).await
+    follow(session, store, fetch, incarnation, stored::as_key, asked).await
 }
 
-fn resumed(asked: &Asked, info: &StreamInfo) -> Result<Option<Start>, HttpError> {
+fn resumed(asked: &Asked, info: &StreamInfo, incarnation: Incarnation) -> Result<Option<Start>, HttpError> {
     let Some(id) = asked.request.headers().get("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
-    match id.to_str().ok().and_then(|id| id.parse::<u64>().ok()) {
-        None => Err(HttpError::bad_request("Last-Event-ID must be a sequence number")),
-        Some(seq) if seq <= info.last_seq => Ok(Some(Start::Seq(seq + 1))),
-        Some(seq) => {
-            let (name, end) = (&info.config.name, info.last_seq);
-            Err(HttpError(
-                StatusCode::CONFLICT,
-                format!("{name} ends at {end}, before {seq}: it may have been created anew"),
-            ))
-        }
-    }
+    let cursor = id.to_str().ok().and_then(|id| id.parse::<Cursor>().ok());
+    let cursor = cursor.ok_or_else(|| HttpError::bad_request("Last-Event-ID must be the id of an event"))?;
+
+    let name = &info.config.name;
+    let problem = match cursor.seq_in(incarnation) {
+        Some(seq) if seq <= info.last_seq => return Ok(Some(Start::Seq(seq + 1))),
+        Some(seq) => format!("{name} ends at {}, before {seq}: it may have been created anew", info.last_seq),
+        None => format!("{name} was created anew after the event {cursor}: start again without Last-Event-ID"),
+    };
+    // A browser hides this response from the page.
+    tracing::info!(problem, "refused to resume a replay");
+    Err(HttpError(StatusCode::CONFLICT, problem))
 }
 
 async fn follow(
     session: ClientSession,
-    log: Log,
+    store: StoreClient,
     fetch: Fetch,
-    show: fn(&Stored, Option<usize>) -> Value,
+    incarnation: Incarnation,
+    show: fn(&StoredMessage, Option<usize>) -> Value,
     asked: Asked,
 ) -> Result<Response, HttpError> {
     let follows = asked.parameters.all("follow").next().is_none() || asked.parameters.switch("follow")?;
     let events = Events::new(&asked)?;
     // The first page decides the status.
-    let (messages, page) = log.read(Request::Fetch(fetch.clone())).await?;
+    let Found { messages, page, .. } = store.fetch(&fetch).await?;
     let reading = futures::future::pending().boxed();
-    let mut replay = Replay { session, log, fetch, show, follows, is_caught_up: false, events, reading };
+    let mut replay = Replay { session, store, fetch, incarnation, show, follows, is_caught_up: false, events, reading };
     if replay.events.is_sse() {
         let start = if replay.fetch.since_ms > 0 {
             messages.first().map_or(page.next, |first| first.seq)
         } else {
             replay.fetch.from
         };
-        replay.events.position(start.saturating_sub(1).min(replay.fetch.live_after));
+        replay.events.position(incarnation.at(start.saturating_sub(1).min(replay.fetch.live_after)));
     }
     replay.put(messages, &page);
     Ok(respond(replay))
@@ -86,9 +94,10 @@ async fn follow(
 
 struct Replay {
     session: ClientSession,
-    log: Log,
+    store: StoreClient,
     fetch: Fetch,
-    show: fn(&Stored, Option<usize>) -> Value,
+    incarnation: Incarnation,
+    show: fn(&StoredMessage, Option<usize>) -> Value,
     follows: bool,
     is_caught_up: bool,
     events: Events,
@@ -97,7 +106,7 @@ struct Replay {
 }
 
 impl Replay {
-    fn put(&mut self, messages: Vec<Stored>, page: &Page) {
+    fn put(&mut self, messages: Vec<StoredMessage>, page: &Page) {
         let end = self.fetch.live_after;
         if page.missed > 0 {
             self.events.event(&json!({ "event": "lagged", "missed": page.missed }));
@@ -112,20 +121,21 @@ impl Replay {
             }
             // Nobody misses a key that was deleted before the watch began.
             if !(self.fetch.current_only && message.run.label.deleted && message.seq <= end) {
-                self.events.message(Some(message.seq), &(self.show)(&message, None));
+                self.events.message(Some(self.incarnation.at(message.seq)), &(self.show)(&message, None));
                 position = message.seq;
             }
         }
         // Without it a reconnect would report the same loss again.
         if page.missed > 0 && position < page.next.saturating_sub(1) && self.events.left > 0 {
-            self.events.position(page.next - 1);
+            self.events.position(self.incarnation.at(page.next - 1));
         }
         if page.next > end {
             self.catch_up();
         }
         (self.fetch.from, self.fetch.wait) = (page.next, page.at_end);
-        let (log, request) = (self.log.clone(), Request::Fetch(self.fetch.clone()));
-        self.reading = async move { log.read(request).await }.boxed();
+        let store = self.store.clone();
+        let fetch = self.fetch.clone();
+        self.reading = async move { store.fetch(&fetch).await }.boxed();
     }
 
     fn catch_up(&mut self) {
@@ -150,7 +160,7 @@ impl Feed for Replay {
                 }
                 () = &mut heartbeat => self.events.beat(),
                 read = &mut self.reading => match read {
-                    Ok((messages, page)) => self.put(messages, &page),
+                    Ok(Found { messages, page, .. }) => self.put(messages, &page),
                     Err(rejection) => self.events.close(&rejection.to_string()),
                 },
             }

@@ -6,24 +6,24 @@ use axum::body::HttpBody;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
+use sinew_replica::serve::StoreClient;
 use sinew_wire::stream::{ConsumerInfo, List, Operation, Rejection, StreamConfig, StreamInfo, WhenFull, check_name};
 
-use super::log::Log;
 use crate::http::asked::{Asked, pattern};
 use crate::http::error::{HttpError, done, json_response, ok};
 use crate::http::parameters::{Parameters, parse_duration, parse_positive};
 
-pub(super) async fn list(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+pub(super) async fn list(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     let after = asked.parameters.text("after").unwrap_or_default().to_owned();
-    let (streams, next) = log.list(List { after, ..List::default() }).await?;
+    let (streams, next) = store.list(List { after, ..List::default() }).await?;
     Ok(ok(&json!({ "streams": streams.iter().map(stream).collect::<Value>(), "next": next })))
 }
 
-pub(super) async fn show(log: &Log, asked: Asked) -> Result<Response, HttpError> {
-    Ok(ok(&stream(&log.find(&asked.name).await?)))
+pub(super) async fn show(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
+    Ok(ok(&stream(&store.find(&asked.name).await?)))
 }
 
-pub(super) async fn create(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+pub(super) async fn create(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     let name = &asked.name;
     check_name(name)?;
     let defaults = asked.parameters.get("kind", |kind| match kind {
@@ -34,33 +34,33 @@ pub(super) async fn create(log: &Log, asked: Asked) -> Result<Response, HttpErro
     })?;
     let defaults = defaults.flatten().unwrap_or_else(|| StreamConfig::new(name, [format!("{name}.>")]));
     let (config, replicas) = settings(defaults, &asked)?;
-    log.prepare(name, replicas).await?;
-    let is_new = matches!(log.find(name).await, Err(Rejection::NoSuchStream(_)));
-    log.execute(Operation::Create(config)).await?;
-    Ok(json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &stream(&log.find(name).await?)))
+    store.prepare(name, replicas).await?;
+    let is_new = matches!(store.find(name).await, Err(Rejection::NoSuchStream(_)));
+    store.execute(Operation::Create(config)).await?;
+    Ok(json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &stream(&store.find(name).await?)))
 }
 
-pub(super) async fn change(log: &Log, asked: Asked) -> Result<Response, HttpError> {
+pub(super) async fn change(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     asked.parameters.refuse(&["kind"], "it cannot be changed")?;
     let name = asked.name.clone();
-    let (config, replicas) = settings(log.find(&name).await?.config, &asked)?;
-    log.prepare(&name, replicas).await?;
-    log.execute(Operation::Update(config)).await?;
-    Ok(ok(&stream(&log.find(&name).await?)))
+    let (config, replicas) = settings(store.find(&name).await?.config, &asked)?;
+    store.prepare(&name, replicas).await?;
+    store.execute(Operation::Update(config)).await?;
+    Ok(ok(&stream(&store.find(&name).await?)))
 }
 
-pub(super) async fn remove(log: &Log, asked: Asked) -> Result<Response, HttpError> {
-    log.execute(Operation::Remove(asked.name)).await?;
+pub(super) async fn remove(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
+    store.execute(Operation::Remove(asked.name)).await?;
     Ok(done())
 }
 
-pub(super) async fn consumers(log: &Log, asked: Asked) -> Result<Response, HttpError> {
-    let (_, consumers) = log.consumers(&asked.name).await?;
+pub(super) async fn consumers(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
+    let (_, consumers) = store.consumers(&asked.name).await?;
     Ok(ok(&json!({ "consumers": consumers.iter().map(consumer).collect::<Value>() })))
 }
 
-pub(super) async fn remove_consumer(log: &Log, asked: Asked) -> Result<Response, HttpError> {
-    log.execute(Operation::RemoveConsumer { stream: asked.name, name: asked.second }).await?;
+pub(super) async fn remove_consumer(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
+    store.execute(Operation::RemoveConsumer { stream: asked.name, name: asked.second }).await?;
     Ok(done())
 }
 
