@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::{Denied, Verb};
@@ -14,7 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::api;
 use crate::catalog;
-use crate::deliver::{Binding, Pulls};
+use crate::deliver::{Binding, Pulls, move_reader};
 use crate::format::publish::{Options, check_api_level, is_for_a_stream};
 use crate::format::subject::{ConsumerName, Endpoint, parse_ack};
 use crate::port::{Inbox, Outgoing, Port};
@@ -26,6 +27,9 @@ const MAX_REQUESTS: usize = 256;
 
 /// Further subscriptions under `$JS.API.` are refused.
 const MAX_TRACES: usize = 64;
+
+/// A drain closes a connection at a moment when all is answered. If none comes within this time, its input waits for one.
+const CLOSING_TIME: Duration = Duration::from_millis(250);
 
 /// Whether a message is for JetStream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +56,7 @@ pub struct Connection {
     bindings: HashMap<u32, Binding>,
     /// The subscriptions that get copies of this client's requests.
     traces: Vec<(u32, Pattern)>,
-    is_closing: bool,
+    closing_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -71,7 +75,7 @@ impl Connection {
             active: None,
             bindings: HashMap::new(),
             traces: Vec::new(),
-            is_closing: false,
+            closing_since: None,
         }
     }
 
@@ -102,7 +106,7 @@ impl Connection {
         }
         let Some(row) = stream.as_ref().map(|stream| &stream.row) else { return Claim::No };
         match (message.reply, &row.alias) {
-            (None, _) if self.is_closing => Claim::No,
+            (None, _) if self.closing_since.is_some() => Claim::No,
             (None, None) => Claim::No,
             (Some(_), _) if row.no_ack => Claim::No,
             (_, Some(_)) => Claim::Yes,
@@ -120,10 +124,7 @@ impl Connection {
         let topic = std::str::from_utf8(message.topic)
             .map_err(|_| Refusal::InvalidName("the topic is not UTF-8".to_owned()))?;
         let inbox = message.reply.and_then(Inbox::parse);
-        if self.is_closing && !topic.starts_with("$JS.ACK.") {
-            // Nothing is stored, so the client may try again on its next node.
-            inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
-        } else if let Some(path) = topic.strip_prefix("$JS.API.") {
+        if let Some(path) = topic.strip_prefix("$JS.API.") {
             self.trace(topic, message);
             let (path, payload) = (sinew_nats::subject_of(path).into_owned(), Bytes::copy_from_slice(message.payload));
             match (inbox, check_api_level(Headers::decode(message.headers).unwrap_or_default())) {
@@ -172,7 +173,12 @@ impl Connection {
     fn store(&mut self, topic: &str, message: &Publish<'_>, inbox: Option<Inbox>) -> Result<(), Refusal> {
         let Some(stream) = self.last.2.clone() else { return Ok(()) };
         if inbox.is_none() {
-            self.port.log.permit.check(Verb::Publish, topic).map_err(|Denied(reason)| Refusal::Denied(reason))?;
+            self.port
+                .log
+                .store
+                .permit()
+                .check(Verb::Publish, topic)
+                .map_err(|Denied(reason)| Refusal::Denied(reason))?;
         }
         let options =
             Options::parse(topic, Headers::decode(message.headers).unwrap_or_default(), &stream.row, &stream.alias);
@@ -180,7 +186,7 @@ impl Connection {
         let entry = Entry { id: &[], headers: message.headers, payload: message.payload };
         let options = options.and_then(|options| {
             if options.replaces.is_some() {
-                let permitted = port.log.permit.check(Verb::Manage, &stream.row.name);
+                let permitted = port.log.store.permit().check(Verb::Manage, &stream.row.name);
                 permitted.map_err(|Denied(reason)| Rejection::Denied(reason))?;
             }
             if entry.payload.len() > MAX_PAYLOAD { Err(Breach::MessageBytes.into()) } else { Ok(options) }
@@ -267,6 +273,8 @@ impl Connection {
                 }
             }
         }
+        // A request may have made another one.
+        self.move_readers();
     }
 
     /// The next message for the client.
@@ -279,7 +287,12 @@ impl Connection {
     #[inline]
     pub fn is_full(&self) -> bool {
         self.active.as_ref().is_some_and(|active| {
-            active.writes.is_full() || active.requests.len() >= MAX_REQUESTS || self.port.is_full()
+            let is_overdue = self.closing_since.is_some_and(|since| since.elapsed() > CLOSING_TIME);
+            let is_busy = !active.writes.is_empty() || !active.requests.is_empty();
+            (is_overdue && is_busy)
+                || active.writes.is_full()
+                || active.requests.len() >= MAX_REQUESTS
+                || self.port.is_full()
         })
     }
 
@@ -289,11 +302,25 @@ impl Connection {
             && self.active.as_ref().is_none_or(|active| active.writes.is_empty() && active.requests.is_empty())
     }
 
-    /// From now on it takes no messages from consumers, and from the client only acknowledgements.
+    /// From now on it takes no messages from consumers. It still serves the requests of the client.
     pub fn start_closing(&mut self) {
-        self.is_closing = true;
+        self.closing_since.get_or_insert_with(Instant::now);
         self.bindings.clear();
         self.port.closed.cancel();
+        self.move_readers();
+    }
+
+    /// In a drain, the client's readers must be in the log before it looks for them on another node.
+    fn move_readers(&mut self) {
+        if self.closing_since.is_none() || !self.shared.draining.is_cancelled() {
+            return;
+        }
+
+        for (stream_id, name) in self.port.take_readers() {
+            let Some(reader) = self.shared.consumers.reader(stream_id, &name) else { continue };
+            let (active, port, shared) = self.active();
+            active.requests.spawn(move_reader(Arc::clone(port), Arc::clone(&shared.consumers), reader));
+        }
     }
 
     /// Frees the buffers of an idle connection.

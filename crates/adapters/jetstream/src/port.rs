@@ -101,6 +101,8 @@ pub(crate) struct Port {
     pub(crate) flows: Mutex<HashMap<u64, Weak<Notify>>>,
     /// The consumers whose messages the client has got.
     known: Mutex<HashMap<ConsumerName, Option<Arc<ConsumerRef>>>>,
+    /// The readers that the client has used, by stream id and name, each with the token of its removal.
+    readers: Mutex<HashMap<(u64, String), CancellationToken>>,
     pub(crate) closed: CancellationToken,
 }
 
@@ -118,6 +120,7 @@ impl Port {
             reconfigured,
             flows,
             known,
+            readers: Mutex::default(),
             closed,
         }
     }
@@ -206,6 +209,20 @@ impl Port {
 
     pub(crate) fn shrink(&self) {
         self.outbox.lock().messages.shrink_to_fit();
+    }
+
+    pub(crate) fn note_reader(&self, stream_id: u64, name: &str, removed: &CancellationToken) {
+        let mut readers = self.readers.lock();
+        // So the node's limit on readers bounds this table too.
+        if readers.len() == readers.capacity() {
+            readers.retain(|_, removed| !removed.is_cancelled());
+        }
+        readers.insert((stream_id, name.to_owned()), removed.clone());
+    }
+
+    /// Returns the noted readers that still exist, and forgets all.
+    pub(crate) fn take_readers(&self) -> Vec<(u64, String)> {
+        self.readers.lock().drain().filter(|(_, removed)| !removed.is_cancelled()).map(|(key, _)| key).collect()
     }
 
     pub(crate) fn remember(&self, name: &ConsumerName, consumer: Option<ConsumerRef>) {

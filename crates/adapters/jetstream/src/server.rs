@@ -1,12 +1,13 @@
 //! JetStream on one node.
 
 use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use sinew_access::Permit;
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Readings};
 use sinew_pubsub::{PubSub, SessionQueue};
-use sinew_replica::serve::Streams;
+use sinew_replica::serve::{StoreClient, Streams};
 use sinew_wire::PeerId;
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +17,12 @@ use crate::deliver::{Bindings, Consumers};
 use crate::log::Log;
 use crate::port::Port;
 use crate::shared::Shared;
+
+/// How long a request is repeated, so that clients see no election. By default they wait 5 s.
+const PATIENCE: Duration = Duration::from_millis(4_500);
+
+/// How long a request may take, for the clients that wait longer.
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Serves JetStream for the NATS clients of a node. It does nothing before the first one connects.
 #[derive(Debug)]
@@ -29,11 +36,24 @@ pub struct JetStream {
 }
 
 impl JetStream {
-    /// What waits for clients counts against `budget`.
-    pub fn new(streams: Streams, pubsub: PubSub, budget: Arc<Budget>, metrics: Metrics) -> Self {
+    /// What waits for clients counts against `budget`. `draining` tells of the node's drain.
+    pub fn new(
+        streams: Streams,
+        pubsub: PubSub,
+        budget: Arc<Budget>,
+        metrics: Metrics,
+        draining: CancellationToken,
+    ) -> Self {
         let (consumers, requests, errors): (Arc<Consumers>, _, _) = Default::default();
-        let shared =
-            Shared { pubsub, metrics, bindings: Bindings::new(Arc::clone(&consumers)), consumers, requests, errors };
+        let shared = Shared {
+            pubsub,
+            metrics,
+            bindings: Bindings::new(Arc::clone(&consumers)),
+            consumers,
+            requests,
+            errors,
+            draining,
+        };
         let (catalog, stopped) = Default::default();
         Self { shared: Arc::new(shared), streams, catalog, budget, started: Once::new(), stopped }
     }
@@ -58,7 +78,8 @@ impl JetStream {
 
     /// Serves a client, whose subscriptions feed `queue`. Its messages are stored under the id `peer`.
     pub fn connection(&self, peer: PeerId, permit: Permit, queue: &Arc<SessionQueue>) -> Connection {
-        let log = Log { caller: self.streams.caller(peer, permit.clone()), permit, catalog: Arc::clone(&self.catalog) };
+        let store = StoreClient::new(self.streams.caller(peer, permit), DEADLINE).with_patience(PATIENCE);
+        let log = Log { store, catalog: Arc::clone(&self.catalog) };
         Connection::new(Arc::clone(&self.shared), Port::new(log, queue, Arc::clone(&self.budget)))
     }
 

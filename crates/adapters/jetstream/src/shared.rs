@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sinew_observe::{Counter, Metrics};
 use sinew_pubsub::PubSub;
+use tokio_util::sync::CancellationToken;
 
 use crate::deliver::{Bindings, Consumers};
 
@@ -15,4 +16,6 @@ pub(crate) struct Shared {
     pub(crate) bindings: Bindings,
     pub(crate) requests: Counter,
     pub(crate) errors: Counter,
+    /// Cancelled when the drain of the node starts.
+    pub(crate) draining: CancellationToken,
 }

@@ -101,7 +101,7 @@ impl Tag {
 impl Writes {
     pub(crate) fn new(port: &Port) -> Self {
         Self {
-            writer: Writer::new(port.log.caller.clone()),
+            writer: Writer::new(port.log.store.caller().clone()),
             run: None,
             entries: BytesMut::new(),
             acks: None,

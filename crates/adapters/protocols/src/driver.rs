@@ -225,6 +225,8 @@ impl<C: Codec> Driver<'_, C> {
         if let Some(Ok(())) = abort.run_until_cancelled(self.connection.shutdown()).await {
             // Keep reading: the client may go on publishing until it sees that our side is closed.
             self.read_to_end().await;
+            // Boxed, so that an idle session keeps no room for it.
+            abort.run_until_cancelled(Box::pin(self.session.forward_late_answers())).await;
         }
         End::Closed(Refusal::Draining)
     }
@@ -248,6 +250,7 @@ impl<C: Codec> Driver<'_, C> {
                     return Some(end);
                 }
                 self.connection.output.truncate(answered);
+                Box::pin(self.session.room_for_late_requests()).await;
             }
         };
         timeout(CLOSE_TIMEOUT, reading).await.ok().flatten()

@@ -161,7 +161,7 @@ async fn start_of(call: &Call<'_>, stream: &StreamDetails, config: &ConsumerConf
     if let Some(start) = config.start() {
         return Ok(start);
     }
-    let last = call.log.select(scope_in(stream, config.filter()), Which::Last(stream.last.0)).await?;
+    let last = call.log.store.select(scope_in(stream, config.filter()), Which::Last(stream.last.0)).await?;
     Ok(Start::Seq(last.map_or(stream.last.0 + 1, |message| message.seq)))
 }
 
@@ -178,6 +178,7 @@ async fn add_reader(
     let (push, start) = (config.push(), start_of(call, stream, &config).await?);
     let reader = Reader::open(call.log, stream, config, start).await?;
     let reader = call.shared.consumers.add_reader(reader).ok_or_else(ApiError::too_many_consumers)?;
+    call.port.note_reader(reader.stream_id, &reader.name, &reader.removed);
     let description = describe_reader(call, &reader);
     if let Some(push) = push {
         call.shared.bindings.add_reader(
@@ -223,7 +224,7 @@ async fn define(
     definition: ConsumerDefinition,
 ) -> Result<bool, ApiError> {
     let is_filtered = definition.filtered;
-    match call.log.execute(Operation::DefineConsumer(config.reference(stream), Box::new(definition))).await {
+    match call.log.store.execute(Operation::DefineConsumer(config.reference(stream), Box::new(definition))).await {
         Ok(_) => {}
         Err(Rejection::Conflict(_) | Rejection::NoSuchConsumer(_)) => return Ok(false),
         Err(rejection) if !is_filtered && Breach::of(&rejection) == Some(Breach::SharedTopics) => {
@@ -244,9 +245,10 @@ pub(super) async fn delete(call: &Call<'_>, alias: &str, name: &str) -> Answer {
         }
         Found::Stored(consumer) => {
             let removal = Operation::RemoveConsumer { stream: stream.config.name.clone(), name: name.to_owned() };
-            let may_manage = call.log.permit.may(Verb::Manage, &stream.config.name);
+            let may_manage = call.log.store.permit().may(Verb::Manage, &stream.config.name);
             let is_own = !may_manage && consumer.rules.as_ref().is_some_and(|rules| rules.ephemeral);
             call.log
+                .store
                 .execute(if is_own {
                     Operation::Dismiss(ConsumerConfig::of(&consumer).reference(&stream))
                 } else {
@@ -283,7 +285,7 @@ pub(super) async fn list(call: &Call<'_>, alias: &str, names_only: bool) -> Answ
         true => listing.add(|| consumer.config.name.into()),
         false => listing.add(|| describe(call, alias, stream.id, &ConsumerConfig::of(&consumer), &consumer)),
     };
-    call.log.consumers(&stream.config.name, add).await?;
+    call.log.store.each_consumer(&stream.config.name, add).await?;
     for reader in call.shared.consumers.readers_of(stream.id) {
         listing.add(|| if names_only { reader.name.as_str().into() } else { describe_reader(call, &reader) });
     }

@@ -5,13 +5,13 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
-use sinew_wire::stream::{Breach, Operation, Purge, Rejection, Response, Scope, Start, StreamDetails, Which};
+use sinew_wire::stream::{Breach, Operation, Purge, Rejection, Scope, Start, StreamDetails, Which};
 
 use super::call::{Answer, Call, success};
 use crate::format::error::{ApiError, NO_MESSAGE, NO_STREAM, unsupported};
 use crate::format::message::{Stored, status};
 use crate::format::{json, names, time};
-use crate::log::{Log, scope, scope_in, unexpected};
+use crate::log::{Log, for_nats, scope, scope_in};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -47,16 +47,17 @@ impl GetRequest {
         let subject = if self.last_by_subj.is_empty() { &self.next_by_subj } else { &self.last_by_subj };
         let scope = scope(filter_of(subject).ok_or_else(ApiError::no_message)?);
         let found = match &self.start_time {
-            _ if !self.last_by_subj.is_empty() => call.log.select(scope, Which::Last(u64::MAX)).await,
+            _ if !self.last_by_subj.is_empty() => call.log.store.select(scope, Which::Last(u64::MAX)).await,
             Some(start) => {
                 call.log
+                    .store
                     .next(scope, Start::TimeMs(time::parse(start).ok_or_else(|| ApiError::bad_request("start_time"))?))
                     .await
             }
-            None if subject.is_empty() => call.log.select(scope, Which::Numbers(vec![self.seq])).await,
-            None => call.log.next(scope, Start::Seq(self.seq)).await,
+            None if subject.is_empty() => call.log.store.select(scope, Which::Numbers(vec![self.seq])).await,
+            None => call.log.store.next(scope, Start::Seq(self.seq)).await,
         };
-        found?.ok_or_else(ApiError::no_message)
+        for_nats(found?).next().ok_or_else(ApiError::no_message)
     }
 }
 
@@ -136,11 +137,9 @@ pub(super) async fn delete(call: &Call<'_>, alias: &str) -> Answer {
     }
     let (DeleteRequest { seq, .. }, stream) = (json::parse(call.payload)?, call.log.stream(alias).await?);
     let purge = Purge { scope: scope_in(&stream, Vec::new()), from: seq, through: seq, limit: 1 };
-    match call.log.execute(Operation::Purge(purge)).await? {
-        Response::Purged { messages: 0, .. } if seq > stream.last.0 => {
-            Err(ApiError::new(500, 10_057, "stream store EOF"))
-        }
-        Response::Purged { messages: 0, .. } => Err(ApiError::new(500, 10_057, "no message found")),
+    match call.log.store.purge(Operation::Purge(purge)).await? {
+        (0, _) if seq > stream.last.0 => Err(ApiError::new(500, 10_057, "stream store EOF")),
+        (0, _) => Err(ApiError::new(500, 10_057, "no message found")),
         _ => Ok(success()),
     }
 }
@@ -160,7 +159,7 @@ pub(super) async fn purge(call: &Call<'_>, alias: &str) -> Answer {
     let through = if seq == 0 { stream.last.0 } else { stream.last.0.min(seq - 1) };
     let mut purge = Purge { scope: scope_in(&stream, filter), from: 0, through, limit: u64::MAX };
     if keep > 0 {
-        let (_, counts) = call.log.count(&mut call.log.scan_of(purge.scope.clone(), Start::First)).await?;
+        let (_, counts) = call.log.store.count(&mut call.log.store.scan_of(purge.scope.clone(), Start::First)).await?;
         purge.limit = counts.messages.saturating_sub(keep);
     }
     Ok(json!({ "success": true, "purged": purge_in_steps(call.log, &stream, purge).await? }))
@@ -175,18 +174,11 @@ pub(super) async fn purge_before(log: &Log, alias: &str, pattern: String, seq: u
 
 /// Returns the number of messages that it has removed.
 async fn purge_in_steps(log: &Log, stream: &StreamDetails, mut purge: Purge) -> Result<u64, Rejection> {
-    let has_limit = purge.limit < u64::MAX;
     let is_rollup = purge.is_of_one_topic() && stream.rules.as_ref().is_some_and(|rules| rules.allow_rollup);
     let mut purged = 0;
     while purge.limit > 0 && purge.from < purge.through {
         let operation = if is_rollup { Operation::Clear(purge.clone()) } else { Operation::Purge(purge.clone()) };
-        // A repeated step with a limit would remove too much.
-        let response = if has_limit { log.caller.execute(operation).await? } else { log.execute(operation).await? };
-        let (messages, next) = match response {
-            Response::Purged { messages, next } => (messages, next),
-            Response::Interrupted => return Err(Rejection::Unavailable("the leader has changed".to_owned())),
-            _ => return Err(unexpected()),
-        };
+        let (messages, next) = log.store.purge(operation).await?;
         (purged, purge.limit) = (purged + messages, purge.limit.saturating_sub(messages));
         // A step of one number would count as the deletion of a message.
         purge.from = next.map_or(u64::MAX, |next| next.min(purge.through - 1));

@@ -76,7 +76,7 @@ pub(crate) async fn acknowledge(port: Arc<Port>, acks: Acks) {
         let config = consumer.as_ref().map(ConsumerConfig::of).filter(ConsumerConfig::needs_acks);
         let consumer = config.ok_or_else(|| Rejection::NoSuchConsumer(acks.name.consumer.clone()))?.reference(&stream);
         port.remember(&acks.name, Some(consumer.clone()));
-        port.log.execute(acks.operation(consumer)).await
+        port.log.store.execute(acks.operation(consumer)).await
     };
     let result = stored.await;
     for inbox in &acks.inboxes {

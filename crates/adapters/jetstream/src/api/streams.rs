@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use sinew_wire::stream::{Breach, Operation, Rejection, Request, Response, StreamDetails, TopicQuery};
+use sinew_wire::stream::{Breach, Operation, Rejection, StreamDetails, TopicInfo};
 
 use super::call::{ATTEMPTS, Answer, Call, ListRequest, Listing, success};
 use crate::format::error::ApiError;
 use crate::format::stream::{Storage, StreamConfig};
 use crate::format::{json, names, time};
-use crate::log::{scope_in, unexpected};
+use crate::log::scope_in;
 
 /// The subjects in one response.
 const MAX_SUBJECTS: usize = 100_000;
@@ -112,8 +112,8 @@ async fn define(call: &Call<'_>, config: &StreamConfig, name: &str, exists: bool
         even @ (2 | 4) => even - 1,
         odd => odd,
     };
-    call.log.ask(&Request::Prepare { stream: name.to_owned(), replicas, without: Vec::new() }).await?;
-    match call.log.execute(Operation::Define(Box::new(config.definition(name, exists)))).await {
+    call.log.store.prepare(name, replicas).await?;
+    match call.log.store.execute(Operation::Define(Box::new(config.definition(name, exists)))).await {
         Ok(_) => {}
         Err(Rejection::Conflict(text)) if text.contains(" overlaps ") => {
             return Err(ApiError::invalid(10_065, "subjects overlap with an existing stream"));
@@ -127,7 +127,7 @@ async fn define(call: &Call<'_>, config: &StreamConfig, name: &str, exists: bool
 
 pub(super) async fn delete(call: &Call<'_>, alias: &str) -> Answer {
     let stream = call.log.stream(alias).await?;
-    match call.log.execute(Operation::Remove(stream.config.name)).await {
+    match call.log.store.execute(Operation::Remove(stream.config.name)).await {
         Ok(_) | Err(Rejection::NoSuchStream(_)) => call.shared.consumers.remove_readers(stream.id),
         Err(rejection) => return Err(rejection.into()),
     }
@@ -166,25 +166,17 @@ async fn count_subjects(
     let (mut subjects, mut total, mut last) = (Map::new(), 0, String::new());
     let Ok(pattern) = names::pattern(filter) else { return Ok((subjects, 0)) };
     let scope = scope_in(stream, if filter == ">" { Vec::new() } else { vec![pattern.to_string()] });
-    let mut query = TopicQuery { after: None, through: stream.last.0, counted: true };
-    loop {
-        let (Response::Topics(rows, next), _) = call.log.ask(&Request::Topics(scope.clone(), query.clone())).await?
-        else {
-            return Err(unexpected().into());
-        };
-        for row in rows {
-            total += usize::from(row.topic != last);
-            if total > offset && total - offset <= MAX_SUBJECTS {
-                let count = subjects.entry(names::subject(&row.topic)).or_insert_with(|| 0.into());
-                *count = (count.as_u64().unwrap_or(0) + row.messages).into();
-            }
-            last = row.topic;
+    let count = |row: TopicInfo| {
+        total += usize::from(row.topic != last);
+        if total > offset && total - offset <= MAX_SUBJECTS {
+            let count = subjects.entry(names::subject(&row.topic)).or_insert_with(|| 0.into());
+            *count = (count.as_u64().unwrap_or(0) + row.messages).into();
         }
-        query.after = next;
-        if query.after.is_none() {
-            return Ok((subjects, total));
-        }
-    }
+        last = row.topic;
+    };
+
+    call.log.store.each_topic(&scope, stream.last.0, count).await?;
+    Ok((subjects, total))
 }
 
 fn describe(call: &Call<'_>, stream: &StreamDetails) -> Value {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
 use super::reader::Reader;
@@ -15,13 +16,23 @@ const MAX_READERS: usize = 100_000;
 /// A changed idle time takes effect within this time.
 const RECHECK: Duration = Duration::from_secs(60);
 
+/// Readers that move into the log at once. Further ones wait their turn.
+const MAX_MOVES: usize = 64;
+
 /// A stream's id and a consumer's name.
 type Key = (u64, String);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Consumers {
     readers: Mutex<BTreeMap<Key, Arc<Reader>>>,
     waiting: Mutex<HashMap<Key, usize>>,
+    pub(super) moves: Semaphore,
+}
+
+impl Default for Consumers {
+    fn default() -> Self {
+        Self { readers: Mutex::default(), waiting: Mutex::default(), moves: Semaphore::new(MAX_MOVES) }
+    }
 }
 
 impl Consumers {

@@ -5,6 +5,7 @@
 
 mod bindings;
 mod consumers;
+mod moving;
 mod pull;
 mod push;
 mod reader;
@@ -13,5 +14,6 @@ mod worker;
 
 pub(crate) use bindings::{Binding, Bindings};
 pub(crate) use consumers::Consumers;
+pub(crate) use moving::move_reader;
 pub(crate) use pull::Pulls;
 pub(crate) use reader::Reader;

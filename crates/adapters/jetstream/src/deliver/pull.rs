@@ -26,6 +26,9 @@ const MAX_CONSUMERS: usize = 4_096;
 /// The most waiting requests of a connection for one consumer, whatever its `max_waiting`.
 const MAX_WAITING: usize = 4_096;
 
+/// Makes the client pull again, on its next node.
+const SHUTDOWN: &str = "409 Server Shutdown";
+
 const TOO_MANY: &str = "409 Exceeded MaxWaiting";
 
 /// A task without requests ends after this time.
@@ -56,6 +59,9 @@ impl Pulls {
         payload: &[u8],
         inbox: Inbox,
     ) {
+        if port.closed.is_cancelled() {
+            return port.reply_status(&inbox, SHUTDOWN);
+        }
         let request = match PullRequest::parse(payload) {
             Ok(request) => request,
             Err(status) => return port.reply_status(&inbox, &status),
@@ -293,7 +299,7 @@ impl Puller<'_> {
     /// In a drain, this makes the client pull again on its next node.
     fn say_goodbye(&mut self) {
         self.queue.retain(|(inbox, _)| {
-            self.port.reply_status(inbox, "409 Server Shutdown");
+            self.port.reply_status(inbox, SHUTDOWN);
             false
         });
     }

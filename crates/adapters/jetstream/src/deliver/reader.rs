@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_replica::serve::Found;
 use sinew_wire::stream::{Mark, Rejection, Scan, Scope, Start, StreamDetails};
 use tokio_util::sync::CancellationToken;
 
 use crate::format::consumer::ConsumerConfig;
 use crate::format::message::Stored;
 use crate::format::{names, time};
-use crate::log::{Log, PAUSE, scope_in};
+use crate::log::{Log, PAUSE, for_nats, scope_in};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
@@ -26,6 +27,8 @@ struct State {
     scope: Scope,
     position: Position,
     used: Instant,
+    /// It is moving into the log, and hands over nothing more.
+    is_frozen: bool,
 }
 
 #[derive(Debug)]
@@ -59,9 +62,11 @@ impl Reader {
         start: Start,
     ) -> Result<Self, Rejection> {
         let (scope, last_per_topic) = (scope_in(stream, config.filter()), start == Start::Last);
-        let mut scan =
-            Scan { last_per_topic, ..log.scan_of(scope.clone(), if last_per_topic { Start::First } else { start }) };
-        let (next, counts) = log.count(&mut scan).await?;
+        let mut scan = Scan {
+            last_per_topic,
+            ..log.store.scan_of(scope.clone(), if last_per_topic { Start::First } else { start })
+        };
+        let (next, counts) = log.store.count(&mut scan).await?;
         let delivered = Mark { delivery: 0, seq: next.saturating_sub(1) };
         let position = Position { next, pending: counts.messages, counted_through: counts.through, delivered };
         Ok(Self {
@@ -72,7 +77,7 @@ impl Reader {
             created_ms: time::now_ms(),
             started_at: counts.last_seq,
             last_per_topic,
-            state: Mutex::new(State { config, scope, position, used: Instant::now() }),
+            state: Mutex::new(State { config, scope, position, used: Instant::now(), is_frozen: false }),
             removed: CancellationToken::new(),
         })
     }
@@ -95,6 +100,17 @@ impl Reader {
         (state.scope, state.config) = (scope_in(stream, config.filter()), config);
     }
 
+    /// Ends its deliveries, and returns the number of the next message. Only the first call does.
+    pub(crate) fn freeze(&self) -> Option<u64> {
+        let mut state = self.state.lock();
+        let was_frozen = std::mem::replace(&mut state.is_frozen, true);
+        (!was_frozen).then_some(state.position.next)
+    }
+
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.state.lock().is_frozen
+    }
+
     pub(crate) fn touch(&self) {
         self.state.lock().used = Instant::now();
     }
@@ -107,19 +123,19 @@ impl Reader {
 
     fn scan(&self, log: &Log) -> (Scan, Position) {
         let State { scope, position, .. } = &*self.state.lock();
-        let scan = log.scan_of(scope.clone(), Start::Seq(position.next));
+        let scan = log.store.scan_of(scope.clone(), Start::Seq(position.next));
         (Scan { started_at: Some(self.started_at), last_per_topic: self.last_per_topic, ..scan }, *position)
     }
 
     /// Fails unless the client may read its topics.
     pub(crate) async fn check_permission(&self, log: &Log) -> Result<(), Rejection> {
-        log.scan(&Scan { from: Start::New, ..self.scan(log).0 }).await.map(drop)
+        log.store.scan(&Scan { from: Start::New, ..self.scan(log).0 }).await.map(drop)
     }
 
     /// Makes the pending count exact.
     pub(crate) async fn recount(&self, log: &Log) -> Result<(), Rejection> {
         let (mut scan, before) = self.scan(log);
-        let (_, counts) = log.count(&mut scan).await?;
+        let (_, counts) = log.store.count(&mut scan).await?;
         let position = &mut self.state.lock().position;
         if *position == before {
             (position.pending, position.counted_through) = (counts.messages, counts.through);
@@ -134,7 +150,7 @@ impl Reader {
             (Scan { max, wait_ms: wait.as_millis() as u32, ..scan }, before, Vec::new());
         loop {
             scan.count_from = Some(after.counted_through + 1);
-            let (found, page, counts) = log.scan(&scan).await?;
+            let Found { messages: found, page, counts } = log.store.scan(&scan).await?;
             if page.next == 0 && messages.is_empty() {
                 return Ok(Read { messages, before, after });
             } else if page.next == 0 {
@@ -143,7 +159,7 @@ impl Reader {
             }
             after.pending = (after.pending + counts.messages).saturating_sub(found.len() as u64);
             (after.next, after.counted_through) = (page.next, counts.through.max(page.next - 1));
-            messages.extend(found);
+            messages.extend(for_nats(found));
             if page.at_end || (counts.has_more && !messages.is_empty()) {
                 after.pending = if page.at_end { 0 } else { after.pending.max(1) };
                 return Ok(Read { messages, before, after });
@@ -162,8 +178,8 @@ impl Reader {
         Read { messages, before, mut after }: Read,
         mut offer: impl FnMut(&Stored, u64, u64) -> bool,
     ) {
-        let position = &mut self.state.lock().position;
-        if (position.next, position.delivered) != (before.next, before.delivered) {
+        let State { position, is_frozen, .. } = &mut *self.state.lock();
+        if *is_frozen || (position.next, position.delivered) != (before.next, before.delivered) {
             return;
         }
         for (at, message) in messages.iter().enumerate() {

@@ -78,6 +78,7 @@ impl Source {
         name: &ConsumerName,
     ) -> Result<(Self, About), Rejection> {
         let reading = |reader: Arc<Reader>| {
+            port.note_reader(reader.stream_id, &reader.name, &reader.removed);
             let (config, last) = (reader.config(), reader.position().delivered);
             (Kind::Reader(Arc::clone(&reader)), reader.stream_id, reader.has_rules, config, last)
         };
@@ -141,8 +142,12 @@ impl Source {
         };
         tokio::select! {
             biased;
-            () = reader.removed.cancelled() => Err(Rejection::NoSuchConsumer(reader.name.clone())),
-            read = reader.read(log, max, wait) => match read {
+            () = reader.removed.cancelled() => match reader.is_frozen() {
+                // After a conflict the consumer is looked up again.
+                true => Err(Rejection::Conflict("the consumer has moved into the log".to_owned())),
+                false => Err(Rejection::NoSuchConsumer(reader.name.clone())),
+            },
+            read = reader.read(log, max, wait), if !reader.is_frozen() => match read {
                 Err(Rejection::Unavailable(_)) => Ok(Taken::Nothing),
                 read => read.map(Taken::Read),
             },
@@ -214,8 +219,8 @@ impl About {
                     verdict: Verdict::Progress,
                     ranges: Vec::new(),
                 };
-                let caller = log.caller.clone();
-                tokio::spawn(async move { caller.execute(nothing).await });
+                let store = log.store.clone().with_patience(Duration::ZERO);
+                tokio::spawn(async move { store.execute(nothing).await });
             }
         }
     }

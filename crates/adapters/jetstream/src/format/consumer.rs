@@ -308,6 +308,14 @@ impl ConsumerConfig {
         limit(self.inactive_threshold).map(Duration::from_nanos)
     }
 
+    /// The settings with which it outlasts an absence of its client.
+    pub(crate) fn awaiting_client(self, absence: Duration) -> Self {
+        // The client of an ordered consumer replaces it, so it should not stay for the usual minutes.
+        let is_ordered = self.flow_control && self.max_deliver == 1;
+        let own = if is_ordered { 0 } else { self.inactive_threshold };
+        Self { inactive_threshold: own.max(time::nanos(absence)), ..self }
+    }
+
     fn start_time(&self) -> Option<u64> {
         time::parse(self.opt_start_time.as_ref()?)
     }

@@ -3,6 +3,7 @@
 mod copies;
 mod deliver;
 mod jetstream;
+mod late_answers;
 mod login;
 mod overlap;
 mod pace;

@@ -1,0 +1,77 @@
+"""JetStream clients whose node drains."""
+
+import asyncio
+import json
+from typing import Any
+
+import pytest
+from nats.js import api
+
+from jetstream_support import HOUR, Connect, Mesh, becomes, cli, fill, numbers, stored, take
+from nodes import PATIENCE, Nodes
+
+
+@pytest.fixture
+async def replicas(nodes: Nodes, jetstream: Connect) -> Mesh:
+    """Three nodes that all vote, with the stream `s`."""
+    mesh: Mesh = nodes.mesh(3)
+    await fill(await jetstream(mesh[0]), "s", num_replicas=3)
+
+    async def followers() -> int:
+        return json.dumps(await cli(mesh[0], "store")).count('"follower"')
+
+    await becomes(followers, 2)
+    return mesh
+
+
+async def test_readers_go_on_without_a_gap_or_a_repeat(replicas: Mesh, jetstream: Connect) -> None:
+    writer = await jetstream(replicas[1])
+    bucket = await writer.create_key_value(bucket="b")
+    await bucket.put("key", b"before")
+
+    js = await jetstream(replicas[0], allow_reconnect=True, reconnect_time_wait=0.1)
+    watch = await (await js.key_value("b")).watchall()
+    assert (await watch.updates(PATIENCE)).value == b"before"
+    # Without heartbeats, the client would never notice a consumer that is gone.
+    ordered = await js.subscribe("s.>", ordered_consumer=True, idle_heartbeat=HOUR)
+    plain = await js.subscribe("s.>", config=api.ConsumerConfig(ack_policy=api.AckPolicy.NONE))
+    await js.add_consumer("s", name="pulled", ack_policy=api.AckPolicy.NONE, inactive_threshold=HOUR)
+    pull = await js.pull_subscribe_bind("pulled", "s")
+    await writer.publish("s.a")
+    assert numbers(await take(pull, 1)) == [1]
+
+    stopping = asyncio.create_task(asyncio.to_thread(replicas[0].stop))
+    while not stopping.done():
+        await writer.publish("s.a")
+    await stopping
+    expected = list(range(1, (await writer.publish("s.a")).seq + 1))
+    await bucket.put("key", b"after")
+
+    for subscription in ordered, plain:
+        assert numbers([await subscription.next_msg(PATIENCE) for _ in expected]) == expected
+    assert numbers(await take(pull, len(expected) - 1)) == expected[1:]
+    assert (await watch.updates(PATIENCE) or await watch.updates(PATIENCE)).value == b"after"
+
+
+async def test_a_publish_that_crosses_the_goodbye_is_answered_on_the_next_node(replicas: Mesh, connect: Connect) -> None:
+    publish = b"PUB s.a _INBOX.mine 0\r\n\r\n"
+    reader, writer = await asyncio.open_connection("127.0.0.1", replicas[0].port("nats"))
+    writer.write(b'CONNECT {"headers":true,"no_responders":true,"verbose":false}\r\nSUB _INBOX.mine 1\r\n' + publish)
+    await reader.readuntil(b'"seq":1')
+    client: Any = await connect(replicas[1])
+
+    stopping = asyncio.create_task(asyncio.to_thread(replicas[0].stop))
+    reading = asyncio.create_task(reader.read())
+    sent = 0
+    while not reading.done():
+        await asyncio.sleep(0.001)
+        writer.write(publish)
+        sent += 1
+    writer.close()
+    assert b"NATS/1.0 503" not in reading.result()
+
+    inbox = await client.subscribe("_INBOX.mine")
+    for answered in range(reading.result().count(b'"seq"'), sent):
+        assert json.loads((await inbox.next_msg(PATIENCE)).data)["seq"] == answered + 2
+    await stopping
+    assert await stored(client.jetstream(timeout=PATIENCE), "s") == sent + 1
