@@ -88,7 +88,7 @@ pub use sightings::LastMessage;
 pub use stored::capture::Acknowledge;
 pub use stored::intake::{Intake, Unstored, is_too_large};
 pub use stored::losses::{Loss, Losses};
-pub use stored::topics::StoredTopics;
+pub use stored::topics::{Leader, StoredTopics};
 pub use stored::wait::Patience;
 pub use subscribe::SubscribeError;
 pub use subscriber::Lagging;

@@ -13,17 +13,29 @@ use crate::route::{Interested, Matched, Stored};
 pub struct StoredTopics {
     /// The value says whether publishers wait.
     patterns: PatternTrie<bool>,
-    older_leader: Option<PeerId>,
+    leader: Leader,
+}
+
+/// The log's leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Leader {
+    /// This node has not reached one, and so may not know the newest streams.
+    #[default]
+    Unknown,
+    /// It marks its captures.
+    Current,
+    /// It is of a release before 0.1.3.
+    Older(PeerId),
 }
 
 impl StoredTopics {
-    /// `older_leader` is the log's leader, if it is of a release before 0.1.3.
-    pub fn new(patterns: impl IntoIterator<Item = (Pattern, Acknowledge)>, older_leader: Option<PeerId>) -> Self {
+    /// The patterns may overlap, if some are of streams that were removed.
+    pub fn new(patterns: impl IntoIterator<Item = (Pattern, Acknowledge)>, leader: Leader) -> Self {
         let mut trie = PatternTrie::new();
         for (pattern, acknowledge) in patterns {
             trie.insert(&pattern, acknowledge == Acknowledge::WhenStored);
         }
-        Self { patterns: trie, older_leader }
+        Self { patterns: trie, leader }
     }
 
     /// Replaces the captures among a topic's subscribers with [`Matched::stored`].
@@ -39,14 +51,16 @@ impl StoredTopics {
         let mut acknowledge = capture.as_ref().and_then(|capture| capture.client.capture.get().copied());
         for (marked, mark) in marks.iter().filter_map(|marked| Some((marked, marked.mark?))) {
             leave_out_capture(marked, mark, &mut matched.remote);
-            acknowledge = acknowledge.max(Some(mark.acknowledge).filter(|_| !marked.remote.is_away()));
+            if self.leader == Leader::Unknown || !marked.remote.is_away() {
+                acknowledge = acknowledge.max(Some(mark.acknowledge));
+            }
         }
         self.patterns.for_each_match(topic.as_str(), |waits| {
             acknowledge = acknowledge.max(Some(if waits { Acknowledge::WhenStored } else { Acknowledge::AtOnce }));
         });
 
         let is_older_capture = |other: &Interested| {
-            Some(other.remote.node()) == self.older_leader && other.interest.blocking > 0 && !other.remote.is_away()
+            self.leader == Leader::Older(other.remote.node()) && other.interest.blocking > 0 && !other.remote.is_away()
         };
         matched.stored = acknowledge.map(|acknowledge| Stored {
             acknowledge,

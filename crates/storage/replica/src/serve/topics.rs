@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sinew_pubsub::{PubSub, StoredTopics};
+use sinew_pubsub::{Leader, PubSub, StoredTopics};
 use sinew_topic::Pattern;
 use sinew_wire::stream::{self, DEAD_LETTERS, List, Request, Response, StreamConfig};
 use sinew_wire::{Features, PeerId};
@@ -183,8 +183,12 @@ impl TopicTracker {
         }
 
         let parse = |(pattern, no_ack): (&String, &bool)| Some((Pattern::parse(pattern).ok()?, acknowledge(*no_ack)));
-        let older_leader = leader.filter(|leader| self.local.log.lacks(*leader, Features::PLAIN_WRITES));
-        self.pubsub.set_stored_topics(StoredTopics::new(known.patterns.iter().filter_map(parse), older_leader));
+        let leader = match leader {
+            Some(node) if self.local.log.lacks(node, Features::PLAIN_WRITES) => Leader::Older(node),
+            Some(_) => Leader::Current,
+            None => Leader::Unknown,
+        };
+        self.pubsub.set_stored_topics(StoredTopics::new(known.patterns.iter().filter_map(parse), leader));
 
         self.local.metrics.patterns.store(known.patterns.len() as u64, Ordering::Relaxed);
         self.known.send_replace(known);
