@@ -46,7 +46,7 @@ pub(crate) enum StoreCommand {
         /// The node that gets it
         new: String,
     },
-    /// Switch the log to the newest format once all replicas run this release; release 0.1.1 cannot use it then
+    /// Switch the log to the newest format once all replicas run this release; 0.1.2 and older cannot use it then
     Upgrade,
     /// Copy the replica on this host, whether or not its node is running
     Backup {
