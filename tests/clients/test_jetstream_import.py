@@ -68,6 +68,35 @@ async def test_an_application_goes_on_after_its_server_is_imported(old, nodes, j
     assert done.returncode == 1 and b"not imported now: orders" in done.stderr, done
 
 
+async def test_a_consumer_without_a_durable_name_keeps_its_jobs(old, nodes, jetstream) -> None:
+    url, before = old
+    node = nodes.node()
+    await before.add_stream(name="jobs", subjects=["jobs.>"], retention=api.RetentionPolicy.INTEREST)
+    await before.add_consumer("jobs", name="mailer", inactive_threshold=3600)
+    for _ in range(3):
+        await before.publish("jobs.mail", b"x")
+    await fill(before, "orders", "a")
+    await before.add_consumer("orders", name="watch", ack_policy=api.AckPolicy.NONE, inactive_threshold=300)
+
+    rows = await cli(node, "stream", "import", url, "--finish")
+    assert [(row["messages"], row["consumers"]) for row in rows] == [(3, 1), (1, 0)]
+    js = await jetstream(node)
+    assert numbers(await take(await js.pull_subscribe_bind("mailer", "jobs"), 3)) == [1, 2, 3]
+
+
+async def test_an_import_that_succeeds_has_kept_every_message(old, nodes, jetstream) -> None:
+    url, before = old
+    node = nodes.node()
+    # Sinew stores an id beside its header, so these messages are larger there.
+    await before.add_stream(name="tight", subjects=["t"], max_bytes=4000)
+    for number in range(50):
+        await before.publish("t", b"", headers={"Nats-Msg-Id": f"{number:060}"})
+
+    done = await asyncio.to_thread(node.sinew, "stream", "import", url, "--finish", check=False)
+    is_whole = await stored(await jetstream(node), "tight") == await stored(before, "tight")
+    assert (done.returncode == 0) == is_whole, done
+
+
 async def test_a_dry_run_names_what_is_refused_and_a_wrong_login_is_denied(old, nodes):
     url, before = old
     node = nodes.node()

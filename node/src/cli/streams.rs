@@ -74,7 +74,7 @@ pub(crate) enum StreamCommand {
     Topics(Matching),
     /// Remove messages: all, unless flags spare some. Consumers and settings stay
     Purge(StreamPurge),
-    /// Copy streams, buckets, objects and durable consumers from a running JetStream server
+    /// Copy streams, buckets, objects and consumers from a running JetStream server
     Import(StreamImport),
 }
 

@@ -1,4 +1,4 @@
-//! `sinew stream import`: copies the streams, buckets, objects and durable consumers of a running JetStream server.
+//! `sinew stream import`: copies the streams, buckets, objects and consumers of a running JetStream server.
 
 mod connection;
 mod plan;
@@ -82,10 +82,8 @@ fn show(Plan { name, messages, bytes, consumers, refused, .. }: &Plan, output: O
         human::bytes(*bytes as f64),
         refused.iter().map(|problem| format!("\n  refused: {problem}")).collect::<String>(),
     );
-    Ok(output.result(
-        &json,
-        format_args!("{name}: {messages} messages, {size}, {} durable consumers{problems}", consumers.len()),
-    )?)
+    Ok(output
+        .result(&json, format_args!("{name}: {messages} messages, {size}, {} consumers{problems}", consumers.len()))?)
 }
 
 /// Returns `false` if a stream of this name is in the way.
@@ -121,6 +119,8 @@ async fn import(client: &Client, source: &mut Connection, name: &str, finish: bo
         "it is still being written; stop the applications, and repeat the command"
     );
     target.finish(&consumers, last_seq).await?;
+    target.check_kept(source, messages).await?;
+
     let json = json!({ "event": "imported", "name": name, "copied": copied, "messages": messages, "consumers": consumers.len() });
     output.result(
         &json,

@@ -1,5 +1,7 @@
 //! What a stream of the source becomes.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use serde_json::{Value, json};
 use sinew_jetstream::format::consumer::ConsumerConfig;
@@ -9,6 +11,9 @@ use sinew_wire::stream::Start;
 
 use super::connection::Connection;
 
+/// The clients of NATS let the consumer of a watch stay unused for at most this long.
+const READER_IDLE: Duration = Duration::from_secs(300);
+
 pub(super) struct Plan {
     pub(super) name: String,
     pub(super) messages: u64,
@@ -16,7 +21,7 @@ pub(super) struct Plan {
     pub(super) last_seq: u64,
     /// `None` if it is refused.
     pub(super) config: Option<StreamConfig>,
-    /// The durable ones, each with its first unacknowledged message.
+    /// Each with its first unacknowledged message.
     pub(super) consumers: Vec<(ConsumerConfig, Start)>,
     /// The settings that Sinew lacks.
     pub(super) refused: Vec<String>,
@@ -26,20 +31,30 @@ fn settings(info: &mut Value) -> serde_json::Map<String, Value> {
     serde_json::from_value(info["config"].take()).unwrap_or_default()
 }
 
+/// Whether a consumer only serves a watch or an ordered read. Its client knows the position, and creates another.
+fn is_temporary_reader(config: &Value) -> bool {
+    let is_durable = config["durable_name"].as_str().is_some_and(|name| !name.is_empty());
+    let idle = Duration::from_nanos(config["inactive_threshold"].as_u64().unwrap_or(0));
+    !is_durable && config["ack_policy"] == "none" && idle <= READER_IDLE
+}
+
 impl Plan {
     pub(super) async fn read(source: &mut Connection, name: &str) -> Result<Self> {
         let mut info = source.api(&format!("STREAM.INFO.{name}"), json!({})).await?;
         let [messages, bytes, last_seq] =
             ["messages", "bytes", "last_seq"].map(|field| info["state"][field].as_u64().unwrap_or(0));
+        let consumers_keep_messages = info["config"]["retention"] != "limits";
         let (mut consumers, mut refused) = (Vec::new(), Vec::new());
         let config = StreamConfig::parse(settings(&mut info)).map_err(|error| refused.push(error.to_string())).ok();
         for mut info in source.list(&format!("CONSUMER.LIST.{name}"), "consumers").await? {
-            let (Some(stream), Some(durable)) = (&config, info["config"]["durable_name"].as_str().map(str::to_owned))
-            else {
+            let Some(stream) = &config else { break };
+            if !consumers_keep_messages && is_temporary_reader(&info["config"]) {
                 continue;
-            };
+            }
+
+            let consumer_name = info["name"].as_str().unwrap_or_default().to_owned();
             let named = ConsumerConfig::parse(settings(&mut info)).map(|mut consumer| {
-                consumer.name.clone_from(&durable);
+                consumer.name.clone_from(&consumer_name);
                 consumer
             });
             let (floor, created) =
@@ -48,7 +63,7 @@ impl Plan {
                 Ok(consumer) => {
                     consumers.push((consumer.clone(), consumer.resumed(floor.unwrap_or(0), created.unwrap_or(0))))
                 }
-                Err(error) => refused.push(format!("consumer {durable}: {error}")),
+                Err(error) => refused.push(format!("consumer {consumer_name}: {error}")),
             }
         }
         Ok(Self { name: name.to_owned(), messages, bytes, last_seq, config, consumers, refused })

@@ -15,6 +15,7 @@ use sinew_wire::entry::Entry;
 use sinew_wire::stream::{Operation, Put, Retention, StreamDefinition, StreamDetails};
 
 use super::connection::Connection;
+use super::plan::Plan;
 use super::source::Messages;
 
 /// Messages that may wait for their receipt.
@@ -135,6 +136,22 @@ impl<'a> Target<'a> {
         }
         let definition = StreamDefinition { next_seq: last_seq + 1, ..self.config.definition(name, true) };
         Ok(execute(self.client, Operation::Define(Box::new(definition))).await?)
+    }
+
+    /// Fails if the limits and the retention, which apply only now, have removed messages that the source still has.
+    pub(super) async fn check_kept(&self, source: &mut Connection, compared: u64) -> Result<()> {
+        let kept = self.client.stream_details(&self.stream.config.name).await?.messages;
+        if kept >= compared {
+            return Ok(());
+        }
+
+        tokio::time::sleep(EXPIRY_LAG).await;
+        let original = Plan::read(source, &self.config.name).await?.messages;
+        ensure!(
+            kept >= original,
+            "its limits or retention keep only {kept} of {original} messages here; change them on the server, {START_AGAIN}"
+        );
+        Ok(())
     }
 }
 
