@@ -24,6 +24,8 @@ pub trait Directory: Send + Sync + 'static {
         name: &'a str,
         deadline: Duration,
     ) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>>;
+    /// See [`Discovery::all_providers`].
+    fn all_providers<'a>(&'a self, name: &'a str) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>>;
     /// See [`Discovery::providers_now`].
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>>;
     /// See [`Discovery::revision`].
@@ -55,6 +57,10 @@ impl Directory for Discovery {
         deadline: Duration,
     ) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>> {
         Box::pin(Self::providers(self, name, deadline))
+    }
+
+    fn all_providers<'a>(&'a self, name: &'a str) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>> {
+        Box::pin(Self::all_providers(self, name))
     }
 
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>> {

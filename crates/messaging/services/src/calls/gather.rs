@@ -12,11 +12,12 @@ use crate::calls::answers::{Child, Gather};
 use crate::calls::entry::{CallEntry, CallRoute, ReplyTo, Stage};
 use crate::calls::finish::Cause;
 use crate::calls::id::{Attempt, CallId};
-use crate::calls::procedure::Procedure;
+use crate::calls::procedure::{Everyone, Procedure};
 use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded};
 use crate::calls::router::Router;
 use crate::calls::table::{Step, Stepped};
 use crate::choice::Pick;
+use crate::find::{Providers, Scope};
 
 /// Delay before answers are sent again after the caller's link had no memory for them.
 const MEMORY_RETRY: Duration = Duration::from_millis(10);
@@ -50,18 +51,30 @@ fn send_answers(entry: &mut CallEntry, now: Instant) -> bool {
 }
 
 impl Router {
-    /// Sends a child call to every available provider.
-    pub(crate) fn gather(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>, now: Instant) {
-        let Some(picks) = procedure.choose_all(self.node_and_directory(), now) else {
-            return self.resolve(attempt, procedure);
+    /// Sends a child call to every available provider, and answers with a failure for each one that it misses.
+    pub(crate) fn gather(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        procedure: &Arc<Procedure>,
+        all: Option<&Arc<Providers>>,
+        now: Instant,
+    ) {
+        let Some(Everyone { picks, missed }) = procedure.choose_all(self.node_and_directory(), all, now) else {
+            return self.resolve(attempt, procedure, Scope::All);
         };
         if picks.is_empty() {
             return self.none_available(attempt, procedure, procedure.unavailable(now), now);
         }
-        let Some(calls) = self.open_child_calls(attempt, procedure, &picks, now) else {
+        let Some(calls) = self.open_child_calls(attempt, procedure, &picks, &missed, now) else {
             picks.iter().for_each(|(pick, _)| procedure.not_used(pick, now));
             return self.end_call(attempt, &overloaded(BUSY_MS, OUT_OF_MEMORY), now);
         };
+
+        let not_sent = Reply::failure(0, Status::NotSent, "the provider or its node has not answered recently");
+        for index in picks.len()..picks.len() + missed.len() {
+            self.gathered(attempt.call, index, &not_sent, now);
+        }
+
         for (index, (pick, _)) in picks.into_iter().enumerate() {
             match calls.get(index) {
                 Some(Some(call)) => self.send(call.attempt(0), procedure, (pick, false), now),
@@ -80,6 +93,7 @@ impl Router {
         attempt: Attempt,
         procedure: &Arc<Procedure>,
         picks: &[(Pick, PeerId)],
+        missed: &[(PeerId, PeerId)],
         now: Instant,
     ) -> Option<Vec<Option<CallId>>> {
         let memory = self.budget.try_reserve(0)?;
@@ -98,7 +112,9 @@ impl Router {
             provider: *provider,
             parts: BytesMut::new(),
         });
-        let children: Vec<Child> = children.collect();
+        let missed =
+            missed.iter().map(|&(node, provider)| Child { call: None, node, provider, parts: BytesMut::new() });
+        let children: Vec<Child> = children.chain(missed).collect();
         let unanswered = children.len();
         let updated = self.table.with(attempt, |entry| {
             let enough = match CallFrame::decode(&entry.request) {

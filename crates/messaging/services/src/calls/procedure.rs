@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 use parking_lot::{Mutex, RwLock};
-use sinew_wire::call::Status;
-use sinew_wire::{CachePolicy, PeerId};
+use sinew_wire::call::{Status, Strategy};
+use sinew_wire::{CachePolicy, PeerId, ProviderHealth};
 
 use crate::calls::directory::Directory;
 use crate::calls::id::Attempt;
 use crate::choice::{
     BalanceConfig, Balancer, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, RetryBudget, RetryConfig,
 };
-use crate::find::{Provider, Providers};
+use crate::find::{Provider, Providers, Scope};
 
 /// How often an unchanged provider set is read from discovery again. Discovery refreshes only the sets that are read.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
@@ -62,9 +62,19 @@ struct State {
     properties: Properties,
     /// The most recent set, kept even when `set` is cleared. Cached results came from these providers.
     last_set: Option<Arc<Providers>>,
-    /// Calls that wait for a lookup of the providers.
-    waiting: HashSet<Attempt>,
-    resolving: bool,
+    /// The revision of the set that the last lookup of all providers found.
+    widest: Option<u64>,
+    /// The running lookups of the providers, and the calls that wait for each.
+    lookups: BTreeMap<Scope, HashSet<Attempt>>,
+}
+
+/// The providers of a call to all.
+#[derive(Debug)]
+pub(crate) struct Everyone {
+    /// Those to call, each with its client.
+    pub(crate) picks: Vec<(Pick, PeerId)>,
+    /// The node and client of those that cannot be called. A node that has not listed its clients stands for them.
+    pub(crate) missed: Vec<(PeerId, PeerId)>,
 }
 
 /// The properties that all providers of a procedure agree on.
@@ -114,23 +124,26 @@ impl Procedure {
                 refreshed: now,
                 properties: Properties::default(),
                 last_set: None,
-                waiting: HashSet::new(),
-                resolving: false,
+                widest: None,
+                lookups: BTreeMap::new(),
             }),
         }
     }
 
-    /// Chooses the provider for a call.
+    /// Chooses the provider for a call. `all` is the result of a lookup of all providers that it has waited for.
     pub(crate) fn choose(
         &self,
         (node, directory): (PeerId, &dyn Directory),
+        all: Option<&Arc<Providers>>,
         how: Choice<'_>,
         exclude: &[InstanceId],
         may_use_cache: bool,
         now: Instant,
     ) -> Chosen {
         let mut state = self.state.lock();
-        if !state.refresh(&self.name, node, directory, now) {
+        if let Some(all) = all {
+            state.apply(all, node, now);
+        } else if !state.refresh(&self.name, node, directory, now) || !state.suffices_for(how.strategy) {
             return Chosen::Unknown;
         }
         if may_use_cache && state.properties.cache.is_some() {
@@ -152,21 +165,34 @@ impl Procedure {
     pub(crate) fn choose_all(
         &self,
         (node, directory): (PeerId, &dyn Directory),
+        all: Option<&Arc<Providers>>,
         now: Instant,
-    ) -> Option<Vec<(Pick, PeerId)>> {
+    ) -> Option<Everyone> {
         let mut state = self.state.lock();
-        if !state.refresh(&self.name, node, directory, now) {
+        if let Some(all) = all {
+            state.apply(all, node, now);
+        } else if !state.refresh(&self.name, node, directory, now) || !state.suffices_for(Strategy::All) {
             return None;
         }
-        let picks: Vec<Pick> = state.balancer.choose_all(now).collect();
+
         let set = state.set.clone()?;
-        let providers: HashMap<InstanceId, PeerId> =
-            set.instances.iter().map(|one| (id_of(one), one.provider)).collect();
-        picks.iter().for_each(|pick| state.balancer.started(pick, now));
-        Some(picks.into_iter().map(|pick| (pick, providers.get(&pick.id).copied().unwrap_or(pick.id.node))).collect())
+        let available: HashMap<InstanceId, Pick> = state.balancer.choose_all(now).map(|pick| (pick.id, pick)).collect();
+        let mut picks = Vec::new();
+        let mut missed: Vec<_> = set.unlisted.iter().map(|node| (*node, *node)).collect();
+        let mut seen = HashSet::new();
+        // The pages of a listing may overlap.
+        for one in set.instances.iter().filter(|one| seen.insert(id_of(one))) {
+            if let Some(pick) = available.get(&id_of(one)) {
+                state.balancer.started(pick, now);
+                picks.push((*pick, one.provider));
+            } else if one.health != ProviderHealth::Down {
+                missed.push((one.node, one.provider));
+            }
+        }
+        Some(Everyone { picks, missed })
     }
 
-    /// Why [`Self::choose_all`] returned an empty list.
+    /// Why [`Self::choose_all`] picked nobody.
     pub(crate) fn unavailable(&self, now: Instant) -> Unavailable {
         self.state.lock().unavailable(now)
     }
@@ -222,25 +248,36 @@ impl Procedure {
     }
 
     /// Adds a call to those that wait for a lookup. Returns `true` if no lookup is running yet.
-    pub(crate) fn wait(&self, attempt: Attempt) -> bool {
+    pub(crate) fn wait(&self, attempt: Attempt, scope: Scope) -> bool {
         let mut state = self.state.lock();
-        state.waiting.insert(attempt);
-        !std::mem::replace(&mut state.resolving, true)
+        let is_first = !state.lookups.contains_key(&scope);
+        state.lookups.entry(scope).or_default().insert(attempt);
+        is_first
     }
 
     pub(crate) fn remove_waiting(&self, attempt: Attempt) {
-        self.state.lock().waiting.remove(&attempt);
+        for waiting in self.state.lock().lookups.values_mut() {
+            waiting.remove(&attempt);
+        }
     }
 
     /// Stores the result of a lookup and returns the calls that waited for it.
-    pub(crate) fn resolved(&self, set: Option<&Arc<Providers>>, node: PeerId, now: Instant) -> Vec<Attempt> {
+    pub(crate) fn resolved(
+        &self,
+        scope: Scope,
+        set: Option<&Arc<Providers>>,
+        node: PeerId,
+        now: Instant,
+    ) -> Vec<Attempt> {
         let mut state = self.state.lock();
         match set {
             Some(set) => state.apply(set, node, now),
             None => state.set = None,
         }
-        state.resolving = false;
-        state.waiting.drain().collect()
+        if scope == Scope::All {
+            state.widest = set.map(|set| set.revision);
+        }
+        state.lookups.remove(&scope).into_iter().flatten().collect()
     }
 
     pub(crate) fn view(&self, now: Instant) -> Vec<InstanceView> {
@@ -248,12 +285,21 @@ impl Procedure {
     }
 
     fn is_idle(&self) -> bool {
-        let state = self.state.lock();
-        state.waiting.is_empty() && !state.resolving
+        self.state.lock().lookups.is_empty()
     }
 }
 
 impl State {
+    /// A strategy that depends on the whole set never takes a part of it without having asked for the rest.
+    fn suffices_for(&self, strategy: Strategy) -> bool {
+        self.set.as_ref().is_some_and(|set| match strategy {
+            Strategy::All => set.unlisted.is_empty(),
+            // A silent node must not delay every call.
+            Strategy::Sticky => set.unlisted.is_empty() || self.widest == Some(set.revision),
+            _ => true,
+        })
+    }
+
     fn unavailable(&self, now: Instant) -> Unavailable {
         let Self { balancer, .. } = self;
         Unavailable {

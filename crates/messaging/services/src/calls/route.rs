@@ -14,7 +14,7 @@ use crate::calls::provider::{Admission, LocalProvider};
 use crate::calls::replies::{BUSY_MS, overloaded};
 use crate::calls::router::Router;
 use crate::choice::{Choice, InstanceId, Pick};
-use crate::find::ProvidersError;
+use crate::find::{Providers, ProvidersError, Scope};
 
 /// Queued calls rejected before the task yields.
 const BATCH: usize = 256;
@@ -22,6 +22,11 @@ const BATCH: usize = 256;
 impl Router {
     /// Chooses a provider for an attempt and sends the attempt there.
     pub(crate) fn route(self: &Arc<Self>, attempt: Attempt, now: Instant) {
+        self.route_among(attempt, None, now);
+    }
+
+    /// `all` is the result of a lookup of all providers. The attempt goes on with it, even if it is incomplete.
+    fn route_among(self: &Arc<Self>, attempt: Attempt, all: Option<&Arc<Providers>>, now: Instant) {
         let inputs = self.table.with(attempt, |entry| {
             entry.stage = Stage::Routing;
             let route = entry.route.as_ref()?;
@@ -32,16 +37,18 @@ impl Router {
         });
         let Some(Some((procedure, strategy, request, excluded, may_use_cache))) = inputs else { return };
         if strategy == Strategy::All {
-            return self.gather(attempt, &procedure, now);
+            return self.gather(attempt, &procedure, all, now);
         }
         let key = match request.as_deref().map(CallFrame::decode) {
             Some(Ok(CallFrame::Request(request))) => request.key,
             _ => &[],
         };
-        match procedure.choose(self.node_and_directory(), Choice { strategy, key }, &excluded, may_use_cache, now) {
+        match procedure.choose(self.node_and_directory(), all, Choice { strategy, key }, &excluded, may_use_cache, now)
+        {
             Chosen::One(pick, idempotent) => self.send(attempt, &procedure, (pick, idempotent), now),
             Chosen::Cacheable(properties) => self.answer_from_cache(attempt, &properties, now),
-            Chosen::Unknown => self.resolve(attempt, &procedure),
+            Chosen::Unknown if strategy == Strategy::Sticky => self.resolve(attempt, &procedure, Scope::All),
+            Chosen::Unknown => self.resolve(attempt, &procedure, Scope::Sample),
             Chosen::Unavailable(unavailable) => self.none_available(attempt, &procedure, unavailable, now),
         }
     }
@@ -163,19 +170,22 @@ impl Router {
     }
 
     /// Looks up the providers of a procedure, then routes the call again.
-    pub(crate) fn resolve(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>) {
+    pub(crate) fn resolve(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>, scope: Scope) {
         if self.table.with(attempt, |entry| entry.stage = Stage::Resolving).is_none() {
             return;
         }
-        if procedure.wait(attempt) {
+        if procedure.wait(attempt, scope) {
             let (router, procedure) = (Arc::clone(self), Arc::clone(procedure));
             tokio::spawn(async move {
-                let found = router.directory.providers(&procedure.name, Duration::ZERO).await;
+                let found = match scope {
+                    Scope::All => router.directory.all_providers(&procedure.name).await,
+                    _ => router.directory.providers(&procedure.name, Duration::ZERO).await,
+                };
                 let now = Instant::now();
-                let waiting = procedure.resolved(found.as_ref().ok(), router.node, now);
+                let waiting = procedure.resolved(scope, found.as_ref().ok(), router.node, now);
                 for attempt in waiting {
                     match &found {
-                        Ok(_) => router.resume(attempt, now),
+                        Ok(set) => router.resume(attempt, (scope == Scope::All).then_some(set), now),
                         Err(error) => router.not_found(attempt, &procedure, error, now),
                     }
                 }
@@ -184,9 +194,9 @@ impl Router {
     }
 
     /// Routes a call that waited for a lookup.
-    fn resume(self: &Arc<Self>, attempt: Attempt, now: Instant) {
+    fn resume(self: &Arc<Self>, attempt: Attempt, all: Option<&Arc<Providers>>, now: Instant) {
         if self.table.with(attempt, |entry| matches!(entry.stage, Stage::Resolving)) == Some(true) {
-            self.route(attempt, now);
+            self.route_among(attempt, all, now);
         }
     }
 
@@ -225,7 +235,7 @@ impl Router {
         let Some(Some((is_stale, last, waits))) = is_stale else { return };
         if is_stale {
             self.directory.forget(&procedure.name);
-            return self.resolve(attempt, procedure);
+            return self.resolve(attempt, procedure, Scope::Sample);
         }
         if let Some(deadline) = waits {
             return self.wait_for_provider(attempt, procedure, Status::NotSent, deadline);

@@ -7,11 +7,15 @@ use std::time::{Duration, Instant};
 use sinew_wire::{PeerId, Refusal, ServiceInstance};
 
 use crate::find::provider::{Provider, Providers};
+use crate::find::scope::Scope;
 
 /// The instances of one service on other nodes.
 #[derive(Debug)]
 pub(crate) struct RemoteInstances {
     instances: Vec<RemoteInstance>,
+    pub(crate) scope: Scope,
+    /// The nodes whose instances are all here, sorted.
+    listed: Vec<PeerId>,
     /// The instances' `ttl_ms` count from this time.
     fetched: Instant,
     /// Whether the DHT was skipped because a local instance exists. If so, the entry is valid only while one exists.
@@ -31,12 +35,29 @@ impl RemoteInstances {
     /// An entry that is valid for `ttl`, or until the first of its leases would expire.
     pub(crate) fn fetched(instances: Vec<RemoteInstance>, now: Instant, ttl: Duration) -> Self {
         let ttl = instances.iter().map(|remote| Duration::from_millis(remote.instance.ttl_ms)).fold(ttl, Duration::min);
-        Self { instances, fetched: now, local_only: false, until: now.checked_add(ttl).unwrap_or(now) }
+        Self {
+            instances,
+            scope: Scope::All,
+            listed: Vec::new(),
+            fetched: now,
+            local_only: false,
+            until: now.checked_add(ttl).unwrap_or(now),
+        }
     }
 
     /// An entry for a local service that no other node in the directory has.
     pub(crate) fn local_only(now: Instant, ttl: Duration) -> Self {
         Self { local_only: true, ..Self::fetched(Vec::new(), now, ttl) }
+    }
+
+    /// Records how widely the fetch has asked, and which nodes have listed all their instances.
+    pub(crate) fn covering(self, scope: Scope, mut listed: Vec<PeerId>) -> Self {
+        listed.sort_unstable();
+        Self { scope, listed, ..self }
+    }
+
+    pub(crate) fn has_all_of(&self, node: &PeerId) -> bool {
+        self.listed.binary_search(node).is_ok()
     }
 
     pub(crate) fn is_fresh(&self, now: Instant) -> bool {
@@ -86,6 +107,8 @@ pub(crate) enum FetchOutcome {
 /// The local and remote providers of one procedure.
 pub(crate) struct CachedSet {
     pub(crate) providers: Arc<Providers>,
+    /// A refresh keeps this scope.
+    pub(crate) scope: Scope,
     /// After this time, using the set starts a background refresh.
     pub(crate) fresh_until: Instant,
     /// After this time, the set is not used.

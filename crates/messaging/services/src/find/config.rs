@@ -25,7 +25,7 @@ pub struct DiscoveryConfig {
     pub dht_queries: usize,
     /// Maximum names fetched concurrently. 16 times as many may wait, and further lookups are refused. Default 1,024.
     pub fetches: usize,
-    /// Maximum nodes asked in one fetch. If more have the service, the selection rotates. Default 16.
+    /// Maximum nodes asked for a call that any provider may take. If more have the service, the selection rotates. Default 16.
     pub nodes_asked: usize,
     /// Maximum instances fetched from one node. Default 64, about as many as fit into an answer to a client.
     pub instances_taken: usize,

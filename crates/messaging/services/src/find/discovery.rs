@@ -215,6 +215,15 @@ impl Discovery {
         self.shared().callable(name, deadline).await
     }
 
+    /// Like [`Discovery::providers`], but waits for every node that has the procedure. Those that do not answer in time
+    /// are in [`Providers::unlisted`].
+    ///
+    /// # Errors
+    /// [`ProvidersError`]. Cancel safe.
+    pub async fn all_providers(&self, name: &str) -> Result<Arc<Providers>, ProvidersError> {
+        self.shared().all_callable(name).await
+    }
+
     /// Returns the providers of a procedure if they are known without a fetch. Costs one table lookup. A stale set is
     /// returned and refreshed in the background. Must be called in a tokio runtime.
     pub fn providers_now(&self, name: &str) -> Option<Arc<Providers>> {

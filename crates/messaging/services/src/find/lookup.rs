@@ -14,6 +14,7 @@ use tracing::debug;
 
 use crate::find::cache::{FetchOutcome, RemoteInstance, RemoteInstances};
 use crate::find::protocol::{Answer, MAX_INSTANCES, Question, dht_key};
+use crate::find::scope::Scope;
 use crate::find::state::{DiscoveryState, RunningFetch};
 
 /// Maximum pages fetched from one node per lookup.
@@ -31,14 +32,14 @@ impl DiscoveryState {
     pub(crate) async fn lookup(self: &Arc<Self>, name: &str, deadline: Duration) -> LookupOutcome {
         let now = Instant::now();
         let mut found = self.local_instances(name, now);
-        let remote = match self.cached_entry(name, !found.is_empty(), now) {
+        let remote = match self.cached_entry(name, !found.is_empty(), Scope::Listing, now) {
             Some(entry) => {
                 self.cached.hits.inc();
                 FetchOutcome::Known(entry)
             }
             None => {
                 self.cached.misses.inc();
-                self.fetch_remote(name, !found.is_empty(), deadline).await
+                self.fetch_remote(name, !found.is_empty(), Scope::Listing, deadline).await
             }
         };
         match remote {
@@ -53,39 +54,48 @@ impl DiscoveryState {
         }
     }
 
-    fn cached_entry(&self, name: &str, is_local: bool, now: Instant) -> Option<Arc<RemoteInstances>> {
-        self.entries.get(name).filter(|entry| entry.is_fresh(now) && (is_local || !entry.local_only))
+    fn cached_entry(&self, name: &str, is_local: bool, scope: Scope, now: Instant) -> Option<Arc<RemoteInstances>> {
+        self.entries
+            .get(name)
+            .filter(|entry| entry.is_fresh(now) && entry.scope >= scope && (is_local || !entry.local_only))
     }
 
     /// Fetches a service from other nodes after a cache miss. A `limit` of zero means the default timeout.
-    pub(crate) async fn fetch_remote(self: &Arc<Self>, name: &str, is_local: bool, limit: Duration) -> FetchOutcome {
+    pub(crate) async fn fetch_remote(
+        self: &Arc<Self>,
+        name: &str,
+        is_local: bool,
+        scope: Scope,
+        limit: Duration,
+    ) -> FetchOutcome {
         let limit = if limit.is_zero() { self.config.lookup_timeout } else { limit }.min(self.config.fetch_timeout);
         let begun = Instant::now();
-        let (outcome, joined) = self.join(name, is_local, limit).await;
+        let (outcome, joined) = self.join(name, is_local, scope, limit).await;
         let left = limit.saturating_sub(begun.elapsed());
         // The shared fetch began earlier and may have used up its time, so try once more.
         if joined && !left.is_zero() && matches!(outcome, FetchOutcome::TimedOut | FetchOutcome::Refused(_)) {
-            return self.join(name, is_local, left).await.0;
+            return self.join(name, is_local, scope, left).await.0;
         }
         outcome
     }
 
     /// Waits for the running fetch of a name, or starts one. Also returns whether one was already running.
-    async fn join(self: &Arc<Self>, name: &str, is_local: bool, limit: Duration) -> (FetchOutcome, bool) {
+    async fn join(self: &Arc<Self>, name: &str, is_local: bool, scope: Scope, limit: Duration) -> (FetchOutcome, bool) {
         let alone = self.is_alone();
         let mut joined = false;
         let mut done = {
             let now = Instant::now();
             let mut state = self.state.lock();
             // Another task may have filled the cache meanwhile.
-            if let Some(entry) = self.cached_entry(name, is_local, now) {
+            if let Some(entry) = self.cached_entry(name, is_local, scope, now) {
                 return (FetchOutcome::Known(entry), false);
             }
-            if let Some(fetch) = state.running_fetches.get(name) {
+            if let Some((_, fetch)) = state.running_fetches.get(name).filter(|(running, _)| *running >= scope) {
                 joined = true;
                 fetch.clone()
             } else {
-                let nodes = state.directory.nodes_of(name, self.turn(), self.config.nodes_asked);
+                let nodes = state.directory.nodes_of(name, self.turn(), scope.nodes(&self.config));
+                let reached = scope.reached(nodes.len(), state.directory.instances(name), &self.config);
                 if nodes.is_empty() && is_local {
                     let entry = Arc::new(RemoteInstances::local_only(now, self.config.cache_ttl));
                     self.entries.insert(name.into(), Arc::clone(&entry));
@@ -102,12 +112,12 @@ impl DiscoveryState {
                 };
                 let (sender, done) = watch::channel(None);
                 let name: Arc<str> = name.into();
-                state.running_fetches.insert(Arc::clone(&name), done.clone());
+                state.running_fetches.insert(Arc::clone(&name), (reached, done.clone()));
                 let shared = Arc::clone(self);
                 // A separate task, so that the fetch continues for the others if this lookup is cancelled.
                 tokio::spawn(async move {
                     let outcome = match timeout(shared.config.fetch_timeout, shared.fetches.acquire()).await {
-                        Ok(Ok(_turn)) => shared.fetch(&overlay, &name, nodes).await,
+                        Ok(Ok(_turn)) => shared.fetch(&overlay, &name, nodes, scope, reached).await,
                         _ => FetchOutcome::TimedOut,
                     };
                     shared.store(&name, &sender.subscribe(), &outcome);
@@ -136,7 +146,7 @@ impl DiscoveryState {
     /// Caches the result of a fetch, unless the name was invalidated while it ran.
     fn store(&self, name: &Arc<str>, fetch: &RunningFetch, outcome: &FetchOutcome) {
         let mut state = self.state.lock();
-        if state.running_fetches.get(name).is_some_and(|current| current.same_channel(fetch)) {
+        if state.running_fetches.get(name).is_some_and(|(_, current)| current.same_channel(fetch)) {
             state.running_fetches.remove(name);
             if let FetchOutcome::Known(entry) = outcome {
                 self.entries.insert(Arc::clone(name), Arc::clone(entry));
@@ -144,7 +154,14 @@ impl DiscoveryState {
         }
     }
 
-    async fn fetch(&self, overlay: &Overlay, name: &Arc<str>, nodes: Vec<PeerId>) -> FetchOutcome {
+    async fn fetch(
+        &self,
+        overlay: &Overlay,
+        name: &Arc<str>,
+        nodes: Vec<PeerId>,
+        scope: Scope,
+        reached: Scope,
+    ) -> FetchOutcome {
         let known = !nodes.is_empty();
         let nodes = if known {
             nodes
@@ -157,10 +174,13 @@ impl DiscoveryState {
             }
         };
         let stragglers = self.patience(STRAGGLER_TIMEOUT, &nodes);
-        let mut asked: FuturesUnordered<_> = nodes.into_iter().map(|node| self.ask(overlay, name, node)).collect();
+        let mut asked: FuturesUnordered<_> =
+            nodes.into_iter().map(|node| self.ask(overlay, name, node, scope)).collect();
         let (mut instances, mut answered, mut timed_out, mut failed) = (Vec::new(), false, false, false);
         let mut busy = false;
-        let mut until = tokio::time::Instant::now() + self.config.fetch_timeout;
+        let mut listed = Vec::new();
+        let deadline = tokio::time::Instant::now() + self.config.fetch_timeout;
+        let mut until = deadline;
         loop {
             let result = match timeout_at(until, asked.next()).await {
                 Ok(Some(result)) => result,
@@ -171,12 +191,14 @@ impl DiscoveryState {
                 }
             };
             match result {
-                Ok(some) => {
+                Ok(listing) => {
                     answered = true;
-                    if instances.is_empty() && !some.is_empty() {
-                        until = until.min(tokio::time::Instant::now() + stragglers);
+                    // Many nodes take longer than a few, so a wider fetch goes on while answers keep coming.
+                    if !listing.instances.is_empty() && (instances.is_empty() || scope > Scope::Sample) {
+                        until = deadline.min(tokio::time::Instant::now() + stragglers);
                     }
-                    instances.extend(some);
+                    listed.extend(listing.is_whole.then_some(listing.node));
+                    instances.extend(listing.instances);
                 }
                 Err(Failure::TimedOut) => timed_out = true,
                 Err(Failure::Busy) => busy = true,
@@ -198,7 +220,9 @@ impl DiscoveryState {
         }
         let complete = !instances.is_empty() && !timed_out && !failed && !busy;
         let ttl = if complete { self.config.cache_ttl } else { self.config.absent_ttl };
-        FetchOutcome::Known(Arc::new(RemoteInstances::fetched(instances, Instant::now(), ttl)))
+        FetchOutcome::Known(Arc::new(
+            RemoteInstances::fetched(instances, Instant::now(), ttl).covering(reached, listed),
+        ))
     }
 
     /// The other nodes that the DHT lists for a service.
@@ -218,11 +242,11 @@ impl DiscoveryState {
     }
 
     /// Fetches the instances of one node.
-    async fn ask(&self, overlay: &Overlay, name: &Arc<str>, node: PeerId) -> Result<Vec<RemoteInstance>, Failure> {
+    async fn ask(&self, overlay: &Overlay, name: &Arc<str>, node: PeerId, scope: Scope) -> Result<Listing, Failure> {
         let begun = Instant::now();
         let mut instances: Vec<RemoteInstance> = Vec::new();
         for _ in 0..MAX_PAGES {
-            let max = self.config.instances_taken.saturating_sub(instances.len()).min(MAX_INSTANCES);
+            let max = scope.instances_per_node(&self.config).saturating_sub(instances.len()).min(MAX_INSTANCES);
             if max == 0 {
                 break;
             }
@@ -238,10 +262,10 @@ impl DiscoveryState {
             let more = page.more && !page.instances.is_empty();
             instances.extend(page.instances);
             if !more {
-                break;
+                return Ok(Listing { node, instances, is_whole: !page.more });
             }
         }
-        Ok(instances)
+        Ok(Listing { node, instances, is_whole: false })
     }
 }
 
@@ -267,6 +291,13 @@ pub(crate) async fn request_with_retry(
         tokio::time::sleep(backoff.mul_f64(share)).await;
         backoff = MAX_BACKOFF.min(backoff * 2);
     }
+}
+
+/// What one node has answered.
+struct Listing {
+    node: PeerId,
+    instances: Vec<RemoteInstance>,
+    is_whole: bool,
 }
 
 /// Why a fetch from one node failed.

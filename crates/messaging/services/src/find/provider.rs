@@ -9,6 +9,8 @@ pub struct Providers {
     pub revision: u64,
     /// At least one; those of this node first.
     pub instances: Vec<Provider>,
+    /// The nodes that have the service, but were not asked or have not listed all their instances.
+    pub unlisted: Vec<PeerId>,
 }
 
 /// One instance of a procedure.

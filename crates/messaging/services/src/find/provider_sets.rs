@@ -4,14 +4,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use sinew_wire::PeerId;
+
 use crate::find::cache::{CachedSet, FetchOutcome, RemoteInstances};
 use crate::find::provider::{Provider, Providers, ProvidersError};
 use crate::find::refusal::refusal_of;
+use crate::find::scope::Scope;
 use crate::find::state::{DiscoveryState, Tables};
 use crate::leases::{Instance, check_name};
 
 /// Maximum local instances in one set.
 const MAX_LOCAL: usize = 4_096;
+
+/// How long the providers that are known already wait for the rest to be listed.
+const COMPLETION_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The nodes in the directory whose instances `entry` lacks.
+fn unlisted(state: &Tables, name: &str, entry: Option<&RemoteInstances>) -> Vec<PeerId> {
+    let mut nodes = state.directory.nodes_of(name, 0, usize::MAX);
+    nodes.retain(|node| entry.is_none_or(|entry| !entry.has_all_of(node)));
+    nodes
+}
 
 impl DiscoveryState {
     /// See [`crate::find::Discovery::providers`].
@@ -23,10 +36,35 @@ impl DiscoveryState {
         if let Some(providers) = self.callable_now(name) {
             return Ok(providers);
         }
+        self.fetch_set(name, Scope::Sample, deadline).await
+    }
+
+    /// See [`crate::find::Discovery::all_providers`].
+    pub(crate) async fn all_callable(self: &Arc<Self>, name: &str) -> Result<Arc<Providers>, ProvidersError> {
+        let deadline = match self.callable_now(name) {
+            Some(known) if known.unlisted.is_empty() => return Ok(known),
+            Some(known) => self.patience(COMPLETION_TIMEOUT, &known.unlisted),
+            None => Duration::ZERO,
+        };
+
+        let mut fetched = self.fetch_set(name, Scope::All, deadline).await;
+        if fetched.as_ref().is_ok_and(|set| !set.unlisted.is_empty()) {
+            // A node may have got its first provider meanwhile. If not, the cache answers.
+            fetched = self.fetch_set(name, Scope::All, COMPLETION_TIMEOUT).await;
+        }
+        fetched.or_else(|error| self.callable_now(name).ok_or(error))
+    }
+
+    async fn fetch_set(
+        self: &Arc<Self>,
+        name: &str,
+        scope: Scope,
+        deadline: Duration,
+    ) -> Result<Arc<Providers>, ProvidersError> {
         if let Err(error) = check_name(name) {
             return Err(ProvidersError::Refused(refusal_of(error, 0)));
         }
-        match self.fetch_remote(name, false, deadline).await {
+        match self.fetch_remote(name, false, scope, deadline).await {
             FetchOutcome::Known(entry) => self.build_from_fetch(name, &entry).ok_or_else(|| {
                 self.note_move(name, &entry);
                 ProvidersError::NotFound
@@ -77,7 +115,7 @@ impl DiscoveryState {
         let current = self.entries.get(name).is_some_and(|current| Arc::ptr_eq(&current, entry));
         if !current {
             let providers = self.assemble(name, Some(entry), now);
-            return (!providers.is_empty()).then(|| self.number(providers));
+            return (!providers.is_empty()).then(|| self.number(providers, unlisted(&state, name, Some(entry))));
         }
         self.store_set(&state, name, Some(entry), entry.until, now).map(|cached| Arc::clone(&cached.providers))
     }
@@ -85,7 +123,7 @@ impl DiscoveryState {
     /// Caches a set. Requires the state's lock, so that a stale set cannot be stored after an invalidation.
     fn store_set(
         &self,
-        _state: &Tables,
+        state: &Tables,
         name: &str,
         entry: Option<&RemoteInstances>,
         fresh_until: Instant,
@@ -96,19 +134,21 @@ impl DiscoveryState {
             self.sets.invalidate(name);
             return None;
         }
+        let unlisted = unlisted(state, name, entry);
         let before = self.sets.get(name).map(|cached| Arc::clone(&cached.providers));
-        let providers = match before.filter(|before| before.instances == instances) {
+        let providers = match before.filter(|before| before.instances == instances && before.unlisted == unlisted) {
             Some(before) => before,
-            None => self.number(instances),
+            None => self.number(instances, unlisted),
         };
         let until = fresh_until.max(now) + self.config.cache_ttl;
-        let cached = Arc::new(CachedSet { providers, fresh_until, until, refreshing: AtomicBool::new(false) });
+        let scope = entry.map_or(Scope::Sample, |entry| entry.scope);
+        let cached = Arc::new(CachedSet { providers, scope, fresh_until, until, refreshing: AtomicBool::new(false) });
         self.sets.insert(name.into(), Arc::clone(&cached));
         Some(cached)
     }
 
-    fn number(&self, instances: Vec<Provider>) -> Arc<Providers> {
-        Arc::new(Providers { revision: self.next_revision(), instances })
+    fn number(&self, instances: Vec<Provider>, unlisted: Vec<PeerId>) -> Arc<Providers> {
+        Arc::new(Providers { revision: self.next_revision(), instances, unlisted })
     }
 
     /// The local providers, followed by those in `entry`.
@@ -142,7 +182,7 @@ impl DiscoveryState {
         let (shared, cached) = (Arc::clone(self), Arc::clone(cached));
         tokio::spawn(async move {
             let is_local = cached.includes_node(shared.node);
-            let outcome = shared.fetch_remote(&name, is_local, shared.config.fetch_timeout).await;
+            let outcome = shared.fetch_remote(&name, is_local, cached.scope, shared.config.fetch_timeout).await;
             if let FetchOutcome::Known(entry) = outcome {
                 shared.build_from_fetch(&name, &entry);
                 return;
@@ -154,7 +194,13 @@ impl DiscoveryState {
                 // A set with a local provider does not expire.
                 let until = if is_local { fresh_until + shared.config.cache_ttl } else { cached.until };
                 let providers = Arc::clone(&cached.providers);
-                let again = CachedSet { providers, fresh_until, until, refreshing: AtomicBool::new(false) };
+                let again = CachedSet {
+                    providers,
+                    scope: cached.scope,
+                    fresh_until,
+                    until,
+                    refreshing: AtomicBool::new(false),
+                };
                 shared.sets.insert(name, Arc::new(again));
             }
             drop(state);

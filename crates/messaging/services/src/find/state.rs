@@ -17,6 +17,7 @@ use crate::find::cache::{CachedSet, FetchOutcome, RemoteInstances};
 use crate::find::config::DiscoveryConfig;
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
+use crate::find::scope::Scope;
 use crate::find::watchers::Watchers;
 use crate::leases::{ChangeSet, Ended, Registry, Snapshot};
 
@@ -94,7 +95,7 @@ pub(crate) struct Tables {
     pub(crate) changes: ChangeSet,
     pub(crate) dht: DhtNames,
     pub(crate) watchers: Watchers,
-    pub(crate) running_fetches: HashMap<Arc<str>, RunningFetch>,
+    pub(crate) running_fetches: HashMap<Arc<str>, (Scope, RunningFetch)>,
     /// Nodes that have left, oldest first. The DHT still lists them for a while.
     pub(crate) gone: VecDeque<PeerId>,
     /// Ended instances that `Discovery::ended` has not returned yet.

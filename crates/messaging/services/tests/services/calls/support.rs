@@ -103,7 +103,7 @@ impl Leases {
             return None;
         }
         self.revision += 1;
-        let set = Arc::new(Providers { revision: self.revision, instances });
+        let set = Arc::new(Providers { revision: self.revision, instances, unlisted: Vec::new() });
         self.sets.insert(name.to_owned(), Arc::clone(&set));
         Some(set)
     }
@@ -161,6 +161,10 @@ impl Directory for NodeDirectory {
         _: Duration,
     ) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>> {
         Box::pin(async move { self.realm.0.lock().set(name).ok_or(ProvidersError::NotFound) })
+    }
+
+    fn all_providers<'a>(&'a self, name: &'a str) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>> {
+        self.providers(name, Duration::ZERO)
     }
 
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>> {

@@ -1,0 +1,52 @@
+"""Calls and lookups that depend on the whole set of providers."""
+
+import contextlib
+import json
+import signal
+from collections.abc import Iterator
+
+from nodes import Node, Nodes, wait_until
+
+
+def counted(node: Node) -> int:
+    return sum(json.loads(row)["instances"] for row in node.sinew("svc", "ls", "--json").stdout.splitlines())
+
+
+@contextlib.contextmanager
+def providers(nodes: Nodes, size: int) -> Iterator[list[Node]]:
+    """A mesh in which each node has a provider of `who`, which answers with the node's number."""
+    mesh = nodes.mesh(size, "--set=shards=1", "--set=workers=1", listen=())
+    with contextlib.ExitStack() as stack:
+        for number, node in enumerate(mesh):
+            stack.enter_context(node.running("serve", "who", "--exec", f"echo {number}", "--timeout=30s"))
+        wait_until(lambda: all(counted(node) == size for node in mesh[:3]), "all providers are counted")
+        yield mesh
+
+
+def reaches_all(node: Node, size: int) -> bool:
+    """A busy machine may make the call miss a provider, but never in silence."""
+    done = node.sinew("call", "who", "--strategy=all", check=False)
+    assert done.returncode != 0 or len(set(done.stdout.splitlines())) == size, done
+    return done.returncode == 0
+
+
+def test_a_call_to_all_goes_beyond_its_own_node_and_a_sample_of_others(nodes: Nodes) -> None:
+    with providers(nodes, 18) as mesh:
+        wait_until(lambda: reaches_all(mesh[0], 18), "all answer")
+
+        mesh[1].sinew("call", "who")
+        wait_until(lambda: reaches_all(mesh[1], 18), "all answer after an ordinary call")
+        wait_until(lambda: len(mesh[2].sinew("svc", "get", "who", "--json").stdout.splitlines()) == 18, "all are listed")
+
+
+def test_the_first_sticky_call_of_each_node_goes_to_the_same_provider(nodes: Nodes) -> None:
+    with providers(nodes, 2) as mesh:
+        assert len({node.sinew("call", "who", "--key=k").stdout for node in mesh}) == 1
+
+
+def test_a_silent_node_is_a_failed_answer(nodes: Nodes) -> None:
+    with providers(nodes, 3) as mesh:
+        mesh[2].process.send_signal(signal.SIGSTOP)
+        done = mesh[0].sinew("call", "who", "--strategy=all", check=False)
+        assert done.stdout, done
+        assert done.returncode != 0 or counted(mesh[0]) == 2, done
