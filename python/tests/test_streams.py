@@ -5,7 +5,7 @@ import signal
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from conftest import program
+from conftest import program, wait_until
 
 import sinew
 
@@ -125,3 +125,22 @@ def test_an_unanswered_write_is_stored_once(start, tmp_path):
         node.send_signal(signal.SIGCONT)
         assert raised.value.executed == "maybe"
         assert hasty.outcome(raised.value).seq == 1 == patient.stream("a").info().messages
+
+
+@pytest.mark.parametrize("attempts", [1, 2])
+def test_a_last_attempt_does_not_wait_in_a_worker(sinew_client: sinew.blocking.Client, attempts: int) -> None:
+    queue = sinew_client.queue("jobs")
+    for receipt in [queue.send(n) for n in range(20)]:
+        receipt.wait()
+    for _ in range(attempts - 1):
+        with queue.work(max_deliveries=attempts) as jobs:
+            for job in [jobs.next() for _ in range(20)]:
+                job.nak(0)
+        wait_until(lambda: queue.consumers()[0].in_progress == 0)
+
+    with queue.work(max_deliveries=attempts) as jobs:
+        for _ in range(20):
+            with jobs.next() as job:
+                assert job.deliveries == attempts
+                wait_until(lambda: queue.consumers()[0].in_progress == 1)
+    assert queue.consumers()[0].dead == 0

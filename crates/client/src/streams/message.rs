@@ -67,6 +67,12 @@ impl Unread {
         None
     }
 
+    /// The highest count of deliveries among the messages that wait behind the first.
+    pub(super) fn most_deliveries_waiting(&self) -> u32 {
+        let first_is_alone = self.0.front().is_some_and(|(run, _)| run.len() == 1);
+        self.0.iter().skip(first_is_alone.into()).map(|(_, head)| head.deliveries).max().unwrap_or(0)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.iter().map(|(run, _)| run.len()).sum()
     }

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_wire::stream::{ConsumerRef, Operation, Pull, Rejection, Request, Start, Verdict};
+use sinew_wire::stream::{ConsumerConfig, ConsumerRef, Operation, Pull, Rejection, Request, Start, Verdict};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
@@ -53,7 +53,7 @@ impl Consumer {
     }
 
     /// The most messages that this worker fetches at once. Default 500. It starts with one, and fetches more only while
-    /// it processes them quickly.
+    /// it processes them quickly. Messages on their last delivery are fetched one by one.
     pub fn prefetch(self, messages: u32) -> Self {
         Self { prefetch: messages.max(1), ..self }
     }
@@ -66,7 +66,7 @@ impl Consumer {
         if self.start == Start::Last {
             return Err(Rejection::consumer_from_last().into());
         }
-        let (consumer, filtered) = self.resolve().await?;
+        let Resolved { consumer, filtered, max_deliveries: stored_max } = self.resolve().await?;
         let Self { start, ack_wait, max_deliveries, .. } = self;
         let create = Operation::Consume { consumer: consumer.clone(), filtered, start, ack_wait, max_deliveries };
         self.client.shared().execute(create).await?;
@@ -74,6 +74,8 @@ impl Consumer {
             lease: Lease::new(&self.client, consumer),
             consumer: Self { filter: Vec::new(), ..self },
             pulls: 0,
+            max_deliveries: max_deliveries.unwrap_or(stored_max),
+            single_pulls: 0,
             request: None,
             unread: Unread::default(),
             last_page: (Instant::now(), 0),
@@ -82,10 +84,13 @@ impl Consumer {
         })
     }
 
-    /// Finds the topics that the consumer receives, and whether they are a filter.
-    async fn resolve(&self) -> Result<(ConsumerRef, bool), StreamError> {
+    async fn resolve(&self) -> Result<Resolved, StreamError> {
         let (stream, consumers) = self.client.list_consumers(&self.stream).await?;
         let existing = consumers.into_iter().find(|consumer| consumer.config.name == self.name);
+        let max_deliveries = existing.as_ref().map_or_else(
+            || ConsumerConfig::new(self.name.as_str()).max_deliveries,
+            |consumer| consumer.config.max_deliveries,
+        );
         let filter = existing.map_or_else(|| self.filter.clone(), |consumer| consumer.config.filter);
         let filtered = !filter.is_empty();
         let topics = if filtered { filter } else { stream.config.topics };
@@ -94,11 +99,18 @@ impl Consumer {
         if !self.filter.is_empty() && !same {
             return Err(Rejection::other_filter(&self.name, &topics).into());
         }
-        Ok((
-            ConsumerRef { stream: self.stream.clone(), stream_id: stream.id, name: self.name.clone(), topics },
-            filtered,
-        ))
+        let consumer =
+            ConsumerRef { stream: self.stream.clone(), stream_id: stream.id, name: self.name.clone(), topics };
+        Ok(Resolved { consumer, filtered, max_deliveries })
     }
+}
+
+/// A consumer as the log has it, or will create it.
+struct Resolved {
+    consumer: ConsumerRef,
+    /// Whether its topics are a filter.
+    filtered: bool,
+    max_deliveries: u32,
 }
 
 /// A worker's identity. Its deliveries share it, so it ends only after the last of them.
@@ -131,6 +143,10 @@ pub struct Worker {
     request: Option<AbortOnDropHandle<Answer>>,
     lease: Arc<Lease>,
     pulls: u64,
+    /// The consumer's setting when this worker started.
+    max_deliveries: u32,
+    /// How many of the next pulls ask for one message, because last deliveries are due.
+    single_pulls: usize,
     unread: Unread,
     /// When the last page arrived, and its number of messages.
     last_page: (Instant, usize),
@@ -165,7 +181,10 @@ impl Worker {
         let request = self.request.get_or_insert_with(|| {
             let (arrived, messages) = self.last_page;
             let growth = PREFETCH_TIME.div_duration_f64(arrived.elapsed()).min(4.0);
-            let max = ((messages as f64 * growth) as u32).clamp(1, self.consumer.prefetch);
+            let is_single = self.max_deliveries == 1 || self.single_pulls > 0;
+            let limit = if is_single { 1 } else { self.consumer.prefetch };
+            let max = ((messages as f64 * growth) as u32).clamp(1, limit);
+            self.single_pulls = self.single_pulls.saturating_sub(1);
             self.pulls += 1;
             let pull =
                 Pull { consumer: self.lease.consumer.clone(), worker: self.lease.worker, number: self.pulls, max };
@@ -175,10 +194,21 @@ impl Worker {
         self.request = None;
         if let Err(StreamError::Rejected(Rejection::Conflict(_))) = answer {
             // Topics were added to the stream, and the permissions have to be checked for them.
-            self.lease = Lease::new(&self.consumer.client, self.consumer.resolve().await?.0);
+            self.lease = Lease::new(&self.consumer.client, self.consumer.resolve().await?.consumer);
             return Ok(());
         }
         let (unread, page) = Unread::decode(answer?)?;
+
+        // A crash fails all that a worker holds, so a message must not wait here on its last delivery.
+        if unread.most_deliveries_waiting() >= self.max_deliveries {
+            self.single_pulls = unread.len();
+            // Ending the lease returns the page at no cost. It cannot end while the application holds a delivery.
+            if Arc::strong_count(&self.lease) == 1 {
+                self.lease = Lease::new(&self.consumer.client, self.lease.consumer.clone());
+                return Ok(());
+            }
+        }
+
         self.last_page = (Instant::now(), unread.len());
         (self.unread, self.ack_wait) = (unread, Duration::from_millis(page.ack_wait_ms));
         Ok(())
