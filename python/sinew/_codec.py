@@ -163,7 +163,9 @@ def _converter(kind: Any) -> Convert:
     if origin is Annotated:
         return _converter(arguments[0])
     if origin in _UNIONS:
-        return functools.partial(_first_fit, kind, [_converter(choice) for choice in arguments])
+        has_rivals = sum(choice is not types.NoneType for choice in arguments) > 1
+        fit = _best_fit if has_rivals else _first_fit
+        return functools.partial(fit, kind, [_converter(choice) for choice in arguments])
     if origin is Literal:
         return functools.partial(_one_of, kind)
     for alias in ("__supertype__", "__value__"):  # NewType, and the `type` statement
@@ -172,7 +174,7 @@ def _converter(kind: Any) -> Convert:
     return _model_converter(kind) or _collection_converter(origin, arguments) or _scalar_converter(kind)
 
 
-def _first_fit(kind: Any, choices: list[Convert], value: Any) -> Any:
+def _first_fit(kind: Any, choices: Iterable[Convert], value: Any) -> Any:
     problems = []
     for convert in choices:
         try:
@@ -180,6 +182,52 @@ def _first_fit(kind: Any, choices: list[Convert], value: Any) -> Any:
         except ValueError as problem:
             problems.append(problem)
     raise problems[0] if isinstance(value, dict | list) else _mismatch(value, kind)
+
+
+def _best_fit(kind: Any, choices: list[Convert], value: Any) -> Any:
+    """Takes the choice that changes the value least, and the first of equally good ones."""
+    rest = iter(choices)
+    best = _first_fit(kind, rest, value)
+    least = _changes(value, best)
+    for convert in rest:
+        if least == (0, 0):
+            break
+        try:
+            other = convert(value)
+        except Exception:  # A constructor may refuse in any way, and there is a fit already.
+            continue
+
+        # A dict fits everything, so after a class it is only the fallback.
+        is_fallback = isinstance(other, dict) and not isinstance(best, dict)
+        if not is_fallback and (changes := _changes(value, other)) < least:
+            best = other
+            least = changes
+    return best
+
+
+def _changes(sent: Any, read: Any) -> tuple[int, int]:
+    """How many parts of parsed JSON its conversion has lost, and how many it has filled in or widened."""
+    if type(sent) is int and type(read) is float:
+        return int(sent != read), 1
+    if sent is read or not isinstance(sent, dict | list):
+        return 0, 0
+
+    is_record = not isinstance(read, dict | list | tuple | set | frozenset)
+    try:
+        plain = _plain(read) if is_record else read
+    except (TypeError, ValueError):
+        return 0, 0
+
+    parts: list[tuple[int, int]] = []
+    if isinstance(sent, list) and isinstance(plain, list | tuple):
+        parts += map(_changes, sent, plain)
+    elif isinstance(sent, dict) and isinstance(plain, dict):
+        if all(isinstance(key, str) for key in plain):
+            parts += (_changes(sent[key], plain[key]) for key in sent.keys() & plain.keys())
+            parts.append((len(sent.keys() - plain.keys()), len(plain.keys() - sent.keys())))
+        else:
+            parts += map(_changes, sent.values(), plain.values())
+    return sum(lost for lost, _ in parts), sum(added for _, added in parts)
 
 
 def _one_of(kind: Any, value: Any) -> Any:

@@ -89,3 +89,34 @@ def test_wrong_payloads_say_what_is_wrong(kind, payload, words):
 
 def test_json_strings_have_quotes():
     assert encoder(sinew.Json[str])("a") == b'"a"' and decoder(sinew.Json[str])(b'"a"') == "a"
+
+
+@dataclass
+class Created:
+    order: int
+
+
+@dataclass
+class Refunded:
+    order: int
+    cents: int = 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Created | Refunded, Refunded(7, 500)),
+        (Refunded | Created | None, Created(7)),
+        (list[Created] | list[Refunded], [Refunded(7, 500)]),
+        (dict[int, Created | Refunded], {1: Created(7), 2: Refunded(7)}),
+        (float | int, 2**60 + 1),
+        (float | int, 1),
+        (float | int, 1.0),
+    ],
+)
+def test_a_union_gives_the_type_that_was_sent(kind: Any, value: object) -> None:
+    assert repr(decoder(kind)(encode(value))) == repr(value)
+
+
+def test_a_union_ignores_the_fields_of_a_newer_sender() -> None:
+    assert decoder(Created | Refunded | dict)(b'{"order":7,"cents":5,"new":1}') == Refunded(7, 5)
