@@ -11,9 +11,9 @@ use crate::run::erase::last_deletion;
 use crate::shared::Shared;
 use crate::status::Status;
 
-/// The replicas that are down or have not caught up.
+/// The replicas that are down, are full or have not caught up.
 fn replicas_behind(status: &Status) -> u64 {
-    status.replicas.iter().filter(|replica| !replica.up || replica.behind > CAUGHT_UP).count() as u64
+    status.replicas.iter().filter(|replica| !replica.up || replica.full || replica.behind > CAUGHT_UP).count() as u64
 }
 
 fn replicas_differing(status: &Status) -> u64 {
@@ -89,13 +89,28 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
 
 /// The field `store` of the health reports.
 pub(crate) fn health_fact(shared: &Shared, status: &Status) -> serde_json::Value {
+    let full: Vec<_> =
+        status.replicas.iter().filter(|replica| replica.up && replica.full).map(|replica| &replica.name).collect();
     serde_json::json!({
         "has_leader": status.leader.is_some(),
         "writable": is_writable(status),
         "problem": status.problem,
         "may_fail": status.may_fail,
         "replicas_behind": replicas_behind(status),
+        "full_disks": full,
         "replicas_differing": replicas_differing(status),
         "free_bytes": free_bytes(shared, status),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::ReplicaStatus;
+
+    #[test]
+    fn a_full_replica_is_behind_before_it_has_missed_a_write() {
+        let replicas = [false, false, true].map(|full| ReplicaStatus { up: true, full, ..ReplicaStatus::default() });
+        assert_eq!(replicas_behind(&Status { replicas: replicas.into(), ..Status::default() }), 1);
+    }
 }

@@ -137,7 +137,12 @@ fn store(fact: &Value) -> Option<Finding> {
     }
     let behind = fact["replicas_behind"].as_f64()?;
     let figure = Figure::at_most("replicas_behind", behind, "", 0.0, None);
-    Some(Finding::measured("store", format!("{behind} replicas are down or behind"), vec![figure]))
+
+    let mut detail = format!("{behind} replicas are down or behind");
+    for name in fact["full_disks"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        detail += &format!(", the disk of {name} is full");
+    }
+    Some(Finding::measured("store", detail, vec![figure]))
 }
 
 /// The fullest table of the streams, once it is worth a warning. A full one makes all streams refuse what needs it.
