@@ -7,7 +7,7 @@ use sinew_store::{Disk, FileSystem};
 use sinew_wire::PeerId;
 
 use crate::channel::Channel;
-use crate::consensus::members::FORMAT;
+use crate::consensus::members::{FORMAT, MAX_REPLICAS};
 use crate::error::Result;
 use crate::network::{LogId, Peer, Purpose};
 use crate::shared::Shared;
@@ -51,6 +51,9 @@ pub(super) struct Info {
     /// The newest format of the log that its release knows. Releases that know no switch leave it out.
     #[serde(default)]
     pub(super) format: u8,
+    /// The other nodes on which it last saw a replica. Releases before 0.1.3 leave it out.
+    #[serde(default)]
+    pub(super) replicas_seen: Vec<Peer>,
 }
 
 impl Info {
@@ -60,6 +63,7 @@ impl Info {
         let has_replica = shared.has_replica();
         let space = shared.config.data_dir.clone().and_then(|path| FileSystem(path).space().ok());
         let view = shared.view.borrow().clone();
+        let replicas_seen = shared.other_replicas().into_iter().map(|(peer, _)| peer).take(MAX_REPLICAS).collect();
         Self {
             region: shared.config.region.clone(),
             host: shared.config.host.clone(),
@@ -73,6 +77,7 @@ impl Info {
             leading: view.leading,
             last: shared.overview.lock().last,
             format: FORMAT,
+            replicas_seen,
         }
     }
 

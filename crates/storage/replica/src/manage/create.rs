@@ -1,4 +1,4 @@
-//! Creates the realm's log, unless a member has one.
+//! Creates the realm's log, unless a member has or remembers one.
 //!
 //! A node first marks itself as creating, and then asks all members. Of two nodes that try at once, at least one sees
 //! the other's mark and tries again later.
@@ -48,7 +48,18 @@ async fn attempt(shared: &Shared, without: &[String]) -> Result<bool> {
     if answers.iter().any(|(_, info)| info.creating || info.has_replica) {
         return Ok(false);
     }
-    let Some(obstacle) = Info::of(shared).obstacle(shared) else {
+
+    let own = Info::of(shared);
+    let infos = answers.iter().map(|(_, info)| info).chain([&own]);
+    let seen: Vec<_> = infos.flat_map(|info| &info.replicas_seen).filter(|peer| !is_waived(peer, without)).collect();
+    if seen.iter().any(|peer| peer.up) {
+        // Gossip will soon bring that replica, or the news that it is gone.
+        return Ok(false);
+    } else if !seen.is_empty() {
+        return Err(remembered(&seen));
+    }
+
+    let Some(obstacle) = own.obstacle(shared) else {
         // Any member may be given a replica later.
         let known = answers.iter().map(|(_, info)| info.format).fold(FORMAT, u8::min);
         let format = if known >= sinew_stream::UNBOUNDED_FORMAT { known } else { 0 };
@@ -70,11 +81,28 @@ async fn ask_members(shared: &Shared, without: &[String]) -> Result<Vec<(Peer, I
     for (peer, info) in survey(shared, peers).await {
         match info {
             Some(info) => answers.push((peer, info)),
-            None if without.iter().any(|text| text == "all" || is_named(peer.node, &peer.name, text)) => {}
+            None if is_waived(&peer, without) => {}
             None => silent.push(peer.name),
         }
     }
     if silent.is_empty() { Ok(answers) } else { Err(no_answer(&silent, &silent.join(" --without "))) }
+}
+
+/// Whether the operator has declared that the node holds no streams.
+fn is_waived(peer: &Peer, without: &[String]) -> bool {
+    without.iter().any(|text| text == "all" || is_named(peer.node, &peer.name, text))
+}
+
+fn remembered(replicas: &[&Peer]) -> LogError {
+    let mut names: Vec<_> = replicas.iter().map(|peer| peer.name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let nodes = names.join(",");
+
+    tracing::debug!(nodes, "no log is created, because the realm remembers one");
+    LogError::Refused(format!(
+        "the realm's streams were last seen on {nodes}; bring that data back, or if it is lost for good, pass `--without {nodes}` to `sinew stream create`"
+    ))
 }
 
 fn no_answer(silent: &[String], without: &str) -> LogError {
