@@ -1,5 +1,6 @@
 """A realm keeps its one store when nodes are lost, emptied or cut off."""
 
+import json
 import shutil
 
 import pytest
@@ -21,3 +22,20 @@ def test_an_emptied_node_starts_no_log_while_a_member_remembers_one(nodes: Nodes
 
     holder.sinew("stream", "create", "fresh", "--without=all", "--timeout=20s")
     holder.sinew(*lock)
+
+
+def test_the_next_node_takes_the_place_of_a_dead_one_that_was_removed(nodes: Nodes) -> None:
+    first, _, dead = nodes.mesh(3, listen=())
+
+    def voters(up: bool) -> list[str]:
+        status = json.loads(first.sinew("store", "--json", check=False).stdout or "{}")
+        return [row["node"] for row in status.get("replicas", []) if row["up"] == up and row["role"] in ("leader", "follower")]
+
+    first.sinew("stream", "create", "orders", "--replicas=3", "--timeout=20s")
+    wait_until(lambda: len(voters(up=True)) == 3, "three replicas vote")
+    dead.kill()
+    wait_until(lambda: voters(up=False) == [dead.ready["node"]], "the replica is down")
+
+    first.sinew("store", "remove", dead.ready["node"])
+    nodes.node("--bootstrap", first.ready["mesh"][0], listen=())
+    wait_until(lambda: len(voters(up=True)) == 3, "three replicas vote again")

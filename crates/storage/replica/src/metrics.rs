@@ -91,12 +91,14 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
 pub(crate) fn health_fact(shared: &Shared, status: &Status) -> serde_json::Value {
     let full: Vec<_> =
         status.replicas.iter().filter(|replica| replica.up && replica.full).map(|replica| &replica.name).collect();
+    let missing = shared.members().missing();
     serde_json::json!({
         "has_leader": status.leader.is_some(),
         "writable": is_writable(status),
         "problem": status.problem,
         "may_fail": status.may_fail,
         "replicas_behind": replicas_behind(status),
+        "replicas_missing": missing,
         "full_disks": full,
         "replicas_differing": replicas_differing(status),
         "free_bytes": free_bytes(shared, status),

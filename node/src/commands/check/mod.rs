@@ -142,6 +142,10 @@ fn store(fact: &Value) -> Option<Finding> {
     for name in fact["full_disks"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         detail += &format!(", the disk of {name} is full");
     }
+    // No warning: a realm of two nodes asks for three replicas, and upgrades wait for this check.
+    if let Some(missing @ 1..) = fact["replicas_missing"].as_u64() {
+        detail += &format!(", {missing} more are wanted");
+    }
     Some(Finding::measured("store", detail, vec![figure]))
 }
 

@@ -166,13 +166,18 @@ async fn remove(shared: &Shared, node: PeerId) -> Result<()> {
     if let Some(Placement { name, .. }) = down.filter(|_| votes(node) && overview.is_up(node)) {
         return Err(LogError::Refused(format!("{name} is down; start, replace or remove it before a working voter")));
     }
+
+    let info = call::<Info>(shared, node, &Call::Info);
+    let is_alive = overview.is_up(node) || matches!(timeout(REQUEST_TIMEOUT / 3, info).await, Ok(Ok(_)));
     let edit = |members: &mut Members| {
         members.placements.retain(|placement| placement.node != node);
         for placement in &mut members.placements {
             placement.replaces.take_if(|old| *old == node);
         }
-        // Otherwise the leader would add the replica again.
-        members.wanted = members.wanted.min(members.eligible().count() as u8);
+        // Otherwise the leader would add the replica again. The place of a dead node is for the next suitable one.
+        if is_alive {
+            members.wanted = members.wanted.min(members.eligible().count() as u8);
+        }
         check(members)
     };
     change(shared, edit).await
