@@ -8,7 +8,7 @@ use sinew_core::Budget;
 use sinew_link::{Address, Dialer, Identity};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
-use sinew_peers::{AccessControl, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
+use sinew_peers::{AccessControl, Joining, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
@@ -35,10 +35,18 @@ pub(crate) struct Realm {
 pub(crate) struct Others {
     pub(crate) overlay: Overlay,
     pub(crate) mesh: Mesh,
+    access: AccessControl,
     /// How many other nodes this one remembers, or 1 if it only has bootstrap addresses.
     pub(crate) expected: usize,
     /// The task that remembers members in the data directory.
     remembering: Option<Arc<AbortOnDropHandle<()>>>,
+}
+
+impl Others {
+    /// What keeps this node from the realm that has invited it.
+    pub(crate) fn joining(&self) -> Joining {
+        if self.mesh.peer_count() == 0 { self.access.joining() } else { Joining::default() }
+    }
 }
 
 impl Realm {
@@ -99,7 +107,11 @@ impl Realm {
         });
         let remembering =
             remembered.map(|file| Arc::new(AbortOnDropHandle::new(tokio::spawn(file.follow(mesh.clone())))));
-        Ok(Self { discovery, calls, others: Some(Others { overlay, mesh, expected, remembering }) })
+        Ok(Self {
+            discovery,
+            calls,
+            others: Some(Others { overlay, mesh, access: access.clone(), expected, remembering }),
+        })
     }
 
     /// Refuses new calls and waits up to `timeout` for open ones to finish.

@@ -109,13 +109,15 @@ impl Network for Others {
 
     fn silent_bootstrap(&self) -> Vec<String> {
         let members: Vec<_> = self.mesh.peers().into_iter().flat_map(|peer| peer.info.mesh).collect();
-        silent_addresses(&self.overlay.status().bootstrap, &members)
+        let mut silent = silent_addresses(&self.overlay.status().bootstrap, &members);
+        silent.extend(self.joining().hosts);
+        silent
     }
 
     fn is_joining(&self) -> bool {
         self.mesh.peer_count() == 0 && {
             let overlay = self.overlay.status();
-            overlay.peers > 0 || overlay.alone().is_some()
+            overlay.peers > 0 || overlay.alone().is_some() || self.joining().answering.is_some()
         }
     }
 }

@@ -3,8 +3,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use sinew_observe::{Health, Scope};
-use sinew_overlay::Overlay;
 use tracing::{info, warn};
+
+use crate::realm::Others;
 
 /// How long a node with bootstrap addresses but no peers stays unready. After that it serves alone: other nodes may be
 /// waiting for it to be ready before they start, and a partial realm is better for clients than none.
@@ -16,7 +17,7 @@ pub(super) const CHECK: &str = "overlay";
 /// Checks that the node is connected to at least one other node.
 #[derive(Debug)]
 pub(super) struct PeerCheck {
-    overlay: Overlay,
+    others: Others,
     health: Health,
     isolation: Isolation,
     /// The node has had a peer at some point.
@@ -27,7 +28,8 @@ pub(super) struct PeerCheck {
 
 impl PeerCheck {
     /// The check fails while there are no peers, until the grace period is over.
-    pub(super) fn new(health: &Health, overlay: Overlay) -> Self {
+    pub(super) fn new(health: &Health, others: Others) -> Self {
+        let overlay = &others.overlay;
         let alone = Arc::new(AtomicBool::new(false));
         let (accepted, asked) = (Arc::clone(&alone), overlay.clone());
         health.probe(CHECK, Scope::Ready, move || match asked.status().alone() {
@@ -37,14 +39,16 @@ impl PeerCheck {
         let asked = overlay.clone();
         health.probe("identity", Scope::Ready, move || asked.status().refusal().map_or(Ok(()), Err));
         health.state_fact("alone", false);
-        Self { overlay, health: health.clone(), isolation: Isolation::default(), had_peers: false, alone }
+        Self { others, health: health.clone(), isolation: Isolation::default(), had_peers: false, alone }
     }
 
     pub(super) fn evaluate(&mut self, now: Instant) {
-        let status = self.overlay.status();
-        let why = status.alone();
+        let status = self.others.overlay.status();
+        let not_joined = self.others.joining().problem();
+        let why = status.alone().or_else(|| not_joined.clone());
         self.had_peers |= status.peers > 0;
         let alone = self.isolation.lasts(why.is_some(), now);
+        self.health.state_fact("not_joined", not_joined.filter(|_| alone));
         if alone == self.alone.load(Ordering::Relaxed) {
             return;
         }

@@ -62,7 +62,7 @@ impl HealthMonitor {
             queues: QueueChecks::new(health, queues),
             clock,
             clock_check: health.check("clock", Scope::Ready),
-            peers: others.map(|others| PeerCheck::new(health, others.overlay.clone())),
+            peers: others.map(|others| PeerCheck::new(health, others.clone())),
             links: others.map(|others| LinkCheck::new(health, others.mesh.clone(), metrics.clone())),
             health: health.clone(),
             draining,

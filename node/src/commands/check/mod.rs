@@ -119,7 +119,8 @@ fn lost_log_lines((before, after): (&Samples<'_>, &Samples<'_>)) -> Option<Findi
 fn ready(status: u16, readiness: &Value) -> Finding {
     match (status, readiness["ok"].as_bool()) {
         (200, Some(true)) if readiness["alone"] == true => {
-            Finding::new("ready", State::Warning, "ready, but alone: none of its bootstrap nodes is reachable")
+            let why = readiness["not_joined"].as_str().unwrap_or("none of its bootstrap nodes is reachable");
+            Finding::new("ready", State::Warning, format!("ready, but alone: {why}"))
         }
         (200, Some(true)) => Finding::new("ready", State::Ok, "ready"),
         (503, Some(false)) => {

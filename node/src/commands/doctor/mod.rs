@@ -118,6 +118,7 @@ async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<No
         Ok(((200, report), node)) => {
             lines
                 .push(Line::passed("node", format!("{here} says that it is ready (node {})", node_name(&node.status))));
+            lines.extend(realm::invite(&report));
             lines.extend(store::line(&report));
             Some(node)
         }

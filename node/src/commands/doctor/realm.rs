@@ -59,6 +59,12 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
     std::iter::once(found).chain(bootstrap.iter().map(|row| bootstrap_line(row, peers))).collect()
 }
 
+/// `None` unless the node is cut off from the realm that has invited it.
+pub(super) fn invite(readiness: &Value) -> Option<Line> {
+    let mend = "start that node, and open its client port (4400) and its mesh port (4500) to this host";
+    Some(Line::failed("invite", readiness["not_joined"].as_str()?, mend))
+}
+
 /// A failing bootstrap address is harmless while nodes are connected: it may be a second address of one of them.
 fn bootstrap_line(row: &Value, peers: u64) -> Line {
     let address = row["address"].as_str().unwrap_or("?");

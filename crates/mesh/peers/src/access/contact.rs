@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::client::AccessClient;
+use super::joining::Joining;
 use super::message::failed;
 use super::state::{State, expulsion};
 use super::store::KnownNode;
@@ -53,13 +54,20 @@ type Target = Vec<Address>;
 pub(super) async fn run(state: Arc<State>) {
     // The node that last answered at each target.
     let mut found = HashMap::new();
+    let joining = &state.control.joining;
+    joining.lock().hosts = state.joined().map(|joined| joined.addresses.clone()).unwrap_or_default();
+
     loop {
         let targets = targets(&state, &mut found).await;
         let contacts = stream::iter(targets).map(|target| contact(&state, target));
         let (mut contacts, mut answers, mut refused) = (contacts.buffer_unordered(PER_ROUND), 0, false);
         while let Some((target, node, result)) = contacts.next().await {
             match result {
-                Ok(()) => answers += usize::from(node != Some(state.node)),
+                Ok(()) if node == Some(state.node) => joining.lock().hosts.clear(),
+                Ok(()) => {
+                    answers += 1;
+                    joining.lock().answering = target.first().map(ToString::to_string);
+                }
                 Err(_) if refused => {}
                 Err(error) => {
                     refused = matches!(error, AccessError::Denied(_));
@@ -72,6 +80,13 @@ pub(super) async fn run(state: Arc<State>) {
             }
         }
         state.control.started.cancel();
+
+        if !state.members().is_empty() {
+            *joining.lock() = Joining::default();
+        } else if answers == 0 {
+            joining.lock().answering = None;
+        }
+
         let is_waiting = state.access().signed().is_none() || (state.mesh.is_some() && state.members().is_empty());
         sleep(if is_waiting && !refused { SHORT_PAUSE } else { LONG_PAUSE }).await;
     }

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::Admissions;
 use super::denials::Denials;
+use super::joining::Joining;
 use super::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
 use crate::realm::tags::Tags;
 
@@ -31,6 +32,7 @@ pub struct AccessControl {
     pub(crate) proof: Arc<Mutex<Result<Control, Refusal>>>,
     /// Cancelled once a starting node has asked others for a newer list. Clients wait for it.
     pub(crate) started: CancellationToken,
+    pub(crate) joining: Arc<Mutex<Joining>>,
     /// The tags for the node's first record, which other nodes would refuse without them.
     pub(crate) first_tags: Tags,
     pub(crate) inbox: Arc<OnceLock<Inbox>>,
@@ -66,6 +68,7 @@ impl AccessControl {
             nodes: NodeGate::new(shared.clone(), Arc::clone(&denials)),
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             started: CancellationToken::new(),
+            joining: Arc::default(),
             first_tags: Tags::new(),
             inbox: Arc::default(),
             dropped: Counter::default(),
@@ -77,6 +80,11 @@ impl AccessControl {
     /// The current list.
     pub const fn shared(&self) -> &SharedAccess {
         &self.shared
+    }
+
+    /// How far the node has come in joining. It lags behind the members by a few seconds.
+    pub fn joining(&self) -> Joining {
+        self.joining.lock().clone()
     }
 
     /// The filter for the overlay's connections.

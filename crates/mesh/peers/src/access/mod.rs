@@ -11,6 +11,7 @@ pub(crate) mod client;
 pub(crate) mod contact;
 pub(crate) mod control;
 pub(crate) mod denials;
+pub(crate) mod joining;
 pub(crate) mod message;
 pub(crate) mod nodes;
 mod report;

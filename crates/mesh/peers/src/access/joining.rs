@@ -1,0 +1,21 @@
+//! What a node without members knows of the realm that has invited it.
+
+/// Empty for a node that has members, or that may be its realm's first.
+#[derive(Debug, Clone, Default)]
+pub struct Joining {
+    /// The hosts of the invite, until this node has had a member or has found itself among them.
+    pub hosts: Vec<String>,
+    /// The client address of a node of the realm that answers, but has not become a member.
+    pub answering: Option<String>,
+}
+
+impl Joining {
+    /// Why the node is not part of its realm.
+    pub fn problem(&self) -> Option<String> {
+        match &self.answering {
+            Some(address) => Some(format!("the node at {address} answers, but not on its mesh port")),
+            None if self.hosts.is_empty() => None,
+            None => Some(format!("no host of the invite leads to the realm: {}", self.hosts.join(", "))),
+        }
+    }
+}
