@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use sinew_core::backoff;
 use sinew_replica::serve::{CopyStep, CopyTarget, StoreClient};
 use sinew_uplink::message::{Answer, Ask, Page};
+use sinew_uplink::{Resume, resume};
 use sinew_wire::stream::{CopyDirection, Position, Rejection};
 use tokio::sync::{mpsc, oneshot};
 
@@ -44,6 +45,10 @@ fn here(rejection: Rejection) -> String {
 
 fn unexpected() -> String {
     "the hub has given an answer to another request".to_owned()
+}
+
+const fn is_within(position: Position, end: Position) -> bool {
+    position.born == end.born && position.stream_id == end.stream_id && position.seq <= end.seq
 }
 
 impl CopyTask {
@@ -109,17 +114,34 @@ impl CopyTask {
     async fn send(&mut self) -> Result<Infallible, String> {
         let mut in_hub = self.store_in_hub(None, Page::default(), Bytes::new()).await?;
         // It is ahead of the hub's position after pages without messages.
-        let mut read_to = in_hub;
-        self.confirm(in_hub, 0).await?;
+        let mut read_to = self.check_position(in_hub).await?;
         loop {
             let (page, entries) = read(&self.store, (&self.plan.name, None), (read_to, None)).await.map_err(here)?;
             if !page.runs.is_empty() {
                 in_hub = self.store_in_hub(in_hub, page.clone(), entries).await?;
+                if !in_hub.is_some_and(|position| is_within(position, page.next)) {
+                    return Err("the hub's position is not among the messages that were sent".to_owned());
+                }
             }
             read_to = if page.runs.is_empty() { Some(page.next) } else { in_hub };
             self.advanced(&page);
             self.confirm(read_to, page.missed).await?;
         }
+    }
+
+    /// Returns where to read on. Confirming deletes jobs, so the hub's position must first be one that this stream has had.
+    async fn check_position(&mut self, in_hub: Option<Position>) -> Result<Option<Position>, String> {
+        let own = self.store.copy_info(&self.plan.name, false).await.map_err(here)?;
+        let Resume { after, is_restart } = resume(&own, in_hub);
+        if !is_restart {
+            self.confirm(in_hub, 0).await?;
+            return Ok(in_hub);
+        }
+
+        // Release 0.1.2 has confirmed positions beyond the end. Then any message may be unsent.
+        let after = if after > own.stream.last_seq { own.stream.first_seq - 1 } else { after };
+        self.advanced(&Page { is_restart, behind: own.stream.last_seq.saturating_sub(after), ..Page::default() });
+        Ok(Some(own.at(after)))
     }
 
     async fn confirm(&self, position: Option<Position>, missed: u64) -> Result<(), String> {
