@@ -9,7 +9,7 @@ import pytest
 from nats.js.errors import APIError
 
 from jetstream_support import HOUR, Connect, JetStream, fill, finish, numbers, puller, refused, stored, take
-from nats_support import flush
+from nats_support import curl, flush
 from nodes import PATIENCE, Node, Nodes, sinew
 
 
@@ -18,7 +18,18 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """A node that enforces an access list. The realm's key names its address, so its port is fixed."""
     with Nodes(tmp_path_factory.mktemp("realm")) as nodes:
         sinew(nodes.home, "realm", "new", "plant", "--at", "127.0.0.1:4463", "--dir", nodes.home / "realm")
-        yield nodes.node(f"--set=join_file={nodes.home}/realm/join", listen=("quic://127.0.0.1:4463", "nats"))
+        yield nodes.node(f"--set=join_file={nodes.home}/realm/join", listen=("quic://127.0.0.1:4463", "nats", "http"))
+
+
+def token(node: Node, *permissions: str) -> str:
+    granted = sinew(node.home, "grant", "c" + uuid.uuid4().hex[:8], "--secret", *permissions, "--json", "--yes")
+    return json.loads(granted.stdout)["token"]
+
+
+def identity(node: Node, name: str, *permissions: str) -> tuple[str, ...]:
+    """The flags with which a command runs as a new client with these permissions."""
+    sinew(node.home, "grant", name, *permissions, "--yes", cwd=node.home)
+    return "--identity", f"{node.home}/{name}.id"
 
 
 @pytest.fixture
@@ -26,8 +37,7 @@ def login(node: Node, connect: Connect) -> Connect:
     """Connects nats-py as a new client with these permissions."""
 
     async def connected(*permissions: str) -> object:
-        granted = sinew(node.home, "grant", "c" + uuid.uuid4().hex[:8], "--secret", *permissions, "--json", "--yes")
-        return await connect(node, token=json.loads(granted.stdout)["token"])
+        return await connect(node, token=token(node, *permissions))
 
     return connected
 
@@ -130,3 +140,30 @@ async def test_a_deny_hides_keys_and_their_count(login: Connect, name: str) -> N
     await bucket.put("secret.3", b"x")
     await bucket.put("open.3", b"x")
     assert (await watcher.updates(PATIENCE)).key == "open.3"
+
+
+async def test_a_change_that_can_drop_the_messages_of_a_consumer_needs_manage(login: Connect, name: str) -> None:
+    admin = await owner(login, name, f"{name}.>")
+    await fill(admin, name, "ab")
+    reader = await allowed(login, "--subscribe", f"{name}.>")
+    changes = {"inactive_threshold": HOUR, "filter_subject": f"{name}.a", "max_deliver": 1, "deliver_subject": "elsewhere", "headers_only": True}
+    for key, value in changes.items():
+        settings = {"durable_name": key, "deliver_subject": f"to.{key}"}
+        await admin.add_consumer(name, **settings)
+        await reader.add_consumer(name, **settings, ack_wait=HOUR, description="harmless")
+        with refused(10003, "needs the permission manage", 403):
+            await reader.add_consumer(name, **settings | {key: value})
+        await admin.add_consumer(name, **settings | {key: value})
+
+
+async def test_only_the_workers_of_a_queue_may_lower_a_delivery_limit(node: Node, login: Connect, name: str) -> None:
+    await fill(await owner(login, name, f"{name}.>"), name, "abcdef")
+    rights = ("--subscribe", f"{name}.>", "--subscribe", "$queue.>")
+    post = ("-X", "POST", "--oauth2-bearer", token(node, *rights))
+    assert [curl(node, f"/take/{name}?consumer=web&max-deliveries={limit}", *post).status for limit in (5, 6, 1)] == [200, 200, 403]
+
+    command = ("sub", f"{name}.>", "--consumer", "cli", "--count", 1, *identity(node, name, *rights))
+    assert [sinew(node.home, *command, "--max-deliveries", limit, check=False).returncode for limit in (5, 5, 1)] == [0, 0, 6]
+
+    curl(node, f"/push/{name}-jobs", "-d", "job", "--oauth2-bearer", token(node, "--everything"))
+    assert curl(node, f"/take/{name}-jobs?max-deliveries=1", *post).status == 200

@@ -48,6 +48,8 @@ impl Consumer {
     }
 
     /// After this many failed deliveries a message becomes a dead letter. Applies to all workers. Default 20.
+    ///
+    /// Lowering it for an existing consumer of a stream needs the permission `manage`.
     pub fn max_deliveries(self, deliveries: u32) -> Self {
         Self { max_deliveries: Some(deliveries), ..self }
     }

@@ -17,7 +17,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::authorize::{check_operation, check_request, filter_answer};
-use super::errand::{Answer, Errand};
+use super::consumer_change::ConsumerChange;
+use super::errand::{Answer, Errand, accepted};
 use super::republish::Republisher;
 use super::session::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 
@@ -117,6 +118,11 @@ impl Caller {
 
     async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         check_operation(&self.permit, &operation)?;
+        if let Some(change) = ConsumerChange::of(&self.permit, &operation) {
+            // Boxed, so that an append does not pay for its size.
+            Box::pin(change.check(&self.context.router)).await?;
+        }
+
         let answer = self.send(Errand::Propose(Item::Unnumbered(self.peer, operation)), entries).await;
         self.context.local.metrics.failures.note_response(&answer.response);
         accepted(answer.response)
@@ -124,12 +130,5 @@ impl Caller {
 
     async fn send(&self, errand: Errand, entries: Bytes) -> Answer {
         self.context.router.ask(errand, entries).await
-    }
-}
-
-pub(super) fn accepted(response: Response) -> Result<Response, Rejection> {
-    match response {
-        Response::Rejected(rejection) | Response::NotExecuted(rejection) => Err(rejection),
-        response => Ok(response),
     }
 }

@@ -9,8 +9,8 @@ use sinew_wire::entry::{self, EntryLimits, Summary};
 use sinew_wire::stream::{Append, Appended, CopiedRun, DEAD_PREFIX, Rejection, Response};
 
 use super::authorize::check_topic;
-use super::caller::{Caller, accepted};
-use super::errand::Errand;
+use super::caller::Caller;
+use super::errand::{Errand, accepted};
 use super::republish::Republisher;
 
 impl Caller {

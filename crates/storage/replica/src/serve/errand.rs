@@ -56,6 +56,13 @@ impl From<Rejection> for Answer {
     }
 }
 
+pub(super) fn accepted(response: Response) -> Result<Response, Rejection> {
+    match response {
+        Response::Rejected(rejection) | Response::NotExecuted(rejection) => Err(rejection),
+        response => Ok(response),
+    }
+}
+
 /// Takes the one answer to an errand. If it is dropped without one, the answer is [`Response::Interrupted`].
 #[derive(Debug)]
 pub(super) struct Reply {

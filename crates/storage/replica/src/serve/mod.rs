@@ -13,6 +13,7 @@ mod authorize;
 mod caller;
 mod capture;
 mod client;
+mod consumer_change;
 mod copy;
 mod errand;
 mod execute;

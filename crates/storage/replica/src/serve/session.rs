@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::authorize::{check_request, filter_answer};
+use super::consumer_change::ConsumerChange;
 use super::errand::{Answer, Errand, Reply};
 use super::local::Local;
 use super::outbox::Outbox;
@@ -223,7 +224,19 @@ impl Task {
         let log = || self.context.local.log.clone();
         let errand = match request {
             Request::Write(sequence, operation) => {
-                Errand::Propose(Item::Write { client: self.client, session: self.session, sequence, operation })
+                let change = ConsumerChange::of(&self.permit, &operation);
+                let errand =
+                    Errand::Propose(Item::Write { client: self.client, session: self.session, sequence, operation });
+                if let Some(change) = change {
+                    // The log declines the writes that overtake this one, and the client repeats them.
+                    let context = Arc::clone(&self.context);
+                    return reply.spawn(async move {
+                        change.check(&context.router).await?;
+                        Ok(context.router.ask(errand, entries).await)
+                    });
+                }
+
+                errand
             }
             Request::Pull(pull) => {
                 if self.workers.len() < MAX_WORKERS {
