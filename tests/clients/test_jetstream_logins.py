@@ -4,6 +4,7 @@ import asyncio
 import json
 import uuid
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from nats.js.errors import APIError
@@ -167,3 +168,27 @@ async def test_only_the_workers_of_a_queue_may_lower_a_delivery_limit(node: Node
 
     curl(node, f"/push/{name}-jobs", "-d", "job", "--oauth2-bearer", token(node, "--everything"))
     assert curl(node, f"/take/{name}-jobs?max-deliveries=1", *post).status == 200
+
+
+async def test_a_deny_holds_under_the_names_that_nats_has_for_a_bucket(node: Node, login: Connect, name: str, tmp_path: Path) -> None:
+    bucket = await (await owner(login, name, f"$KV.{name}.>")).create_key_value(bucket=name)
+    for key in ("open", "secret"):
+        await bucket.put(key, b"x")
+    rights = ("--everything", "--deny", f"subscribe=$KV.{name}.secret", "--deny", f"manage=KV_{name}")
+    secret = token(node, *rights)
+
+    def check() -> None:
+        for key, status, code in (("open", 200, 0), ("secret", 403, 6)):
+            assert curl(node, f"/kv/{name}/{key}", "--oauth2-bearer", secret).status == status
+            assert sinew(node.home, "acl", "check", secret.split(".")[0], "subscribe", f"$KV.{name}.{key}", check=False).returncode == code
+
+    check()
+    with refused(10003, code=403):
+        await (await allowed(login, *rights)).delete_key_value(name)
+
+    # As an earlier release has signed it.
+    text = sinew(node.home, "acl").stdout.decode()
+    assert f"$kv.{name}.secret" in text
+    (tmp_path / "list").write_text(text.replace(f"$kv.{name}.secret", f"$KV.{name}.secret"))
+    sinew(node.home, "acl", "apply", tmp_path / "list", "--yes")
+    check()

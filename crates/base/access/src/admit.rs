@@ -17,6 +17,7 @@ use crate::placeholder::ClientId;
 use crate::refusal::Refusal;
 use crate::rules::Verb;
 use crate::signed::{LineProof, SignedList};
+use crate::spelling;
 use crate::text::{Name, Timestamp};
 
 /// An immutable snapshot of a node's list and revocations, from [`Spread::access`](crate::Spread::access).
@@ -386,6 +387,9 @@ impl List {
 }
 
 fn decide<'a>(permissions: &'a Permissions, verb: Verb, subject: &Pattern) -> Decision<'a> {
+    let respelled = spelling::keys(subject.as_str());
+    let subject = respelled.as_ref().unwrap_or(subject);
+
     let is_inbox = sinew_topic::is_inbox(subject.as_str());
     match verb {
         Verb::Subscribe if is_inbox => permissions.check_inbox(subject),

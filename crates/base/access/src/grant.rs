@@ -43,6 +43,10 @@ pub(crate) fn grant(list: &List, line: usize, holder: Holder<'_>, client: Client
     }
     let values = Values { name: name.as_str(), user: user.unwrap_or(name.as_str()), client };
     let rules = sources.into_iter().flat_map(|(line, rules)| rules.0.iter().map(move |rule| (line, rule)));
-    let rules = rules.filter_map(|(line, rule)| Some((line, rule.for_client(values)?))).collect();
+    let mut rules: Vec<_> = rules.filter_map(|(line, rule)| Some((line, rule.for_client(values)?))).collect();
+
+    let respelled: Vec<_> = rules.iter().filter_map(|(line, rule)| Some((*line, rule.respelled()?))).collect();
+    rules.extend(respelled);
+
     Ok(Grant::Rules { name: name.clone(), line, rules })
 }

@@ -66,6 +66,7 @@ pub mod report;
 pub mod request;
 mod rules;
 mod signed;
+mod spelling;
 mod spread;
 mod text;
 mod tree;

@@ -4,6 +4,7 @@ use crate::entry::{Client, Entry, Revoked};
 use crate::error::{Error, invalid};
 use crate::list::List;
 use crate::rules::{Rule, Rules};
+use crate::spelling;
 
 /// How a dot, a space, `*` and `>` in an MQTT topic appear in a Sinew name.
 const MQTT_ESCAPES: [&str; 4] = ["//", "/20", "/2a", "/3e"];
@@ -37,7 +38,7 @@ fn advice(pattern: &str) -> Option<String> {
             tokens.collect::<Vec<_>>().join(".")
         ))
     } else {
-        None
+        spelling::keys(pattern).map(|keys| format!("did you mean {keys}?"))
     }
 }
 

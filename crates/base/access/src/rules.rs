@@ -7,6 +7,7 @@ use sinew_topic::Pattern;
 
 use crate::error::{Error, ensure, invalid};
 use crate::placeholder::{CLIENT, ClientId, NAME, USER, Values, token};
+use crate::spelling;
 use crate::text::Name;
 
 /// An action that needs permission.
@@ -99,6 +100,16 @@ impl Rule {
         filled.or_else(|| self.fill(|_, _| Some("*".to_owned())).filter(|_| self.effect == Effect::Deny))
     }
 
+    /// The same deny in Sinew's spelling. An allow has none, so that no signed list grants more than it did.
+    pub(crate) fn respelled(&self) -> Option<Self> {
+        let pattern = match (self.effect, self.verb) {
+            (Effect::Allow, _) => None,
+            (Effect::Deny, Verb::Manage) => spelling::bucket(self.pattern.as_str()),
+            (Effect::Deny, _) => spelling::keys(self.pattern.as_str()),
+        };
+        Some(Self { pattern: pattern?, ..*self })
+    }
+
     /// `value` gets a placeholder, and whether it is the first token.
     fn fill(&self, value: impl Fn(&str, bool) -> Option<String>) -> Option<Self> {
         let tokens = self.pattern.tokens().enumerate().map(|(index, token)| match token {
@@ -121,12 +132,18 @@ pub struct Rules(pub(crate) Vec<Rule>);
 impl Rules {
     /// Adds an allow. Fails if the pattern is invalid.
     pub fn allow(self, verb: Verb, pattern: &str) -> Result<Self, Error> {
-        self.with(Effect::Allow, verb, pattern)
+        self.add(Effect::Allow, verb, pattern)
     }
 
     /// Adds a deny. Fails if the pattern is invalid.
     pub fn deny(self, verb: Verb, pattern: &str) -> Result<Self, Error> {
-        self.with(Effect::Deny, verb, pattern)
+        self.add(Effect::Deny, verb, pattern)
+    }
+
+    /// A new rule is written in Sinew's spelling, which the nodes of every release enforce.
+    fn add(self, effect: Effect, verb: Verb, text: &str) -> Result<Self, Error> {
+        let respelled = spelling::keys(text);
+        self.with(effect, verb, respelled.as_ref().map_or(text, Pattern::as_str))
     }
 
     pub(crate) fn with(mut self, effect: Effect, verb: Verb, text: &str) -> Result<Self, Error> {
