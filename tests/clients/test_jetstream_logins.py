@@ -192,3 +192,28 @@ async def test_a_deny_holds_under_the_names_that_nats_has_for_a_bucket(node: Nod
     (tmp_path / "list").write_text(text.replace(f"$kv.{name}.secret", f"$KV.{name}.secret"))
     sinew(node.home, "acl", "apply", tmp_path / "list", "--yes")
     check()
+
+
+async def test_a_deny_for_the_subjects_of_jetstream_holds_for_every_protocol(node: Node, login: Connect, name: str) -> None:
+    admin = await owner(login, name, f"{name}.>")
+    await fill(admin, name, "ab")
+    pull = await puller(admin, name)
+    rights = ("--everything", "--deny", "publish=$JS.>")
+
+    client = await login(*rights)
+    for subject in (f"API.STREAM.MSG.GET.{name}", f"API.CONSUMER.MSG.NEXT.{name}.worker", f"ACK.{name}.worker.1.1.1.1.1"):
+        await client.publish(f"$JS.{subject}", reply=client.new_inbox())
+        assert "permissions violation" in str(await asyncio.wait_for(client.errors.get(), PATIENCE))
+    assert (await client.jetstream(timeout=PATIENCE).publish(f"{name}.c")).seq == 3
+
+    bearer = ("--oauth2-bearer", token(node, *rights))
+    for method, path in (("GET", f"/streams/{name}/messages"), ("POST", f"/take/{name}?consumer=worker"), ("DELETE", f"/streams/{name}")):
+        assert curl(node, path, "-X", method, *bearer).status == 403, path
+
+    command = ("sub", f"{name}.>", "--count", 1, *identity(node, name, *rights))
+    for flags in (("--from", "first"), ("--consumer", "worker")):
+        assert sinew(node.home, *command, *flags, check=False).returncode == 6
+    assert numbers(await take(pull, 3)) == [1, 2, 3]
+
+    bearer = ("--oauth2-bearer", token(node, "--everything", "--deny", "publish=$JS.API.STREAM.MSG.GET.other"))
+    assert curl(node, f"/streams/{name}/messages", *bearer).status == 200

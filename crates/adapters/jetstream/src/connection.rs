@@ -123,6 +123,11 @@ impl Connection {
     pub fn publish(&mut self, message: &Publish<'_>) -> Result<(), Refusal> {
         let topic = std::str::from_utf8(message.topic)
             .map_err(|_| Refusal::InvalidName("the topic is not UTF-8".to_owned()))?;
+        if topic.starts_with("$JS.") {
+            // Like an inbox, these subjects need no allow, but a deny applies to them.
+            self.port.log.store.permit().check_reply(Verb::Publish, topic)?;
+        }
+
         let inbox = message.reply.and_then(Inbox::parse);
         if let Some(path) = topic.strip_prefix("$JS.API.") {
             self.trace(topic, message);

@@ -78,7 +78,8 @@ impl JetStream {
 
     /// Serves a client, whose subscriptions feed `queue`. Its messages are stored under the id `peer`.
     pub fn connection(&self, peer: PeerId, permit: Permit, queue: &Arc<SessionQueue>) -> Connection {
-        let store = StoreClient::new(self.streams.caller(peer, permit), DEADLINE).with_patience(PATIENCE);
+        let caller = self.streams.caller(peer, permit).for_jetstream();
+        let store = StoreClient::new(caller, DEADLINE).with_patience(PATIENCE);
         let log = Log { store, catalog: Arc::clone(&self.catalog) };
         Connection::new(Arc::clone(&self.shared), Port::new(log, queue, Arc::clone(&self.budget)))
     }

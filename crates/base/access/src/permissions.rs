@@ -56,7 +56,7 @@ pub enum Reason<'a> {
     Unrestricted,
     /// This line allows it with this pattern.
     Allowed(usize, &'a Pattern),
-    /// An inbox needs no allow, and no line denies it.
+    /// An inbox or a subject of JetStream needs no allow, and no line denies it.
     Inbox,
     /// This line denies it with this pattern.
     Denied(usize, &'a Pattern),
@@ -116,6 +116,11 @@ impl Permissions {
     /// Checks a subscription to an inbox. Each reply must still pass [`check_reply`](Self::check_reply).
     pub fn check_inbox(&self, pattern: &Pattern) -> Decision<'_> {
         self.unless_denied(self.check_subscription(pattern, false))
+    }
+
+    /// Checks an action that needs no allow, and stands for all of `pattern`. No deny may overlap that.
+    pub fn check_denies(&self, verb: Verb, pattern: &Pattern) -> Decision<'_> {
+        self.unless_denied(self.decide(verb, |deny| overlaps(deny, pattern), |_| false))
     }
 
     fn unless_denied<'a>(&self, decision: Decision<'a>) -> Decision<'a> {

@@ -114,6 +114,11 @@ impl Permit {
         self.decide(Verb::Subscribe, pattern.as_str(), |current| current.check_inbox(pattern))
     }
 
+    /// Runs [`Permissions::check_denies`], and records a refusal.
+    pub fn check_denies(&self, verb: Verb, pattern: &Pattern) -> Result<(), Denied> {
+        self.decide(verb, pattern.as_str(), |current| current.check_denies(verb, pattern))
+    }
+
     /// [`Permissions::is_enforced`].
     #[inline]
     pub fn is_enforced(&self) -> bool {

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::authorize::{check_operation, check_request, filter_answer};
 use super::consumer_change::ConsumerChange;
 use super::errand::{Answer, Errand, accepted};
+use super::jetstream_denies;
 use super::republish::Republisher;
 use super::session::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 
@@ -28,9 +29,16 @@ pub struct Caller {
     pub(super) context: Arc<Context>,
     pub(super) peer: PeerId,
     pub(super) permit: Permit,
+    pub(super) is_jetstream: bool,
 }
 
 impl Caller {
+    /// For a client of JetStream, whose connection checks the very subjects that it uses against the denies for `$JS.`.
+    #[must_use]
+    pub fn for_jetstream(self) -> Self {
+        Self { is_jetstream: true, ..self }
+    }
+
     /// Reads, pulls or prepares the log. Returns the response and its entries. Cancel safe; after cancelling a pull,
     /// [release](Self::release) its worker.
     pub async fn ask(&self, request: &Request) -> Result<(Response, Bytes), Rejection> {
@@ -54,7 +62,7 @@ impl Caller {
     }
 
     async fn answer(&self, request: &Request, wait_ms: Option<u32>) -> Result<Answer, Rejection> {
-        check_request(&self.permit, request)?;
+        self.check(request)?;
         let generation = self.permit.generation();
         let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
@@ -67,9 +75,14 @@ impl Caller {
             read => self.send(Errand::Read(read), Bytes::new()).await,
         };
         if self.permit.generation() != generation {
-            check_request(&self.permit, request)?;
+            self.check(request)?;
         }
         Ok(answer)
+    }
+
+    fn check(&self, request: &Request) -> Result<(), Rejection> {
+        check_request(&self.permit, request)?;
+        if self.is_jetstream { Ok(()) } else { jetstream_denies::check_request(&self.permit, request) }
     }
 
     /// Executes an operation that carries no message.
@@ -118,6 +131,10 @@ impl Caller {
 
     async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         check_operation(&self.permit, &operation)?;
+        if !self.is_jetstream {
+            jetstream_denies::check_operation(&self.permit, &operation)?;
+        }
+
         if let Some(change) = ConsumerChange::of(&self.permit, &operation) {
             // Boxed, so that an append does not pay for its size.
             Box::pin(change.check(&self.context.router)).await?;

@@ -18,6 +18,7 @@ mod copy;
 mod errand;
 mod execute;
 mod failures;
+mod jetstream_denies;
 mod lanes;
 mod local;
 mod metrics;

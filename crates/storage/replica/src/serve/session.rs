@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::authorize::{check_request, filter_answer};
 use super::consumer_change::ConsumerChange;
 use super::errand::{Answer, Errand, Reply};
+use super::jetstream_denies;
 use super::local::Local;
 use super::outbox::Outbox;
 use super::republish::Republisher;
@@ -214,7 +215,7 @@ impl Task {
 
     fn request(&mut self, mut open: Box<Open>) {
         open.generation = self.permit.generation();
-        if let Err(rejection) = check_request(&self.permit, &open.request) {
+        if let Err(rejection) = check(&self.permit, &open.request) {
             return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
         }
         self.last_errand += 1;
@@ -346,6 +347,11 @@ impl Task {
     }
 }
 
+fn check(permit: &Permit, request: &Request) -> Result<(), Rejection> {
+    check_request(permit, request)?;
+    jetstream_denies::check_request(permit, request)
+}
+
 /// Checks a read again if the permissions have changed since it arrived.
 fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
     let is_read = matches!(
@@ -357,5 +363,5 @@ fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
             | Request::Topics(..)
             | Request::Scan(_)
     );
-    if is_read && open.generation != permit.generation() { check_request(permit, &open.request) } else { Ok(()) }
+    if is_read && open.generation != permit.generation() { check(permit, &open.request) } else { Ok(()) }
 }

@@ -115,7 +115,7 @@ impl Streams {
 
     /// Serves a client that makes single requests. Its messages are stored under the id `peer`.
     pub fn caller(&self, peer: PeerId, permit: Permit) -> Caller {
-        Caller { context: Arc::clone(&self.context), peer, permit }
+        Caller { context: Arc::clone(&self.context), peer, permit, is_jetstream: false }
     }
 
     /// Waits up to 10 s until the catalog differs from the version `known`, and returns its rows from `offset` on.
