@@ -1,5 +1,6 @@
 """`sinew import`: the same clients get the same results from the real server, and from the node that replaces it."""
 
+import asyncio
 import contextlib
 import itertools
 import json
@@ -234,3 +235,52 @@ async def test_a_nats_token_keeps_working(nodes, tmp_path):
     await (await nats.connect("nats://127.0.0.1:4523", token="s3.cr3t", allow_reconnect=False)).close()
     with pytest.raises(nats.errors.Error, match="Authorization Violation"):
         await nats.connect("nats://127.0.0.1:4523", token="s3.other", allow_reconnect=False)
+
+
+JETSTREAM_USERS = {
+    "admin": '">"',
+    "denied": '{ deny: "$JS.>" }',
+    "wildcard": '{ deny: ["*.API.STREAM.>", "*.config.>"] }',
+    "unlisted": '["orders.>", "$KV.config.>"]',
+    "consumers": '"$JS.API.CONSUMER.>"',
+    "single": '"$JS.API.STREAM.MSG.GET.orders"',
+}
+
+
+async def observe_jetstream():
+    """Whose requests succeed."""
+    allowed = set()
+    for user in JETSTREAM_USERS:
+        answers = asyncio.Queue()
+        client = await nats.connect("nats://127.0.0.1:4524", user=user, password="pw", allow_reconnect=False, error_cb=answers.put)
+        if user == "admin":
+            js = client.jetstream(timeout=PATIENCE)
+            await js.add_stream(name="orders", subjects=["orders.>"])
+            await js.create_key_value(bucket="config")
+            await js.publish("orders.new")
+
+        inbox = client.new_inbox()
+        await client.subscribe(inbox, cb=answers.put)
+        for action, subject, body in (
+            ("read", "$JS.API.STREAM.MSG.GET.orders", {"seq": 1}),
+            ("consume", f"$JS.API.CONSUMER.CREATE.orders.{user}", {"stream_name": "orders", "config": {"durable_name": user, "ack_policy": "explicit"}}),
+            ("create", f"$JS.API.STREAM.CREATE.{user}", {"name": user}),
+            ("put", "$KV.config.key", 1),
+        ):
+            await client.publish(subject, json.dumps(body).encode(), inbox)
+            answer = await asyncio.wait_for(answers.get(), PATIENCE)
+            if not isinstance(answer, Exception) and "error" not in json.loads(answer.data):
+                allowed.add((user, action))
+        await client.close()
+    return allowed
+
+
+async def test_jetstream_permissions_never_widen_and_narrow_only_where_listed(nodes, tmp_path):
+    users = "\n".join(f"{{ user: {user}, password: pw, permissions: {{ publish: {rule} }} }}" for user, rule in JETSTREAM_USERS.items())
+    config = tmp_path / "nats.conf"
+    config.write_text(f'listen: 127.0.0.1:4524\njetstream {{ store_dir: "{tmp_path}/js" }}\nauthorization {{ users: [\n{users}\n] }}\n')
+    with running(NATS_SERVER, config, 4524):
+        before = await observe_jetstream()
+    assert b"$JS.API.STREAM.MSG.GET.orders is refused" in run_import(nodes, config).stdout
+    start_imported(nodes)
+    assert await observe_jetstream() == before - {("single", "read")}

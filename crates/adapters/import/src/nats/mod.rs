@@ -1,5 +1,6 @@
 //! Translates `nats-server.conf`.
 
+mod jetstream;
 mod permissions;
 mod scanner;
 mod syntax;
@@ -16,7 +17,7 @@ use crate::plan::{Advice, Plan};
 const DEFAULT_PORT: u16 = 4222;
 
 const ADVICE: &[Advice] = &[
-    ("jetstream store_dir storedir", Differs, "there is no JetStream"),
+    ("jetstream store_dir storedir", Differs, "these settings are not used; copy the streams with sinew stream import"),
     ("cluster gateway leaf leafnodes", Differs, "nodes form a mesh instead; set mesh.bootstrap"),
     (
         "operator* root* trusted* resolver* account_resolver accounts_resolver default_sentinel",
@@ -71,7 +72,7 @@ pub(crate) fn translate(
             all.extend(other_listener(value, protocol, plan)?);
         }
     }
-    users::translate(&mut config, account, all.iter().any(Listener::is_plain), main.whole(), plan)?;
+    users::translate(&mut config, account, &all, main.whole(), plan)?;
     listeners::translate(&all, files, plan);
 
     if let Some((name, at)) = config.read("server_name", Value::text)? {
@@ -152,6 +153,11 @@ fn tls(value: Value, plan: &mut Plan) -> Result<Tls, Error> {
     if let Some(value) = block.take("verify_and_map") {
         let at = value.at.clone();
         verifies |= value.flag()? && plan.leave_out("verify_and_map", &at, ADVICE);
+    }
+    if let Some(pinned) = block.take("pinned_certs") {
+        return Err(pinned
+            .at
+            .error("pinned_certs: Sinew accepts every certificate of ca_file; remove this key to allow that"));
     }
     let client_ca = block.read("ca_file", Value::text)?.filter(|_| verifies);
     if verifies && client_ca.is_none() {

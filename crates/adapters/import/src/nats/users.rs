@@ -2,9 +2,9 @@
 
 use sinew_access::{Credential, MAX_LINES, Rules, TOKEN_USER};
 
-use super::permissions;
 use super::value::{Kind, Map, Value};
-use crate::listeners::Given;
+use super::{jetstream, permissions};
+use crate::listeners::{Given, Listener, Protocol};
 use crate::logins::{Logins, Secret, User};
 use crate::place::{Error, Place};
 use crate::plan::Impact::{Differs, Unneeded};
@@ -18,7 +18,7 @@ const MAX_DEFAULT_BYTES: usize = 64 << 10;
 
 const ADVICE: &[Advice] = &[
     ("timeout", Unneeded, "the node has its own value"),
-    ("jetstream", Differs, "there is no JetStream"),
+    ("jetstream", Differs, "these settings are not used; copy the streams with sinew stream import"),
     ("exports imports", Differs, "no message crosses from one realm to another"),
     ("auth_callout auth_hook", Differs, "logins are not delegated; add the users with sinew grant"),
 ];
@@ -29,13 +29,14 @@ struct Account {
     /// Each is the block of one user.
     users: Vec<Value>,
     defaults: Option<Value>,
+    has_jetstream: bool,
 }
 
-/// Takes the keys about logins from `config`. `plain` says whether some listener takes them unencrypted.
+/// Takes the keys about logins from `config`.
 pub(super) fn translate(
     config: &mut Map,
     chosen: Option<&str>,
-    plain: bool,
+    listeners: &[Listener],
     main: Place,
     plan: &mut Plan,
 ) -> Result<(), Error> {
@@ -60,6 +61,14 @@ pub(super) fn translate(
         }
     }
     let is_system = |account: &Account| account.name == system.as_ref().map_or("$SYS", |(name, _)| name);
+
+    // The global account has JetStream unless there are others, which must ask for it.
+    let is_global_only = accounts.iter().all(|account| account.name == GLOBAL || is_system(account));
+    let server_has_jetstream = jetstream::is_enabled(config);
+    for account in &mut accounts {
+        account.has_jetstream |= server_has_jetstream && is_global_only;
+    }
+
     // If the system account is the only one, its users do not make the others log in.
     needs_login |= accounts.iter().any(|account| !account.users.is_empty()) && !accounts.iter().all(is_system);
     accounts.retain(|account| !account.users.is_empty());
@@ -78,9 +87,10 @@ pub(super) fn translate(
     if !needs_login {
         return Ok(());
     }
+    let plain = listeners.iter().any(Listener::is_plain);
     let mut logins = Logins::new(main);
     let anonymous =
-        account.map(|account| account.add_to(&mut logins, no_auth_user.as_ref(), plain, plan)).transpose()?;
+        account.map(|account| account.add_to(&mut logins, no_auth_user.as_ref(), listeners, plan)).transpose()?;
     match (no_auth_user, anonymous.flatten()) {
         (Some((_, at)), Some(rules)) => logins.admit_without_login("anonymous", rules, plain, &at, plan),
         (Some((_, at)), None) => plan.differs(&at, "no_auth_user: this user is not imported, so clients need a login"),
@@ -119,6 +129,7 @@ fn choose(accounts: &mut Vec<Account>, chosen: Option<&str>, main: &Place) -> Re
 
 impl Account {
     fn read(name: String, at: Place, mut block: Map, plan: &mut Plan) -> Result<Self, Error> {
+        let has_jetstream = jetstream::is_enabled(&block);
         let users = block.take("users").map(Value::list).unwrap_or_default();
         let defaults = block.take("default_permissions default_permission permissions");
         for (key, at) in block.rest() {
@@ -131,7 +142,7 @@ impl Account {
         {
             return Err(at.error("an access list cannot hold that many users or default permissions"));
         }
-        Ok(Self { name, at, users, defaults })
+        Ok(Self { name, at, users, defaults, has_jetstream })
     }
 
     /// Returns the rules of `no_auth_user`, if that is one of these users.
@@ -139,19 +150,23 @@ impl Account {
         self,
         logins: &mut Logins,
         no_auth_user: Option<&Given>,
-        plain: bool,
+        listeners: &[Listener],
         plan: &mut Plan,
     ) -> Result<Option<Rules>, Error> {
-        let defaults = permissions::translate(self.defaults.map(Value::map).transpose()?.unwrap_or_default(), plan)?;
+        let plain = listeners.iter().any(Listener::is_plain);
+        let defaults = self.defaults.map(Value::map).transpose()?.unwrap_or_default();
+        let defaults = permissions::translate(defaults, self.has_jetstream, plan)?;
         let mut anonymous = None;
         for value in self.users {
             let (at, mut block) = (value.at.clone(), value.map()?);
             let (user, nkey) = (block.read("user username", Value::text)?, block.read("nkey", Value::text)?);
             let password = block.read("password pass", Value::text)?.filter(|(password, _)| !password.is_empty());
             let own = block.read("permissions permission authorization", Value::map)?;
-            let rules = own.map_or_else(|| Ok(defaults.clone()), |own| permissions::translate(own, plan))?;
+            let rules =
+                own.map_or_else(|| Ok(defaults.clone()), |own| permissions::translate(own, self.has_jetstream, plan))?;
             if let Some(types) = block.take("allowed_connection_types connection_types clients") {
                 plan.differs(&types.at, "allowed_connection_types: a login works with every protocol");
+                check_connection_types(types, listeners)?;
             }
             block.finish()?;
             let (login, secret) = match (nkey, user) {
@@ -177,6 +192,25 @@ impl Account {
         }
         Ok(anonymous)
     }
+}
+
+/// Fails if the types keep a user from one of the listeners.
+fn check_connection_types(types: Value, listeners: &[Listener]) -> Result<(), Error> {
+    let at = types.at.clone();
+    let types = types.list().into_iter().map(Value::text).collect::<Result<Vec<_>, _>>()?;
+    let is_allowed = |listener: &Listener| {
+        let needed = match listener.protocol {
+            Protocol::Nats => "STANDARD",
+            Protocol::WebSocket => "WEBSOCKET",
+            Protocol::Mqtt => "MQTT",
+        };
+        types.iter().any(|(name, _)| name.eq_ignore_ascii_case(needed))
+    };
+
+    if types.is_empty() || listeners.iter().all(is_allowed) {
+        return Ok(());
+    }
+    Err(at.error("allowed_connection_types: a login works on every listener; remove this key or the user"))
 }
 
 fn secret((password, at): Given) -> Result<Secret, Error> {

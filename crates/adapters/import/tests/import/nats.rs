@@ -126,6 +126,8 @@ fn an_error_names_the_file_and_line() {
         ("authorization { tokn: hunter2 }", "nats.conf:1: unknown key tokn"),
         ("authorization { users: [\n{ user: a, pass: b, permisions: {} }] }", "nats.conf:2: unknown key permisions"),
         ("authorization { token: '$2a$11$hunter2' }", "nats.conf:1: a bcrypt hash has 60 characters"),
+        ("authorization { users: [{ user: a, pass: b, allowed_connection_types: [MQTT] }] }", "on every listener"),
+        ("tls { cert_file: a, key_file: b, pinned_certs: [c] }", "nats.conf:1: pinned_certs"),
         ("# nothing", "nats.conf: it has no settings"),
         ("max_payload: lots", "nats.conf:1: expected a whole number"),
         ("include missing.conf", "nats.conf:1: missing.conf does not exist"),
