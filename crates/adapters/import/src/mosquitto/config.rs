@@ -1,5 +1,6 @@
 //! Reads `mosquitto.conf` and its `include_dir`: the listeners, their security options, and the limits.
 
+use super::plugins::{Kind, Plugin, Plugins};
 use crate::files::{File, Files, check_encoding, first_word};
 use crate::listeners::{Given, Listener, Protocol, Tls, parse_host, parse_port};
 use crate::place::{Error, Place};
@@ -40,8 +41,7 @@ const ADVICE: &[Advice] = &[
         Differs,
         "a certificate is no login; its clients need a password",
     ),
-    ("crlfile", Differs, "revoked certificates are accepted; revoke their logins with sinew revoke"),
-    ("psk_* mount_point bind_interface", Differs, "no equivalent, so the listener that uses it is left out"),
+    ("psk_* mount_point bind_interface crlfile", Differs, "no equivalent, so the listener that uses it is left out"),
     ("http_dir", Differs, "the node serves no files"),
 ];
 
@@ -51,7 +51,30 @@ pub(super) struct Security {
     pub(super) allow_anonymous: Option<(bool, Place)>,
     pub(super) password_file: Option<Given>,
     pub(super) acl_file: Option<Given>,
+    /// Whether an unknown plugin has a say.
     pub(super) has_plugin: bool,
+}
+
+impl Security {
+    fn add_plugins<'a>(&mut self, plugins: impl Iterator<Item = &'a Plugin>) -> Result<(), Error> {
+        let mut unknown = None;
+        for plugin in plugins {
+            match plugin.kind {
+                Kind::PasswordFile => plugin.fill(&mut self.password_file)?,
+                Kind::AclFile => plugin.fill(&mut self.acl_file)?,
+                Kind::Harmless => {}
+                Kind::Unknown => unknown = Some(&plugin.at),
+            }
+        }
+
+        self.has_plugin = unknown.is_some();
+        match unknown {
+            Some(at) if self.password_file.is_some() => Err(at.error(
+                "this plugin may restrict the users of the password file: put its rules into an acl_file, and remove it",
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A listener with its options.
@@ -80,6 +103,10 @@ struct Section {
     require_certificate: Option<Place>,
     max_connections: Option<(i64, Place)>,
     security: Security,
+    /// `listener_allow_anonymous`, which overrides `allow_anonymous`.
+    allow_anonymous: Option<(bool, Place)>,
+    /// The positions of the plugins that apply to this listener only.
+    plugins: Vec<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +116,10 @@ struct Config {
     sections: Vec<Section>,
     per_listener: bool,
     security: Security,
+    plugins: Plugins,
+    /// The positions of the plugins that apply to all listeners.
+    global_plugins: Vec<usize>,
+    origins: Vec<String>,
 }
 
 pub(super) fn read(main: &File, files: &mut Files<'_>, plan: &mut Plan) -> Result<Vec<Entrance>, Error> {
@@ -106,6 +137,10 @@ pub(super) fn read(main: &File, files: &mut Files<'_>, plan: &mut Plan) -> Resul
         for path in paths {
             files.read(path, &at)?.lines().try_for_each(|(at, key, value)| config.apply(key, value, &at, plan))?;
         }
+    }
+
+    if !config.origins.is_empty() {
+        plan.require("http.origins", std::mem::take(&mut config.origins));
     }
     config.finish(&main.whole(), plan)
 }
@@ -135,13 +170,24 @@ impl Config {
             "false" | "0" => Ok(false),
             _ => Err(at.error(format_args!("{key} takes true or false"))),
         };
+
+        if let Some(file) = self.plugins.file_option(key) {
+            *file = given()?;
+            return Ok(());
+        }
+
         match key {
             "listener" => self.add_listener(word, first_word(rest).0, at, plan)?,
             "port" => (self.default.port, self.default.at) = (Some(parse_port(word, at)?), Some(at.clone())),
             "bind_address" => (self.default.host, self.default.at) = (Some(parse_host(word, at)?), Some(at.clone())),
             "protocol" if word == "mqtt" => self.section().is_websocket = false,
             "protocol" if word == "websockets" => self.listener(at).is_websocket = true,
-            "protocol" => return Err(at.error("protocol takes mqtt or websockets")),
+            "protocol" if word == "http_api" => {
+                plan.differs(at, "protocol http_api: this listener is left out; the node has a console of its own");
+                self.listener(at).is_left_out = true;
+            }
+            "protocol" => return Err(at.error("protocol takes mqtt, websockets or http_api")),
+            "websockets_origin" => self.origins.push(word.to_owned()),
             "socket_domain" => self.section().all_addresses = Some(if word == "ipv6" { "::" } else { "0.0.0.0" }),
             "certfile" => self.listener(at).certificate = given()?,
             "keyfile" => self.section().key = given()?,
@@ -152,6 +198,12 @@ impl Config {
             }
             "per_listener_settings" => self.per_listener = flag()?,
             "allow_anonymous" => self.security().allow_anonymous = Some((flag()?, at.clone())),
+            "listener_allow_anonymous" => self.section().allow_anonymous = Some((flag()?, at.clone())),
+            "plugin" | "auth_plugin" | "global_plugin" | "plugin_load" => self.add_plugin(key, value, at, plan)?,
+            "plugin_use" => {
+                let position = self.plugins.position(word, at)?;
+                self.section().plugins.push(position);
+            }
             "password_file" => self.security().password_file = given()?,
             "acl_file" => self.security().acl_file = given()?,
             "message_size_limit" | "max_packet_size" if number()? <= 0 => {
@@ -190,11 +242,27 @@ impl Config {
                 match key {
                     "use_username_as_clientid" => self.section().id_is_user = true,
                     // Without these options the listener would admit or show more.
-                    "psk_hint" | "mount_point" | "bind_interface" => self.section().is_left_out = true,
-                    "plugin" | "auth_plugin" | "global_plugin" | "plugin_use" => self.security().has_plugin = true,
+                    "psk_hint" | "mount_point" | "bind_interface" | "crlfile" => self.section().is_left_out = true,
                     _ => {}
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn add_plugin(&mut self, key: &str, value: &str, at: &Place, plan: &mut Plan) -> Result<(), Error> {
+        let position = match first_word(value) {
+            (name, file) if key == "plugin_load" => self.plugins.load(Some(name), path(file, at)?, at)?,
+            _ => self.plugins.load(None, path(value, at)?, at)?,
+        };
+        if matches!(self.plugins.get(position).kind, Kind::Harmless | Kind::Unknown) {
+            plan.leave_out(key, at, ADVICE);
+        }
+
+        match key {
+            "plugin_load" => {}
+            "plugin" | "auth_plugin" if self.per_listener => self.section().plugins.push(position),
+            _ => self.global_plugins.push(position),
         }
         Ok(())
     }
@@ -228,6 +296,12 @@ impl Config {
         } else if self.default.at.is_some() && self.sections.iter().all(|section| section.port != Some(port)) {
             self.sections.insert(0, self.default);
         } else {
+            // Leaving these out could open a listener that they were meant to close.
+            let plugin = self.default.plugins.first().map(|position| &self.plugins.get(*position).at);
+            if let Some(at) = plugin.or_else(|| self.default.allow_anonymous.as_ref().map(|(_, at)| at)) {
+                return Err(at.error("this applies to no listener: use it after the line listener"));
+            }
+
             let Section { certificate, security: Security { password_file, acl_file, allow_anonymous, .. }, .. } =
                 self.default;
             let unused = [certificate, password_file, acl_file].into_iter().flatten().map(|(_, at)| at);
@@ -247,13 +321,25 @@ impl Config {
                 plan.differs(at, "max_connections: there is one limit for all listeners, limits.max_clients");
             }
         }
-        let shared = (!self.per_listener).then_some(&self.security);
-        self.sections.into_iter().map(|section| section.finish(shared, file)).collect()
+
+        for section in &mut self.sections {
+            if !self.per_listener {
+                section.security = self.security.clone();
+            }
+            if let Some(own) = section.allow_anonymous.take() {
+                section.security.allow_anonymous = Some(own);
+            }
+
+            let positions = self.global_plugins.iter().chain(&section.plugins);
+            section.security.add_plugins(positions.map(|position| self.plugins.get(*position)))?;
+        }
+
+        self.sections.into_iter().map(|section| section.finish(file)).collect()
     }
 }
 
 impl Section {
-    fn finish(self, shared: Option<&Security>, file: &Place) -> Result<Entrance, Error> {
+    fn finish(self, file: &Place) -> Result<Entrance, Error> {
         let tls = match (self.certificate, self.key) {
             (Some(certificate), Some(key)) => {
                 let client_ca = self.require_certificate.map(|at| {
@@ -275,7 +361,7 @@ impl Section {
             port: self.port.unwrap_or(DEFAULT_PORT),
             tls,
         };
-        Ok(Entrance { listener, security: shared.cloned().unwrap_or(self.security), id_is_user: self.id_is_user })
+        Ok(Entrance { listener, security: self.security, id_is_user: self.id_is_user })
     }
 }
 

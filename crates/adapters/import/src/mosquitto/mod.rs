@@ -2,6 +2,7 @@
 
 mod acl;
 mod config;
+mod plugins;
 mod users;
 
 use crate::files::{File, Files};
@@ -31,8 +32,9 @@ pub(crate) fn translate(main: &File, files: &mut Files<'_>, plan: &mut Plan) -> 
 
     let listeners: Vec<_> = entrances.into_iter().map(|entrance| entrance.listener).collect();
     listeners::translate(&listeners, files, plan);
-    if listeners.iter().any(|listener| listener.protocol == Protocol::WebSocket) {
-        // Mosquitto accepts pages of any origin.
+    let has_origins = plan.settings.iter().any(|setting| setting.key == "http.origins");
+    if !has_origins && listeners.iter().any(|listener| listener.protocol == Protocol::WebSocket) {
+        // Without `websockets_origin`, Mosquitto accepts pages of any origin.
         plan.require("http.origins", vec!["*"]);
     }
     Ok(())

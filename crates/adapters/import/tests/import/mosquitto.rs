@@ -144,6 +144,36 @@ fn what_cannot_be_translated_allows_less_and_is_listed() {
 }
 
 #[test]
+fn the_forms_of_2_1_give_the_same_list_as_those_of_2_0() {
+    let passwd = format!("john.doe:{HASH}");
+    let result = |main: &str| {
+        let plan = plan(&[("a.conf", main), ("passwd", &passwd), ("acl", ACL)]);
+        (settings(&plan), list(&plan).to_string())
+    };
+    let passwords = "/usr/lib/mosquitto_password_file.so\nplugin_opt_password_file passwd";
+    let acl = "mosquitto_acl_file.so\nplugin_opt_acl_file acl";
+    let old = "listener 1883\npassword_file passwd\nacl_file acl";
+
+    for main in [
+        format!("listener 1883\nplugin {passwords}\nplugin {acl}"),
+        format!("per_listener_settings true\nglobal_plugin {acl}\nlistener 1883\nplugin {passwords}"),
+        format!("plugin_load a {acl}\nplugin_load p {passwords}\nlistener 1883\nplugin_use p\nplugin_use a"),
+        format!("{old}\nlistener_allow_anonymous false\nallow_anonymous true"),
+        format!("{old}\nlistener 9090\nprotocol http_api\nlistener_allow_anonymous true"),
+        format!("{old}\nplugin mosquitto_persist_sqlite.so\nlistener 8883\ncrlfile revoked"),
+    ] {
+        assert_eq!(result(&main), result(old), "{main}");
+    }
+    assert_eq!(
+        result(&format!("{old}\nlistener_allow_anonymous true")),
+        result(&format!("{old}\nallow_anonymous true"))
+    );
+
+    let (settings, _) = result(&format!("{old}\nprotocol websockets\nwebsockets_origin https://a.example"));
+    assert!(settings.contains(&r#"http.origins = ["https://a.example"]"#.to_owned()), "{settings:?}");
+}
+
+#[test]
 fn an_error_names_the_file_and_line() {
     for (main, other, expected) in [
         ("\nlistener eighty", "", "a.conf:2: a port is a number"),
@@ -156,6 +186,11 @@ fn an_error_names_the_file_and_line() {
             "",
             "a.conf:4: require_certificate needs a cafile",
         ),
+        ("listener 1\npassword_file other\nplugin /auth.so", "", "a.conf:3: this plugin may restrict"),
+        ("listener 1\nplugin mosquitto_acl_file.so", "", "a.conf:2: no plugin_opt_ line"),
+        ("acl_file other\nplugin mosquitto_acl_file.so\nplugin_opt_acl_file b", "", "a.conf:2: a listener has two"),
+        ("listener 1\nplugin_use acl", "", "a.conf:2: no plugin_load"),
+        ("listener_allow_anonymous false\nlistener 1", "", "a.conf:1: this applies to no listener"),
         ("acl_file other", "user a\ntopic raed a", "other:2: the access is read"),
         ("acl_file other", "topic a/#/b", "other:1: "),
         ("acl_file other", "topic deny {a}", "other:1: the access list cannot name"),
