@@ -124,3 +124,21 @@ def test_sessions_and_wills_outlast_the_changeover_to_a_list(mqtt, tmp_path):
         stranger.publish("jobs/a", "after")
         returned = mqtt(node, V3, "kept", clean=False, login=dash)
         assert returned.session_present and returned.payloads(2) == ["before", "after"]
+
+
+@pytest.mark.parametrize("is_denied", [True, False])
+def test_a_resumed_session_gets_only_what_the_list_allows_now(node, mqtt, admin, name, is_denied):
+    options = {"id": name, "clean": False, "login": user(node, name, "--subscribe", f"{name}.>")}
+    publisher = mqtt(node, login=admin)
+    client = mqtt(node, V3, **options)
+    client.paho.manual_ack_set(True)
+    client.subscribe(f"{name}/+")
+    publisher.publish(f"{name}/pay.roll", "unacknowledged")
+    client.next()
+    client.disconnect()
+    publisher.publish(f"{name}/pay.roll", "stored")
+    publisher.publish(f"{name}/a%2Fb", "allowed")
+
+    rights = (f"{name}.>", "--deny", f"subscribe={name}.pay//roll") if is_denied else (f"{name}.a%2Fb",)
+    operate(node, "grant", name, "--subscribe", *rights)
+    assert mqtt(node, V3, **options).payloads(1) == ["allowed"]

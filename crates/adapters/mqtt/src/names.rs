@@ -38,6 +38,25 @@ pub fn to_sinew(topic: &str, name: &mut String) {
     }
 }
 
+/// The names that [`to_mqtt`] may have turned into this topic.
+pub(crate) fn sources(topic: &str) -> Vec<String> {
+    let mut name = String::new();
+    to_sinew(topic, &mut name);
+
+    let mut names = Vec::new();
+    if topic.contains('%') {
+        names.push(name.replace("%2F", "/").replace("%2B", "+").replace("%23", "#"));
+    }
+    if let Some(rest) = name.strip_prefix(DOLLAR) {
+        names.push(format!("${rest}"));
+    } else if let Some(rest) = name.strip_prefix("$SYS.") {
+        names.push(format!("{STATISTICS}{rest}"));
+    }
+
+    names.push(name);
+    names
+}
+
 fn escape_dollar(name: &mut String) {
     if name.starts_with('$') && !name.split('.').next().is_some_and(is_system_token) {
         name.replace_range(..1, DOLLAR);

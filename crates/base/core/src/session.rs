@@ -93,6 +93,12 @@ pub trait Session {
         true
     }
 
+    /// Whether the client may still receive a message that the codec has kept for it. `names` are those that its topic
+    /// may have had: one must be allowed, and none denied. A refusal is recorded.
+    fn may_receive(&self, _names: &[String]) -> bool {
+        true
+    }
+
     /// Ends a subscription. Its queued messages are still delivered. An unknown number is ignored.
     fn unsubscribe(&mut self, number: u32, now: Instant);
 

@@ -17,6 +17,7 @@ use self::window::{InFlight, Window};
 use crate::connect::Connect;
 use crate::error::Reason;
 use crate::message::{Encoder, Message, Stored};
+use crate::names;
 use crate::packet::{self, Qos, Version, write};
 
 /// The most messages in flight, whatever Receive Maximum the client states.
@@ -171,7 +172,7 @@ impl Outbound {
         session.count_dropped(1);
     }
 
-    /// Fills the window with the messages from before this connection.
+    /// Fills the window with the messages from before this connection. The permissions may have changed since they came.
     pub(crate) fn catch_up(&mut self, session: &mut impl Session, out: &mut BytesMut, now: Instant) {
         while self.is_online && self.room() > 0 {
             if let Some(message) = self.to_resend.pop_front() {
@@ -181,6 +182,7 @@ impl Outbound {
             let Some((copy, confirm)) = self.pop_backlog() else { return };
             match copy.message() {
                 Message { expires: Some(at), .. } if at <= now => self.drop_one(confirm, session),
+                message if !session.may_receive(&names::sources(message.topic)) => self.drop_one(confirm, session),
                 message => self.send(&message, confirm, session, out, now),
             }
         }
@@ -190,6 +192,7 @@ impl Outbound {
         if message.awaits == packet::PUBCOMP {
             write::ack(packet::PUBREL, self.encoder.version, message.id, Reason::Success, out);
         } else if let Some(copy) = message.copy.as_ref().map(|copy| copy.message())
+            && session.may_receive(&names::sources(copy.topic))
             && self.encoder.write_head(&copy, message.id, true, out, now)
         {
             session.write_payload(copy.payload, out);

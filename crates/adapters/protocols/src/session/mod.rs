@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use futures::FutureExt;
 use futures::future::OptionFuture;
+use sinew_access::Verb;
 use sinew_connection::End;
 use sinew_core::Limits;
 use sinew_core::session::{Publish, PublishOptions, Session, Subscribe};
@@ -420,6 +421,18 @@ impl Session for ClientSession {
         pattern.parse().is_ok_and(|pattern| {
             permissions.check_subscription(&pattern, false).allowed || self.queue.client().may_filter(&pattern)
         })
+    }
+
+    fn may_receive(&self, names: &[String]) -> bool {
+        let permit = self.permit();
+        if names.iter().any(|name| permit.check_reply(Verb::Subscribe, name).is_err()) {
+            return false;
+        }
+
+        // Replies and demand need no allow of their own.
+        let is_exempt = |name: &str| sinew_topic::is_inbox(name) || name.starts_with(sinew_topic::DEMAND_PREFIX);
+        names.iter().any(|name| is_exempt(name) || permit.may(Verb::Subscribe, name))
+            || names.last().is_some_and(|name| permit.check(Verb::Subscribe, name).is_ok())
     }
 
     fn unsubscribe(&mut self, number: u32, now: Instant) {
