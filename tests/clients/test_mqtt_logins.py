@@ -142,3 +142,16 @@ def test_a_resumed_session_gets_only_what_the_list_allows_now(node, mqtt, admin,
     rights = (f"{name}.>", "--deny", f"subscribe={name}.pay//roll") if is_denied else (f"{name}.a%2Fb",)
     operate(node, "grant", name, "--subscribe", *rights)
     assert mqtt(node, V3, **options).payloads(1) == ["allowed"]
+
+
+def test_the_login_with_most_offline_sessions_loses_one_at_the_limit(nodes, mqtt):
+    sinew(nodes.home, "realm", "new", "home", "--at", "127.0.0.1:4483", "--dir", nodes.home / "realm")
+    node = nodes.node(f"--set=join_file={nodes.home}/realm/join", "--set=limits.max_clients=10", listen=("quic://127.0.0.1:4483", "mqtt"))
+    modest = user(node, "modest", "--everything")
+    greedy = user(node, "greedy", "--everything")
+
+    mqtt(node, V3, "valve", clean=False, login=modest).disconnect()
+    for number in range(12):
+        mqtt(node, V3, f"run-{number}", clean=False, login=greedy).disconnect()
+    wait_until(lambda: node.metric("sinew_mqtt_sessions_evicted_total") == 3, "three sessions are ended")
+    assert mqtt(node, V3, "valve", clean=False, login=modest).session_present

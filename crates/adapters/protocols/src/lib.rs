@@ -25,6 +25,7 @@ mod nats;
 mod server;
 mod session;
 mod shared_payload;
+mod shares;
 mod shown;
 mod start;
 mod survey;

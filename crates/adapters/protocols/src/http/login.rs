@@ -48,7 +48,7 @@ pub(super) async fn ticket(login: &mut Login, tickets: &Tickets, asked: Asked) -
             "a ticket only reads, and a queue group takes messages from its other members",
         ));
     }
-    let ticket = tickets.issue(url, login.credentials.clone(), Instant::now());
+    let ticket = tickets.issue(url, login.session.login(), login.credentials.clone(), Instant::now());
     let url = format!("{url}{}ticket={ticket}", if url.contains('?') { '&' } else { '?' });
     Ok(ok(&json!({ "ticket": ticket, "url": url, "expires_seconds": LIFETIME.as_secs() })))
 }

@@ -3,19 +3,20 @@
 //! A request with a ticket logs in anew with the ticket's login. So it has that login's current permissions, and fails
 //! once the login is revoked or has another password.
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use sinew_observe::Counter;
+use sinew_wire::PeerId;
 
 use crate::session::Credentials;
+use crate::shares::Shares;
 
 pub(super) const LIFETIME: Duration = Duration::from_secs(3_600);
 
-/// Beyond this the oldest ticket ends early.
+/// Beyond this the oldest ticket of the login that has most ends early.
 const MAX_TICKETS: usize = 10_000;
 
 /// The most bytes of a ticket's URL, and of its login.
@@ -55,31 +56,37 @@ pub(super) struct Tickets {
 #[derive(Default)]
 struct Table {
     tickets: HashMap<u128, (String, Credentials)>,
-    /// The oldest first.
-    issued: VecDeque<(Instant, u128)>,
+    issued: Shares<(Instant, u128)>,
+    last_serial: u64,
 }
 
 impl Table {
-    fn remove_oldest_if(&mut self, is_over: impl Fn(Instant) -> bool) -> bool {
-        let Some(&(_, ticket)) = self.issued.front().filter(|(issued, _)| is_over(*issued)) else { return false };
-        self.issued.pop_front();
-        self.tickets.remove(&ticket).is_some()
-    }
-
     fn expire(&mut self, now: Instant) {
-        while self.remove_oldest_if(|issued| now.saturating_duration_since(issued) >= LIFETIME) {}
+        while let Some((serial, &(issued, ticket))) = self.issued.oldest()
+            && now.saturating_duration_since(issued) >= LIFETIME
+        {
+            self.issued.remove(serial);
+            self.tickets.remove(&ticket);
+        }
     }
 }
 
 impl Tickets {
-    pub(super) fn issue(&self, url: &str, login: Credentials, now: Instant) -> String {
-        let (mut table, ticket) = (self.table.lock(), rand::random::<u128>());
+    /// `owner` is the id of the login.
+    pub(super) fn issue(&self, url: &str, owner: Option<PeerId>, login: Credentials, now: Instant) -> String {
+        let table = &mut *self.table.lock();
         table.expire(now);
-        if table.issued.len() >= MAX_TICKETS && table.remove_oldest_if(|_| true) {
+
+        let ticket = rand::random::<u128>();
+        table.last_serial += 1;
+        table.issued.insert(table.last_serial, owner, (now, ticket));
+        table.tickets.insert(ticket, (url.to_owned(), login));
+
+        if let Some((_, evicted)) = table.issued.evict_beyond(MAX_TICKETS) {
+            table.tickets.remove(&evicted);
             self.evicted.inc();
         }
-        table.issued.push_back((now, ticket));
-        table.tickets.insert(ticket, (url.to_owned(), login));
+
         format!("{ticket:032x}")
     }
 
@@ -98,7 +105,7 @@ mod tests {
     #[test]
     fn a_ticket_opens_one_url_until_it_expires_or_is_evicted() {
         let (tickets, now) = (Tickets::default(), Instant::now());
-        let issue = || tickets.issue("/sub/kü.>?from=a b", Credentials::Anonymous, now);
+        let issue = || tickets.issue("/sub/kü.>?from=a b", None, Credentials::Anonymous, now);
         let opens = |ticket: &str, url, at| tickets.login(ticket, &Target::of(url), at).is_some();
         let (first, url) = (issue(), "/sub/k%C3%BC.%3E?from=a+b&ticket=1");
         assert!(opens(&first, url, now));

@@ -1,6 +1,6 @@
 //! The client identifiers that are in use on this node. The task that serves a session holds its identifier.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -10,6 +10,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::client::Client;
 use super::key::Key;
+use crate::shares::Shares;
 
 /// What becomes of a session that is taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +60,7 @@ pub(super) struct Registry(Mutex<State>);
 struct State {
     holders: HashMap<Key, Holder>,
     /// The offline sessions by serial number, which is the order in which they went offline.
-    offline: BTreeMap<u64, Key>,
+    offline: Shares<Key>,
     /// The sessions that other nodes are sending.
     arriving: HashSet<Key>,
     last_serial: u64,
@@ -110,7 +111,7 @@ impl State {
 
     fn take_over(&mut self, key: &Key, fate: Fate) -> Option<Released> {
         let holder = self.holders.remove(&self.find(key)?)?;
-        self.offline.remove(&holder.serial);
+        self.offline.remove(holder.serial);
         let (done, released) = oneshot::channel();
         // A session that has arrived for a connection stays with the identifier.
         match holder.connecting.and_then(|connecting| connecting.arrived) {
@@ -339,24 +340,23 @@ impl Hold {
         }
     }
 
-    /// Lists the session as offline. Beyond `max` of those, ends the one that is offline longest and returns `true`.
-    pub(super) fn go_offline(&mut self, max: usize) -> bool {
+    /// Lists the session as offline. Beyond `max` of those, ends one of the login that has most, and returns its key.
+    pub(super) fn go_offline(&mut self, login: Option<PeerId>, max: usize) -> Option<Key> {
         let state = &mut *self.registry.0.lock();
-        let Some(holder) = state.holders.get_mut(&self.key).filter(|holder| holder.serial == self.serial) else {
-            return false;
-        };
+        let holder = state.holders.get_mut(&self.key).filter(|holder| holder.serial == self.serial)?;
         state.last_serial += 1;
         (holder.serial, self.serial) = (state.last_serial, state.last_serial);
-        state.offline.insert(self.serial, self.key.clone());
-        let oldest = state.offline.values().next().filter(|_| state.offline.len() > max).cloned();
-        oldest.is_some_and(|key| state.take_over(&key, Fate::End).is_some())
+        state.offline.insert(self.serial, login, self.key.clone());
+
+        let evicted = state.offline.evict_beyond(max)?;
+        state.take_over(&evicted, Fate::End).map(|_| evicted)
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
         let mut state = self.registry.0.lock();
-        state.offline.remove(&self.serial);
+        state.offline.remove(self.serial);
         if state.holders.get(&self.key).is_some_and(|holder| holder.serial == self.serial) {
             state.holders.remove(&self.key);
         }

@@ -10,7 +10,7 @@ use sinew_mqtt::saved::{Link, Record, Table};
 use sinew_observe::Counter;
 use sinew_wire::{PeerId, Refusal};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::backups::Backups;
 use super::claims::{Claim, Claims};
@@ -170,7 +170,11 @@ impl Sessions {
     /// Keeps an offline session until it is resumed, moves away or ends. Handles `request` first.
     async fn keep(self: Arc<Self>, mut client: Box<Client>, mut hold: Hold, mut request: Option<Request>) {
         client.session.detach();
-        self.counters.evicted.inc_by(hold.go_offline(self.context.limits.max_clients).into());
+        if let Some(evicted) = hold.go_offline(client.session.login(), self.context.limits.max_clients) {
+            self.counters.evicted.inc();
+            debug!(client = &*evicted.client_id(), "an offline MQTT session has ended at limits.max_clients");
+        }
+
         // The nodes that have not taken the session during a drain. `None` once there is no other to ask.
         let mut asked = Some(Vec::new());
         loop {
