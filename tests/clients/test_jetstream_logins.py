@@ -217,3 +217,11 @@ async def test_a_deny_for_the_subjects_of_jetstream_holds_for_every_protocol(nod
 
     bearer = ("--oauth2-bearer", token(node, "--everything", "--deny", "publish=$JS.API.STREAM.MSG.GET.other"))
     assert curl(node, f"/streams/{name}/messages", *bearer).status == 200
+
+
+async def test_everything_includes_objects_and_advisories(login: Connect, name: str) -> None:
+    client = await login("--everything")
+    await client.subscribe("$JS.EVENT.ADVISORY.>")
+    store = await client.jetstream(timeout=PATIENCE).create_object_store(name)
+    await store.put("a", b"1")
+    assert (await store.get("a")).data == b"1" and client.errors.empty()

@@ -48,8 +48,8 @@ fn everything(flags: &RuleFlags, verb: Verb) -> &'static [&'static str] {
         _ if !flags.everything => &[],
         // `--deny publish='>'` is meant to cover those names too.
         _ if flags.deny.iter().any(|(denied, pattern)| *denied == verb && pattern == ">") => &[">"],
-        Verb::Publish => &[">", "$kv.>", "$queue.>", "$SRV.>"],
-        Verb::Subscribe => &[">", "$kv.>", "$queue.>", "$dead.>", "$SRV.>"],
+        Verb::Publish => &[">", "$kv.>", "$queue.>", "$SRV.>", "$O.>"],
+        Verb::Subscribe => &[">", "$kv.>", "$queue.>", "$dead.>", "$SRV.>", "$O.>", "$JS.EVENT.>"],
         Verb::Manage => &[">", "$store", "$admin"],
         Verb::Call | Verb::Serve => &[">"],
     }
