@@ -35,9 +35,7 @@ def happen(cluster: Cluster, chance: random.Random) -> None:
     leader.process.wait_for("a health check fails.*clock", PATIENCE_SECS)
     time.sleep(2)
 
-    leader.process.signal("SIGSTOP")
-    time.sleep(1.5)
-    leader.process.signal("SIGCONT")
+    leader.pause(1.5)
     cluster.settle().wait_until_it_stores()
     expect(leader.must("stream", "info", "probe")[0]["first_seq"] <= kept, f"a clock at {offset} has expired messages")
 

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import time
 from typing import Any
 
 from suite.launcher import Node
@@ -54,6 +55,12 @@ class Host(Node):
         self.life.crashed = True
         super().kill()
         self.life.ended = now()
+
+    def pause(self, secs: float) -> None:
+        self.tell(f"is frozen for {secs:.1f} s")
+        self.process.signal("SIGSTOP")
+        time.sleep(secs)
+        self.process.signal("SIGCONT")
 
     def drop_packets_from(self, others: list["Host"]) -> None:
         self.tell(f"hears nothing from {', '.join(other.name for other in others)}")
