@@ -22,6 +22,7 @@ def restart(node: Node, files: dict[str, bytes]) -> None:
     node.start()
     wait_until(lambda: node.log.read_text().count("is damaged") == logged + len(files), "the damage is logged")
     assert {name: (node.directory / f"{name}.damaged").read_bytes() for name in files} == files
+    assert b"were damaged" in node.sinew("check", "--admin", node.ready["admin"], "--window", "10ms", check=False).stdout
 
 
 def flipped(content: bytes, bit: int) -> bytes:

@@ -25,6 +25,7 @@ const MAX_PLAIN: usize = 64 << 20;
 /// All methods block on the disk.
 #[derive(Debug)]
 pub(super) struct RetainedFile {
+    pub(super) was_damaged: bool,
     pub(super) path: PathBuf,
     pubsub: PubSub,
     /// The updates that the file includes.
@@ -45,7 +46,7 @@ impl RetainedFile {
             Err(error) => return Err(error),
         };
 
-        let mut file = Self { path, saved: pubsub.retained_mark(), pubsub, end };
+        let mut file = Self { path, saved: pubsub.retained_mark(), pubsub, end, was_damaged: !damage.is_none() };
         if !damage.is_none() {
             file.replace_damaged(damage);
         }

@@ -88,6 +88,10 @@ impl RetainedValues {
             "Persistent retained values refused at a limit",
             read(|stats| stats.refused),
         );
+        let was_damaged = self.saver.as_ref().is_some_and(|saver| saver.file.lock().was_damaged);
+        let help = "1 if the file of retained values was damaged at the start";
+        readings.gauge("retained_file_damaged", help, move || was_damaged.into());
+
         let failures = self.saver.as_ref().map(|saver| saver.failures.clone()).unwrap_or_default();
         readings
             .counter("retained_save_failures", "Failed attempts to save the retained values", move || failures.get());

@@ -61,6 +61,7 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     findings.extend(store(&readiness["store"]));
     findings.extend(writes::failing(&after));
     findings.extend(writes::lost(&after));
+    findings.extend(writes::damaged_files(&after, &node));
     findings.extend(tables(&after));
     findings.extend(invite(&after, SystemTime::now()));
     findings.extend(links(check, &pool));

@@ -1,10 +1,15 @@
-//! Whether the messages of a node's clients get into their streams.
+//! Whether the messages of a node's clients get into their streams and files.
+
+use serde_json::Value;
 
 use super::report::{Finding, State};
 use super::samples::Samples;
 
 /// Writes that fail for less than this, as in an election, raise no alarm.
 const FAILING_SECONDS: f64 = 9.0;
+
+/// For this long after its start, a node warns of a file that it has had to mend.
+const DAMAGE_SECONDS: f64 = 60.0;
 
 pub(super) fn failing(samples: &Samples<'_>) -> Option<Finding> {
     let seconds = samples.value("sinew_store_failing_seconds").filter(|seconds| *seconds >= FAILING_SECONDS)?;
@@ -19,4 +24,14 @@ pub(super) fn lost(samples: &Samples<'_>) -> Option<Finding> {
     let counts: Vec<_> = reasons.map(|(reason, count)| format!("{count} {reason}")).collect();
     let text = format!("messages were not stored within the last minute (since the start: {})", counts.join(", "));
     Some(Finding::new("not_stored", State::Warning, text))
+}
+
+pub(super) fn damaged_files(samples: &Samples<'_>, node: &Value) -> Option<Finding> {
+    node["uptime_seconds"].as_f64().filter(|seconds| *seconds < DAMAGE_SECONDS)?;
+
+    let files = [("sinew_retained_file_damaged", "retained values"), ("sinew_mqtt_file_damaged", "MQTT sessions")];
+    let damaged = files.into_iter().filter(|(metric, _)| samples.value(metric) > Some(0.0));
+    let names: Vec<_> = damaged.map(|(_, name)| name).collect();
+    let text = format!("the saved {} were damaged, and some may be lost: see the log", names.join(" and "));
+    (!names.is_empty()).then(|| Finding::new("files", State::Warning, text))
 }

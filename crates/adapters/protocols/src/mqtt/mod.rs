@@ -68,13 +68,20 @@ pub(crate) struct MqttServer {
     /// Whether this node expects to find others.
     has_peers: bool,
     joined: OnceLock<CancellationToken>,
+    file_was_damaged: OnceLock<bool>,
 }
 
 impl MqttServer {
     pub(crate) fn new(context: &Arc<Context>, config: MqttConfig, has_peers: bool) -> Arc<Self> {
         let sessions = Sessions::new(context, config);
         context.tasks.spawn(close_at_drain(Arc::clone(&sessions)));
-        Arc::new(Self { context: Arc::clone(context), sessions, has_peers, joined: OnceLock::new() })
+        Arc::new(Self {
+            context: Arc::clone(context),
+            sessions,
+            has_peers,
+            joined: OnceLock::new(),
+            file_was_damaged: OnceLock::new(),
+        })
     }
 
     /// Restores the sessions that a data directory holds, and saves all sessions there from now on.
@@ -85,6 +92,7 @@ impl MqttServer {
             Ok(read) => read?,
             Err(failed) => return Err(SessionFileError { path: data_dir, source: failed.into() }),
         };
+        self.file_was_damaged.get_or_init(|| !is_whole);
         for (key, record) in table.iter() {
             let mut record = record.clone();
             // Other nodes may have started before this one.
@@ -106,6 +114,11 @@ impl MqttServer {
         readings.gauge("mqtt_offline_sessions", "MQTT sessions without a connection", move || offline.offline() as u64);
         let help = "MQTT sessions of other nodes that this node would recover";
         readings.gauge("mqtt_backup_sessions", help, move || backups.backups.count() as u64);
+
+        let was_damaged = self.file_was_damaged.get() == Some(&true);
+        let help = "1 if the file of MQTT sessions was damaged at the start";
+        readings.gauge("mqtt_file_damaged", help, move || was_damaged.into());
+
         let export = |name, help, counter: &Counter| {
             let counter = counter.clone();
             readings.counter(name, help, move || counter.get());
