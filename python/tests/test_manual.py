@@ -20,7 +20,9 @@ def interrupt(process):
     output(process)
 
 
-@pytest.mark.parametrize("page", ["README.md", "python/README.md", "docs/guides/python.md", "docs/start/python-tutorial.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "python/README.md", "docs/guides/python.md", "docs/start/python-tutorial.md"]
+)
 def test_the_programs_print_what_the_page_says(page, hub, start, meeting_point, tmp_path):
     programs, running = PROGRAM.findall((REPOSITORY / page).read_text()), []
     assert programs
