@@ -281,6 +281,6 @@ async def test_jetstream_permissions_never_widen_and_narrow_only_where_listed(no
     config.write_text(f'listen: 127.0.0.1:4524\njetstream {{ store_dir: "{tmp_path}/js" }}\nauthorization {{ users: [\n{users}\n] }}\n')
     with running(NATS_SERVER, config, 4524):
         before = await observe_jetstream()
-    assert b"$JS.API.STREAM.MSG.GET.orders is refused" in run_import(nodes, config).stdout
-    start_imported(nodes)
+    assert b"$JS.API.STREAM.MSG.GET.orders is refused" in run_import(nodes, config, "--at", "127.0.0.1:4525").stdout
+    nodes.node("--config", nodes.home / "new/sinew.toml", listen=("quic://127.0.0.1:4525",))
     assert await observe_jetstream() == before - {("single", "read")}
