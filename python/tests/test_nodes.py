@@ -1,5 +1,6 @@
 """Embedded nodes, the command, and how a client finds its node."""
 
+import contextlib
 import json
 import os
 import signal
@@ -32,6 +33,18 @@ def test_two_processes_without_a_server_exchange_a_message_a_call_and_a_job(star
     """
     processes = [start(*program(worker)), start(*program(boss))]
     assert [output(process) for process in processes] == ["message\njob\n", "CALL\n1\n"]
+
+
+def test_a_call_to_all_reaches_more_providers_than_other_calls_choose_from(meeting_point: str) -> None:
+    with contextlib.ExitStack() as stack:
+        settings = {"limits": {"max_services_per_client": 70}}
+        far = stack.enter_context(sinew.blocking.embedded(mesh=meeting_point, settings=settings))
+        near = stack.enter_context(sinew.blocking.embedded(mesh=meeting_point, wait_for_peers=1))
+        for _ in range(70):
+            far.serve("echo", lambda text: text)
+
+        near.call("echo", patient=True, timeout=60)
+        wait_until(lambda: len(list(near.gather("echo", timeout=60))) == 70)
 
 
 def test_bootstrap_takes_host_and_port(meeting_point):

@@ -19,7 +19,7 @@ def providers(nodes: Nodes, size: int) -> Iterator[list[Node]]:
     with contextlib.ExitStack() as stack:
         for number, node in enumerate(mesh):
             stack.enter_context(node.running("serve", "who", "--exec", f"echo {number}", "--timeout=30s"))
-        wait_until(lambda: all(counted(node) == size for node in mesh[:3]), "all providers are counted")
+        wait_until(lambda: all(counted(node) == size for node in mesh), "all providers are counted")
         yield mesh
 
 
@@ -30,13 +30,13 @@ def reaches_all(node: Node, size: int) -> bool:
     return done.returncode == 0
 
 
-def test_a_call_to_all_goes_beyond_its_own_node_and_a_sample_of_others(nodes: Nodes) -> None:
-    with providers(nodes, 18) as mesh:
-        wait_until(lambda: reaches_all(mesh[0], 18), "all answer")
+def test_a_call_to_all_goes_beyond_its_own_node(nodes: Nodes) -> None:
+    with providers(nodes, 3) as mesh:
+        wait_until(lambda: reaches_all(mesh[0], 3), "all answer")
 
         mesh[1].sinew("call", "who")
-        wait_until(lambda: reaches_all(mesh[1], 18), "all answer after an ordinary call")
-        wait_until(lambda: len(mesh[2].sinew("svc", "get", "who", "--json").stdout.splitlines()) == 18, "all are listed")
+        wait_until(lambda: reaches_all(mesh[1], 3), "all answer after an ordinary call")
+        wait_until(lambda: len(mesh[2].sinew("svc", "get", "who", "--json").stdout.splitlines()) == 3, "all are listed")
 
 
 def test_the_first_sticky_call_of_each_node_goes_to_the_same_provider(nodes: Nodes) -> None:
