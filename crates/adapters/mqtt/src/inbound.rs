@@ -34,6 +34,8 @@ pub(crate) struct Inbound {
     pending: VecDeque<PendingAck>,
     /// The identifiers of QoS 2 messages that are published and await their PUBREL.
     pub(crate) unreleased: BTreeSet<u16>,
+    /// The identifiers whose last QoS 2 message got an error.
+    refused: BTreeSet<u16>,
     carried: Option<Box<Carried>>,
     /// When to close the connection, so that the client sends again what the node could not take.
     pub(crate) close_at: Option<Instant>,
@@ -95,6 +97,7 @@ impl Inbound {
             aliases: BTreeMap::new(),
             pending: VecDeque::new(),
             unreleased: BTreeSet::new(),
+            refused: BTreeSet::new(),
             carried: None,
             close_at: None,
         }
@@ -115,7 +118,9 @@ impl Inbound {
                 Some(_) => _ = unreleased.remove(&ack.id),
             }
         }
-        *self = Self { unreleased, carried, ..Self::new(version, self.max_payload) };
+
+        let refused = std::mem::take(&mut self.refused);
+        *self = Self { unreleased, refused, carried, ..Self::new(version, self.max_payload) };
     }
 
     pub(crate) const fn has_carried(&self) -> bool {
@@ -207,6 +212,7 @@ impl Inbound {
         }
         if is_recorded {
             self.unreleased.insert(id);
+            self.refused.remove(&id);
         }
         Ok(is_new)
     }
@@ -256,6 +262,7 @@ impl Inbound {
             write::ack(if qos == Qos::One { packet::PUBACK } else { packet::PUBREC }, self.version, id, outcome, out);
             if qos == Qos::Two && outcome != Reason::Success {
                 self.unreleased.remove(&id);
+                self.refused.insert(id);
             }
         }
     }
@@ -264,6 +271,9 @@ impl Inbound {
     /// that, but MQTT.js then reports the publish as failed.
     pub(crate) fn release(&mut self, id: u16, out: &mut BytesMut) {
         self.unreleased.remove(&id);
-        write::ack(packet::PUBCOMP, self.version, id, Reason::Success, out);
+
+        // Paho sends a PUBREL even after an error, and tells its program only the code of the PUBCOMP.
+        let reason = if self.refused.contains(&id) { Reason::PacketIdentifierNotFound } else { Reason::Success };
+        write::ack(packet::PUBCOMP, self.version, id, reason, out);
     }
 }

@@ -22,6 +22,7 @@ fn a_restored_session_continues_both_directions_of_qos_2() {
     server.take();
     assert_eq!(server.send(0x50, b"\0\x01"), b"\x62\x02\0\x01");
     server.send(0x34, b"\0\x01u\0\x09once");
+    crate::publishing::report(&mut server, 1);
     server.codec.go_offline();
 
     let mut moved = Server::restored(&server.saved(), server.clock()).unwrap();
