@@ -173,6 +173,19 @@ def test_a_stream_can_opt_out_and_in_again(nodes, mqtt):
     assert post(edge, "meters.1") == 507
 
 
+def test_opting_out_frees_the_devices_that_wait_for_room(node):
+    node.sinew("stream", "create", "meters", "--keep-count", 1, "--full", "refuse")
+    assert post(node, "meters.1") == 200
+    with socket.create_connection(("127.0.0.1", node.port("mqtt")), PATIENCE) as device:
+        device.sendall(b"\x10\x0c\0\4MQTT\4\2\0\0\0\0")
+        assert device.recv(4) == b"\x20\2\0\0"
+        device.sendall(b"\x32\x0c\0\x08meters/1\0\1")
+        wait_until(lambda: "acknowledgements are held" in node.log.read_text(), "the device waits")
+
+        node.sinew("stream", "set", "meters", "--no-ack")
+        assert device.recv(4) == b"", "it is told to send again"
+
+
 def test_at_the_bound_a_device_is_disconnected_without_an_acknowledgement(nodes):
     store, edge = nodes.mesh(2, "--set", "limits.queue_memory=32MiB")
     store.sinew("stream", "create", "meters")

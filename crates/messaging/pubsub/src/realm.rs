@@ -96,6 +96,7 @@ impl PubSub {
     pub fn set_stored_topics(&self, topics: StoredTopics) {
         let topics = Arc::new(topics);
         self.0.shards.iter().for_each(|shard| shard.set_stored(Arc::clone(&topics)));
+        self.0.intake.set_topics(topics);
         self.0.followers.touch_all();
     }
 

@@ -73,6 +73,8 @@ async fn set(
 async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSettings, output: Output) -> Result<()> {
     if settings.no_ack || settings.ack {
         client.set_no_ack(&config.name, settings.no_ack).await?;
+        let verb = if settings.no_ack { "do not wait" } else { "wait" };
+        output.say(format_args!("acknowledgements {verb} for the store"));
     }
 
     let direction = [(settings.to_hub, CopyDirection::ToHub), (settings.from_hub, CopyDirection::FromHub)];

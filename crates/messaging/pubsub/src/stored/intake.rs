@@ -16,6 +16,7 @@ use sinew_wire::{MAX_PAYLOAD, MAX_RUN_MESSAGES};
 use tokio::sync::Notify;
 
 use super::losses::{Loss, Losses};
+use super::topics::StoredTopics;
 use super::wait::{Fate, Patience};
 use crate::run::{Run, Slice};
 use crate::subscriber::{Waiters, wake_all};
@@ -36,6 +37,7 @@ pub struct Intake {
     filled: Notify,
     blocked: Mutex<Waiters>,
     is_stalled: AtomicBool,
+    topics: Mutex<Arc<StoredTopics>>,
     totals: Arc<Totals>,
     budget: Arc<Budget>,
 }
@@ -67,6 +69,7 @@ impl Intake {
             filled: Notify::new(),
             blocked: Mutex::default(),
             is_stalled: AtomicBool::new(false),
+            topics: Mutex::default(),
             totals: Arc::default(),
             budget,
         }
@@ -148,6 +151,17 @@ impl Intake {
         self.bytes().saturating_sub(self.totals.held.load(Relaxed))
     }
 
+    pub(crate) fn set_topics(&self, topics: Arc<StoredTopics>) {
+        *self.topics.lock() = topics;
+    }
+
+    /// Whether the publisher is still there, and waits even while the stream is full.
+    pub fn waits_for_room(&self, messages: &Unstored) -> bool {
+        messages.patience == Some(Patience::Room)
+            && !messages.account.is_closed.load(Relaxed)
+            && !self.topics.lock().has_opted_out(&messages.slice.run().topic)
+    }
+
     /// Whether more messages may wait for room. They get half of the queue, so that a full stream stops no other.
     pub fn may_hold(&self) -> bool {
         self.totals.held.load(Relaxed) < self.limit() / 2
@@ -196,11 +210,6 @@ impl Unstored {
     /// The messages.
     pub const fn slice(&self) -> &Slice {
         &self.slice
-    }
-
-    /// Whether its publisher is still there, and waits even while the stream is full.
-    pub fn waits_for_room(&self) -> bool {
-        self.patience == Some(Patience::Room) && !self.account.is_closed.load(Relaxed)
     }
 
     /// Whether its publisher waits without a deadline, and learns the outcome of each message.

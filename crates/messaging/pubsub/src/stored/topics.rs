@@ -38,6 +38,13 @@ impl StoredTopics {
         Self { patterns: trie, leader }
     }
 
+    /// Whether the topic's stream has opted out of making publishers wait.
+    pub(crate) fn has_opted_out(&self, topic: &Topic) -> bool {
+        let mut any_waits = None;
+        self.patterns.for_each_match(topic.as_str(), |waits| any_waits = any_waits.max(Some(waits)));
+        any_waits == Some(false)
+    }
+
     /// Replaces the captures among a topic's subscribers with [`Matched::stored`].
     pub(crate) fn separate(&self, topic: &Topic, matched: &mut Matched) {
         let marks: Vec<_> = matched.remote.extract_if(.., |other| other.mark.is_some()).collect();

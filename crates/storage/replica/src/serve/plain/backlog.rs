@@ -142,7 +142,7 @@ impl<'a> Backlog<'a> {
         match outcome {
             Outcome::Stored => messages.stored(),
             Outcome::Skipped(SkipReason::NoStream, _) => messages.without_stream(),
-            Outcome::Skipped(SkipReason::Full, cause) if messages.waits_for_room() => {
+            Outcome::Skipped(SkipReason::Full, cause) if self.intake.waits_for_room(&messages) => {
                 if self.held.is_empty() && self.pause == SHORTEST_PAUSE {
                     let topic = &messages.slice().run().topic;
                     tracing::warn!(%topic, %cause, "acknowledgements are held until the stream has room");

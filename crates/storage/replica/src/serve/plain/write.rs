@@ -117,7 +117,7 @@ impl<'a> PlainWriter<'a> {
         let mut runs = Vec::new();
         for messages in round {
             // The log refuses a whole run for one message, and MQTT 3 would acknowledge the others too.
-            let most = if messages.waits_for_room() { 1 } else { usize::MAX };
+            let most = if self.context.pubsub.intake().waits_for_room(&messages) { 1 } else { usize::MAX };
             let mut rest = Some(messages);
             while let Some((first, others)) = rest.map(|rest| rest.split(most)) {
                 runs.push(first);
