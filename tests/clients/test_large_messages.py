@@ -113,7 +113,7 @@ def test_a_stream_refuses_a_large_message(nodes, mqtt, tmp_path):
     refused = node.sinew("pub", "orders.new", "--file", tmp_path / "payload", "--level", "durable", check=False)
     assert refused.returncode != 0 and b"too large" in refused.stderr
     mqtt(node).publish("orders/new", b"x" * (MIB + 1))
-    wait_until(lambda: "a stream holds none above 1 MiB" in node.log.read_text(), "the refusal is logged")
+    wait_until(lambda: "a stream holds no message above 1 MiB" in node.log.read_text(), "the refusal is logged")
 
 
 @pytest.mark.parametrize("memory, is_delivered", [("64MiB", True), ("8MiB", False)])

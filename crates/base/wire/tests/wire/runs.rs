@@ -334,7 +334,7 @@ fn damaged_forward_headers() {
         ForwardHeader::decode(&body).map(drop)
     };
     assert_eq!(decode(1, 0), Ok(()));
-    assert_eq!(decode(0, 1 << 5), invalid("forward flags", "are reserved"));
+    assert_eq!(decode(0, 1 << 6), invalid("forward flags", "are reserved"));
     assert_eq!(decode(0, 1), invalid("forward token", "does not fit the flags"));
     let token = forward::FIXED_LEN - 1 - PeerId::LEN - 8 - 4 - 8;
     assert_eq!(decode(token, 0), invalid("forward token", "does not fit the flags"));
