@@ -59,7 +59,7 @@ class Lagged:
 
 @dataclass(frozen=True)
 class Resumed:
-    """A subscription is back after a lost connection, and may have missed messages. A reader is no longer `Stale`."""
+    """A subscription may have missed messages, while it or a node was cut off. A reader is no longer `Stale`."""
 
 
 @dataclass(frozen=True)

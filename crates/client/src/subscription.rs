@@ -40,7 +40,8 @@ pub enum Event {
     /// with their number follows only if the link had gone silent (a stopped process or a network cut) and the client
     /// returned to the same node within 10 minutes.
     ///
-    /// It also marks a gap of unknown size in what a leaf realm or a hub sends, when their link starts anew.
+    /// It also marks a gap of unknown size without a reconnect: another node has published while it could not know of
+    /// this subscription, or the link of a leaf realm has started anew.
     Resumed,
 }
 

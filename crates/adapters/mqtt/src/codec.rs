@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
 use sinew_core::Budget;
-use sinew_core::session::{Codec, Item, Messages, Session};
+use sinew_core::session::{Codec, Item, Messages, Session, UNCOUNTED};
 use sinew_wire::Refusal;
 use sinew_wire::entry::{Entries, EntryLimits};
 
@@ -309,6 +309,7 @@ impl Codec for MqttCodec {
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant) {
         match item {
             Item::Messages(run) => self.write_messages(&run, session, output, now),
+            Item::Gap { missed: UNCOUNTED, .. } => self.outbound.encoder.has_gap = true,
             Item::Gap { missed, .. } => {
                 self.outbound.encoder.missed = self.outbound.encoder.missed.saturating_add(missed)
             }

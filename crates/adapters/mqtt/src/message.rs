@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf, BufMut, BytesMut};
-use sinew_core::session::MISSED;
+use sinew_core::session::{GAP, MISSED};
 use sinew_core::{Budget, Reservation};
 
 use crate::connect::Connect;
@@ -17,8 +17,6 @@ use crate::saved::fields::{Clock, Malformed, get_bytes, get_flag, get_list, get_
 const MAX_ALIASES: usize = 64;
 /// The bytes of the Topic Alias property, plus one for each of the two lengths that it may extend.
 const ALIAS_BYTES: usize = 5;
-/// The user property that tells a client that an unknown number of messages is missing before this one.
-const GAP: &str = "Sinew-Gap";
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Message<'a> {

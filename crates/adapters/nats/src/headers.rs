@@ -9,7 +9,7 @@ use std::fmt::Write;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use sinew_core::session::{CORRELATION_ID, MISSED, MQTT_FIELDS, REPLY_TO, STATUS};
+use sinew_core::session::{CORRELATION_ID, GAP, MISSED, MQTT_FIELDS, REPLY_TO, STATUS, UNCOUNTED};
 use sinew_topic::validate_topic;
 use sinew_wire::{Headers, encode_header};
 
@@ -66,7 +66,9 @@ pub(crate) fn encode<'a>(headers: Headers<'a>, missed: u64, block: &mut BytesMut
         }
         write_header(key, value, block);
     }
-    if missed > 0 {
+    if missed == UNCOUNTED {
+        write!(block, "{GAP}: unknown\r\n").expect("the buffer grows");
+    } else if missed > 0 {
         write!(block, "{MISSED}: {missed}\r\n").expect("the buffer grows");
     }
     finish(block);

@@ -20,6 +20,12 @@ pub const CORRELATION_ID: &str = "Correlation-Id";
 pub const CONTENT_TYPE: &str = "Content-Type";
 /// The header that tells a subscriber how many messages were dropped before this one.
 pub const MISSED: &str = "Sinew-Missed";
+
+/// The header that reports a gap of unknown size. Its value is `unknown`.
+pub const GAP: &str = "Sinew-Gap";
+
+/// The count of a gap of unknown size. A saturating sum with other counts stays unknown.
+pub const UNCOUNTED: u64 = u64::MAX;
 /// The header that holds the status line of a NATS message, such as `503`.
 pub const STATUS: &str = ":status";
 /// The header that holds the QoS of an MQTT message, if it is above 0.
@@ -168,7 +174,7 @@ pub enum Item<'a> {
     Gap {
         /// The subscription's number.
         subscription: u32,
-        /// How many.
+        /// How many, or [`UNCOUNTED`].
         missed: u64,
     },
     /// The token of a [`Session::barrier`].

@@ -389,6 +389,9 @@ impl Features {
     /// A node that knows [`crate::MeshControl::Behind`].
     pub const BEHIND: Self = Self(1 << 24);
 
+    /// A node that knows [`crate::MeshControl::Overlooked`].
+    pub const OVERLOOKED: Self = Self(1 << 27);
+
     /// A node that writes its clients' plain publishes to their streams, and knows [`crate::forward::Flags::STORED`].
     /// A client that knows [`RefusedRun::StoreUnavailable`].
     pub const PLAIN_WRITES: Self = Self(1 << 25);
@@ -407,6 +410,7 @@ impl Features {
         .with(Self::STREAM_COPIES)
         .with(Self::STREAM_PAGES)
         .with(Self::UNCOUNTED_GAPS)
+        .with(Self::OVERLOOKED)
         .with(Self::LARGE_HEADERS)
         .with(Self::LARGE_PAYLOADS)
         .with(Self::BEHIND)

@@ -12,7 +12,7 @@ use crate::{DecodeError, Features, FrameKind, PeerId, codec, forward, frame};
 /// add new ones at the end. Golden tests pin the bytes.
 ///
 /// Frames that must not be lost are *counted*: forward frames, `ForwardResult`, `Hold`, `Release`, `Missed`,
-/// `MissedBy` and `Every`.
+/// `MissedBy`, `Every`, `Behind` and `Overlooked`.
 /// Each node counts those that it receives from a peer's epoch (`received`), across all links, from a
 /// starting value of its choice. On a new link the two exchange their counts, and each resends exactly the frames that
 /// the other lacks.
@@ -110,6 +110,18 @@ pub enum MeshControl {
         /// How full the subscriber's queue is.
         percent: u8,
     },
+    /// Tells a node with [`Features::OVERLOOKED`] that the sender has published on a pattern before it knew of all
+    /// subscriptions to it. Those that existed at the time have a gap of unknown size.
+    Overlooked {
+        /// The subscribed pattern.
+        pattern: String,
+        /// The queue group, or `None` for the subscriptions outside groups.
+        group: Option<String>,
+        /// How long ago the last such message was published, in microseconds. The clocks need not agree.
+        age_us: u64,
+        /// The subscriptions in this version of the receiver's interest were not overlooked.
+        known: u64,
+    },
 }
 
 impl MeshControl {
@@ -126,7 +138,7 @@ impl MeshControl {
     pub fn validate(&self) -> Result<(), DecodeError> {
         let (topic, groups) = match self {
             Self::Missed { topic, groups, .. } => (topic, groups),
-            Self::MissedBy { pattern, group, .. } => {
+            Self::MissedBy { pattern, group, .. } | Self::Overlooked { pattern, group, .. } => {
                 check_topic(pattern)?;
                 return group.as_deref().map_or(Ok(()), check_group);
             }

@@ -237,6 +237,15 @@ impl Inbound {
                 self.missed_by(&pattern, group.as_deref(), messages, known);
                 Ok(())
             }
+            MeshControl::Overlooked { pattern, group, age_us, known } => {
+                self.count(0, now);
+                let pattern = Pattern::parse(&pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+                // No subscription is older than this host's clock.
+                if let Some(at) = now.checked_sub(Duration::from_micros(age_us)) {
+                    self.overlooked(&pattern, group.as_deref(), at, known);
+                }
+                Ok(())
+            }
             MeshControl::Behind { publisher, instance, percent } => {
                 self.count(0, now);
                 self.remote.set_behind(Origin { peer: publisher, instance }, percent, now);
@@ -297,6 +306,21 @@ impl Inbound {
             0 => subscription.missed_some(),
             _ => subscription.missed_elsewhere(messages),
         });
+    }
+
+    /// Reports a gap of unknown size to the subscriptions that existed at that time, and that [`Self::missed_by`] skips.
+    fn overlooked(&self, pattern: &Pattern, group: Option<&str>, at: Instant, known: u64) {
+        let Some(shard) = self.hub.shards_of(pattern).first() else { return };
+        let mut listeners = shard.listeners(pattern);
+        listeners.retain(|listener| listener.group().map(|group| &**group) == group && listener.made <= at);
+
+        let is_counted = |listener: &Arc<Subscription>| known >= listener.since_version;
+        if known == self.hub.interest.version() || (group.is_some() && listeners.iter().any(is_counted)) {
+            return;
+        }
+
+        let most = if group.is_some() { 1 } else { usize::MAX };
+        listeners.iter().filter(|listener| !is_counted(listener)).take(most).for_each(Subscription::missed_some);
     }
 
     /// As [`Publisher::has_searched`], for all publishers of the node.

@@ -44,6 +44,7 @@ pub struct PubSub(pub(crate) Arc<Hub>);
 pub(crate) struct Hub {
     pub(crate) shared: Arc<Shared>,
     pub(crate) shards: Vec<Shard>,
+    pub(crate) started: Instant,
     retained: Arc<RetainedTotals>,
     pub(crate) persistence: Arc<Persistence>,
     /// Locked after a shard's state, and only for runs with ids.
@@ -142,6 +143,7 @@ impl PubSub {
                 access: OnceLock::new(),
             }),
             shards,
+            started: Instant::now(),
             retained,
             persistence,
             dedup,
@@ -276,6 +278,15 @@ impl Hub {
     /// The current route of a topic, with the state of its shard locked.
     pub(crate) fn find(&self, topic: &Topic) -> LockedRoute<'_> {
         self.shards[self.shard_index(topic.as_str())].route(topic, self.workers.len())
+    }
+
+    /// Notes the time of a message that starts on this node, for subscribers that it has yet to learn of.
+    #[inline]
+    pub(crate) fn note_published(&self, route: &Route, now: Instant) {
+        if !route.counts.last.note(self.started, now) {
+            let shard = &self.shards[self.shard_index(route.topic.as_str())];
+            shard.state.lock().routes.evicted.note(self.started, now);
+        }
     }
 
     /// Evicts the least recently updated retained values until the limits hold. The caller must not hold a shard lock.

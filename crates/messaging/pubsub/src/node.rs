@@ -27,7 +27,7 @@ use crate::confirm::{PendingAck, PendingAcks};
 use crate::node::intervals::{Requested, Throttles};
 use crate::node::missed::MissedCounts;
 use crate::node_queue::{Forwarded, InFlight, NodeQueue, Sent, encode_forward};
-use crate::reach::Recipients;
+use crate::reach::{Listener, Recipients};
 use crate::run::Origin;
 use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
 use crate::{oversized, reply};
@@ -68,6 +68,8 @@ struct State {
     queue: NodeQueue,
     backlog: Backlog,
     link: Option<CurrentLink>,
+    /// When the node was added, or came back.
+    met: Instant,
     in_flight: InFlight,
     /// Counted frames that were not written yet.
     controls: VecDeque<MeshControl>,
@@ -109,6 +111,7 @@ impl Remote {
             queue: NodeQueue::new(limits),
             backlog: Backlog::default(),
             link: None,
+            met: Instant::now(),
             in_flight: InFlight::default(),
             controls: VecDeque::new(),
             owed_ack: None,
@@ -154,6 +157,17 @@ impl Remote {
 
     pub(crate) fn is_away(&self) -> bool {
         self.away.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_reachable_since(&self, at: Instant) -> bool {
+        !self.is_away() && self.state.lock().met <= at
+    }
+
+    /// Reports a gap to the subscriptions that are newer than the version `known`, and existed at that time.
+    pub(crate) fn overlooked(self: &Arc<Self>, listener: Listener, known: u64, at: Instant) {
+        let mut state = self.state.lock();
+        state.missed.add_overlooked(listener, known, at);
+        self.after_push(state);
     }
 
     /// Queues a run. The publisher must keep a returned part and retry when `waiter` is notified.
@@ -232,7 +246,7 @@ impl Remote {
         let mut popped = false;
         while state.in_flight.all_written() {
             if state.controls.is_empty() && state.has_reports() && state.in_flight.controls() < MAX_REPORTS {
-                state.controls.extend(state.missed.take(MAX_REPORTS));
+                state.controls.extend(state.missed.take(MAX_REPORTS, now));
                 state.controls.extend(state.requested.take_frames());
             }
             if let Some(control) = state.controls.pop_front() {

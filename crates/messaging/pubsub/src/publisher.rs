@@ -332,6 +332,9 @@ impl Publisher {
             let route = reply_route.unwrap_or_else(|| self.find_route(&run.topic));
             (route, Parts::Whole([self.slice_of(run, &audience).0]), 0)
         };
+        if matches!(audience, Audience::Realm) && !sinew_topic::is_internal(route.topic.as_str()) {
+            self.hub.note_published(&route, now);
+        }
         let route = self.without_echo(route);
         if let Some(stored) = &route.stored {
             let whole = whole.unwrap_or_else(|| parts.slices()[0].clone());

@@ -21,6 +21,11 @@ impl NodeInterest {
     pub fn is_empty(&self) -> bool {
         self.direct == 0 && self.groups.is_empty()
     }
+
+    /// Whether there are members of this group, or with `None` subscriptions outside of groups.
+    pub(crate) fn has(&self, group: Option<&Arc<str>>) -> bool {
+        group.map_or(self.direct > 0, |group| self.groups.iter().any(|(name, _)| name == group))
+    }
 }
 
 /// The recipients of a run on another node.

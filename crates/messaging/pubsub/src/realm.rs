@@ -12,6 +12,7 @@ use sinew_wire::PeerId;
 use crate::hub::PubSub;
 use crate::inbox::{self, Place};
 use crate::node::Remote;
+use crate::overlooked::Overlooked;
 use crate::reach::NodeInterest;
 use crate::route::Interested;
 use crate::stored::capture::Mark;
@@ -133,6 +134,7 @@ impl PubSub {
     pub fn remote_back(&self, remote: &Arc<Remote>) {
         remote.set_back();
         self.invalidate_routes(remote);
+        Overlooked::while_away(&self.0, remote).report(self);
     }
 
     /// Waits until the other nodes have acknowledged the intervals requested so far, at most for `limit`. Returns how

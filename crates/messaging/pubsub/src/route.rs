@@ -13,6 +13,7 @@ use sinew_topic::{Pattern, Topic};
 use sinew_wire::forward::{GroupList, MAX_GROUPS};
 
 use crate::group::{Group, GroupNode};
+use crate::last_published::LastPublished;
 use crate::node::Remote;
 use crate::reach::{Listener, NodeInterest, Recipients};
 use crate::run::Slice;
@@ -69,6 +70,7 @@ pub(crate) struct RouteNode {
 #[derive(Debug, Default)]
 pub(crate) struct TopicCounts {
     pub(crate) published: AtomicU64,
+    pub(crate) last: LastPublished,
     /// Published messages that had no subscriber.
     pub(crate) unheard: AtomicU64,
     /// Messages skipped because of an interval, summed over all subscriptions and nodes.

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use lru::LruCache;
 use sinew_topic::Topic;
 
+use crate::last_published::LastPublished;
 use crate::route::Route;
 
 /// The average number of subscribers per route that a full cache allows: 2 KiB of references.
@@ -21,6 +23,8 @@ pub(crate) struct RouteCache {
     routes: LruCache<Topic, Arc<Route>>,
     targets: usize,
     all: Arc<RouteTotals>,
+    /// Stands for all topics that have left the cache.
+    pub(crate) evicted: LastPublished,
 }
 
 /// The routes of all shards together.
@@ -66,7 +70,7 @@ impl RouteTotals {
 
 impl RouteCache {
     pub(crate) fn new(all: Arc<RouteTotals>) -> Self {
-        Self { routes: LruCache::unbounded(), targets: 0, all }
+        Self { routes: LruCache::unbounded(), targets: 0, all, evicted: LastPublished::default() }
     }
 
     pub(crate) fn get(&mut self, topic: &Topic) -> Option<&Arc<Route>> {
@@ -79,8 +83,13 @@ impl RouteCache {
         self.targets += targets;
         self.all.targets.fetch_add(targets, Ordering::Relaxed);
         self.all.routes.fetch_add(1, Ordering::Relaxed);
+        let counts = Arc::as_ptr(&route.counts);
         if let Some((_, replaced)) = self.routes.push(route.topic.clone(), route) {
             self.forget(&replaced);
+            // Two publishers have built the topic's first route at once.
+            if Arc::as_ptr(&replaced.counts) != counts {
+                replaced.counts.last.close(&self.evicted);
+            }
         }
         while self.routes.len() > 1
             && self.all.per_shard.is_below(self.routes.len(), self.targets)
@@ -88,6 +97,7 @@ impl RouteCache {
             && let Some((_, oldest)) = self.routes.pop_lru()
         {
             self.forget(&oldest);
+            oldest.counts.last.close(&self.evicted);
         }
     }
 
@@ -96,6 +106,12 @@ impl RouteCache {
         self.targets -= targets;
         self.all.targets.fetch_sub(targets, Ordering::Relaxed);
         self.all.routes.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// When this node last published on each cached topic, and on any other.
+    pub(crate) fn last_published(&self, start: Instant) -> (Vec<(Topic, Instant)>, Option<Instant>) {
+        let last = |route: &Arc<Route>| route.counts.last.get(start).map(|at| (route.topic.clone(), at));
+        (self.iter().filter_map(last).collect(), self.evicted.get(start))
     }
 
     /// The most recently used first.

@@ -10,6 +10,7 @@ use sinew_topic::{Pattern, PatternTrie, Topic};
 
 use crate::inbox;
 use crate::persistent::table::{Persistence, Table};
+use crate::reach::NodeInterest;
 use crate::retained::local::{Retained, RetainedTotals};
 use crate::retained::replay::Replay;
 use crate::route::{Interested, Matched, Route};
@@ -164,6 +165,10 @@ impl Shard {
     pub(crate) fn listeners(&self, pattern: &Pattern) -> Vec<Arc<Subscription>> {
         let patterns = self.patterns.read();
         patterns.trie.get(pattern).iter().filter_map(|key| patterns.subscriptions.get(key).cloned()).collect()
+    }
+
+    pub(crate) fn interest(&self, key: u64) -> Option<Arc<NodeInterest>> {
+        self.patterns.read().interests.get(&key).map(|other| Arc::clone(&other.interest))
     }
 
     /// The other nodes that are interested in exactly this pattern.

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
 use sinew_access::{Permit, Verb};
+use sinew_core::session::UNCOUNTED;
 use sinew_core::{Batch, Limits, Policy, Queue};
 use sinew_observe::DropReason;
 use sinew_wire::PublishResult;
@@ -195,10 +196,10 @@ impl SharedQueue {
         self.after_push(state);
     }
 
-    /// Reports a gap of unknown size, as one of `u64::MAX` messages.
+    /// Reports a gap of unknown size.
     pub(crate) fn missed_some(&self, feed: &Feed) {
         let mut state = self.state.lock();
-        state.gaps.unreported.extend(feed.numbers.iter().map(|number| (*number, u64::MAX)));
+        state.gaps.unreported.extend(feed.numbers.iter().map(|number| (*number, UNCOUNTED)));
         self.after_push(state);
     }
 

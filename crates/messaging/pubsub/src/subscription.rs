@@ -50,6 +50,7 @@ pub struct Subscription {
     /// The earliest version of this node's interest that can include this subscription. A node that has seen only older
     /// versions does not know about the subscription.
     pub(crate) since_version: u64,
+    pub(crate) made: Instant,
     pub(crate) spec: SubscriptionSpec,
     /// The delivery worker that serves it. `None` for policy `block`, where the publisher's task queues the messages.
     pub(crate) worker: Option<u32>,
@@ -80,6 +81,8 @@ struct State {
     replays: Vec<Replay>,
     window: SendWindow,
     missed: Lag,
+    /// A gap of unknown size has yet to be reported.
+    has_gap: bool,
     backlog: Backlog,
     /// Whether the outgoing queue counts this queue as non-empty.
     unsent: bool,
@@ -251,13 +254,16 @@ impl Subscription {
     }
 
     /// Reports a gap of unknown size, if its client can take that.
-    pub(crate) fn missed_some(&self) {
+    pub(crate) fn missed_some(self: &Arc<Self>) {
         match &self.feed {
-            Some((queue, feed)) if self.client.far_number() > 0 => queue.missed_some(feed),
-            None if self.client.features.contains(Features::UNCOUNTED_GAPS) && self.client.outgoing.has_room() => {
-                self.client.outgoing.control(&Control::Lagged { subscription: self.spec.number, missed: 0 });
+            // What a stream lacks is counted on the publisher's node.
+            Some(_) if self.client.capture.get().is_some() => {}
+            Some((queue, feed)) => queue.missed_some(feed),
+            None => {
+                let mut state = self.state.lock();
+                state.has_gap = self.client.features.contains(Features::UNCOUNTED_GAPS);
+                self.after_push(state);
             }
-            _ => {}
         }
     }
 
@@ -295,6 +301,9 @@ impl Subscription {
 
     #[inline(always)]
     fn write_missed(&self, state: &mut State, batch: &mut WriteBatch) {
+        if std::mem::take(&mut state.has_gap) {
+            encode_control(&Control::Lagged { subscription: self.spec.number, missed: 0 }, batch.head());
+        }
         if state.missed.has_unreported() {
             let missed = state.missed.take_unreported();
             state.position = state.position.wrapping_add(missed);
@@ -401,8 +410,8 @@ impl Subscription {
 impl State {
     fn has_work(&self) -> bool {
         let has_messages = !self.queue.is_empty() || !self.replays.is_empty();
-        !self.backlog.closed
-            && (self.missed.has_unreported() || (has_messages && self.window.available() > 0 && !self.silent))
+        let has_losses = self.has_gap || self.missed.has_unreported();
+        !self.backlog.closed && (has_losses || (has_messages && self.window.available() > 0 && !self.silent))
     }
 }
 

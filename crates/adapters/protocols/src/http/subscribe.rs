@@ -7,6 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use serde_json::json;
 use sinew_connection::End;
+use sinew_core::session::UNCOUNTED;
 use sinew_core::session::{Session, Subscribe};
 use sinew_core::{Interval, Reservation};
 use sinew_observe::DropReason;
@@ -58,6 +59,7 @@ impl Feed for Subscription {
                     self.put_messages(&slice);
                     confirm.into_iter().for_each(|token| self.session.confirm(token));
                 }
+                Ok(Ok(Queued::Gap { missed: UNCOUNTED, .. })) => self.events.event(&json!({ "event": "lagged" })),
                 Ok(Ok(Queued::Gap { missed, .. })) => {
                     self.events.event(&json!({ "event": "lagged", "missed": missed }))
                 }

@@ -16,6 +16,7 @@ const fn mesh_place(control: &MeshControl) -> usize {
         MeshControl::MissedBy { .. } => 7,
         MeshControl::Every { .. } => 8,
         MeshControl::Behind { .. } => 9,
+        MeshControl::Overlooked { .. } => 10,
     }
 }
 
@@ -57,6 +58,10 @@ fn mesh_frames() {
             MeshControl::Behind { publisher: PeerId::from_public_key([1; 32]), instance: 2, percent: 50 },
             "2d000000 05 09000000 0101010101010101010101010101010101010101010101010101010101010101 0200000000000000 32",
         ),
+        (
+            MeshControl::Overlooked { pattern: "a".into(), group: Some("g".into()), age_us: 2, known: 3 },
+            "27000000 05 0a000000 0100000000000000 61 01 0100000000000000 67 0200000000000000 0300000000000000",
+        ),
     ];
     for (place, (control, golden)) in golden.into_iter().enumerate() {
         assert_eq!(mesh_place(&control), place);
@@ -65,5 +70,5 @@ fn mesh_frames() {
         assert_eq!(hex(&frame), hex(&unhex(golden)), "{control:?}");
         assert_eq!(MeshControl::decode(&frame[HEADER_LEN..]), Ok(control));
     }
-    assert!(MeshControl::decode(&[10, 0, 0, 0]).is_err(), "a variant has no golden bytes");
+    assert!(MeshControl::decode(&[11, 0, 0, 0]).is_err(), "a variant has no golden bytes");
 }

@@ -12,7 +12,7 @@ use sinew_membership::{
     Counters, DownReason, Event, Interest, Key, MAX_GROUPS, Membership, Output, Record, ServiceSummary, Value,
 };
 use sinew_overlay::{self as overlay, Purpose, RequestError};
-use sinew_pubsub::{NodeInterest, PubSub};
+use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
 use sinew_services::find::{Discovery, LocalChanges};
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
@@ -23,6 +23,7 @@ use tracing::{debug, info, warn};
 use crate::access::message::OVERLAY_PREFIX;
 use crate::node::accept;
 use crate::realm::context::Context;
+use crate::realm::freshness::Freshness;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
 use crate::realm::tags;
@@ -67,6 +68,9 @@ pub(crate) struct Driver {
     mesh: Vec<String>,
     /// Failed members, which may only be unreachable. Bounded by the number that the membership remembers.
     away: HashMap<PeerId, Arc<Member>>,
+    freshness: Freshness,
+    /// Gathered from one batch of the membership's events.
+    overlooked: Overlooked,
     requests: JoinSet<Response>,
     settles: HashMap<u64, oneshot::Sender<Settled>>,
     next_settle: u64,
@@ -89,6 +93,8 @@ impl Driver {
             changes,
             data,
             away: HashMap::new(),
+            freshness: Freshness::default(),
+            overlooked: Overlooked::default(),
             requests: JoinSet::new(),
             settles: HashMap::new(),
             next_settle: 0,
@@ -292,6 +298,9 @@ impl Driver {
                 Output::Event(event) => self.apply(event),
             }
         }
+
+        std::mem::take(&mut self.overlooked).report(&self.pubsub);
+        self.freshness.applied(|peer| self.membership.member(peer).map_or(0, sinew_membership::Member::version));
     }
 
     fn apply(&mut self, event: Event) {
@@ -319,7 +328,8 @@ impl Driver {
         self.insert(Member::new(record, remote, inbound, self.context.calls.clone()));
     }
 
-    fn insert(&self, member: Arc<Member>) {
+    fn insert(&mut self, member: Arc<Member>) {
+        self.freshness.met(member.peer, member.record.load().version);
         self.context.members.insert(member);
         self.context.metrics.peers.set(self.context.members.len() as i64);
     }
@@ -382,6 +392,7 @@ impl Driver {
         }
         self.context.members.remove(&peer);
         member.gone.cancel();
+        self.freshness.gone(&peer);
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
         if reason == Some(DownReason::Failed) {
@@ -392,7 +403,7 @@ impl Driver {
         }
     }
 
-    fn changed(&self, peer: PeerId, key: Key, value: Option<Value>, version: u64) {
+    fn changed(&mut self, peer: PeerId, key: Key, value: Option<Value>, version: u64) {
         let Some(member) = self.context.members.get(&peer) else { return };
         match (key, value) {
             (Key::Interest(text), value) => {
@@ -402,6 +413,11 @@ impl Driver {
                     Some(Value::Interest(interest)) => Some(from_published(interest)),
                     _ => None,
                 };
+                if let Some(interest) = &interest
+                    && let Some(delay) = self.freshness.late_after(&peer, Instant::now())
+                {
+                    self.overlooked.add(&self.pubsub, &member.remote, &pattern, interest, delay);
+                }
                 member.remote.knows(version);
                 if !self.pubsub.set_remote_interest(&member.remote, &pattern, interest) {
                     self.context.counters.interest_refused.inc();
@@ -428,6 +444,9 @@ impl Driver {
                     self.membership.heard(member.peer, at);
                 }
                 let suspect = suspects.contains(&member.peer);
+                if suspect {
+                    self.freshness.suspected(member.peer, self.last_snapshot);
+                }
                 if suspect && !member.suspect.swap(suspect, Ordering::Relaxed) {
                     self.context.overlay.doubt(member.peer);
                 }

@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod counters;
 pub(crate) mod driver;
+mod freshness;
 pub(crate) mod inbound;
 pub(crate) mod info;
 pub(crate) mod member;

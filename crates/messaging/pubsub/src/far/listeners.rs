@@ -90,10 +90,7 @@ impl FarSide {
             left -= 1;
         }
         let mut others = shard.interested(pattern);
-        others.retain(|other| match group {
-            Some(group) => other.interest.groups.iter().any(|(name, _)| name == group),
-            None => other.interest.direct > 0,
-        });
+        others.retain(|other| other.interest.has(group));
         for other in others.iter().take(left) {
             other.remote.missed_beyond(Listener { pattern: pattern.clone(), group: group.cloned() }, messages);
         }

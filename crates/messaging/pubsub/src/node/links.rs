@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use sinew_connection::Outgoing;
 use sinew_observe::DropReason;
@@ -155,7 +156,8 @@ impl Remote {
 
     /// Clears the away mark.
     pub(crate) fn set_back(self: &Arc<Self>) {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.met = Instant::now();
         self.away.store(false, Ordering::Relaxed);
         self.after_push(state);
     }

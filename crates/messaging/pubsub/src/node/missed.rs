@@ -1,5 +1,7 @@
 //! Counts of dropped messages that another node has yet to learn of.
 
+use std::time::Instant;
+
 use hashbrown::HashMap;
 use sinew_topic::Topic;
 use sinew_wire::forward::GroupList;
@@ -23,11 +25,14 @@ pub(crate) struct MissedCounts {
     topics: HashMap<TopicKey, u64>,
     /// The listeners that have a gap of unknown size. Each counts 0.
     uncounted: HashMap<(Listener, u64), u64>,
+    /// The listeners that this node has learned of late, with the time of the last message before that.
+    overlooked: HashMap<(Listener, u64), Instant>,
     /// Messages counted without a listener or topic.
     unattributed: u64,
     /// The node needs counts by topic.
     by_topic: bool,
     takes_uncounted: bool,
+    takes_overlooked: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -41,6 +46,7 @@ impl MissedCounts {
     pub(crate) fn set_features(&mut self, features: Features) {
         self.by_topic = !features.contains(Features::MISSED_BY);
         self.takes_uncounted = features.contains(Features::UNCOUNTED_GAPS);
+        self.takes_overlooked = features.contains(Features::OVERLOOKED);
     }
 
     pub(crate) fn add(&mut self, topic: &Topic, messages: u64, to: &Recipients) {
@@ -59,12 +65,24 @@ impl MissedCounts {
         self.unattributed += count(table, MAX_LISTENERS, (listener, known), messages.unwrap_or(0));
     }
 
+    pub(crate) fn add_overlooked(&mut self, listener: Listener, known: u64, at: Instant) {
+        if self.overlooked.len() < MAX_LISTENERS {
+            self.overlooked.insert((listener, known), at);
+        } else {
+            self.unattributed += 1;
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.listeners.is_empty() && self.uncounted.is_empty() && self.topics.is_empty() && self.unattributed == 0
+        self.listeners.is_empty()
+            && self.uncounted.is_empty()
+            && self.overlooked.is_empty()
+            && self.topics.is_empty()
+            && self.unattributed == 0
     }
 
     /// Removes up to `max` counts from each table and returns them as frames.
-    pub(crate) fn take(&mut self, max: usize) -> Vec<MeshControl> {
+    pub(crate) fn take(&mut self, max: usize, now: Instant) -> Vec<MeshControl> {
         let mut frames = Vec::new();
         let by_topic = self.by_topic;
         let uncounted = take_some(&mut self.uncounted, max).into_iter().filter(|_| self.takes_uncounted);
@@ -87,6 +105,13 @@ impl MissedCounts {
             let groups = groups.as_groups().iter().map(str::to_owned).collect();
             frames.push(MeshControl::Missed { topic: topic.as_str().to_owned(), messages, direct, groups });
         }
+        let overlooked = take_some(&mut self.overlooked, max).into_iter().filter(|_| self.takes_overlooked);
+        frames.extend(overlooked.map(|((listener, known), at)| MeshControl::Overlooked {
+            pattern: listener.pattern.as_str().to_owned(),
+            group: listener.group.as_deref().map(str::to_owned),
+            age_us: now.saturating_duration_since(at).as_micros() as u64,
+            known,
+        }));
         let unattributed = std::mem::take(&mut self.unattributed);
         if unattributed > 0 {
             let (topic, groups) = (String::new(), Vec::new());
@@ -108,7 +133,7 @@ fn count<K: std::hash::Hash + Eq>(table: &mut HashMap<K, u64>, max: usize, key: 
     0
 }
 
-fn take_some<K: std::hash::Hash + Eq>(table: &mut HashMap<K, u64>, max: usize) -> Vec<(K, u64)> {
+fn take_some<K: std::hash::Hash + Eq, V>(table: &mut HashMap<K, V>, max: usize) -> Vec<(K, V)> {
     if table.len() <= max {
         return std::mem::take(table).into_iter().collect();
     }

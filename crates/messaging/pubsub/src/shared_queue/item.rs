@@ -26,7 +26,7 @@ pub enum Queued {
     Gap {
         /// The subscription's number.
         subscription: u32,
-        /// How many. For a [far side](crate::FarSide), `u64::MAX` means that this is unknown.
+        /// How many, or [`UNCOUNTED`](sinew_core::session::UNCOUNTED).
         missed: u64,
     },
     /// The token of a [`Publisher::barrier`](crate::Publisher::barrier).

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use sinew_core::{Limits, Queue, SendWindow};
@@ -43,6 +44,7 @@ impl Subscription {
             replays: Vec::new(),
             window,
             missed,
+            has_gap: false,
             backlog,
             unsent: false,
             untaken,
@@ -60,6 +62,7 @@ impl Subscription {
         Self {
             key,
             since_version,
+            made: Instant::now(),
             worker: (spec.policy != Policy::Block).then_some(worker as u32),
             spec,
             shared,

@@ -43,6 +43,7 @@ impl Subscription {
             }
         }
         let missed = state.missed.take_unreported();
+        state.has_gap = false;
         let more = state.has_work();
         state.backlog.scheduled = more;
         self.after_pop(state);

@@ -6,6 +6,7 @@ mod copies;
 mod interest;
 mod live;
 mod lost;
+mod overlooked;
 mod properties;
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::{Next, Outgoing, WriteBatch};
-use sinew_pubsub::{ForwardConfig, Inbound, NodeInterest, PubSub, PubSubConfig, Remote};
+use sinew_pubsub::{ForwardConfig, Inbound, NodeInterest, Overlooked, PubSub, PubSubConfig, Remote};
 use sinew_topic::Pattern;
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::{Features, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, MeshControl, PeerId, Refusal};
@@ -144,7 +144,13 @@ impl Mesh {
             let peer = peers[far].as_mut().expect("they know each other");
             if std::mem::take(&mut peer.away) {
                 service.hub.remote_back(&peer.remote);
+                let mut overlooked = Overlooked::default();
+                for (_, pattern, interest) in &peer.unheard {
+                    let interest = interest.clone().unwrap_or_default();
+                    overlooked.add(&service.hub, &peer.remote, pattern, &interest, Duration::ZERO);
+                }
                 peer.hear(&service.hub);
+                overlooked.report(&service.hub);
             }
         }
     }
