@@ -160,8 +160,10 @@ impl Client {
     #[doc(hidden)]
     pub async fn send_operation(&self, operation: Operation, entry: Option<Entry<'_>>) -> Result<Receipt, StreamError> {
         check_size(&operation)?;
-        if let Some((entry, append)) = entry.as_ref().zip(operation.append()) {
+        if let Some(entry) = &entry {
             check_entry(entry, &self.shared().state.lock().limits.for_streams())?;
+        }
+        if let Some(append) = operation.append() {
             validate_topic(&append.topic).map_err(PublishError::from)?;
         }
         self.shared().write_when_room(|writes| writes.push(operation, entry.as_ref(), false, Instant::now())).await

@@ -108,6 +108,10 @@ impl State {
                     .append(append, Some(&put), peer, block)
                     .map_or_else(Response::Rejected, Response::Appended);
             }
+            Operation::Import(_) if !self.has_plain_writes() => Err(Breach::Format.into()),
+            Operation::Import(import) => {
+                return self.import(*import, block).map_or_else(Response::Rejected, Response::Appended);
+            }
             Operation::SetCopy { .. } if !self.has_copies() => Err(Breach::Format.into()),
             Operation::SetCopy { stream, direction } => self.set_copy(&stream, direction),
             Operation::Define(definition) => self.define(*definition),

@@ -25,6 +25,7 @@ pub mod erasures;
 mod expire;
 mod filter;
 mod ids;
+mod import;
 mod incarnation;
 mod index;
 mod item;

@@ -13,6 +13,7 @@ mod config;
 mod copy;
 mod details;
 mod error;
+mod import;
 mod instances;
 mod request;
 mod response;
@@ -26,6 +27,7 @@ pub use config::{
 pub use copy::{Copied, CopiedRun, CopyDirection, CopyState, Lineage, Position};
 pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
+pub use import::{Import, ImportRole, Imported};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
 pub use request::{
     Append, ConsumerRef, Fetch, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, TopicQuery, Verdict,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, Start, StreamConfig, is_wide};
 use super::copy::CopyDirection;
+use super::import::Import;
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
 use crate::Features;
 
@@ -256,6 +257,8 @@ pub enum Operation {
         /// Which way; `None` to end it.
         direction: Option<CopyDirection>,
     },
+    /// Stores a message of another log. It needs format 6 of the log.
+    Import(Box<Import>),
 }
 
 impl Operation {
@@ -271,6 +274,7 @@ impl Operation {
     pub fn needs(&self) -> Features {
         match self {
             Self::SetCopy { .. } => Features::STREAM_COPIES,
+            Self::Import(_) => Features::PLAIN_WRITES,
             _ if self.needs_rules() => Features::STREAM_RULES,
             Self::Purge(_) => Features::STREAM_TOPICS,
             _ => Features::default(),
@@ -292,7 +296,8 @@ impl Operation {
             | Self::DefineConsumer(..)
             | Self::Dismiss(_)
             | Self::Return { .. }
-            | Self::SetCopy { .. } => true,
+            | Self::SetCopy { .. }
+            | Self::Import(_) => true,
         }
     }
 }

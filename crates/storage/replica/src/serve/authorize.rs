@@ -5,8 +5,8 @@ use sinew_access::{Denied, Permit, Verb};
 use sinew_stream::parse_patterns;
 use sinew_topic::{overlaps, validate_topic};
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, List, Operation, Put, Rejection, Request, Response, Rollup, Scope, Start,
-    StreamConfig, StreamDefinition, TopicQuery, Which, check_name,
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Import, List, Operation, Put, Rejection, Request, Response, Rollup, Scope,
+    Start, StreamConfig, StreamDefinition, TopicQuery, Which, check_name,
 };
 
 use super::errand::Answer;
@@ -60,6 +60,7 @@ pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<
         Operation::SetCopy { stream, .. } => {
             check_manage(permit, stream).and_then(|()| permit.check(Verb::Manage, STORE).map_err(denied))
         }
+        Operation::Import(import) => check_import(permit, import),
         Operation::Remove(stream) => check_manage(permit, stream),
         Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),
         Operation::Purge(purge) | Operation::Clear(purge) => check_purge(permit, &purge.scope),
@@ -78,6 +79,21 @@ fn check_put(permit: &Permit, topic: &str, put: &Put) -> Result<(), Rejection> {
     match &put.rollup {
         Some(Rollup::Stream(stream)) => check_manage(permit, stream),
         _ => Ok(()),
+    }
+}
+
+/// An import names the publishers and times of its messages, so it is for those who could also restore a backup.
+fn check_import(permit: &Permit, import: &Import) -> Result<(), Rejection> {
+    permit.check(Verb::Manage, STORE).map_err(denied)?;
+    check_manage(permit, &import.stream)?;
+
+    let Some(message) = &import.message else { return Ok(()) };
+    let topic = &message.label.topic;
+    match (message.label.source.as_deref(), topic.starts_with(DEAD_PREFIX)) {
+        (None, false) => check_topic(permit, Verb::Publish, topic),
+        // A requeue publishes it there.
+        (Some((original, 1..)), true) if validate_topic(topic).is_ok() => check_topic(permit, Verb::Publish, original),
+        _ => Err(Rejection::Invalid("the dead letter is malformed".to_owned())),
     }
 }
 

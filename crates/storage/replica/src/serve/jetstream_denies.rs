@@ -47,7 +47,7 @@ pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<
     let on_stream = |stream: &str, subjects: Subjects| check(permit, stream, "*", subjects);
     let on_consumer = |named: &ConsumerRef, subjects: Subjects| check(permit, &named.stream, &named.name, subjects);
     match operation {
-        Operation::Append(_) | Operation::Put(..) => Ok(()),
+        Operation::Append(_) | Operation::Put(..) | Operation::Import(_) => Ok(()),
         Operation::Create(config) => on_stream(&config.name, CREATE),
         Operation::Update(config) => on_stream(&config.name, UPDATE),
         Operation::Define(stream) => on_stream(&stream.config.name, if stream.exists { UPDATE } else { CREATE }),

@@ -131,9 +131,9 @@ impl Local {
         if !self.check_term(proposed) {
             return Err(LogError::NotLeader);
         }
-        let kind = match (item, item.operation().and_then(Operation::append)) {
-            (_, Some(append)) if !append.delete => Proposal::Data,
-            (Item::Copy(..) | Item::Plain { .. }, _) if !entries.is_empty() => Proposal::Data,
+        let kind = match item.operation().and_then(Operation::append) {
+            Some(append) if !append.delete => Proposal::Data,
+            None if !entries.is_empty() => Proposal::Data,
             _ => Proposal::Control,
         };
         proposed.last_ticket = proposed.last_ticket.wrapping_add(1);

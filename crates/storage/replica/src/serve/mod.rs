@@ -9,6 +9,7 @@
 //! reads on any replica. No node repeats a client's request: after a failure it says so, and the SDK sends it again.
 
 mod advisories;
+mod archive;
 mod authorize;
 mod caller;
 mod capture;
@@ -36,6 +37,7 @@ mod topics;
 mod topics_file;
 mod writer;
 
+pub use archive::Archive;
 pub use caller::Caller;
 pub use capture::Settle;
 pub use client::{AppendError, Cursor, Found, Incarnation, StoreClient, StoredMessage, of_kind};

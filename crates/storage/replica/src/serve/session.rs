@@ -174,6 +174,12 @@ fn entry_summary(request: &Request, entries: &[u8], limits: &EntryLimits) -> Res
                 .then_some(Some(summary))
                 .ok_or(DecodeError::Invalid { field: "append", problem: "does not match its entries" })
         }
+        Request::Write(_, Operation::Import(import)) if import.message.is_some() => {
+            match entry::validate(entries, limits)?.messages {
+                1 => Ok(None),
+                _ => Err(DecodeError::Invalid { field: "import", problem: "must have one entry" }),
+            }
+        }
         _ if entries.is_empty() || *request == Request::Store => Ok(None),
         _ => Err(DecodeError::Trailing(entries.len())),
     }
