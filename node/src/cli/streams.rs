@@ -74,21 +74,21 @@ pub(crate) enum StreamCommand {
     Topics(Matching),
     /// Remove messages: all, unless flags spare some. Consumers and settings stay
     Purge(StreamPurge),
-    /// Copy streams, buckets, objects and consumers from a running JetStream server
+    /// Copy streams, buckets, objects and consumers from a running JetStream server, a backup or another store
     Import(StreamImport),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StreamImport {
-    /// The server: nats://HOST:PORT, with USER:PASSWORD@ or TOKEN@ if it needs a login
-    pub(crate) url: String,
+    /// A store's or backup's directory; or a server, nats://HOST:PORT, with USER:PASSWORD@ or TOKEN@ for a login
+    pub(crate) source: String,
     /// Its streams, such as ORDERS or KV_config [default: all]
     #[arg(value_name = "NAME")]
     pub(crate) names: Vec<String>,
     /// Only list the streams, their sizes, and the settings that Sinew refuses
     #[arg(long, conflicts_with = "finish")]
     pub(crate) dry_run: bool,
-    /// After stopping the applications: copy the rest, compare all messages, add the consumers and open the streams
+    /// Once a server's applications are stopped: copy the rest, compare all messages, add the consumers and open the streams
     #[arg(long)]
     pub(crate) finish: bool,
 }

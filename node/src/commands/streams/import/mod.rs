@@ -1,6 +1,8 @@
-//! `sinew stream import`: copies the streams, buckets, objects and consumers of a running JetStream server.
+//! `sinew stream import`: copies the streams, buckets, objects and consumers of a running JetStream server, or
+//! those in the `directory` of a store.
 
 mod connection;
+mod directory;
 mod plan;
 mod source;
 mod target;
@@ -22,7 +24,11 @@ use crate::human;
 use crate::output::Output;
 
 pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -> Result<Code> {
-    let mut source = Connection::open(&flags.url, common.timeout()).await?;
+    if directory::is_meant(&flags.source) {
+        return directory::run(flags, common, output).await;
+    }
+
+    let mut source = Connection::open(&flags.source, common.timeout()).await?;
     let mut names = flags.names.clone();
     if names.is_empty() {
         names.extend(
@@ -63,7 +69,7 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
             skipped.join(", ")
         );
         if let Some(name) = names.first()
-            && let [only] = &client.replicate(name, Replicas::at_least(1)).await?[..]
+            && let [only] = &client.replicate(name, Replicas::default()).await?[..]
         {
             output.say(format_args!("note: only {only} stores this. For more: sinew stream set {name} --replicas 3"));
         }

@@ -49,7 +49,9 @@ impl<'a> Target<'a> {
             }
         }
         let name = free.with_context(|| format!("other streams have the names {}", config.names().join(" and ")))?;
-        client.replicate(&name, Replicas::at_least(config.num_replicas as u8 | 1)).await?;
+        // One replica is JetStream's default, and no choice against more.
+        let replicas = if config.num_replicas > 1 { config.num_replicas as u8 | 1 } else { 0 };
+        client.replicate(&name, Replicas::at_least(replicas)).await?;
         // Until the end the copy may hold messages that the source has removed, and has no consumers.
         let mut definition = config.definition(&name, false);
         (definition.config.keep_count, definition.config.keep_bytes, definition.next_seq) = (None, None, 0);

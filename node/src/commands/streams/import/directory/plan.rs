@@ -1,0 +1,104 @@
+//! Finds or creates the stream that gets the messages, and says what becomes of each.
+
+use std::time::UNIX_EPOCH;
+
+use anyhow::{Result, ensure};
+use sinew_client::Client;
+use sinew_client::streams::{Rejection, StreamError};
+use sinew_wire::stream::{ImportRole, Operation, StreamDefinition, StreamDetails};
+
+use super::objects::{Here, Objects};
+use super::source::{Message, Source};
+
+pub(super) struct Plan<'a> {
+    pub(super) client: &'a Client,
+    pub(super) source: &'a Source<'a>,
+    pub(super) target: StreamDetails,
+    pub(super) objects: Option<Objects>,
+    /// Up to this number the two are the same stream. What the realm has removed of that must not return.
+    pub(super) shared: u64,
+}
+
+pub(super) enum Fate {
+    Kept(ImportRole),
+    Expired,
+    /// It has no meaning here, like a chunk of an object that stays behind.
+    Void,
+}
+
+impl<'a> Plan<'a> {
+    /// `is_same_log` holds for a backup of the realm's own store.
+    pub(super) async fn open(client: &'a Client, source: &'a Source<'a>, is_same_log: bool) -> Result<Self> {
+        let target = match client.stream_details(source.name()).await {
+            Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => create(client, &source.stream).await?,
+            found => found?,
+        };
+        let kind = source.stream.config.kind;
+        ensure!(target.config.kind == kind, "it is a {kind} there, but a {} here", target.config.kind);
+
+        let shared = if is_same_log { shared_through(client, &source.stream, &target).await? } else { 0 };
+        let objects = Objects::read(client, source).await?;
+        Ok(Self { client, source, target, objects, shared })
+    }
+
+    /// Whether only the last message on this topic counts.
+    pub(super) fn is_key(&self, topic: &str) -> bool {
+        let is_description = self.objects.is_some() && topic.split('.').nth(2) == Some("M");
+        is_description || self.target.config.keep_last.is_some()
+    }
+
+    pub(super) fn fate(&self, message: &Message, now_ms: u64) -> Result<Fate> {
+        let label = &message.label;
+        if self.objects.as_ref().is_some_and(|objects| !objects.topics.contains_key(&label.topic)) {
+            return Ok(Fate::Void);
+        } else if self.has_expired(message.time_ms, label.ttl_ms, now_ms) {
+            return Ok(Fate::Expired);
+        } else if !self.is_key(&label.topic) {
+            return Ok(if label.deleted { Fate::Void } else { Fate::Kept(ImportRole::Message) });
+        }
+
+        Ok(match self.source.archive.state(|state| state.last_on(self.source.name(), &label.topic))? {
+            Some((last, ..)) if last == message.seq => Fate::Kept(ImportRole::Value),
+            // It would become the key's value.
+            Some((_, time_ms, ttl_ms)) if self.has_expired(time_ms, ttl_ms, now_ms) => Fate::Expired,
+            _ => Fate::Kept(ImportRole::History),
+        })
+    }
+
+    /// Whether the realm's store has got the message in another way than by this import.
+    pub(super) fn is_known(&self, message: &Message, role: ImportRole) -> bool {
+        match &self.objects {
+            Some(objects) => objects.topics.get(&message.label.topic) == Some(&Here::Same),
+            None => role != ImportRole::Value && message.seq <= self.shared,
+        }
+    }
+
+    fn has_expired(&self, time_ms: u64, ttl_ms: u64, now_ms: u64) -> bool {
+        let age = now_ms.saturating_sub(time_ms);
+        (1..=age).contains(&ttl_ms) || self.target.config.keep.is_some_and(|keep| keep.as_millis() <= age.into())
+    }
+}
+
+pub(super) fn now_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+}
+
+async fn create(client: &Client, original: &StreamDetails) -> Result<StreamDetails, StreamError> {
+    let config = original.config.clone();
+    let operation = match original.rules.clone() {
+        Some(rules) => Operation::Define(Box::new(StreamDefinition { config, rules, exists: false, next_seq: 0 })),
+        None => Operation::Create(config),
+    };
+
+    client.send_operation(operation, None).await?.await?;
+    client.stream_details(&original.config.name).await
+}
+
+async fn shared_through(client: &Client, original: &StreamDetails, target: &StreamDetails) -> Result<u64> {
+    if target.id == original.id {
+        return Ok(target.last.0);
+    }
+
+    let restores = client.copy_info(&target.config.name).await?.map(|info| info.lineage.restores).unwrap_or_default();
+    Ok(restores.iter().find(|(id, _)| *id == original.id).map_or(0, |(_, last)| *last))
+}

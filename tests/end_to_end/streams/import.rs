@@ -1,0 +1,172 @@
+//! `sinew stream import` of another store's directory, and of a backup.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use sinew_client::Client;
+use sinew_client::streams::{ReadEvent, Start, StreamConfig};
+use sinew_tests::{Finished, Node, sinew};
+
+use super::support::{orders, store, take};
+
+async fn run(node: &Node, from: &Path, words: &[&str]) -> Result<Finished> {
+    let url = node.url("tls");
+    sinew(
+        &[&["stream", "import", &from.to_string_lossy(), "--json", "--timeout=40s", "--server", &url], words].concat(),
+    )
+    .await
+}
+
+async fn import(node: &Node, from: &Path, words: &[&str], code: i32) -> Result<Vec<Value>> {
+    let finished = run(node, from, words).await?;
+    ensure!(finished.code == Some(code), "{finished:?}");
+    finished.json()
+}
+
+async fn payloads(client: &Client, stream: &str) -> Result<Vec<String>> {
+    let mut reader = client.stream(stream).read(Start::First).await?;
+    let mut payloads = Vec::new();
+    loop {
+        match reader.next().await? {
+            ReadEvent::Message(message) => payloads.push(String::from_utf8(message.payload().to_vec())?),
+            ReadEvent::CaughtUp => return Ok(payloads),
+            _ => {}
+        }
+    }
+}
+
+fn changed_at(data_dir: &Path) -> Result<BTreeMap<PathBuf, SystemTime>> {
+    let mut times = BTreeMap::new();
+    for entry in data_dir.join("store/0").read_dir()? {
+        let entry = entry?;
+        times.insert(entry.path(), entry.metadata()?.modified()?);
+    }
+    Ok(times)
+}
+
+#[tokio::test]
+async fn another_store_is_added_once_and_overwrites_nothing() -> Result<()> {
+    let (loser, there) = orders().await?;
+    let (winner, here) = orders().await?;
+    for (client, side) in [(&there, "there"), (&here, "here")] {
+        store(client, "orders.new", side).await?;
+        client.queue("jobs").await?.push(side).await?;
+        for (key, value) in [("both", side), ("equal", "1"), (side, "own")] {
+            client.bucket("config").await?.put(key, value).await?;
+            client.objects("files").await?.put(key, value.repeat(50_000).as_bytes()).await?;
+        }
+    }
+
+    let mut worker = there.queue("jobs").await?.messages().await?;
+    take(&mut worker).await?.term().await?;
+    there.queue("jobs").await?.push("later").delay(Duration::from_secs(3_600)).await?;
+    there.queue("jobs").await?.push("open").await?;
+    let loser = loser.kill().await?;
+    let files = changed_at(loser.data.path())?;
+
+    let mut worker = here.queue("jobs").await?.messages().await?;
+    for jobs in [&["here", "open"][..], &[]] {
+        let rows = import(&winner, loser.data.path(), &[], 1).await?;
+        let conflicts = rows.iter().filter(|row| row["event"] == "conflict");
+        let conflicts: Vec<_> = conflicts.map(|row| [&row["name"], &row["key"]]).collect();
+        assert_eq!(conflicts, [["OBJ_files", "both"], ["config", "both"]]);
+        assert!(rows.iter().all(|row| row["event"] == "conflict" || row["missing"] == 0), "{rows:?}");
+
+        for expected in jobs {
+            let job = take(&mut worker).await?;
+            assert_eq!(job.payload(), expected);
+            job.ack().await?;
+        }
+        assert_eq!(payloads(&here, "jobs").await?, ["later"]);
+        assert_eq!(payloads(&here, "dead-letters").await?, ["there"]);
+        assert_eq!(payloads(&here, "orders").await?, ["here", "there"]);
+        assert_eq!(payloads(&here, "config").await?, ["here", "1", "own", "own"]);
+    }
+
+    for (name, value) in [("both", "here"), ("there", "own")] {
+        let mut content = Vec::new();
+        here.objects("files").await?.get(name, &mut content).await?;
+        assert!(content == value.repeat(50_000).as_bytes());
+    }
+    assert_eq!(changed_at(loser.data.path())?, files);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_removed_stream_returns_from_a_backup_with_its_numbers_and_consumers() -> Result<()> {
+    let (node, client) = orders().await?;
+    for payload in ["purged", "done", "open", "purged"] {
+        store(&client, &format!("orders.{payload}"), payload).await?;
+    }
+    let stream = client.stream("orders");
+    stream.clone().filter("orders.purged").purge().await?;
+    let mut worker = stream.consumer("billing").messages().await?;
+    take(&mut worker).await?.ack().await?;
+    let original = stream.get(3).await?.context("not stored")?;
+
+    let mut config = StreamConfig::bucket("config");
+    config.keep_last = Some(5);
+    client.create_stream(config).await?;
+    for value in ["old", "new"] {
+        client.bucket("config").await?.put("a", value).await?;
+    }
+
+    let backup = tempfile::tempdir()?;
+    let backup = backup.path();
+    sinew(&["store", "backup", &backup.to_string_lossy(), "--json", "--data-dir", &node.data_dir().to_string_lossy()])
+        .await?
+        .ok()?;
+    assert!(import(&node, backup, &[], 0).await?.iter().all(|row| row["copied"] == 0));
+
+    stream.purge().await?;
+    assert_eq!(import(&node, backup, &["orders"], 1).await?[0]["missing"], 2);
+
+    stream.remove().await?;
+    client.stream("config").remove().await?;
+    import(&node, backup, &["--dry-run"], 0).await?;
+    assert_eq!(import(&node, backup, &["orders"], 0).await?[0]["copied"], 2);
+    assert!(client.stream("config").info().await.is_err());
+
+    let mut worker = stream.consumer("billing").messages().await?;
+    let next = take(&mut worker).await?;
+    assert_eq!((next.seq(), next.time(), next.publisher()), (3, original.time(), original.publisher()));
+    assert_eq!(store(&client, "orders.new", "new").await?, 5);
+
+    import(&node, backup, &["config"], 0).await?;
+    assert_eq!(payloads(&client, "config").await?, ["old", "new"]);
+
+    assert!(run(&node, backup, &["order"]).await?.stderr.contains("nothing named order"));
+    assert!(run(&node, &backup.join("typo"), &[]).await?.stderr.contains("cannot read"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_import_stops_before_it_pushes_messages_out_and_continues_later() -> Result<()> {
+    let (loser, there) = orders().await?;
+    for payload in ["a", "a", "b"] {
+        store(&there, "orders.new", payload).await?;
+    }
+
+    let (winner, here) = orders().await?;
+    let mut config = StreamConfig::new("orders", ["orders.>"]);
+    config.keep_count = Some(2);
+    here.update_stream(config.clone()).await?;
+    store(&here, "orders.new", "own").await?;
+
+    let loser = loser.kill().await?;
+    assert_eq!(import(&winner, loser.data.path(), &[], 1).await?[0]["event"], "failed");
+    assert_eq!(payloads(&here, "orders").await?, ["own", "a"]);
+
+    config.keep_count = None;
+    here.update_stream(config).await?;
+    store(&here, "orders.new", "between").await?;
+    let winner = winner.kill_and_restart(&[]).await?;
+    assert_eq!(import(&winner, loser.data.path(), &[], 0).await?[0]["messages"], 3);
+
+    let here = super::support::connect(&winner).await?;
+    assert_eq!(payloads(&here, "orders").await?, ["own", "a", "between", "a", "b"]);
+    Ok(())
+}
