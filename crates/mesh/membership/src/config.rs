@@ -47,7 +47,7 @@ pub struct MembershipConfig {
     pub anti_entropy: Duration,
     /// Interval for retrying failed members: 1 s.
     pub retry_down: Duration,
-    /// How long a failed member is retried, and its published state kept: 15 min.
+    /// How long a failed member's record and published state are kept. After that it is retried less often: 15 min.
     pub forget_down: Duration,
     /// Lifetime of this node's record, which is renewed after a third of it: 10 min.
     pub record_lifetime: Duration,

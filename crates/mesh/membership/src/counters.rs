@@ -9,6 +9,8 @@ pub struct Counters {
     pub members: usize,
     /// Members that are down and still remembered.
     pub remembered: usize,
+    /// Failed members of which only the identity is kept, to try them now and then.
+    pub lost: usize,
     /// Keys in all replicas.
     pub entries: usize,
     /// Estimated memory of those keys, in bytes.

@@ -60,6 +60,11 @@ pub struct NodeInfo {
 pub trait RecordFilter: Send + Sync {
     /// Called for each new record, after its signature has been verified.
     fn admits(&self, info: &NodeInfo) -> bool;
+
+    /// Called before each try of a member that failed long ago. If this refuses it, it is forgotten.
+    fn readmits(&self, _peer: PeerId) -> bool {
+        true
+    }
 }
 
 /// A record that its node has signed.

@@ -125,7 +125,7 @@ impl Membership {
             let held =
                 if theirs.peer == me.peer() { Some(&me) } else { self.table.get(&theirs.peer).map(|m| &m.record) };
             match held.map(|record| record.stamp()) {
-                None if !theirs.left => wanted.push(theirs.peer),
+                None if !theirs.left || self.lost.contains(&theirs.peer) => wanted.push(theirs.peer),
                 None => {}
                 Some(ours) if ours < stamp => wanted.push(theirs.peer),
                 Some(ours) if ours > stamp => behind.push(theirs.peer),

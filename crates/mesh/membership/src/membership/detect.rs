@@ -7,6 +7,7 @@ use foca::{Message, State};
 use sinew_wire::PeerId;
 
 use super::Membership;
+use super::lost::LostMember;
 use super::member::Doubt;
 use crate::detector::{DetectorEvent, MAX_PACKET};
 use crate::packet::{BadPacket, Packet, SwimId};
@@ -179,12 +180,21 @@ impl Membership {
         self.table.remove(&id.peer);
     }
 
+    /// Drops all that is known of a member that is down, except the identity of one that may still be running.
+    pub(super) fn give_up(&mut self, id: SwimId, now: Instant) {
+        if let Some(member) = self.table.get(&id.peer).filter(|member| member.has_failed() && !member.record.left) {
+            self.lost.insert(LostMember { peer: id.peer, met: member.met, failed: member.since }, now);
+        }
+
+        self.forget(id, now);
+    }
+
     /// Forgets the members that have been down longest, until fewer than `most` remain.
     pub(super) fn evict_down_members(&mut self, most: usize, now: Instant) {
         while self.table.down_len() >= most.max(1) {
             let oldest = self.table.iter().filter(|member| !member.is_up()).min_by_key(|member| member.since);
             let Some(id) = oldest.map(|member| member.identity()) else { return };
-            self.forget(id, now);
+            self.give_up(id, now);
         }
     }
 

@@ -113,6 +113,7 @@ impl Membership {
     fn accept(&mut self, from: PeerId, record: Arc<Record>, now: Instant) {
         let id = identity(&record);
         let Some(held) = self.table.get(&id.peer) else {
+            self.lost.remove(id.peer);
             if !record.left {
                 self.remember(record, now);
                 self.detector.alive(id, now);

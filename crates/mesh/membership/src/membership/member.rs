@@ -14,6 +14,8 @@ pub struct Member {
     pub(super) status: Status,
     /// It has failed, and its replica is kept in case it returns.
     pub(super) away: bool,
+    /// When its first record arrived.
+    pub(super) met: Instant,
     /// When `status` last changed.
     pub(super) since: Instant,
     /// When its latest record arrived.
@@ -71,6 +73,7 @@ impl Member {
             record,
             status: Status::Down(DownReason::Failed),
             away: false,
+            met: now,
             since: now,
             heard: now,
             direct: false,

@@ -1,10 +1,11 @@
-//! One node's view of its realm. `own`, `member`, `table` and `pending` hold state. The other files add operations.
+//! One node's view of its realm. `own`, `member`, `table`, `lost` and `pending` hold state. The rest add operations.
 
 mod compare;
 mod detect;
 #[cfg(test)]
 mod hostile;
 mod intake;
+mod lost;
 mod member;
 mod own;
 mod pending;
@@ -25,6 +26,7 @@ use chacha20::ChaCha8Rng;
 use rand_core::SeedableRng;
 use sinew_wire::PeerId;
 
+use self::lost::Lost;
 pub use self::member::Member;
 use self::own::LocalNode;
 use self::pending::{Join, PendingRequest, Rumours, Schedule, Settle};
@@ -47,6 +49,7 @@ pub struct Membership {
     filter: Option<Arc<dyn RecordFilter>>,
     own: LocalNode,
     table: MemberTable,
+    lost: Lost,
     detector: Detector,
     rng: ChaCha8Rng,
     outputs: VecDeque<Output>,
@@ -87,6 +90,7 @@ impl Membership {
             filter: None,
             own,
             table,
+            lost: Lost::default(),
             detector,
             rng,
             outputs: VecDeque::new(),
@@ -270,7 +274,7 @@ impl Membership {
         self.detector.suspects()
     }
 
-    /// Failed members that are still being retried ([`MembershipConfig::forget_down`]). [`Member::since`] is the time
+    /// Failed members whose state is still kept ([`MembershipConfig::forget_down`]). [`Member::since`] is the time
     /// of the failure.
     pub fn failed(&self) -> impl Iterator<Item = &Member> {
         self.table.iter().filter(|member| member.has_failed())
@@ -281,6 +285,7 @@ impl Membership {
         Counters {
             members: self.table.up_len(),
             remembered: self.table.down_len(),
+            lost: self.lost.len(),
             entries: self.held_entries,
             entry_bytes: self.held_bytes,
             published: self.own.published.len(),

@@ -137,6 +137,7 @@ impl MemberTable {
 /// Resets a member's protocol state when its status changes. Keeps the replica.
 fn renew(member: &mut Member, now: Instant) {
     *member = Member {
+        met: member.met,
         direct: member.direct,
         replica: std::mem::take(&mut member.replica),
         #[cfg(feature = "planted-bug-2")]

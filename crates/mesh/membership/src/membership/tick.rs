@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use sinew_wire::PeerId;
 
 use super::Membership;
@@ -91,6 +92,7 @@ impl Membership {
         }
         if self.schedule.retry_at <= now {
             self.schedule.retry_at = now + self.config.retry_down;
+            self.retry_lost(now);
             self.retry_down(now);
         }
     }
@@ -140,7 +142,18 @@ impl Membership {
             .map(|member| member.identity())
             .collect();
         for id in forgotten {
-            self.forget(id, now);
+            self.give_up(id, now);
+        }
+    }
+
+    /// Sends our record to a member that failed long ago. If it arrives, this node joins there like a new one.
+    fn retry_lost(&mut self, now: Instant) {
+        let Some(peer) = self.lost.take_turn(now) else { return };
+
+        if self.filter.as_ref().is_none_or(|filter| filter.readmits(peer)) {
+            self.send(peer, Bytes::new(), Vec::new());
+        } else {
+            self.lost.remove(peer);
         }
     }
 

@@ -4,6 +4,7 @@
 //! `SINEW_SEEDS` sets the number of seeds for small realms, and `SINEW_SEED` selects one. See
 //! `docs/internals/simulation.md`.
 
+mod apart;
 mod back;
 mod far;
 mod invariants;

@@ -24,7 +24,8 @@ pub(crate) const REALM_TAG: &str = "realm";
 /// When the table is full, the node that was seen longest ago is dropped.
 const MAX_KNOWN: usize = 2 * MAX_NODES;
 
-/// How long an absent node with a lasting invite is remembered. Later it has to show its certificate again.
+/// How long a node with a lasting invite is remembered after the membership has stopped looking for it. Later it has to
+/// show its certificate again.
 const REMEMBERED: Duration = Duration::from_secs(900);
 
 #[derive(Debug)]
@@ -172,5 +173,13 @@ impl RecordFilter for NodeGate {
         let tolerated = refusal != Refusal::Revoked && access.is_open(now());
         self.record(info.peer, address, refusal, !tolerated);
         tolerated
+    }
+
+    fn readmits(&self, peer: PeerId) -> bool {
+        if let Some((_, seen)) = self.known.lock().get_mut(&peer) {
+            *seen = Instant::now();
+        }
+
+        PeerFilter::admits(self, peer)
     }
 }

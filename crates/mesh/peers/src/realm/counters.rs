@@ -88,6 +88,7 @@ pub(crate) fn held(counters: &Counters) -> Vec<Reading> {
     let held = [
         ("members", counters.members),
         ("remembered", counters.remembered),
+        ("lost", counters.lost),
         ("entries", counters.entries),
         ("entry_bytes", counters.entry_bytes),
         ("published", counters.published),
