@@ -49,6 +49,10 @@ impl Backoff {
         self.failed.peek(peer).is_none_or(|failed| failed.until <= now)
     }
 
+    pub(crate) fn has_failed(&self, peer: &PeerId) -> bool {
+        self.failed.contains(peer)
+    }
+
     pub(crate) fn failed(&mut self, peer: PeerId, now: Instant) {
         let failed = self.failed.get_or_insert_mut(peer, || Failed { since: now, last: now, times: 0, until: now });
         failed.last = now;
@@ -66,6 +70,39 @@ impl Backoff {
 
     pub(crate) fn succeeded(&mut self, peer: &PeerId) {
         self.failed.pop(peer);
+    }
+}
+
+/// Limits the dials of all peers that are probably gone, so that many of them cost no more traffic than a few.
+pub(crate) struct DialBudget {
+    /// When the dials so far will have been earned.
+    paid: Instant,
+}
+
+impl DialBudget {
+    /// The time that earns one dial.
+    const INTERVAL: Duration = Duration::from_secs(2);
+
+    /// The dials that can be saved up.
+    const BURST: u32 = 16;
+
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self { paid: now }
+    }
+
+    /// Whether more than half is left. The other half is kept for failed members.
+    pub(crate) fn has_spare(&self, now: Instant) -> bool {
+        self.paid < now + Self::INTERVAL * Self::BURST / 2
+    }
+
+    /// Takes a dial, if one is left.
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
+        let paid = self.paid.max(now) + Self::INTERVAL;
+        let is_covered = paid <= now + Self::INTERVAL * Self::BURST;
+        if is_covered {
+            self.paid = paid;
+        }
+        is_covered
     }
 }
 
@@ -102,6 +139,16 @@ mod tests {
         assert!(!backoff.may_dial(&peer, now + Duration::from_secs(11)));
         backoff.succeeded(&peer);
         assert!(backoff.may_dial(&peer, now));
+    }
+
+    #[test]
+    fn the_budget_allows_a_burst_and_then_a_dial_in_two_seconds() {
+        let start = Instant::now();
+        let mut budget = DialBudget::new(start);
+
+        assert_eq!((0..100).filter(|_| budget.has_spare(start) && budget.take(start)).count(), 8);
+        assert_eq!((0..100).filter(|_| budget.take(start)).count(), 8);
+        assert_eq!((0..=600).filter(|tick| budget.take(start + Duration::from_millis(100 * tick))).count(), 30);
     }
 
     #[test]

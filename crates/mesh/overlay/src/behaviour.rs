@@ -87,7 +87,7 @@ impl ProtocolNames {
         Ok(Self {
             version: format!("/sinew/{realm}/1"),
             kad: name("kad"),
-            streams: ["message", "link", "detour", "cloned"].map(name),
+            streams: ["message", "link", "detour", "cloned", "punch"].map(name),
             membership: name("membership"),
             discovery: name("discovery"),
         })

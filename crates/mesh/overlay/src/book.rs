@@ -1,5 +1,6 @@
-//! The addresses of peers, taken from their signed records.
+//! Where peers may be reached: the addresses in their signed records, and those at which they have answered.
 
+use std::net::IpAddr;
 use std::num::NonZeroUsize;
 
 use libp2p::Multiaddr;
@@ -14,17 +15,38 @@ const PEERS: usize = 4096;
 /// Maximum addresses per peer.
 pub(crate) const PER_PEER: usize = 16;
 
-/// The address book. Bounded by [`PEERS`] times [`PER_PEER`].
+/// Maximum addresses per peer that have answered. The oldest is dropped.
+const ANSWERED: usize = 4;
+
+/// Maximum failures that are kept per peer. The oldest is dropped.
+const FAILURES: usize = 8;
+
+#[derive(Default)]
+struct Entry {
+    listed: Vec<Multiaddr>,
+    /// The latest first. A peer behind a NAT may not know these, so they outlast its records.
+    answered: Vec<Multiaddr>,
+    /// Why each address failed, since the last direct connection. The latest first.
+    failures: Vec<(Multiaddr, String)>,
+    /// It has been declared failed since its addresses were set.
+    gone: bool,
+}
+
+/// The address book.
 pub(crate) struct AddressBook {
-    addresses: LruCache<PeerId, Vec<Multiaddr>>,
+    entries: LruCache<PeerId, Entry>,
 }
 
 impl AddressBook {
     pub(crate) fn new() -> Self {
-        Self { addresses: LruCache::new(const { NonZeroUsize::new(PEERS).unwrap() }) }
+        Self { entries: LruCache::new(const { NonZeroUsize::new(PEERS).unwrap() }) }
     }
 
-    /// Replaces a peer's addresses. Returns how many were rejected as not dialable.
+    fn entry(&mut self, peer: PeerId) -> &mut Entry {
+        self.entries.get_or_insert_mut(peer, Entry::default)
+    }
+
+    /// Replaces a peer's listed addresses. Returns how many were rejected as not dialable.
     pub(crate) fn set(&mut self, peer: PeerId, texts: &[String]) -> u64 {
         let libp2p_id = crate::peer_id::to_libp2p(&peer);
         let mut refused = 0;
@@ -42,16 +64,69 @@ impl AddressBook {
                 _ => refused += 1,
             }
         }
-        if known.is_empty() {
-            self.addresses.pop(&peer);
-        } else {
-            self.addresses.put(peer, known);
-        }
+
+        let entry = self.entry(peer);
+        entry.listed = known;
+        entry.gone = false;
         refused
     }
 
-    pub(crate) fn get(&mut self, peer: &PeerId) -> &[Multiaddr] {
-        self.addresses.get(peer).map_or(&[], Vec::as_slice)
+    /// The addresses to dial.
+    pub(crate) fn get(&mut self, peer: &PeerId) -> Vec<Multiaddr> {
+        let Some(entry) = self.entries.get(peer) else { return Vec::new() };
+        let rest = entry.listed.iter().filter(|one| !entry.answered.contains(one));
+        entry.answered.iter().chain(rest).cloned().collect()
+    }
+
+    pub(crate) fn answered(&mut self, peer: PeerId, at: Multiaddr) {
+        let answered = &mut self.entry(peer).answered;
+        answered.retain(|one| *one != at);
+        answered.insert(0, at);
+        answered.truncate(ANSWERED);
+    }
+
+    /// Another port of the peer has answered at this host, so its listed ports are tried there too.
+    pub(crate) fn host_answered(&mut self, peer: PeerId, host: IpAddr) {
+        let listed = self.entry(peer).listed.clone();
+        let direct = listed.iter().rev().filter(|one| !address::is_relayed(one) && address::ip(one).is_some());
+
+        for at in direct.filter_map(|one| one.replace(0, |_| Some(host.into()))) {
+            self.answered(peer, at);
+        }
+    }
+
+    /// The host at which the peer answered last.
+    pub(crate) fn host(&self, peer: &PeerId) -> Option<IpAddr> {
+        self.entries.peek(peer)?.answered.iter().find_map(address::ip)
+    }
+
+    pub(crate) fn failed(&mut self, peer: &PeerId, at: Multiaddr, problem: String) {
+        if let Some(Entry { failures, .. }) = self.entries.peek_mut(peer) {
+            failures.retain(|(one, _)| *one != at);
+            failures.insert(0, (at, problem));
+            failures.truncate(FAILURES);
+        }
+    }
+
+    pub(crate) fn clear_failures(&mut self, peer: &PeerId) {
+        if let Some(entry) = self.entries.peek_mut(peer) {
+            entry.failures = Vec::new();
+        }
+    }
+
+    pub(crate) fn failures(&self, peer: &PeerId) -> Vec<String> {
+        let failures = self.entries.peek(peer).into_iter().flat_map(|entry| &entry.failures);
+        let mut lines: Vec<_> = failures.map(|(at, problem)| format!("{at}: {problem}")).collect();
+        lines.sort();
+        lines
+    }
+
+    pub(crate) fn set_gone(&mut self, peer: PeerId) {
+        self.entry(peer).gone = true;
+    }
+
+    pub(crate) fn is_gone(&self, peer: &PeerId) -> bool {
+        self.entries.peek(peer).is_some_and(|entry| entry.gone)
     }
 }
 

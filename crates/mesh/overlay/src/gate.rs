@@ -138,7 +138,7 @@ impl NetworkBehaviour for Behaviour {
         }
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return Ok(Vec::new()) };
         // Append the peer id, as the other protocols do. Otherwise the swarm would dial both forms of the address.
-        let known = self.book.lock().get(&peer).to_vec();
+        let known = self.book.lock().get(&peer);
         Ok(known.into_iter().filter_map(|address| address.with_p2p(libp2p_id).ok()).collect())
     }
 

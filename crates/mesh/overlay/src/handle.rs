@@ -1,4 +1,5 @@
 use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use crate::shared::{COMMANDS, Command, Key, Shared};
 use crate::task::Task;
 use crate::{
     Ask, Beat, DhtError, Event, MAX_MESSAGE, MAX_REQUEST, OverlayConfig, OverlayError, OverlayPeer, Purpose,
-    RequestError, SendError, Status,
+    RequestError, SendError, Status, address,
 };
 
 /// Capacity of the event queue.
@@ -165,6 +166,26 @@ impl Overlay {
         }
     }
 
+    /// Reports that a peer has answered outside the overlay: at `IP:PORT`, or at an address that the overlay can dial as
+    /// it is. Call it after [`Overlay::add_addresses`], whose ports are tried at that IP address from then on.
+    pub fn add_answered(&self, peer: PeerId, at: &str) {
+        if let Ok(socket) = at.parse::<SocketAddr>() {
+            self.shared.book.lock().host_answered(peer, socket.ip().to_canonical());
+        } else if let Ok(at) = address::parse(at) {
+            self.shared.book.lock().answered(peer, at);
+        }
+    }
+
+    /// The IP address at which a peer last answered a dial.
+    pub fn answering_host(&self, peer: PeerId) -> Option<IpAddr> {
+        self.shared.book.lock().host(&peer)
+    }
+
+    /// A line for each address at which a peer was tried in vain since its last direct connection, with the reason.
+    pub fn tried(&self, peer: PeerId) -> Vec<String> {
+        self.shared.book.lock().failures(&peer)
+    }
+
     /// Publishes in the DHT that this node provides a 32-byte key, and republishes it periodically. Returns after the
     /// first publication. If no other node is known, returns at once and publishes when one joins.
     ///
@@ -230,8 +251,10 @@ impl Overlay {
         let _busy = self.commands.try_send(Command::Doubt { peer, gone: false });
     }
 
-    /// Closes the connections to a peer that is considered dead. The next message for it dials again.
+    /// Closes the connections to a peer that is considered dead. Messages for it dial again, within the budget that all
+    /// such peers share until [`Overlay::add_addresses`] is called for them.
     pub fn disconnect(&self, peer: PeerId) {
+        self.shared.book.lock().set_gone(peer);
         let _busy = self.commands.try_send(Command::Doubt { peer, gone: true });
     }
 

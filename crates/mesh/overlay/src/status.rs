@@ -6,6 +6,9 @@ use sinew_wire::PeerId;
 pub(crate) const REMEDY: &str = "another running node has the same identity, as happens when a host or a data \
     directory is copied: stop this node, give it an empty data directory, and join it to the realm again";
 
+/// Most addresses that one explanation names.
+const NAMED: usize = 8;
+
 /// Whether others can dial this node, as far as it knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Nat {
@@ -77,6 +80,8 @@ pub struct BootstrapStatus {
 pub struct Status {
     /// Whether others can dial this node.
     pub nat: Nat,
+    /// Peers see this node at different ports of one address: its NAT is symmetric, so holes cannot be punched.
+    pub symmetric: bool,
     /// One per configured address, in their order.
     pub bootstrap: Vec<BootstrapStatus>,
     /// Connected peers of the realm.
@@ -126,11 +131,13 @@ impl Status {
         if self.peers > 0 || others.peek().is_none() {
             return None;
         }
-        let problem = others.find_map(|one| {
+        let problems = others.filter_map(|one| {
             let problem = one.problem.as_ref().filter(|problem| !problem.is_empty())?;
-            Some(format!(": {}: {problem}", one.address))
+            Some(format!("{}: {problem}", one.address))
         });
-        Some(format!("no bootstrap address leads to a node{}", problem.unwrap_or_default()))
+        let problems = problems.take(NAMED).collect::<Vec<_>>().join("; ");
+        let separator = if problems.is_empty() { "" } else { ": " };
+        Some(format!("no bootstrap address leads to a node{separator}{problems}"))
     }
 }
 
@@ -202,7 +209,7 @@ counters! {
     dials,
     /// Dials that failed.
     dials_failed,
-    /// Dials skipped because of backoff.
+    /// Dials skipped because of backoff, or because the budget for peers that are gone was spent.
     dials_held_back,
     /// Connections that were opened, both directions.
     connections_opened,
@@ -250,6 +257,8 @@ counters! {
     detour_bytes_carried,
     /// Detours refused, because there were too many or this node takes no part in them.
     refused_detours,
+    /// Further attempts to punch a hole, for links that are still relayed.
+    holes_retried,
     /// Holes punched.
     holes_punched,
     /// Holes that could not be punched.

@@ -29,10 +29,12 @@ pub(crate) enum Kind {
     Detour,
     /// Carries nothing. Opening it tells the peer that another running node has its identity.
     Cloned,
+    /// Exchanges observed addresses, at which both ends then dial each other.
+    Punch,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] = [Self::Message, Self::Link, Self::Detour, Self::Cloned];
+    pub(crate) const ALL: [Self; 5] = [Self::Message, Self::Link, Self::Detour, Self::Cloned, Self::Punch];
 }
 
 /// The protocol names, indexed by [`Kind`].

@@ -35,6 +35,9 @@ const PARALLEL_UNTIL_FAILURES: u32 = 5;
 /// Delay before resolving a name again that led only to this node.
 const RECHECK_OWN_NAME: Duration = Duration::from_secs(30);
 
+/// How often a name that has led to a peer is resolved again. Its other addresses may lead to the other half of a realm.
+const RECHECK_NAME: Duration = Duration::from_secs(60);
+
 /// An action for the entry with the given index.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
@@ -57,6 +60,10 @@ struct Entry {
     dials: usize,
     /// Connected peers that were reached through this entry.
     peers: HashSet<PeerId>,
+    /// The peer at each address that has answered.
+    reached: HashMap<Multiaddr, PeerId>,
+    /// When the latest attempt began.
+    tried: Instant,
     /// One of `peers` that belongs to the realm.
     member: Option<PeerId>,
     failures: u32,
@@ -70,6 +77,13 @@ impl Entry {
         self.member = Some(peer);
         self.failures = 0;
         self.problem = None;
+    }
+
+    fn is_due_for_recheck(&self, now: Instant) -> bool {
+        !self.peers.is_empty()
+            && self.expected.is_none()
+            && address::has_name(&self.address)
+            && self.tried + RECHECK_NAME <= now
     }
 
     /// Schedules the next attempt, unless one is pending or a peer is connected.
@@ -113,6 +127,8 @@ impl Bootstrap {
             parallel: None,
             dials: 0,
             peers: HashSet::new(),
+            reached: HashMap::new(),
+            tried: now,
             member: None,
             failures: 0,
             problem: None,
@@ -129,9 +145,10 @@ impl Bootstrap {
                 && !entry.resolving
                 && (1..MAX_PARALLEL).contains(&entry.dials)
                 && entry.failures < PARALLEL_UNTIL_FAILURES;
-            if entry.next.take_if(|next| *next <= now).is_none() && !parallel {
+            if entry.next.take_if(|next| *next <= now).is_none() && !parallel && !entry.is_due_for_recheck(now) {
                 continue;
             }
+            entry.tried = now;
             entry.parallel = Some(now + PARALLEL_AFTER);
             if address::has_name(&entry.address) {
                 entry.resolving = true;
@@ -162,7 +179,10 @@ impl Bootstrap {
                 if others.is_empty() {
                     entry.next = Some(now + RECHECK_OWN_NAME);
                 }
-                others.into_iter().map(|one| Action::Dial(index, one, entry.expected)).collect()
+
+                entry.reached.retain(|at, peer| others.contains(at) && entry.peers.contains(peer));
+                let silent = others.into_iter().filter(|one| !entry.reached.contains_key(one));
+                silent.map(|one| Action::Dial(index, one, entry.expected)).collect()
             }
             Err(problem) => {
                 entry.problem = Some(problem);
@@ -199,11 +219,12 @@ impl Bootstrap {
     }
 
     pub(super) fn established(&mut self, connection: ConnectionId, peer: PeerId) {
-        if let Some((index, _)) = self.dials.remove(&connection)
+        if let Some((index, address)) = self.dials.remove(&connection)
             && let Some(entry) = self.entries.get_mut(index)
         {
             entry.dials = entry.dials.saturating_sub(1);
             entry.peers.insert(peer);
+            entry.reached.insert(address, peer);
         }
     }
 
@@ -279,5 +300,32 @@ impl Bootstrap {
             problem: entry.problem.clone(),
         };
         self.entries.iter().map(status).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_silent_addresses_of_a_name_are_tried_while_another_is_connected() {
+        let at = |host: &str| format!("{host}/udp/4500/quic-v1").parse::<Multiaddr>().unwrap();
+        let peer = PeerId::from_public_key([1; 32]);
+        let connection = ConnectionId::new_unchecked(1);
+        let own = sinew_link::Identity::generate().keypair().public().to_peer_id();
+        let start = Instant::now();
+
+        let mut bootstrap = Bootstrap::new(own);
+        bootstrap.add("seeds", at("/dns4/seeds"), start);
+        bootstrap.due(start);
+        bootstrap.resolved(0, Ok(vec![at("/ip4/10.0.0.1")]), start);
+        bootstrap.dialling(0, at("/ip4/10.0.0.1"), connection);
+        bootstrap.established(connection, peer);
+        assert_eq!(bootstrap.due(start + RECHECK_NAME / 2), []);
+
+        let later = start + RECHECK_NAME;
+        assert_eq!(bootstrap.due(later), [Action::Resolve(0, at("/dns4/seeds"))]);
+        let dials = bootstrap.resolved(0, Ok(vec![at("/ip4/10.0.0.1"), at("/ip4/10.0.0.2")]), later);
+        assert_eq!(dials, [Action::Dial(0, at("/ip4/10.0.0.2"), None)]);
     }
 }

@@ -166,9 +166,10 @@ impl Task {
             entry.used = now;
             entry.upgrade = (0, now);
         }
+        let unaided = point.is_listener() && entry.connections.is_empty() && !entry.dialling;
         entry.dialling = false;
         entry.last_received = now;
-        let connection = Connection::new(id, point, now);
+        let connection = Connection { unaided, ..Connection::new(id, point, now) };
         if let Some(relay) = connection.relay {
             *self.through.entry(relay).or_default() += 1;
         }
@@ -268,6 +269,7 @@ impl Task {
         }
         self.dirty = true;
         self.set_routes(&libp2p_id, routes);
+        self.learn_addresses(peer, connection, &info.observed_addr);
         if !former.is_empty() {
             tracing::debug!(%peer, connections = former.len(), "the peer has restarted");
             self.close_previous_incarnation(peer, &former);

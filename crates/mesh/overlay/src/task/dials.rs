@@ -1,10 +1,12 @@
 //! Starts dials and handles their failures.
 
+use std::io;
 use std::time::{Duration, Instant};
 
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError};
-use libp2p::{Multiaddr, PeerId as Libp2pId, connection_limits};
+use libp2p::{Multiaddr, PeerId as Libp2pId, TransportError, connection_limits};
+use rand::seq::SliceRandom;
 use sinew_wire::PeerId;
 
 use super::detours::DIRECT_FIRST;
@@ -86,8 +88,12 @@ impl Task {
             return;
         }
         let libp2p_id = entry.libp2p_id;
-        self.seek_detour(peer, now + DIRECT_FIRST);
-        if !self.backoff.may_dial(&peer, now) {
+        let is_gone = self.shared.book.lock().is_gone(&peer);
+        let may_dial = self.backoff.may_dial(&peer, now) && (!is_gone || self.budget.take(now));
+        if may_dial || !is_gone {
+            self.seek_detour(peer, now + DIRECT_FIRST);
+        }
+        if !may_dial {
             count!(self, dials_held_back);
             self.give_up(peer);
             return;
@@ -146,20 +152,33 @@ impl Task {
         }
     }
 
-    pub(super) fn dial_nearby(&mut self, libp2p_id: Libp2pId, now: Instant) {
-        let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
-        if libp2p_id != self.libp2p_id && !self.swarm.is_connected(&libp2p_id) && self.backoff.may_dial(&peer, now) {
-            let _under_way = self.dial(DialOpts::peer_id(libp2p_id).build());
-        }
+    /// Dials a node that may belong to the realm. Returns whether a dial has started.
+    pub(super) fn dial_nearby(&mut self, libp2p_id: Libp2pId, now: Instant) -> bool {
+        let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return false };
+
+        libp2p_id != self.libp2p_id
+            && !self.swarm.is_connected(&libp2p_id)
+            && self.backoff.may_dial(&peer, now)
+            && self.dial(DialOpts::peer_id(libp2p_id).build()).is_ok()
     }
 
-    /// Dials the members of an earlier run that have not answered yet.
-    pub(super) fn dial_remembered(&mut self, now: Instant) {
+    /// Dials the nodes that multicast DNS has found, and the members of an earlier run that have not answered yet.
+    pub(super) fn dial_candidates(&mut self, now: Instant) {
         let has_peers = self.peers.values().any(Peer::is_member);
         let is_over = has_peers && now.saturating_duration_since(self.started) > REMEMBERED;
         self.config.remembered.retain(|(peer, _)| !is_over && !self.peers.get(peer).is_some_and(Peer::is_member));
-        for libp2p_id in self.config.remembered.iter().map(|(peer, _)| peer_id::to_libp2p(peer)).collect::<Vec<_>>() {
-            self.dial_nearby(libp2p_id, now);
+
+        let remembered = self.config.remembered.iter().map(|(peer, _)| *peer);
+        let mut candidates: Vec<_> = self.nearby.keys().filter_map(peer_id::from_libp2p).chain(remembered).collect();
+        candidates.shuffle(&mut rand::rng());
+
+        for peer in candidates {
+            let libp2p_id = peer_id::to_libp2p(&peer);
+            if !self.backoff.has_failed(&peer) {
+                self.dial_nearby(libp2p_id, now);
+            } else if self.budget.has_spare(now) && self.dial_nearby(libp2p_id, now) {
+                self.budget.take(now);
+            }
         }
     }
 
@@ -182,6 +201,7 @@ impl Task {
         }
         let Some(libp2p_id) = libp2p_id else { return };
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
+        self.note_failures(peer, error);
         if self.swarm.is_connected(&libp2p_id) {
             return;
         }
@@ -194,18 +214,34 @@ impl Task {
         self.give_up(peer);
     }
 
-    /// Dials the direct addresses of relayed peers, and the QUIC addresses of peers that are connected over TCP. Hole
-    /// punching runs only when a relayed connection opens, so this picks up later changes.
+    /// Keeps what each direct address has answered, for the operator.
+    fn note_failures(&self, peer: PeerId, error: &DialError) {
+        let DialError::Transport(errors) = error else { return };
+        if self.peers.get(&peer).is_some_and(|peer| peer.answers() && peer.has_direct_quic()) {
+            return;
+        }
+
+        let mut book = self.shared.book.lock();
+        for (at, error) in errors.iter().filter(|(at, _)| !address::is_relayed(at)) {
+            book.failed(&peer, address::split_peer(at.clone()).0, transport_problem(error));
+        }
+    }
+
+    /// Dials the direct addresses of relayed peers, and the QUIC addresses of peers that are connected over TCP.
     pub(super) fn upgrade_paths(&mut self, now: Instant) {
         let mut dials = Vec::new();
         for peer in self.peers.values_mut() {
-            if !peer.is_member() || peer.has_direct_quic() || peer.upgrade.1 > now {
+            if peer.has_direct_quic() {
+                peer.upgrade = (0, now);
+                continue;
+            }
+            if !peer.is_member() || peer.upgrade.1 > now {
                 continue;
             }
             let ((times, _), direct) = (peer.upgrade, peer.is_direct());
             let is_better = |one: &Multiaddr| !address::is_relayed(one) && (!direct || address::is_quic(one));
             peer.upgrade = (times.saturating_add(1), now + jittered(UPGRADE_DELAY, times, MAX_UPGRADE_DELAY));
-            let known = self.shared.book.lock().get(&peer.id).to_vec();
+            let known = self.shared.book.lock().get(&peer.id);
             let better: Vec<Multiaddr> = known.into_iter().filter(is_better).collect();
             if times > 0 && !better.is_empty() {
                 dials.push(
@@ -223,9 +259,7 @@ impl Task {
 fn problem(error: &DialError) -> String {
     match error {
         DialError::Transport(errors) => match errors.first() {
-            // The wrapper's own text is empty.
-            Some((_, libp2p::TransportError::Other(error))) => short(&error.to_string()),
-            Some((_, error)) => short(&error.to_string()),
+            Some((_, error)) => transport_problem(error),
             None => "no transport".into(),
         },
         DialError::Denied { cause } => match cause.downcast_ref::<DenyReason>() {
@@ -233,6 +267,14 @@ fn problem(error: &DialError) -> String {
             None => short(&cause.to_string()),
         },
         other => short(&other.to_string()),
+    }
+}
+
+fn transport_problem(error: &TransportError<io::Error>) -> String {
+    match error {
+        // The wrapper's own text is empty.
+        TransportError::Other(error) => short(&error.to_string()),
+        error => short(&error.to_string()),
     }
 }
 

@@ -10,7 +10,10 @@ mod dht;
 mod dials;
 mod event_queue;
 mod messages;
+mod observed;
+mod own_addresses;
 mod peer;
+mod punches;
 mod queries;
 mod relays;
 mod requests;
@@ -40,10 +43,11 @@ use self::bootstrap::Bootstrap;
 use self::detour_state::Detours;
 use self::event_queue::EventQueue;
 use self::messages::{Inbound, Written};
+use self::own_addresses::OwnAddresses;
 use self::peer::Peer;
 use self::queries::Dht;
 use self::relays::Relays;
-use crate::backoff::Backoff;
+use crate::backoff::{Backoff, DialBudget};
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
 use crate::event::Reply;
@@ -73,6 +77,8 @@ enum TaskResult {
     Written(Written),
     Resolved(usize, Result<Vec<Multiaddr>, String>),
     Detour(detour_state::Step),
+    /// Where a relayed peer expects our packets.
+    Holes(PeerId, std::io::Result<Vec<Multiaddr>>),
     /// A refused connection can be closed.
     Refused(ConnectionId),
     /// A reader ended.
@@ -90,6 +96,7 @@ enum Opening {
     MessageStream(PeerId),
     Link(PeerId, ConnectionId, oneshot::Sender<Result<Link, OverlayError>>),
     Probe(PeerId, ConnectionId),
+    Punch(PeerId),
     /// To ask `carrier` for a detour.
     Detour {
         carrier: PeerId,
@@ -119,6 +126,7 @@ pub(crate) struct Task {
 
     peers: HashMap<PeerId, Peer>,
     backoff: Backoff,
+    budget: DialBudget,
     bootstrap: Bootstrap,
     relays: Relays,
     detours: Detours,
@@ -133,6 +141,7 @@ pub(crate) struct Task {
     external: HashSet<Multiaddr>,
     /// The configuration declares this node reachable.
     is_public: bool,
+    own_addresses: OwnAddresses,
     reach: Reachability,
     nat: Nat,
     /// Peers that have a reservation with us.
@@ -192,6 +201,7 @@ impl Task {
             event_queue: EventQueue::default(),
             peers: HashMap::new(),
             backoff: Backoff::new(),
+            budget: DialBudget::new(now),
             bootstrap,
             relays: Relays::default(),
             detours: Detours::new(entrance),
@@ -202,6 +212,7 @@ impl Task {
             listeners: HashMap::new(),
             external: HashSet::new(),
             is_public: false,
+            own_addresses: OwnAddresses::default(),
             reach: Reachability::default(),
             nat: Nat::Unknown,
             reserved: HashSet::new(),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use libp2p::core::ConnectedPoint;
+use libp2p::core::transport::PortUse;
 use libp2p::request_response::ResponseChannel;
 use libp2p::swarm::{ConnectionId, Stream};
 use libp2p::{Multiaddr, PeerId as Libp2pId, identify};
@@ -90,6 +91,10 @@ pub(super) struct Connection {
     pub(super) quic: bool,
     /// We dialled it.
     pub(super) dialled: bool,
+    /// The peer dialled it while there was no other connection, over which a hole could have been arranged.
+    pub(super) unaided: bool,
+    /// It uses the port on which we listen. Those for AutoNAT's tests don't.
+    pub(super) from_listener: bool,
     pub(super) opened: Instant,
     /// When the last ping or probe was answered.
     pub(super) heard: Instant,
@@ -111,6 +116,8 @@ pub(super) struct Connection {
     pub(super) incarnation: Option<u64>,
     /// Our address as the peer observes it. `None` if relayed.
     pub(super) seen_at: Option<IpAddr>,
+    /// Where the peer sees our QUIC listener.
+    pub(super) observed: Option<Multiaddr>,
     /// It is being closed.
     pub(super) closing: bool,
 }
@@ -131,6 +138,8 @@ impl Connection {
             quic: address::is_quic(&remote),
             remote,
             dialled: point.is_dialer(),
+            unaided: false,
+            from_listener: !matches!(point, ConnectedPoint::Dialer { port_use: PortUse::New, .. }),
             opened: now,
             heard: now,
             asked: None,
@@ -142,6 +151,7 @@ impl Connection {
             readers: Arc::default(),
             incarnation: None,
             seen_at: None,
+            observed: None,
             closing: false,
         }
     }
@@ -187,6 +197,12 @@ pub(super) struct Peer {
     pub(super) early: Vec<Early>,
     /// The number of attempts to find a better path, and the time of the next one.
     pub(super) upgrade: (u32, Instant),
+    /// Since when its links have had no direct connection.
+    pub(super) relayed_since: Instant,
+    /// When we last asked it to punch a hole.
+    pub(super) punch_asked: Instant,
+    /// When it last asked us to.
+    pub(super) punch_answered: Instant,
     /// Number of outgoing requests in flight.
     pub(super) asked: usize,
     /// A dial is pending, started by the task or by a protocol.
@@ -217,6 +233,9 @@ impl Peer {
             waiting: VecDeque::new(),
             early: Vec::new(),
             upgrade: (0, now),
+            relayed_since: now,
+            punch_asked: now,
+            punch_answered: now,
             asked: 0,
             dialling: false,
             redial: now,
@@ -330,7 +349,6 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use libp2p::core::Endpoint;
-    use libp2p::core::transport::PortUse;
 
     use super::*;
 

@@ -146,6 +146,7 @@ impl Task {
                 }
             }
             TaskResult::Detour(step) => self.on_detour_step(step, now),
+            TaskResult::Holes(peer, holes) => self.punch(peer, holes),
             TaskResult::Refused(connection) => _ = self.swarm.close_connection(connection),
             TaskResult::Read => {}
         }

@@ -36,9 +36,6 @@ const DUPLICATE: Duration = Duration::from_secs(3);
 /// How long a node waits for an AutoNAT result before it reserves at a relay anyway.
 const UNDECIDED: Duration = Duration::from_secs(5);
 
-/// Maximum number of our addresses to advertise.
-const ADDRESSES: usize = 16;
-
 /// The action that a peer needs.
 enum Due {
     /// Its dial never reported a result.
@@ -59,10 +56,8 @@ impl Task {
         self.sweep_requests();
         self.disconnect_idle(now);
         self.upgrade_paths(now);
-        for libp2p_id in self.nearby.keys().copied().collect::<Vec<_>>() {
-            self.dial_nearby(libp2p_id, now);
-        }
-        self.dial_remembered(now);
+        self.punch_again(now);
+        self.dial_candidates(now);
         self.update_nat_status();
         self.dirty = true;
     }
@@ -198,26 +193,9 @@ impl Task {
     }
 
     pub(super) fn publish_addresses(&mut self) {
-        let mut known: Vec<Multiaddr> = Vec::new();
-        let listening: Vec<Multiaddr> = self.swarm.listeners().cloned().collect();
-        let (relayed, mut direct): (Vec<_>, Vec<_>) = listening.into_iter().partition(address::is_relayed);
-        // A host can have many IPv6 addresses, which must not crowd out the others.
-        direct.sort_by_key(|one| address::ip(one).map(|ip| (ip.is_ipv6(), ip)));
-        let only_loopback = direct.iter().chain(&self.external).all(address::is_loopback);
-        let candidates = self.external.iter().cloned().chain(relayed).chain(direct);
-        for one in candidates {
-            if address::is_local_only(&one)
-                || (address::is_loopback(&one) && !only_loopback && !address::is_relayed(&one))
-            {
-                continue;
-            }
-            let Ok(one) = one.with_p2p(self.libp2p_id) else { continue };
-            if known.len() < ADDRESSES && !known.contains(&one) {
-                known.push(one);
-            }
-        }
-        let mut texts: Vec<String> = known.iter().map(Multiaddr::to_string).collect();
-        texts.sort_by_cached_key(|text| (text.contains("/p2p-circuit"), !text.contains("/quic-v1"), text.clone()));
+        let advertised = self.own_addresses.advertised(self.swarm.listeners().cloned().collect(), &self.external);
+        let complete = advertised.into_iter().filter_map(|one| one.with_p2p(self.libp2p_id).ok());
+        let texts: Vec<String> = complete.map(|one| one.to_string()).collect();
         if texts != **self.shared.addresses.load() {
             self.shared.addresses.store(Arc::new(texts));
             self.event_queue.addresses_changed();
@@ -245,6 +223,7 @@ impl Task {
         peers.sort_unstable_by_key(|peer| peer.peer);
         self.shared.status.store(Arc::new(Status {
             nat: self.nat,
+            symmetric: self.nat != Nat::Public && self.is_behind_symmetric_nat(),
             bootstrap: self.bootstrap.status(),
             peers: peers.len(),
             connections: self.peers.values().map(|peer| peer.connections.len()).sum(),

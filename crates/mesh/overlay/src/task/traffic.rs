@@ -216,6 +216,7 @@ impl Task {
                 }
                 Some(Opening::Probe(peer, _)) => self.on_probed(peer, connection, true, now),
                 Some(Opening::Detour { carrier, to }) => self.ask_for_detour(carrier, to, stream),
+                Some(Opening::Punch(peer)) => self.exchange_holes(peer, stream),
                 Some(Opening::Carry(request)) => self.carry(request, stream),
                 Some(Opening::Refusal(_)) => {
                     self.tasks.spawn(async move {
@@ -241,7 +242,7 @@ impl Task {
                     self.on_probed(peer, connection, matches!(problem, Problem::Unsupported), now);
                 }
                 Some(Opening::Refusal(connection)) => _ = self.swarm.close_connection(connection),
-                Some(Opening::Detour { .. } | Opening::Carry(_)) | None => {}
+                Some(Opening::Detour { .. } | Opening::Carry(_) | Opening::Punch(_)) | None => {}
             },
         }
     }
@@ -298,6 +299,7 @@ impl Task {
                 });
             }
             Kind::Detour => self.on_detour_stream(id, stream),
+            Kind::Punch => self.on_punch_stream(id, stream, Instant::now()),
             Kind::Cloned => self.on_refused_as_clone(id, Instant::now()),
             Kind::Link => {
                 peer.used = Instant::now();

@@ -4,16 +4,15 @@
 //! the list and the other node's overlay addresses, and only then connects.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures::future::{join_all, select_ok};
-use futures::stream::{self, StreamExt};
-use hashbrown::{HashMap, HashSet};
-use rand::seq::SliceRandom;
+use futures::future::join_all;
+use futures::stream::{self, FuturesUnordered, StreamExt};
+use hashbrown::HashSet;
 use sinew_access::Refusal;
 use sinew_access::report::AccessError;
 use sinew_access::request::{Introduction, JoinAnswer, Request};
-use sinew_link::{Address, AddressError};
+use sinew_link::{Address, AddressError, Link};
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -23,9 +22,7 @@ use super::joining::Joining;
 use super::message::failed;
 use super::state::{State, expulsion};
 use super::store::KnownNode;
-
-/// Nodes contacted per round, all at once.
-const PER_ROUND: usize = 8;
+use super::targets::{PER_ROUND, Target, Targets};
 
 /// A starting node admits clients once this many nodes have answered.
 const ENOUGH_ANSWERS: usize = 3;
@@ -48,83 +45,125 @@ pub fn invite_addresses(text: &str) -> Result<Vec<Address>, AddressError> {
     ["quic", "tls"].iter().map(|scheme| format!("{scheme}://{host}").parse()).collect()
 }
 
-/// The addresses of one node.
-type Target = Vec<Address>;
+/// What came of contacting a target.
+enum Outcome {
+    /// Why each address has failed.
+    Silent(String),
+    Ourselves,
+    Answered {
+        node: PeerId,
+        address: Address,
+        joined: Result<(), AccessError>,
+    },
+}
 
 pub(super) async fn run(state: Arc<State>) {
-    // The node that last answered at each target.
-    let mut found = HashMap::new();
-    let joining = &state.control.joining;
-    joining.lock().hosts = state.joined().map(|joined| joined.addresses.clone()).unwrap_or_default();
+    let mut targets = Targets::default();
+    state.control.joining.lock().hosts = state.joined().map(|joined| joined.addresses.clone()).unwrap_or_default();
 
     loop {
-        let targets = targets(&state, &mut found).await;
-        let contacts = stream::iter(targets).map(|target| contact(&state, target));
-        let (mut contacts, mut answers, mut refused) = (contacts.buffer_unordered(PER_ROUND), 0, false);
-        while let Some((target, node, result)) = contacts.next().await {
-            match result {
-                Ok(()) if node == Some(state.node) => joining.lock().hosts.clear(),
-                Ok(()) => {
-                    answers += 1;
-                    joining.lock().answering = target.first().map(ToString::to_string);
-                }
-                Err(_) if refused => {}
-                Err(error) => {
-                    refused = matches!(error, AccessError::Denied(_));
-                    note_failure(&state, &target, &error);
-                }
-            }
-            found.extend(node.map(|node| (target, node)));
-            if answers >= ENOUGH_ANSWERS {
-                state.control.started.cancel();
-            }
-        }
-        state.control.started.cancel();
-
-        if !state.members().is_empty() {
-            *joining.lock() = Joining::default();
-        } else if answers == 0 {
-            joining.lock().answering = None;
-        }
-
-        let is_waiting = state.access().signed().is_none() || (state.mesh.is_some() && state.members().is_empty());
-        sleep(if is_waiting && !refused { SHORT_PAUSE } else { LONG_PAUSE }).await;
+        let refused = round(&state, &mut targets).await;
+        sleep(if is_waiting(&state) && !refused { SHORT_PAUSE } else { LONG_PAUSE }).await;
     }
 }
 
-fn note_failure(state: &State, target: &Target, error: &AccessError) {
-    let address = target.first().map(ToString::to_string).unwrap_or_default();
-    // Whoever listens at that address has chosen the text.
-    let problem: String = format!("{address}: {error}").chars().filter(|c| !c.is_control()).take(512).collect();
-    let is_new = state.problems.lock().contact.replace(problem.clone()).as_ref() != Some(&problem);
-    if is_new && matches!(error, AccessError::Denied(_)) {
+fn is_waiting(state: &State) -> bool {
+    state.access().signed().is_none() || (state.mesh.is_some() && state.members().is_empty())
+}
+
+/// Contacts the targets that are due. Returns whether one of them has refused this node.
+async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
+    let joining = &state.control.joining;
+    let contacts = stream::iter(due(state, targets).await).map(|target| contact(state, target));
+    let mut contacts = contacts.buffer_unordered(PER_ROUND);
+    let mut answers = 0;
+    let mut refused = false;
+
+    while let Some((target, outcome)) = contacts.next().await {
+        let is_refusal = matches!(outcome, Outcome::Answered { joined: Err(AccessError::Denied(_)), .. });
+        let (node, problem) = match outcome {
+            Outcome::Silent(problem) => (None, Some(problem)),
+            Outcome::Ourselves => {
+                joining.lock().hosts.clear();
+                (Some(state.node), None)
+            }
+            Outcome::Answered { node, address, joined: Ok(()) } => {
+                answers += 1;
+                let mut joining = joining.lock();
+                joining.answering = Some(address.to_string());
+                joining.tried = state.mesh.iter().flat_map(|mesh| mesh.overlay().tried(node)).collect();
+                (Some(node), None)
+            }
+            Outcome::Answered { node, address, joined: Err(error) } => {
+                (Some(node), Some(format!("{address}: {error}")))
+            }
+        };
+
+        // Whoever listens at that address has chosen the text.
+        let problem: Option<String> = problem.map(|text| text.chars().filter(|c| !c.is_control()).take(512).collect());
+        if let Some(problem) = problem.as_ref().filter(|_| !refused) {
+            note_failure(state, problem, is_refusal);
+        }
+        refused |= is_refusal;
+        targets.record(&target, node, problem);
+
+        if answers >= ENOUGH_ANSWERS {
+            state.control.started.cancel();
+        }
+    }
+    state.control.started.cancel();
+
+    if !state.members().is_empty() {
+        *joining.lock() = Joining::default();
+    } else if answers == 0 {
+        // A host of the invite may be all there is of its realm.
+        let is_host = targets.has_found(state.node) || is_mapped_to_invite(state);
+        let mut joining = joining.lock();
+        joining.answering = None;
+        joining.tried = if is_host { Vec::new() } else { targets.problems() };
+    }
+    refused
+}
+
+/// Whether others reach this node at a host of the invite. Many NATs don't let it reach itself there.
+fn is_mapped_to_invite(state: &State) -> bool {
+    let own: Vec<_> = state.mesh.iter().flat_map(|mesh| mesh.overlay().listen_addresses()).collect();
+    let is_own =
+        |host: &String| own.iter().any(|at| !at.contains("/p2p-circuit") && at.split('/').nth(2) == Some(host));
+    state.joined().is_ok_and(|joined| joined.addresses.iter().any(is_own))
+}
+
+fn note_failure(state: &State, problem: &str, is_refusal: bool) {
+    let is_new = state.problems.lock().contact.replace(problem.to_owned()).as_deref() != Some(problem);
+    if is_new && is_refusal {
         warn!(problem, "another node refuses this one");
     } else {
         debug!(problem, "no contact with another node");
     }
 }
 
-/// A random choice among the hosts of the invite and the known nodes, without those that are members.
-async fn targets(state: &State, found: &mut HashMap<Target, PeerId>) -> Vec<Target> {
+/// The hosts of the invite and the known nodes whose turn it is, without those that are members.
+async fn due(state: &State, targets: &mut Targets) -> Vec<Target> {
     let Ok(joined) = state.joined() else { return Vec::new() };
+    let hosts = join_all(joined.addresses.iter().chain(&state.parts.contacts).map(|host| resolve(host))).await;
+    let hosts = hosts.into_iter().flatten().map(|addresses| Target { addresses, key: None });
+
     let members: HashSet<_> = state.members().into_iter().collect();
-    state.control.nodes.forget_absent(|key| members.contains(&key));
+    let down: HashSet<_> = state.mesh.iter().flat_map(|mesh| mesh.lost_peers()).map(|peer| peer.info.peer).collect();
+    state.control.nodes.forget_absent(|key| members.contains(&key) || down.contains(&key));
+
     let has_list = state.access().signed().is_some();
     let is_needed = |key: &PeerId| *key != state.node && !(has_list && members.contains(key));
+    let known = state.control.nodes.known();
+    let absent = known.iter().filter(|node| is_needed(&node.key)).map(target_of);
 
-    let hosts = join_all(joined.addresses.iter().chain(&state.parts.contacts).map(|host| resolve(host))).await;
-    let mut targets: HashSet<Target> = hosts.into_iter().flatten().collect();
-    found.retain(|target, _| targets.contains(target));
-    targets.retain(|target| found.get(target).is_none_or(is_needed));
-    targets.extend(state.control.nodes.known().iter().filter(|node| is_needed(&node.key)).map(target_of));
-    let mut targets: Vec<_> = targets.into_iter().filter(|target| !target.is_empty()).collect();
-    targets.shuffle(&mut rand::rng());
-    targets.truncate(PER_ROUND);
-    targets
+    let now = Instant::now();
+    targets.set(hosts.chain(absent), now);
+    targets.round(is_needed, is_waiting(state), now)
 }
 
 /// One target per IP address, because the name of a headless service stands for several nodes.
-async fn resolve(text: &str) -> Vec<Target> {
+async fn resolve(text: &str) -> Vec<Vec<Address>> {
     let addresses = invite_addresses(text).unwrap_or_default();
     let Some(Address::Quic { host, port } | Address::Tls { host, port }) = addresses.first() else {
         return vec![addresses];
@@ -137,33 +176,65 @@ async fn resolve(text: &str) -> Vec<Target> {
 }
 
 fn target_of(node: &KnownNode) -> Target {
-    crate::pool::dial::addresses(&node.addresses)
+    Target { addresses: crate::pool::dial::addresses(&node.addresses), key: Some(node.key) }
 }
 
-async fn contact(state: &Arc<State>, target: Target) -> (Target, Option<PeerId>, Result<(), AccessError>) {
-    match dial(state, &target).await {
-        Ok(client) if client.node() == state.node => (target, Some(state.node), Ok(())),
-        Ok(client) => (target, Some(client.node()), join(state, client).await),
-        Err(error) => (target, None, Err(error)),
-    }
+async fn contact(state: &Arc<State>, target: Target) -> (Target, Outcome) {
+    let outcome = match dial(state, &target).await {
+        Ok((address, link)) => {
+            let node = link.peer();
+            // A WebSocket serves both planes at one address, and its other end may be a proxy.
+            let url = address.to_string();
+            let at = if url.starts_with("wss://") { url } else { link.remote().to_owned() };
+
+            match open(state, link).await {
+                Ok(_) if node == state.node => Outcome::Ourselves,
+                Ok(client) => Outcome::Answered { node, address, joined: join(state, client, &at).await },
+                Err(error) => Outcome::Silent(format!("{address}: {error}")),
+            }
+        }
+        Err(problem) => Outcome::Silent(problem),
+    };
+    (target, outcome)
 }
 
-async fn dial(state: &State, target: &[Address]) -> Result<AccessClient, AccessError> {
-    let mut dials = Vec::new();
-    for (index, address) in (0..).zip(target) {
-        dials.push(Box::pin(async move {
+/// The first link and its address, or why each address has failed.
+async fn dial(state: &State, target: &Target) -> Result<(Address, Link), String> {
+    let mut dials = FuturesUnordered::new();
+    for (index, address) in (0..).zip(&target.addresses) {
+        dials.push(async move {
             sleep(STAGGER * index).await;
-            state.parts.dialer.dial(address).await
-        }));
+
+            match timeout(DIAL_TIMEOUT, state.parts.dialer.dial(address)).await {
+                // The address of a known node's container bridge leads to this host.
+                Ok(Ok(link)) if target.key.is_some() && link.peer() == state.node => {
+                    Err(format!("{address}: this node answers there"))
+                }
+                Ok(Ok(link)) => Ok((address.clone(), link)),
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(_) => Err(format!("{address}: no answer")),
+            }
+        });
     }
-    if dials.is_empty() {
-        return Err(failed("the node has no address"));
+
+    let mut problems = Vec::new();
+    while let Some(dialled) = dials.next().await {
+        match dialled {
+            Ok(found) => return Ok(found),
+            Err(problem) => problems.push(problem),
+        }
     }
-    let (link, _) = timeout(DIAL_TIMEOUT, select_ok(dials)).await.map_err(|_| failed("no answer"))?.map_err(failed)?;
+
+    problems.sort();
+    problems.dedup();
+    Err(problems.join("; "))
+}
+
+async fn open(state: &State, link: Link) -> Result<AccessClient, AccessError> {
     AccessClient::open(link, &state.parts.gateway.config().realm).await
 }
 
-async fn join(state: &Arc<State>, mut client: AccessClient) -> Result<(), AccessError> {
+async fn join(state: &Arc<State>, mut client: AccessClient, at: &str) -> Result<(), AccessError> {
     let peer = client.node();
     let Introduction { certificate, mesh, sync } =
         match client.ask(&Request::Join(state.introduction(state.request().await?)?)).await? {
@@ -180,6 +251,7 @@ async fn join(state: &Arc<State>, mut client: AccessClient) -> Result<(), Access
         refusal => failed(refusal),
     })?;
     if let Some(mesh) = &state.mesh {
+        mesh.overlay().add_answered(peer, at);
         mesh.introduce(peer).await;
     }
     Ok(())
@@ -203,5 +275,6 @@ pub(super) async fn expel(state: Arc<State>) {
 /// A revoked node gets no more lists. With the proof of its revocation, it sends its clients to other nodes.
 async fn notify_revoked(state: Arc<State>, node: KnownNode) -> Result<(), AccessError> {
     let Some(proof) = state.prove_revoked(node.key, node.certificate.as_ref()) else { return Ok(()) };
-    dial(&state, &target_of(&node)).await?.ask(&Request::Revoked(proof)).await
+    let (_, link) = dial(&state, &target_of(&node)).await.map_err(failed)?;
+    open(&state, link).await?.ask(&Request::Revoked(proof)).await
 }

@@ -7,13 +7,21 @@ pub struct Joining {
     pub hosts: Vec<String>,
     /// The client address of a node of the realm that answers, but has not become a member.
     pub answering: Option<String>,
+    /// What came of each address: of the mesh addresses of the node that is `answering`, or else of the invite's hosts.
+    pub tried: Vec<String>,
 }
 
 impl Joining {
-    /// Why the node is not part of its realm.
+    /// Why the node is not part of its realm, or no longer.
     pub fn problem(&self) -> Option<String> {
+        let tried = self.tried.join("; ");
+
         match &self.answering {
-            Some(address) => Some(format!("the node at {address} answers, but not on its mesh port")),
+            Some(address) if tried.is_empty() => {
+                Some(format!("the node at {address} answers, but not on its mesh port"))
+            }
+            Some(address) => Some(format!("the node at {address} answers, but not on its mesh port: {tried}")),
+            None if !tried.is_empty() => Some(format!("no host of the invite leads to the realm: {tried}")),
             None if self.hosts.is_empty() => None,
             None => Some(format!("no host of the invite leads to the realm: {}", self.hosts.join(", "))),
         }

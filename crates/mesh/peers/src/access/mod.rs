@@ -21,3 +21,4 @@ pub(crate) mod service;
 pub(crate) mod state;
 pub(crate) mod store;
 mod sync;
+mod targets;

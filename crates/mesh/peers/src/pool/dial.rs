@@ -1,3 +1,4 @@
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -64,6 +65,9 @@ pub(super) async fn run(
 pub(crate) async fn connect(context: &Context, member: &Member, goal: Goal) -> Result<Link, String> {
     let config = &context.config;
     let mut addresses = addresses(&member.record.load().info.data);
+    if let Some(host) = context.overlay.answering_host(member.peer) {
+        add_host(&mut addresses, host);
+    }
     if goal == Goal::Any && member.cut_short.load(Ordering::Relaxed) >= CUT_SHORT {
         member.cut_short.store(0, Ordering::Relaxed);
         addresses.clear();
@@ -119,6 +123,25 @@ pub(crate) fn addresses(texts: &[String]) -> Vec<Address> {
     let (mut quic, other): (Vec<Address>, Vec<Address>) = parsed.partition(is_quic);
     quic.extend(other.into_iter().filter(|address| matches!(address, Address::Tls { .. })));
     quic
+}
+
+/// Adds the listed ports at a host where the member has answered. Behind a NAT it may not know that address. The
+/// listed hosts stay ahead, because its operator may have chosen them.
+fn add_host(addresses: &mut Vec<Address>, answering: IpAddr) {
+    let is_remote_ip = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback());
+
+    for mut address in addresses.clone() {
+        if let Address::Quic { host, .. } | Address::Tls { host, .. } = &mut address
+            && is_remote_ip(host)
+        {
+            *host = answering.to_string();
+        }
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+
+    addresses.sort_by_key(|address| !is_quic(address));
 }
 
 const fn is_quic(address: &Address) -> bool {

@@ -33,7 +33,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// Most concurrent dials for a better path, so that they don't delay dials with waiting work.
 const MAX_UPGRADES: usize = 8;
 
-/// How many times the upgrade interval of a TLS link may double. A firewall that blocks UDP rarely changes.
+/// How many times the upgrade interval may double, unless the link is relayed. A firewall rarely changes.
 const MAX_DOUBLINGS: u32 = 4;
 
 /// What the pool knows of one node.
@@ -319,7 +319,7 @@ impl Task {
         if slot.link.is_some() {
             // An upgrade has failed. The old link stays.
             let doubled =
-                if goal == Some(Goal::BetterThan(Path::Tls)) { slot.failed_upgrades.min(MAX_DOUBLINGS) } else { 0 };
+                if goal == Some(Goal::BetterThan(Path::Relayed)) { 0 } else { slot.failed_upgrades.min(MAX_DOUBLINGS) };
             slot.upgrade = now + self.context.config.upgrade_interval * 2u32.pow(doubled);
             slot.failed_upgrades += 1;
             return;

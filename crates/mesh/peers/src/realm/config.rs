@@ -53,8 +53,8 @@ pub struct MeshConfig {
     pub call_queue: usize,
     /// An idle link is pinged after this much silence, and dropped after twice as much. Default 15 s.
     pub keep_alive: Duration,
-    /// How often a link over the overlay or TLS tries a better path. For TLS the interval doubles after each failure,
-    /// up to 16 times this value. Default 30 s.
+    /// How often a link over the overlay or TLS tries a better path. Unless it is relayed, the interval doubles after
+    /// each failure, up to 16 times this value. Default 30 s.
     pub upgrade_interval: Duration,
     /// Seeds the jitter. Equal seeds on two nodes are harmless, but make simultaneous dials more likely.
     pub seed: u64,

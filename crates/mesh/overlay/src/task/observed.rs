@@ -1,0 +1,70 @@
+//! Learns from each direct connection where its two ends can be reached.
+
+use libp2p::Multiaddr;
+use libp2p::swarm::{ConnectionId, FromSwarm, NetworkBehaviour, NewExternalAddrCandidate};
+use sinew_wire::PeerId;
+
+use super::Task;
+use super::peer::Connection;
+use crate::address;
+
+/// Maximum number of addresses at which a hole is punched.
+pub(super) const HOLES: usize = 4;
+
+impl Task {
+    /// A member has identified itself on a connection, and sees this node at `observed`.
+    pub(super) fn learn_addresses(&mut self, peer: PeerId, id: ConnectionId, observed: &Multiaddr) {
+        let connection = self.peers.get_mut(&peer).and_then(|peer| peer.connection(id));
+        let Some(connection) = connection.filter(|connection| !connection.relayed) else { return };
+
+        self.shared.book.lock().clear_failures(&peer);
+        if connection.dialled && address::ip(&connection.remote).is_some_and(|ip| !ip.is_loopback()) {
+            self.shared.book.lock().answered(peer, connection.remote.clone());
+        }
+
+        let observed = address::split_peer(observed.clone()).0;
+        if address::check(&observed).is_err() || address::is_relayed(&observed) {
+            return;
+        }
+
+        let own = self.swarm.listeners().filter(|one| !address::is_relayed(one)).filter_map(address::ip).collect();
+        self.addresses_dirty |= self.own_addresses.observed(&observed, connection.unaided, &own);
+
+        let socket = address::quic_socket(&observed).filter(|socket| !socket.ip().is_loopback());
+        if socket.is_none() || !connection.from_listener {
+            return;
+        }
+        connection.observed = Some(observed.clone());
+
+        // libp2p-identify puts our own port in place of one that a router has changed, and no hole opens there.
+        if self.holes().contains(&observed) {
+            let candidate = NewExternalAddrCandidate { addr: &observed };
+            self.swarm.behaviour_mut().dcutr.on_swarm_event(FromSwarm::NewExternalAddrCandidate(candidate));
+        }
+    }
+
+    /// Where the peers see our QUIC listeners, from the oldest connection on.
+    fn observations(&self) -> impl Iterator<Item = &Multiaddr> {
+        let connections = self.peers.values().flat_map(|peer| &peer.connections);
+        let mut working: Vec<&Connection> = connections.filter(|one| one.works() && one.observed.is_some()).collect();
+        working.sort_by_key(|one| one.opened);
+        working.into_iter().filter_map(|one| one.observed.as_ref())
+    }
+
+    /// The addresses at which a hole to this node may open. One port per host is enough: if a router has given out
+    /// several, it gives the next peer yet another.
+    pub(super) fn holes(&self) -> Vec<Multiaddr> {
+        let mut holes: Vec<Multiaddr> = Vec::new();
+        for one in self.observations() {
+            if holes.len() < HOLES && holes.iter().all(|hole| address::ip(hole) != address::ip(one)) {
+                holes.push(one.clone());
+            }
+        }
+        holes
+    }
+
+    pub(super) fn is_behind_symmetric_nat(&self) -> bool {
+        let holes = self.holes();
+        self.observations().any(|one| holes.iter().any(|hole| hole != one && address::ip(hole) == address::ip(one)))
+    }
+}

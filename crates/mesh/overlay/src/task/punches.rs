@@ -1,0 +1,105 @@
+//! Punches holes again and again for links that are relayed.
+//!
+//! libp2p's DCUtR tries only when a relayed connection opens, with the addresses of that moment, and can't be restarted.
+//! Here each end writes the addresses at which others see it, one per line, and then both dial.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures::{AsyncReadExt, AsyncWriteExt};
+use libp2p::Multiaddr;
+use libp2p::swarm::Stream;
+use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
+use sinew_wire::PeerId;
+use tokio::time::timeout;
+
+use super::observed::HOLES;
+use super::{Opening, Task, TaskResult, count};
+use crate::address;
+use crate::streams::Kind;
+
+/// The pause between two attempts is a quarter of the time for which the peer has been relayed, within these limits.
+const SHORTEST_PAUSE: Duration = Duration::from_secs(8);
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
+/// The time for the exchange. A peer gets one exchange in this time.
+const EXCHANGE: Duration = Duration::from_secs(4);
+
+/// Room for [`HOLES`] addresses. The rest is not read.
+const MAX_BYTES: u64 = 512;
+
+impl Task {
+    /// Starts the attempt that has been due longest.
+    pub(super) fn punch_again(&mut self, now: Instant) {
+        let due = self.peers.values_mut().filter_map(|peer| {
+            if peer.is_direct() || !peer.is_member() || peer.links() == 0 {
+                peer.relayed_since = now;
+                return None;
+            }
+
+            let last = peer.relayed_since.max(peer.punch_asked).max(peer.punch_answered);
+            let pause = last.saturating_duration_since(peer.relayed_since) / 4;
+            let due = last + pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            (due <= now).then_some((due, peer))
+        });
+        let Some((_, peer)) = due.min_by_key(|(due, _)| *due) else { return };
+
+        peer.punch_asked = now;
+        let peer = peer.id;
+        if !self.holes().is_empty() {
+            self.open_stream(peer, Kind::Punch, Opening::Punch(peer));
+        }
+    }
+
+    pub(super) fn on_punch_stream(&mut self, id: PeerId, stream: Stream, now: Instant) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if now.saturating_duration_since(peer.punch_answered) < EXCHANGE {
+            tracing::debug!(peer = %id, "refused to punch a hole again so soon");
+            return count!(self, refused_streams);
+        }
+
+        peer.punch_answered = now;
+        self.exchange_holes(id, stream);
+    }
+
+    pub(super) fn exchange_holes(&mut self, peer: PeerId, stream: Stream) {
+        let ours = self.holes();
+        if ours.is_empty() {
+            tracing::debug!(%peer, "cannot punch a hole: no peer is connected over UDP");
+            return;
+        }
+
+        self.tasks.spawn(async move {
+            let theirs = timeout(EXCHANGE, exchange(stream, ours)).await;
+            TaskResult::Holes(peer, theirs.unwrap_or_else(|late| Err(late.into())))
+        });
+    }
+
+    /// Our packets open our router for those of the peer, which is dialling too.
+    pub(super) fn punch(&mut self, id: PeerId, holes: io::Result<Vec<Multiaddr>>) {
+        let Some(peer) = self.peers.get(&id) else { return };
+
+        match holes {
+            Ok(holes) if holes.is_empty() => {}
+            Ok(holes) => {
+                count!(self, holes_retried);
+                let options = DialOpts::peer_id(peer.libp2p_id).condition(PeerCondition::Always).addresses(holes);
+                let _tried_again = self.dial(options.build());
+            }
+            Err(error) => tracing::debug!(peer = %id, %error, "got no addresses to punch a hole at"),
+        }
+    }
+}
+
+async fn exchange(mut stream: Stream, ours: Vec<Multiaddr>) -> io::Result<Vec<Multiaddr>> {
+    let lines: Vec<String> = ours.iter().map(Multiaddr::to_string).collect();
+    stream.write_all(lines.join("\n").as_bytes()).await?;
+    stream.close().await?;
+
+    let mut theirs = String::new();
+    stream.take(MAX_BYTES).read_to_string(&mut theirs).await?;
+
+    let addresses = theirs.lines().filter_map(|line| address::parse(line).ok());
+    let is_hole = |one: &Multiaddr| address::quic_socket(one).is_some() && !address::is_relayed(one);
+    Ok(addresses.filter(is_hole).take(HOLES).collect())
+}

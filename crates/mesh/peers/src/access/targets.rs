@@ -1,0 +1,94 @@
+//! Decides which absent nodes are contacted when, and keeps what came of it. This does no I/O.
+
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+use sinew_link::Address;
+use sinew_wire::PeerId;
+
+/// Nodes contacted per round, all at once.
+pub(super) const PER_ROUND: usize = 8;
+
+/// The pause before a known node is contacted again is a quarter of its absence, up to this.
+const LONGEST_PAUSE: Duration = Duration::from_secs(90);
+
+/// The addresses of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Target {
+    pub(super) addresses: Vec<Address>,
+    /// `None` for a host of the invite.
+    pub(super) key: Option<PeerId>,
+}
+
+#[derive(Debug)]
+struct History {
+    since: Instant,
+    tried: Option<Instant>,
+    /// The node that last answered.
+    node: Option<PeerId>,
+    problem: Option<String>,
+}
+
+impl History {
+    fn has_rested(&self, now: Instant) -> bool {
+        self.tried.is_none_or(|tried| tried + LONGEST_PAUSE.min((tried - self.since) / 4) <= now)
+    }
+}
+
+/// Has an entry for each host of the invite, and for each known node that is absent.
+#[derive(Debug, Default)]
+pub(super) struct Targets(HashMap<Target, History>);
+
+impl Targets {
+    /// Replaces the targets. Those that stay keep their history.
+    pub(super) fn set(&mut self, targets: impl Iterator<Item = Target>, now: Instant) {
+        let mut before = std::mem::take(&mut self.0);
+
+        for target in targets.filter(|target| !target.addresses.is_empty()) {
+            let new = History { since: now, tried: None, node: None, problem: None };
+            let history = before.remove(&target).unwrap_or(new);
+            self.0.entry(target).or_insert(history);
+        }
+    }
+
+    /// The targets that have waited longest. A node that has members is in no hurry, and takes one known node at most.
+    pub(super) fn round(&mut self, is_needed: impl Fn(&PeerId) -> bool, is_alone: bool, now: Instant) -> Vec<Target> {
+        let mut due: Vec<_> = self.0.iter_mut().collect();
+        due.retain(|(target, history)| match target.key {
+            None => history.node.as_ref().is_none_or(&is_needed),
+            Some(_) => history.has_rested(now),
+        });
+        due.sort_by_key(|(target, history)| (history.tried, target.key.is_some()));
+
+        let mut room = 0..if is_alone { PER_ROUND } else { 1 };
+        due.retain(|(target, _)| target.key.is_none() || room.next().is_some());
+
+        let mut round = Vec::new();
+        for (target, history) in due.into_iter().take(PER_ROUND) {
+            history.tried = Some(now);
+            round.push(target.clone());
+        }
+        round
+    }
+
+    pub(super) fn record(&mut self, target: &Target, node: Option<PeerId>, problem: Option<String>) {
+        if let Some(history) = self.0.get_mut(target) {
+            history.node = node.or(history.node);
+            history.problem = problem;
+        }
+    }
+
+    /// Why each host of the invite has failed.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let hosts = self.0.iter().filter(|(target, _)| target.key.is_none());
+        let mut problems: Vec<_> = hosts.filter_map(|(_, history)| history.problem.clone()).collect();
+        problems.sort();
+        problems.truncate(PER_ROUND);
+        problems
+    }
+
+    /// Whether this node has answered at a host of the invite.
+    pub(super) fn has_found(&self, node: PeerId) -> bool {
+        self.0.values().any(|history| history.node == Some(node))
+    }
+}
