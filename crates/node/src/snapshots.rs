@@ -83,6 +83,7 @@ fn overlay(others: &Others) -> Value {
     json!({
         "addresses": others.overlay.listen_addresses(),
         "nat": status.nat.as_str(),
+        "symmetric_nat": status.symmetric,
         "peers": status.peers,
         "connections": status.connections,
         "dht_nodes": status.table,
@@ -96,13 +97,16 @@ fn overlay(others: &Others) -> Value {
 fn peers(handles: &Handles) -> Value {
     let Some(others) = &handles.realm.others else { return json!([]) };
     let blocked = others.mesh.unlinked();
+    let connected = others.overlay.peers();
     let row = |peer: PeerInfo| {
+        let connected = connected.iter().find(|connected| connected.peer == peer.info.peer);
         let blocked = blocked.iter().find(|blocked| blocked.peer == peer.info.peer);
         json!({
             "node": peer.info.peer.to_string(),
             "name": peer.name,
             "state": if peer.suspect { "suspect" } else { "up" },
             "path": path(&peer),
+            "connected_at": connected.and_then(|connected| connected.addresses.first()),
             "region": peer.info.region,
             "client": peer.info.data,
             "mesh": peer.info.mesh,
@@ -117,6 +121,7 @@ fn peers(handles: &Handles) -> Value {
             "in_flight": peer.in_flight,
             "dropped": peer.dropped,
             "blocked": blocked.map(|blocked| blocked.reason.as_str()),
+            "tried": others.overlay.tried(peer.info.peer),
         })
     };
     let lost = |peer: LostPeer| {
@@ -125,6 +130,7 @@ fn peers(handles: &Handles) -> Value {
             "name": peer.name,
             "state": "down",
             "path": "none",
+            "tried": others.overlay.tried(peer.info.peer),
             "region": peer.info.region,
             "client": peer.info.data,
             "mesh": peer.info.mesh,

@@ -49,6 +49,7 @@ impl PeerCheck {
         self.had_peers |= status.peers > 0;
         let alone = self.isolation.lasts(why.is_some(), now);
         self.health.state_fact("not_joined", not_joined.filter(|_| alone));
+        self.health.state_fact("alone_because", why.clone().filter(|_| alone));
         if alone == self.alone.load(Ordering::Relaxed) {
             return;
         }

@@ -1,5 +1,6 @@
 //! `sinew check`: reports a node's health in the format of a Nagios plugin.
 
+mod paths;
 mod report;
 mod samples;
 mod uplinks;
@@ -66,6 +67,8 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     findings.extend(invite(&after, SystemTime::now()));
     findings.extend(links(check, &pool));
     findings.extend(blocked(&after));
+    findings.extend(paths::relayed(&members, &node));
+    findings.extend(paths::lost(&after));
     findings.extend(uplinks::offline(&after));
     findings.extend(uplinks::stalled(&after));
     findings.extend(away(check, (&before, &after), seconds));
@@ -120,8 +123,9 @@ fn lost_log_lines((before, after): (&Samples<'_>, &Samples<'_>)) -> Option<Findi
 fn ready(status: u16, readiness: &Value) -> Finding {
     match (status, readiness["ok"].as_bool()) {
         (200, Some(true)) if readiness["alone"] == true => {
-            let why = readiness["not_joined"].as_str().unwrap_or("none of its bootstrap nodes is reachable");
-            Finding::new("ready", State::Warning, format!("ready, but alone: {why}"))
+            let why = readiness["not_joined"].as_str().or_else(|| readiness["alone_because"].as_str());
+            let why = why.unwrap_or("none of its bootstrap nodes is reachable");
+            Finding::new("ready", State::Warning, format!("ready, but alone: {why}: see `sinew doctor`"))
         }
         (200, Some(true)) => Finding::new("ready", State::Ok, "ready"),
         (503, Some(false)) => {

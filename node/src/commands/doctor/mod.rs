@@ -3,11 +3,13 @@
 //! Clock skew is not checked, because nodes don't report their time.
 
 mod host;
+mod peer;
 mod probe;
 mod realm;
 mod report;
 mod store;
 
+use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -18,6 +20,7 @@ use sinew_link::LinkConfig;
 use sinew_node::{ADMIN_TOKEN_NAME, Address, Config};
 use tokio::net::UnixStream;
 
+use self::peer::texts;
 use self::probe::{from_here, of_multiaddress, probe};
 use self::report::{Line, Verdict};
 use super::admin::{self, Admin};
@@ -87,9 +90,10 @@ async fn examine(doctor: &Doctor, config: &Config, common: &Common) -> Vec<Line>
     };
     lines.extend(join_all(clients.iter().map(|address| listener("listener", address, limit))).await);
     let mesh: Vec<_> = mesh.iter().filter_map(|text| of_multiaddress(text)).collect();
-    lines.extend(join_all(mesh.iter().map(|address| listener("mesh listener", address, limit))).await);
+    lines.extend(join_all(mesh.iter().map(|address| mesh_listener(address, !named && node.is_some(), limit))).await);
     if let Some(node) = &node {
-        lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer(row, limit))).await);
+        let symmetric = node.status["mesh"]["symmetric_nat"] == true;
+        lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer::line_of(row, symmetric, limit))).await);
         lines.extend(realm::nat(&node.status["mesh"]));
     }
     lines.extend(realm::discovery(config, node.as_ref().map(|node| &node.status["mesh"])));
@@ -129,6 +133,7 @@ async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<No
                 format!("{here} is not ready: {failing} (node {})", node_name(&node.status)),
                 "the lines below say more; /readyz says since when, and the log why",
             ));
+            lines.extend(realm::invite(&report));
             Some(node)
         }
         Err(error) => {
@@ -178,41 +183,16 @@ async fn listener(check: &'static str, address: &Address, limit: Duration) -> Li
     }
 }
 
-/// Probes a member's client listeners, which carry the messages between nodes.
-async fn peer(row: &Value, limit: Duration) -> Line {
-    let id = row["node"].as_str().unwrap_or("?");
-    let name = if row["name"].is_string() { format!("{id} ({})", node_name(row)) } else { id.to_owned() };
-    if let Some(reason) = row["blocked"].as_str() {
-        return Line::failed(
-            "peer",
-            format!("cannot link to {name}, which is up: {reason}"),
-            "check that node's log; if the link is refused, restart the node that was started last",
-        );
+/// A node also advertises the addresses that a router maps to it, which often work only from outside.
+async fn mesh_listener(address: &Address, on_its_host: bool, limit: Duration) -> Line {
+    let line = listener("mesh listener", address, limit).await;
+    let (Address::Quic { host, .. } | Address::Tls { host, .. }) = address else { return line };
+    let is_elsewhere = || host.parse::<IpAddr>().is_ok_and(|ip| UdpSocket::bind((ip, 0)).is_err());
+
+    if line.verdict == Verdict::Failed && on_its_host && is_elsewhere() {
+        return Line::unknown(line.check, format!("{}; it is a router's address, so try it from outside", line.detail));
     }
-    let addresses: Vec<Address> = texts(&row["client"]).filter_map(|text| text.parse().ok()).collect();
-    let answers = join_all(addresses.iter().map(|address| probe(address, limit))).await;
-    if let Some((address, _)) = addresses.iter().zip(&answers).find(|(_, answer)| answer.is_ok()) {
-        return Line::passed("peer", format!("{name} answers on {address}"));
-    }
-    let path = row["path"].as_str().unwrap_or("none");
-    // A member behind NAT, which has a relay address, is expected to have no reachable client port. For any other
-    // member, falling back to the mesh port points to a firewall or a wrong advertised address.
-    let behind_nat = texts(&row["mesh"]).any(|address| address.contains("/p2p-circuit"));
-    let route = match path {
-        "relayed" | "none, overlay relayed" => Some("a relay"),
-        "overlay direct" | "none, overlay direct" if behind_nat => Some("the mesh port"),
-        "quic" | "tls" => Some("an open link"),
-        _ => None,
-    };
-    if let Some(route) = route {
-        return Line::passed("peer", format!("{name} is reached through {route}; its client port does not answer"));
-    }
-    let tried = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-    Line::failed(
-        "peer",
-        format!("{name} (path: {path}) answers on none of its advertised addresses: {tried}"),
-        "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it",
-    )
+    line
 }
 
 /// The process that listens on the node's Unix socket, if it has one on this host.
@@ -220,33 +200,4 @@ async fn process(clients: &[Address]) -> Option<u32> {
     let path = clients.iter().find_map(|address| if let Address::Unix(path) = address { Some(path) } else { None })?;
     let socket = UnixStream::connect(path).await.ok()?;
     u32::try_from(socket.peer_cred().ok()?.pid()?).ok()
-}
-
-fn texts(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_member_behind_nat_passes_while_its_path_works() {
-        let line = async |state: &str, path: &str, blocked: Option<&str>| {
-            let row = json!({ "node": "id", "name": "hall", "state": state, "path": path, "blocked": blocked });
-            peer(&row, Duration::ZERO).await
-        };
-        for path in ["relayed", "none, overlay relayed", "quic"] {
-            assert_eq!(line("up", path, None).await.verdict, Verdict::Passed, "{path}");
-            assert_eq!(line("up", path, Some("refused")).await.verdict, Verdict::Failed, "{path}");
-        }
-        assert!(line("up", "relayed", None).await.detail.starts_with("id (hall) is reached through a relay"));
-        let punched = json!({ "path": "overlay direct", "mesh": ["/dns4/relay/tcp/4500/p2p/x/p2p-circuit"] });
-        assert_eq!(peer(&punched, Duration::ZERO).await.verdict, Verdict::Passed);
-        for state in ["up", "down"] {
-            assert_eq!(line(state, "none", None).await.verdict, Verdict::Failed);
-        }
-    }
 }

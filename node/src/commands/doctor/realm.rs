@@ -61,7 +61,8 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
 
 /// `None` unless the node is cut off from the realm that has invited it.
 pub(super) fn invite(readiness: &Value) -> Option<Line> {
-    let mend = "start that node, and open its client port (4400) and its mesh port (4500) to this host";
+    let mend = "start that node, and open its client port (4400) and its mesh port (4500) to this host. \
+                Where only HTTPS gets out, join with an invite that has a wss:// address";
     Some(Line::failed("invite", readiness["not_joined"].as_str()?, mend))
 }
 

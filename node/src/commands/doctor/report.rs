@@ -19,6 +19,9 @@ pub(super) struct Line {
     pub(super) check: &'static str,
     pub(super) verdict: Verdict,
     pub(super) detail: String,
+    /// What came of each address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) tried: Vec<String>,
     /// What to do about it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) mend: Option<String>,
@@ -26,15 +29,15 @@ pub(super) struct Line {
 
 impl Line {
     pub(super) fn passed(check: &'static str, detail: impl Into<String>) -> Self {
-        Self { check, verdict: Verdict::Passed, detail: detail.into(), mend: None }
+        Self { check, verdict: Verdict::Passed, detail: detail.into(), tried: Vec::new(), mend: None }
     }
 
     pub(super) fn unknown(check: &'static str, detail: impl Into<String>) -> Self {
-        Self { check, verdict: Verdict::Unknown, detail: detail.into(), mend: None }
+        Self { check, verdict: Verdict::Unknown, detail: detail.into(), tried: Vec::new(), mend: None }
     }
 
     pub(super) fn failed(check: &'static str, detail: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { check, verdict: Verdict::Failed, detail: detail.into(), mend: Some(mend.into()) }
+        Self { check, verdict: Verdict::Failed, detail: detail.into(), tried: Vec::new(), mend: Some(mend.into()) }
     }
 }
 
@@ -46,10 +49,7 @@ impl fmt::Display for Line {
             Verdict::Unknown => "unknown",
         };
         write!(f, "{verdict:<8} {:<14} {}", self.check, self.detail)?;
-        match &self.mend {
-            Some(mend) => write!(f, "\n{:<23} {mend}", ""),
-            None => Ok(()),
-        }
+        self.tried.iter().chain(&self.mend).try_for_each(|text| write!(f, "\n{:<23} {text}", ""))
     }
 }
 

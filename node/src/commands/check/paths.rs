@@ -1,0 +1,31 @@
+//! Findings about the paths to other nodes. They raise no alarm: a NAT and a retired host are both normal.
+
+use serde_json::Value;
+
+use super::report::{Finding, State};
+use super::samples::Samples;
+use crate::human::node_name;
+
+/// Most nodes that a finding names.
+const NAMED: usize = 8;
+
+pub(super) fn relayed(members: &Value, node: &Value) -> Option<Finding> {
+    let relayed: Vec<_> = members.as_array()?.iter().filter(|member| member["path"] == "relayed").collect();
+    if relayed.is_empty() {
+        return None;
+    }
+
+    let names = relayed.iter().copied().take(NAMED).map(node_name).collect::<Vec<_>>().join(", ");
+    let why = if node["mesh"]["symmetric_nat"] == true {
+        "this node is behind a symmetric NAT"
+    } else {
+        "none of their addresses answers"
+    };
+    let detail = format!("{} nodes are relayed ({names}), because {why}: see `sinew doctor`", relayed.len());
+    Some(Finding::new("relayed", State::Ok, detail))
+}
+
+pub(super) fn lost(samples: &Samples<'_>) -> Option<Finding> {
+    let (_, count) = samples.rows("sinew_membership_now", "count").find(|(name, n)| *name == "lost" && *n > 0.0)?;
+    Some(Finding::new("lost", State::Ok, format!("{count} nodes were lost over 15 min ago and are still tried")))
+}

@@ -1,0 +1,121 @@
+//! Checks the path to another node, and explains one that is not direct.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde_json::Value;
+use sinew_link::{Dialer, Identity, LinkConfig};
+use sinew_node::Address;
+use tokio::time::timeout;
+
+use super::probe::probe;
+use super::report::Line;
+use crate::human::node_name;
+
+/// Probes a member's client listeners, which carry the messages between nodes. `symmetric` is about our own NAT.
+pub(super) async fn line_of(row: &Value, symmetric: bool, limit: Duration) -> Line {
+    let id = row["node"].as_str().unwrap_or("?");
+    let name = if row["name"].is_string() { format!("{id} ({})", node_name(row)) } else { id.to_owned() };
+    let by_node = texts(&row["tried"]).map(str::to_owned);
+
+    if let Some(reason) = row["blocked"].as_str() {
+        let mend = "check that node's log; if the link is refused, restart the node that was started last";
+        let line = Line::failed("peer", format!("cannot link to {name}, which is up: {reason}"), mend);
+        return Line { tried: by_node.collect(), ..line };
+    }
+
+    let addresses: Vec<Address> = texts(&row["client"]).filter_map(|text| text.parse().ok()).collect();
+    match find(id, &addresses, limit).await {
+        Ok(address) => Line::passed("peer", format!("{name} answers on {address}")),
+        Err(tried) => Line { tried: tried.into_iter().chain(by_node).collect(), ..unanswered(&name, row, symmetric) },
+    }
+}
+
+/// The first address at which this very node answers, or what came of each.
+async fn find<'a>(id: &str, addresses: &'a [Address], limit: Duration) -> Result<&'a Address, Vec<String>> {
+    let answers = join_all(addresses.iter().map(|address| probe(address, limit))).await;
+    let dialer = Dialer::new(Identity::generate(), LinkConfig::default());
+    let mut tried = Vec::new();
+
+    for (address, answer) in addresses.iter().zip(answers) {
+        if let Err(error) = answer {
+            tried.push(format!("{address}: {error:#}"));
+            continue;
+        }
+
+        // A private address may lead to another host here than there, so only a handshake tells who has answered.
+        tried.push(match timeout(limit, dialer.dial(address)).await {
+            Ok(Ok(link)) if link.peer().to_string() == id => return Ok(address),
+            Ok(Ok(link)) => format!("{address}: another node answers there: {}", link.peer()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("{address}: something answers, but completes no handshake"),
+        });
+    }
+    Err(tried)
+}
+
+/// Judges a member whose client port does not answer.
+fn unanswered(name: &str, row: &Value, symmetric: bool) -> Line {
+    let through = |route: &str| {
+        Line::passed("peer", format!("{name} is reached through {route}; its client port does not answer"))
+    };
+
+    match row["path"].as_str().unwrap_or("none") {
+        "relayed" | "none, overlay relayed" => {
+            let why = if symmetric {
+                "this node's NAT takes a new port for each destination, so no hole can be punched"
+            } else {
+                "no hole could be punched: a firewall drops UDP, or a NAT takes a new port for each destination"
+            };
+            let mend = format!("{why}. For a direct path, open or forward the mesh port (4500) of either node");
+            Line { mend: Some(mend), ..through("a relay") }
+        }
+        // For a member that is not behind a NAT, this path points to a firewall or a wrong advertised address.
+        "overlay direct" | "none, overlay direct" if is_behind_nat(row) => through("the mesh port"),
+        "quic" | "tls" => through("an open link"),
+        "wss" => through("a WebSocket"),
+        path => Line::failed(
+            "peer",
+            format!("{name} (path: {path}) answers on none of its advertised addresses"),
+            "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it",
+        ),
+    }
+}
+
+/// Whether the member has an address at a relay, or is connected from a host that it does not advertise.
+fn is_behind_nat(row: &Value) -> bool {
+    let is_advertised = |at: &str| texts(&row["mesh"]).any(|own| own.split('/').nth(2) == at.split('/').nth(2));
+
+    texts(&row["mesh"]).any(|address| address.contains("/p2p-circuit"))
+        || row["connected_at"].as_str().is_some_and(|at| !is_advertised(at))
+}
+
+pub(super) fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::report::Verdict;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_behind_nat_passes_while_its_path_works() {
+        let line = async |state: &str, path: &str, blocked: Option<&str>| {
+            let row = json!({ "node": "id", "name": "hall", "state": state, "path": path, "blocked": blocked });
+            line_of(&row, false, Duration::ZERO).await
+        };
+        for path in ["relayed", "none, overlay relayed", "quic"] {
+            assert_eq!(line("up", path, None).await.verdict, Verdict::Passed, "{path}");
+            assert_eq!(line("up", path, Some("refused")).await.verdict, Verdict::Failed, "{path}");
+        }
+        assert!(line("up", "relayed", None).await.detail.starts_with("id (hall) is reached through a relay"));
+        let punched = json!({ "path": "overlay direct", "mesh": ["/dns4/relay/tcp/4500/p2p/x/p2p-circuit"] });
+        assert_eq!(line_of(&punched, false, Duration::ZERO).await.verdict, Verdict::Passed);
+        for state in ["up", "down"] {
+            assert_eq!(line(state, "none", None).await.verdict, Verdict::Failed);
+        }
+    }
+}
