@@ -5,6 +5,7 @@ mod compose;
 mod driver;
 mod full_disk;
 mod mesh_nat;
+mod mesh_networks;
 mod mesh_partition;
 mod mesh_reach;
 mod network;

@@ -140,6 +140,53 @@ impl Network {
         Ok(sites)
     }
 
+    /// A host with a private address, to which its router maps all ports of the returned public one, as in a cloud.
+    pub fn mapped_host(&mut self) -> Result<(Site, Ipv4Addr)> {
+        let site = self.hosts_behind(Nat::Punchable, 1)?.remove(0);
+        let rules = format!(
+            "add chain ip sinew prerouting {{ type nat hook prerouting priority -100; }}
+             add rule ip sinew prerouting iif eth0 dnat to {}
+             add rule ip sinew forward ct status dnat accept",
+            site.address
+        );
+        nft(&self.router_of(&site), &rules)?;
+
+        let public = public_address_of(&site);
+        Ok((site, public))
+    }
+
+    /// A host behind a NAT that lets out only TCP to this port, and only to this host if one is given.
+    pub fn confined_host(&mut self, port: u16, to: Option<&Site>) -> Result<Site> {
+        let site = self.hosts_behind(Nat::Symmetric, 1)?.remove(0);
+        let destination = to.map(|to| format!("ip daddr {}", to.address)).unwrap_or_default();
+        let rules = format!(
+            "insert rule ip sinew forward iif lan drop
+             insert rule ip sinew forward iif lan {destination} tcp dport {port} accept"
+        );
+        nft(&self.router_of(&site), &rules)?;
+        Ok(site)
+    }
+
+    /// Cuts or restores the path between the routers of two hosts that are behind NATs.
+    pub fn part_routers(&self, one: &Site, other: &Site, parted: bool) -> Result<()> {
+        if !parted {
+            return nft(&self.router_of(one), "delete table ip parted");
+        }
+
+        let other = public_address_of(other);
+        let rules = format!(
+            "add table ip parted
+             add chain ip parted forward {{ type filter hook forward priority -1; }}
+             add rule ip parted forward ip saddr {other} drop
+             add rule ip parted forward ip daddr {other} drop"
+        );
+        nft(&self.router_of(one), &rules)
+    }
+
+    fn router_of(&self, host: &Site) -> String {
+        format!("{}-{}-router", self.name, host.address.octets()[2])
+    }
+
     /// Gives a host on the switch an IPv6 address as well.
     pub fn add_ipv6(&self, host: &Site) -> Result<Ipv6Addr> {
         let address = ipv6_of(host);
@@ -291,6 +338,12 @@ fn remove_leftovers() -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The address of the router of a host behind a NAT.
+fn public_address_of(host: &Site) -> Ipv4Addr {
+    let [a, b, c] = PUBLIC;
+    Ipv4Addr::new(a, b, c, host.address.octets()[2])
 }
 
 /// In a range that counts as public, like [`PUBLIC`].
