@@ -42,7 +42,7 @@ export function makeFind() {
 
 async function search(question) {
   try {
-    const response = await fetch(`/api/v1/find?${new URLSearchParams({ q: question, wait_ms: 1000 })}`);
+    const response = await fetch(`api/v1/find?${new URLSearchParams({ q: question, wait_ms: 1000 })}`);
     const { services, missing, error } = await response.json();
     if (!response.ok) return { note: `The search failed: ${error}.` };
     const found = services.length > 0 ? `${services.length} found.` : 'No service fits these words. Try others.';

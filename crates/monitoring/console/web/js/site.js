@@ -8,9 +8,9 @@ const DENIED_MS = 60_000;
 
 let [denied, deniedAt] = [Infinity, -Infinity];
 
-export const liveUrl = async () => '/api/v1/live';
+export const liveUrl = async () => 'api/v1/live';
 
-export const history = async () => (await fetch('/api/v1/history')).json();
+export const history = async () => (await fetch('api/v1/history')).json();
 
 /** @returns {import('./problems.js').Alarm[]} */
 export function alarms() {
@@ -21,7 +21,7 @@ export function alarms() {
 }
 
 async function readNode() {
-  const node = await (await fetch('/api/v1/node')).json();
+  const node = await (await fetch('api/v1/node')).json();
   if (node.access.denied > denied) deniedAt = performance.now();
   denied = node.access.denied;
   if (!node.console) return;

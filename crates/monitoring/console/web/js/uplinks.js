@@ -92,7 +92,7 @@ export function watchUplinks() {
   }
 
   async function read() {
-    const response = await fetch('/api/v1/uplinks');
+    const response = await fetch('api/v1/uplinks');
     // An older node has taken the place of the one that served the page.
     if (response.status === 404) show([]);
     else if (response.ok) show(await response.json());

@@ -1,6 +1,7 @@
 //! Serves the dashboard from files embedded in the binary: the page at `/`, its assets under `/dashboard/`.
 //!
-//! The page contacts only its own node, which its content security policy enforces.
+//! The page contacts only its own node, which its content security policy enforces. Its URLs are relative, so that a
+//! proxy can serve it under a prefix.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::Hasher;
@@ -138,7 +139,7 @@ mod tests {
         };
         let page = text("index.html");
         let mut named = 0;
-        for part in page.split("\"/dashboard/").skip(1) {
+        for part in page.split("\"dashboard/").skip(1) {
             let path = part.split('"').next().expect("split gives one part at least");
             assert_eq!(asked(path, None).status(), StatusCode::OK, "{path}");
             named += 1;

@@ -47,7 +47,7 @@ export async function send(method, url, { query = {}, body, headers = {}, also =
   const search = new URLSearchParams(pairs.filter(([, value]) => ![undefined, null, '', false].includes(value)));
   const all = { ...headers, ...(authorization && { authorization }) };
   // With credentials, the browser would answer a 401 with a dialog of its own.
-  const request = fetch(search.size ? `${url}?${search}` : url, { method, body, headers: all, signal, credentials: 'omit' });
+  const request = fetch(search.size ? `.${url}?${search}` : `.${url}`, { method, body, headers: all, signal, credentials: 'omit' });
   const response = await request.catch(() => Promise.reject(new Failure(0, 'the node does not answer')));
   if (response.ok || also.includes(response.status)) return response;
   const { error } = await response.json().catch(() => ({}));

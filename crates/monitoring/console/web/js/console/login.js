@@ -7,7 +7,7 @@ import { card, field, form, h, note } from './ui.js';
 /** Returns once the node accepts this browser. */
 export async function logIn() {
   const isAsked = location.hash === '#/login';
-  if (isAsked) history.replaceState(null, '', '/');
+  if (isAsked) history.replaceState(null, '', './');
   Object.assign(me, isAsked ? await ask() : await get('/whoami').catch(ask));
   const button = byId('account');
   button.hidden = !me.access_list;

@@ -11,7 +11,7 @@ import { queues, streams } from './streams.js';
 import { topics } from './topics.js';
 import { card, note } from './ui.js';
 
-export const liveUrl = async () => (await (await send('POST', '/ticket', { body: '/live' })).json()).url;
+export const liveUrl = async () => `.${(await (await send('POST', '/ticket', { body: '/live' })).json()).url}`;
 
 export const history = () => get('/history');
 
