@@ -11,6 +11,7 @@ FROM debian:bookworm-slim
 # An unprivileged user that owns only the data directory and the mount point for a join file.
 RUN mkdir --mode=700 /data /secrets && chown 65532:65532 /data /secrets
 COPY --from=build /src/target/release/sinew /usr/local/bin/sinew
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER 65532:65532
 ENV SINEW_DATA_DIR=/data
 VOLUME /data

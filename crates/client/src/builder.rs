@@ -69,8 +69,8 @@ impl Client {
 }
 
 impl Builder {
-    /// Adds a server: `quic://host:port`, `tls://host:port`, `unix:///path`, or `memory://name` for a node in the same
-    /// process; or several, separated by commas.
+    /// Adds a server: `quic://host:port`, `tls://host:port`, `wss://host/path`, `unix:///path`, or `memory://name` for a
+    /// node in the same process; or several, separated by commas.
     ///
     /// Servers are tried in the order they were added. If one does not answer within half a second, the next is dialled
     /// too. After a lost connection the client starts with the next server.

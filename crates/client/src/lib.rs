@@ -203,7 +203,7 @@ pub use subscribe::SubscriptionBuilder;
 pub use subscription::{Event, RunEvent, Subscription};
 
 // Types of other crates that appear in this API.
-pub use sinew_link::{Address, AddressError, DialError, Identity, IdentityError, LinkError};
+pub use sinew_link::{Address, AddressError, DialError, Identity, IdentityError, LinkError, WebAddress};
 pub use sinew_topic::{NameError, Pattern};
 pub use sinew_wire::call::Strategy;
 pub use sinew_wire::{

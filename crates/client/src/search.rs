@@ -67,9 +67,11 @@ impl Servers {
         }
     }
 
-    /// Dials all servers.
+    /// Dials all servers, the direct ones before those behind a WebSocket.
     pub(crate) fn search(&self, connector: &Arc<Connector>) -> Search {
-        Search::new(connector, self.list.clone(), self.is_one_node)
+        let (mut list, web): (VecDeque<_>, _) = self.list.iter().cloned().partition(|server| server.web().is_none());
+        list.extend(web);
+        Search::new(connector, list, self.is_one_node)
     }
 
     /// Dials all servers but the first. With `and_first`, dials that one last.

@@ -26,7 +26,8 @@ pub(crate) fn addresses(configured: &[Address], listeners: &[Address], overlay: 
 /// The IP addresses at the head of multiaddresses, each once.
 fn interfaces(overlay: &[String]) -> Vec<IpAddr> {
     let mut found = Vec::new();
-    for multiaddress in overlay.iter().filter(|address| !address.contains("/p2p-circuit")) {
+    let is_own = |address: &&String| !address.contains("/p2p-circuit") && !sinew_overlay::is_websocket(address);
+    for multiaddress in overlay.iter().filter(is_own) {
         let mut parts = multiaddress.split('/').skip(1);
         if let (Some("ip4" | "ip6"), Some(Ok(ip))) = (parts.next(), parts.next().map(str::parse))
             && !found.contains(&ip)

@@ -74,7 +74,7 @@ impl Components {
         let listeners = Listener::bind_all(&config.listeners(), identity, &component_config::link(config)).await?;
         let listeners: Vec<_> = listeners.into_iter().map(|listener| listener.behind(config.proxies())).collect();
         let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
-        let protocols = ProtocolListeners::bind(config).await?;
+        let protocols = ProtocolListeners::bind(config, identity).await?;
         let console = protocols.console();
 
         let forward = component_config::forward(config);

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use sinew_core::Budget;
-use sinew_link::ServerTls;
+use sinew_link::{Identity, ServerTls, WebAcceptor};
 use sinew_observe::{Readings, Route};
-use sinew_peers::Gateway;
+use sinew_peers::{Gateway, WebEntrance};
 use sinew_protocols::{
     Console, ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, Survey,
     TlsConfig,
@@ -23,6 +23,7 @@ use crate::{Settings, StartError, StorageError, component_config};
 #[derive(Debug)]
 pub(crate) struct ProtocolListeners {
     listeners: Vec<Listener>,
+    acceptor: WebAcceptor,
     config: ServerConfig,
     offline: OfflineLimits,
     suback_reasons: bool,
@@ -30,7 +31,7 @@ pub(crate) struct ProtocolListeners {
 }
 
 impl ProtocolListeners {
-    pub(crate) async fn bind(settings: &Settings) -> Result<Self, StartError> {
+    pub(crate) async fn bind(settings: &Settings, identity: &Identity) -> Result<Self, StartError> {
         let (tls, all) = (load_tls(settings).await.map_err(StartError::Certificate)?, &settings.protocol_listeners);
         if tls.is_some() && !all.iter().any(ListenAddress::is_tls) {
             warn!("tls.certificate is unused: it needs a nats+tls://, mqtts:// or https:// listener, not tls://");
@@ -59,7 +60,8 @@ impl ProtocolListeners {
             bytes: component_config::bytes(settings.mqtt_offline_bytes),
         };
         let mqtt_payload = component_config::bytes(settings.mqtt_payload());
-        Ok(Self { listeners, config, offline, mqtt_payload, suback_reasons: settings.mqtt_suback_reasons })
+        let acceptor = WebAcceptor::new(identity, component_config::link(settings)).map_err(StartError::Certificate)?;
+        Ok(Self { listeners, acceptor, config, offline, mqtt_payload, suback_reasons: settings.mqtt_suback_reasons })
     }
 
     /// Where a browser finds the console: at an advertised address, or else at a listener.
@@ -76,9 +78,9 @@ impl ProtocolListeners {
         realm: &Realm,
         budget: &Arc<Budget>,
     ) -> Result<Protocols, StorageError> {
-        let Self { listeners, config, offline, mqtt_payload, suback_reasons } = self;
+        let Self { listeners, acceptor, config, offline, mqtt_payload, suback_reasons } = self;
         if listeners.is_empty() {
-            return Ok(Protocols { listeners, server: None });
+            return Ok(Protocols { listeners, acceptor, server: None });
         }
         let mut message = gateway.config().message;
         message.payload = mqtt_payload;
@@ -89,7 +91,7 @@ impl ProtocolListeners {
             let opened = server.open_sessions(data_dir).await;
             opened.map_err(|SessionFileError { path, source }| StorageError::Sessions { path, source })?;
         }
-        Ok(Protocols { listeners, server: Some(server) })
+        Ok(Protocols { listeners, acceptor, server: Some(server) })
     }
 }
 
@@ -97,6 +99,7 @@ impl ProtocolListeners {
 #[derive(Debug)]
 pub(crate) struct Protocols {
     listeners: Vec<Listener>,
+    acceptor: WebAcceptor,
     server: Option<Server>,
 }
 
@@ -114,7 +117,9 @@ impl Protocols {
         survey.export(readings);
         let Some(server) = self.server else { return (addresses, Vec::new()) };
         server.export(readings);
-        let console = Arc::new(Console { survey, viewers: handles.viewers.clone(), history: history_view(handles) });
+        let entrance = WebEntrance::new(handles.gateway.clone(), self.acceptor, handles.leaves.on_leaf(), handles.open);
+        let console =
+            Arc::new(Console { survey, entrance, viewers: handles.viewers.clone(), history: history_view(handles) });
         for (listener, address) in self.listeners.into_iter().zip(&addresses) {
             tasks.add_listener(&handles.health, address, server.serve(listener, Arc::clone(&console)));
         }

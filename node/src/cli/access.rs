@@ -140,8 +140,8 @@ pub(crate) enum RealmCommand {
 pub(crate) struct NewRealm {
     /// Name of the realm
     pub(crate) name: String,
-    /// Where the first nodes reach each other: HOST or HOST:PORT (the client port). Add --server if you and the clients
-    /// reach them at other addresses
+    /// Where the first nodes reach each other: HOST, HOST:PORT (the client port) or wss://HOST/PATH. Add --server if
+    /// you and the clients reach them at other addresses
     #[arg(long, required = true, value_name = "HOSTS", value_delimiter = ',')]
     pub(crate) at: Vec<String>,
     /// Write DIR/join for SINEW_JOIN_FILE, with which nodes join unattended. Does nothing if that was done before

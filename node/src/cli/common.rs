@@ -13,7 +13,8 @@ use super::values::trimmed;
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
-    /// Node to connect to: quic://host:port, tls://host:port or unix:///path; several, comma separated, are tried in turn
+    /// Node to connect to: quic://host:port, tls://host:port, wss://host/path or unix:///path; several, comma
+    /// separated, are tried in turn
     /// [default: the node on this host]
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = trimmed::<Address>)]
     pub(crate) server: Vec<Address>,

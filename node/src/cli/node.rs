@@ -51,7 +51,7 @@ pub(crate) struct NodeFlags {
     /// Where other nodes find this one, or "off" to stay alone [default: QUIC and TCP on 127.0.0.1:4500]; may be repeated
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) mesh: Vec<String>,
-    /// Node to join the mesh through, such as /dns4/node1/udp/4500/quic-v1; may be repeated
+    /// Node to join the mesh through, such as /dns4/node1/udp/4500/quic-v1 or wss://host/path; may be repeated
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) bootstrap: Vec<String>,
     /// Where the admin server listens, or "off" [default: 127.0.0.1:4600]

@@ -36,6 +36,7 @@ pub(crate) async fn connect_beside(common: &Common, name: &str, first: &Client) 
 /// Adds a hint for the usual causes: no node, no identity, or the mesh or admin port in place of the client port.
 fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
     let port = |server: &Address| match server {
+        _ if server.web().is_some() => None,
         Address::Quic { port, .. } | Address::Tls { port, .. } => Port::Clients.instead_of(*port),
         _ => None,
     };

@@ -99,11 +99,12 @@ pub(crate) fn hosts_or(given: &[String], default: &[String]) -> Result<Vec<Strin
 }
 
 /// The addresses to dial for `HOST`, `HOST:PORT` or URLs: QUIC for all hosts, then TLS for networks that block UDP.
+/// WebSockets come last.
 pub(crate) fn addresses(hosts: &[String]) -> Result<Vec<Address>> {
     let mut ranked = Vec::new();
     for host in hosts {
         ranked.extend(sinew_peers::invite_addresses(host).map_err(usage)?.into_iter().enumerate());
     }
-    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.sort_by_key(|(rank, address)| (address.web().is_some(), *rank));
     Ok(ranked.into_iter().map(|(_, address)| address).collect())
 }

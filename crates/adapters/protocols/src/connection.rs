@@ -9,10 +9,11 @@ use std::{fmt, io};
 use bytes::{Buf, BufMut, BytesMut};
 use sinew_connection::CLOSE_TIMEOUT;
 use sinew_core::Reservation;
+use sinew_link::ByteStream;
 use sinew_observe::Metrics;
 use sinew_peers::Queued;
 use sinew_wire::Refusal;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::{debug, info};
 
 use crate::shared_payload::SharedPayload;
@@ -20,11 +21,6 @@ use crate::shared_payload::SharedPayload;
 /// Bytes per read. It starts small, because most clients send little, and grows while reads fill it.
 const MIN_READ: usize = 1 << 10;
 const MAX_READ: usize = 256 << 10;
-
-/// TCP, TLS or WebSocket.
-pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// Where a connection comes from, and over what.
 #[derive(Debug, Clone, Copy)]

@@ -29,7 +29,6 @@ mod shares;
 mod shown;
 mod start;
 mod survey;
-mod websocket;
 
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use http::Console;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_link::{Proxies, ServerTls, listen_tcp, read_proxy_header};
+use sinew_link::{ByteStream, Proxies, ServerTls, listen_tcp, read_proxy_header};
 use sinew_observe::Beats;
 use sinew_peers::{HandshakeLimiter, Queued};
 use sinew_wire::Limit;
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, info, warn};
 
 use crate::address::ListenAddress;
-use crate::connection::{ByteStream, Connection, Remote};
+use crate::connection::{Connection, Remote};
 use crate::context::Context;
 
 /// Pause after a failed accept, so that a lack of file descriptors does not cause a busy loop.

@@ -6,6 +6,9 @@ use std::str::FromStr;
 /// The port of an address that specifies none.
 pub const DEFAULT_PORT: u16 = 4400;
 
+/// The same for `wss://`.
+pub(crate) const HTTPS_PORT: u16 = 443;
+
 /// The transport that carries a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Transport {
@@ -13,6 +16,8 @@ pub enum Transport {
     Quic,
     /// TLS over TCP.
     Tls,
+    /// TLS inside a WebSocket.
+    Wss,
     /// A Unix stream socket.
     Unix,
     /// Memory of this process.
@@ -27,6 +32,7 @@ impl Transport {
         match self {
             Self::Quic => "quic",
             Self::Tls => "tls",
+            Self::Wss => "wss",
             Self::Unix => "unix",
             Self::Memory => "memory",
             Self::Overlay => "overlay",
@@ -44,6 +50,9 @@ impl fmt::Display for Transport {
 ///
 /// The host is a DNS name, an IPv4 address, or an IPv6 address in brackets. Without a port it is [`DEFAULT_PORT`]; port
 /// 0 lets a listener choose one.
+///
+/// `wss://host/path` can only be dialled, and its port is 443 by default. It leads to a node's HTTP listener, through
+/// the proxy in `HTTPS_PROXY` if there is one. See [`Address::web`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Address {
     /// QUIC over UDP.
@@ -53,9 +62,10 @@ pub enum Address {
         /// UDP port.
         port: u16,
     },
-    /// TLS over TCP.
+    /// TLS over TCP, or inside a WebSocket.
+    // A variant for `wss://` would break the programs that match all variants.
     Tls {
-        /// Name or address, an IPv6 address without its brackets.
+        /// Name or address, an IPv6 address without its brackets. For `wss://` the path follows, which is at least `/`.
         host: String,
         /// TCP port.
         port: u16,
@@ -66,15 +76,35 @@ pub enum Address {
     Memory(String),
 }
 
+/// The parts of a `wss://` address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WebAddress<'a> {
+    /// Name or address, an IPv6 address without its brackets.
+    pub host: &'a str,
+    /// TCP port.
+    pub port: u16,
+    /// It starts with a slash.
+    pub path: &'a str,
+}
+
+impl WebAddress<'_> {
+    /// The host, and the port unless it is the default.
+    pub(crate) fn authority(&self) -> String {
+        let full = authority(self.host, self.port);
+        full.strip_suffix(":443").unwrap_or(&full).to_owned()
+    }
+}
+
 /// Why a text is not an [`Address`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AddressError {
     /// No `scheme://` in front.
-    #[error("{0:?} has no scheme: quic://host:port, tls://host:port, unix:///path or memory://name")]
+    #[error("{0:?} has no scheme: quic://host:port, tls://host:port, wss://host/path, unix:///path or memory://name")]
     NoScheme(String),
     /// The scheme is not supported.
-    #[error("unknown scheme {0:?}: quic, tls, unix or memory")]
+    #[error("unknown scheme {0:?}: quic, tls, wss, unix or memory")]
     UnknownScheme(String),
     /// The host is empty or contains invalid characters.
     #[error("{0:?} is not a host")]
@@ -91,18 +121,24 @@ pub enum AddressError {
     /// The name of an in-process listener is invalid.
     #[error("{0:?} is not a name of letters, digits, '.', '-' and '_': memory://name")]
     BadName(String),
+    /// The path of a `wss://` address is invalid.
+    #[error("{0:?} is not a path of letters, digits and -._/%: wss://host/path")]
+    BadWebPath(String),
 }
 
 impl Address {
+    /// The parts of a `wss://` address. `None` for any other.
+    pub fn web(&self) -> Option<WebAddress<'_>> {
+        let Self::Tls { host, port } = self else { return None };
+        let (host, path) = host.split_at(host.find('/')?);
+        Some(WebAddress { host, port: *port, path })
+    }
+
     /// Whether the address is local to this host: in-process, a Unix socket, `localhost`, or a loopback IP address.
-    /// Other host names are not resolved.
+    /// Other host names are not resolved. A `wss://` address never is, because a proxy may lead anywhere.
     pub fn is_loopback(&self) -> bool {
         let (Self::Quic { host, .. } | Self::Tls { host, .. }) = self else { return true };
-        if let Ok(ip) = host.parse::<IpAddr>() {
-            return ip.to_canonical().is_loopback();
-        }
-        let host = host.strip_suffix('.').unwrap_or(host);
-        host.eq_ignore_ascii_case("localhost") || host.to_ascii_lowercase().ends_with(".localhost")
+        self.web().is_none() && is_loopback_host(host)
     }
 
     /// Whether this is the IPv6 wildcard and one of `others` uses the same port for IPv4.
@@ -134,13 +170,17 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(web) = self.web() {
+            return write!(f, "wss://{}{}", web.authority(), if web.path == "/" { "" } else { web.path });
+        }
+
         let (scheme, host, port) = match self {
             Self::Quic { host, port } => ("quic", host, port),
             Self::Tls { host, port } => ("tls", host, port),
             Self::Unix(path) => return write!(f, "unix://{}", path.display()),
             Self::Memory(name) => return write!(f, "memory://{name}"),
         };
-        if host.contains(':') { write!(f, "{scheme}://[{host}]:{port}") } else { write!(f, "{scheme}://{host}:{port}") }
+        write!(f, "{scheme}://{}", authority(host, *port))
     }
 }
 
@@ -150,8 +190,9 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let (scheme, rest) = text.split_once("://").ok_or_else(|| AddressError::NoScheme(text.to_owned()))?;
         match scheme {
-            "quic" => host_and_port(rest).map(|(host, port)| Self::Quic { host, port }),
-            "tls" => host_and_port(rest).map(|(host, port)| Self::Tls { host, port }),
+            "quic" => host_and_port(rest, DEFAULT_PORT).map(|(host, port)| Self::Quic { host, port }),
+            "tls" => host_and_port(rest, DEFAULT_PORT).map(|(host, port)| Self::Tls { host, port }),
+            "wss" => parse_web(rest),
             "unix" if Path::new(rest).is_absolute() && !rest.contains('\0') => Ok(Self::Unix(PathBuf::from(rest))),
             "unix" => Err(AddressError::BadPath(rest.to_owned())),
             "memory" if is_name(rest) => Ok(Self::Memory(rest.to_owned())),
@@ -161,7 +202,31 @@ impl FromStr for Address {
     }
 }
 
-fn host_and_port(text: &str) -> Result<(String, u16), AddressError> {
+fn parse_web(text: &str) -> Result<Address, AddressError> {
+    let (authority, path) = text.find('/').map_or((text, "/"), |slash| text.split_at(slash));
+    let (host, port) = host_and_port(authority, HTTPS_PORT)?;
+
+    // An invite can hold no other characters.
+    if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._/%".contains(&byte)) {
+        return Err(AddressError::BadWebPath(path.to_owned()));
+    }
+    Ok(Address::Tls { host: host + path, port })
+}
+
+pub(crate) fn is_loopback_host(host: &str) -> bool {
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return ip.to_canonical().is_loopback();
+    }
+    let host = host.strip_suffix('.').unwrap_or(host);
+    host.eq_ignore_ascii_case("localhost") || host.to_ascii_lowercase().ends_with(".localhost")
+}
+
+/// `host:port`.
+pub(crate) fn authority(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+pub(crate) fn host_and_port(text: &str, default_port: u16) -> Result<(String, u16), AddressError> {
     let bad_host = || AddressError::BadHost(text.to_owned());
     let text = text.strip_suffix('/').unwrap_or(text);
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
@@ -192,7 +257,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), AddressError> {
             digits.parse().map_err(|_| AddressError::BadPort(digits.to_owned()))?
         }
         Some(other) => return Err(AddressError::BadPort(other.to_owned())),
-        None => DEFAULT_PORT,
+        None => default_port,
     };
     Ok((host.to_owned(), port))
 }
@@ -219,6 +284,8 @@ mod tests {
             "quic://[::1]:65535",
             "unix:///run/sinew/a b.sock",
             "memory://my-app_2",
+            "wss://node.example",
+            "wss://[::1]:8443/a/b/",
         ] {
             assert_eq!(parse(text).unwrap().to_string(), text);
         }

@@ -10,7 +10,10 @@ use sinew_wire::round_trip::patience;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use crate::address::WebAddress;
+use crate::carrier::Carrier;
 use crate::tls::Credentials;
+use crate::web::dial::{Plane, open_websocket};
 use crate::{Address, DialError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
 
 /// Opens links. Cheap to clone: clones share one UDP socket per address family, which is bound on first use.
@@ -101,6 +104,10 @@ impl Dialer {
     }
 
     async fn dial_any(&self, address: &Address, expected: Option<PeerId>) -> Result<Link, DialError> {
+        if let Some(target) = address.web() {
+            return self.dial_web(address, target, expected).await;
+        }
+
         let (host, port) = match address {
             Address::Quic { host, port } | Address::Tls { host, port } => (host, *port),
             #[cfg(unix)]
@@ -117,7 +124,7 @@ impl Dialer {
         for at in resolved {
             let dialled = match address {
                 Address::Quic { .. } => self.dial_quic(address, at, expected).await,
-                _ => self.dial_tls(address, at, expected).await,
+                _ => self.dial_tls(address, host, at, expected).await,
             };
             match dialled {
                 Ok(link) => return Ok(link),
@@ -136,7 +143,13 @@ impl Dialer {
         Ok(Link::quic(established, at.to_string(), config))
     }
 
-    async fn dial_tls(&self, address: &Address, at: SocketAddr, expected: Option<PeerId>) -> Result<Link, DialError> {
+    async fn dial_tls(
+        &self,
+        address: &Address,
+        host: &str,
+        at: SocketAddr,
+        expected: Option<PeerId>,
+    ) -> Result<Link, DialError> {
         let failed = |error| DialError::from_link(address, error, expected);
         let credentials = self.credentials().map_err(failed)?;
         let config = &self.0.config;
@@ -146,8 +159,28 @@ impl Dialer {
         let stream = connected.map_err(|error| DialError::from_io(address, error))?;
         // Connecting took one round trip.
         let after = patience(after, begun.elapsed());
-        let established = timeout_at(begun + after, tcp::connect(stream, &credentials, expected)).await;
+        let established =
+            timeout_at(begun + after, tcp::connect(Carrier::Tcp(stream), host, &credentials, expected)).await;
         Ok(Link::tls(established.map_err(|_| timed_out(after))?.map_err(failed)?, at.to_string(), config))
+    }
+
+    async fn dial_web(
+        &self,
+        address: &Address,
+        target: WebAddress<'_>,
+        expected: Option<PeerId>,
+    ) -> Result<Link, DialError> {
+        let failed = |error| DialError::from_link(address, error, expected);
+        let credentials = self.credentials().map_err(failed)?;
+
+        // A proxy hides the round trip, and there are at least twice as many as over TLS.
+        let after = self.0.config.handshake_timeout.saturating_mul(2);
+        let timed_out = |_| DialError::TimedOut { address: address.clone(), after };
+        let opened = timeout(after, open_websocket(target, Plane::Link)).await.map_err(timed_out)?;
+        let stream = Carrier::nested(opened.map_err(|error| DialError::from_io(address, error))?);
+
+        let established = timeout(after, tcp::connect(stream, target.host, &credentials, expected)).await;
+        Ok(Link::wss(established.map_err(timed_out)?.map_err(failed)?, address.to_string(), &self.0.config))
     }
 
     #[cfg(unix)]

@@ -7,6 +7,7 @@
 //! |---|---|---|---|
 //! | `quic://host:port` | QUIC over UDP, one bidirectional stream | yes | libp2p certificate, both sides |
 //! | `tls://host:port` | TLS 1.3 over TCP | yes | libp2p certificate, both sides |
+//! | `wss://host/path` | the same inside a WebSocket, to an HTTP listener | yes | libp2p certificate, both sides |
 //! | `unix:///path` | Unix stream socket | no: it does not leave the host | signed challenge, both sides |
 //! | `memory://name` | memory of this process | no: it does not leave the process | none: both ends are one program |
 //! | none: [`Link::over`] | any stream, such as one of the overlay | depends on the stream | by the caller |
@@ -24,6 +25,7 @@
 #![warn(missing_docs)]
 
 mod address;
+mod carrier;
 mod certificate;
 mod config;
 mod connection_id;
@@ -56,11 +58,13 @@ mod unix;
 #[cfg(unix)]
 mod unix_auth;
 mod verifier;
+mod web;
 #[cfg(unix)]
 mod writability;
 mod writer;
 
-pub use address::{Address, AddressError, DEFAULT_PORT, Transport};
+pub use address::{Address, AddressError, DEFAULT_PORT, Transport, WebAddress};
+pub use carrier::ByteStream;
 #[cfg(feature = "fuzzing")]
 pub use certificate::fuzz_certificate;
 pub use config::LinkConfig;
@@ -68,7 +72,7 @@ pub use dialer::Dialer;
 pub use error::{AcceptError, BindError, DialError, LinkError};
 pub use identity::{Identity, IdentityError};
 pub use link::Link;
-pub use listener::{Incoming, Listener};
+pub use listener::{Incoming, Listener, WebAcceptor};
 pub use probe::Probe;
 pub use profile::RealmProfile;
 #[cfg(feature = "proxy")]
@@ -76,4 +80,6 @@ pub use proxy::{Proxies, read_proxy_header};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;
+pub use web::dial::{Plane, REFUSAL_HEADER, open_websocket};
+pub use web::stream::WebSocketStream;
 pub use writer::LinkWriter;

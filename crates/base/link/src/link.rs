@@ -30,6 +30,10 @@ impl Link {
         Self::new(peer, Transport::Tls, remote, ReadStream::Tls(reader), WriteStream::Tls(writer), config)
     }
 
+    pub(crate) fn wss(established: tcp::Established, remote: String, config: &LinkConfig) -> Self {
+        Self { transport: Transport::Wss, ..Self::tls(established, remote, config) }
+    }
+
     #[cfg(unix)]
     pub(crate) fn unix(peer: PeerId, stream: tokio::net::UnixStream, remote: String, config: &LinkConfig) -> Self {
         let (reader, writer) = crate::unix::split(stream);

@@ -3,11 +3,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use quinn::Endpoint;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::carrier::{ByteStream, Carrier};
 use crate::memory::Pipe;
 #[cfg(feature = "proxy")]
 use crate::proxy::{Proxies, read_proxy_header};
@@ -60,7 +62,29 @@ pub struct Incoming {
     /// The load balancer that has yet to name its client.
     proxy: Option<SocketAddr>,
     config: Arc<LinkConfig>,
-    handshake: OwnedSemaphorePermit,
+    handshake: Option<OwnedSemaphorePermit>,
+}
+
+/// Makes attempts of the WebSockets that an HTTP server has accepted. The caller bounds their number.
+#[derive(Debug)]
+pub struct WebAcceptor {
+    tls: Arc<rustls::ServerConfig>,
+    config: Arc<LinkConfig>,
+}
+
+impl WebAcceptor {
+    /// Fails if no certificate can be made for the identity.
+    pub fn new(identity: &Identity, config: LinkConfig) -> io::Result<Self> {
+        let tls = Credentials::new(identity).map_err(io::Error::other)?.server_config().map_err(io::Error::other)?;
+        Ok(Self { tls: Arc::new(tls), config: Arc::new(config) })
+    }
+
+    /// `stream` is the payload of a WebSocket from `remote`.
+    pub fn incoming(&self, stream: Box<dyn ByteStream>, remote: SocketAddr) -> Incoming {
+        // The buffer is only for the byte that `spoken` waits for.
+        let attempt = Attempt::Web { stream: BufReader::with_capacity(1, stream), tls: Arc::clone(&self.tls) };
+        Incoming { attempt, remote: text_of(remote), proxy: None, config: Arc::clone(&self.config), handshake: None }
+    }
 }
 
 #[derive(Debug)]
@@ -79,6 +103,10 @@ enum Attempt {
         identity: Identity,
     },
     Memory(Pipe),
+    Web {
+        stream: BufReader<Box<dyn ByteStream>>,
+        tls: Arc<rustls::ServerConfig>,
+    },
 }
 
 impl Listener {
@@ -112,6 +140,10 @@ impl Listener {
         config: &LinkConfig,
     ) -> Result<Self, BindError> {
         let (socket, address) = match address {
+            _ if address.web().is_some() => {
+                let problem = "listen on http:// or https://, which also serve wss://".to_owned();
+                return Err(BindError::Setup { address: address.clone(), problem });
+            }
             Address::Quic { host, port } => {
                 bind_ip(address, host, *port, |at| listen_quic(at, families, identity, config)).await?
             }
@@ -179,7 +211,13 @@ impl Listener {
                 let proxy = self.proxy_of(&attempt);
                 #[cfg(not(feature = "proxy"))]
                 let proxy = None;
-                return Ok(Incoming { attempt, remote, proxy, config: Arc::clone(&self.config), handshake });
+                return Ok(Incoming {
+                    attempt,
+                    remote,
+                    proxy,
+                    config: Arc::clone(&self.config),
+                    handshake: Some(handshake),
+                });
             }
         }
     }
@@ -325,6 +363,7 @@ impl Incoming {
                 let _error = crate::unix::spoken(stream).await;
                 Ok(true)
             }
+            Attempt::Web { stream, .. } => Ok(matches!(stream.fill_buf().await, Ok([_]))),
             Attempt::Quic { .. } | Attempt::Memory(_) => Ok(true),
         }
     }
@@ -342,7 +381,12 @@ impl Incoming {
                 Link::quic(quic::accept(incoming, &configs, limit).await?, remote, &config)
             }
             Attempt::Tls { stream, tls } => {
-                Link::tls(timeout(limit, tcp::accept(stream, &tls)).await.map_err(timed_out)??, remote, &config)
+                let accepted = timeout(limit, tcp::accept(Carrier::Tcp(stream), &tls)).await;
+                Link::tls(accepted.map_err(timed_out)??, remote, &config)
+            }
+            Attempt::Web { stream, tls } => {
+                let accepted = timeout(limit, tcp::accept(Carrier::nested(stream), &tls)).await;
+                Link::wss(accepted.map_err(timed_out)??, remote, &config)
             }
             #[cfg(unix)]
             Attempt::Unix { mut stream, identity } => {

@@ -135,7 +135,7 @@ impl Files {
     }
 }
 
-fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
+pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| unusable(path, "it holds no certificate in PEM format"))
 }
@@ -146,7 +146,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
 }
 
-fn unusable(path: &Path, why: impl std::fmt::Display) -> io::Error {
+pub(crate) fn unusable(path: &Path, why: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("can't use {}: {why}", path.display()))
 }
 

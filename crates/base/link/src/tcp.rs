@@ -16,6 +16,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::debug;
 
 use crate::LinkError;
+use crate::carrier::Carrier;
 use crate::error::HUNG_UP;
 use crate::tls::{Credentials, SERVER_NAME, error_of_io, peer_of_chain};
 use crate::verifier::PeerVerifier;
@@ -26,7 +27,7 @@ const TLS_BUFFER: usize = 256 << 10;
 /// Maximum slices per vectored write. The writer has already merged small chunks, so this is a large batch.
 const SLICES: usize = 64;
 
-type Shared = Arc<Mutex<TlsStream<TcpStream>>>;
+type Shared = Arc<Mutex<TlsStream<Carrier>>>;
 
 /// Reads and writes share the TLS state, so they share its lock, which is never held across a wait.
 #[derive(Debug)]
@@ -38,8 +39,14 @@ pub(crate) struct TlsReader {
 
 impl TlsReader {
     pub(crate) fn stop_keep_alive(&self) {
-        let _only_costs_bytes = SockRef::from(self.stream.lock().get_ref().0).set_keepalive(false);
+        if let Some(socket) = self.stream.lock().get_ref().0.socket() {
+            stop_keep_alive(socket);
+        }
     }
+}
+
+pub(crate) fn stop_keep_alive(socket: &TcpStream) {
+    let _only_costs_bytes = SockRef::from(socket).set_keepalive(false);
 }
 
 #[derive(Debug)]
@@ -47,23 +54,29 @@ pub(crate) struct TlsWriter(Shared);
 
 pub(crate) type Established = (PeerId, TlsReader, TlsWriter);
 
+/// Names `host` in the handshake (SNI), by which ingresses and firewalls route.
 pub(crate) async fn connect(
-    stream: TcpStream,
+    stream: Carrier,
+    host: &str,
     credentials: &Credentials,
     expected: Option<PeerId>,
 ) -> Result<Established, LinkError> {
-    set_options(&stream)?;
+    stream.socket().map_or(Ok(()), set_options)?;
     let verifier = Arc::new(PeerVerifier::expecting(expected));
-    let config = credentials.client_config(verifier).map_err(|error| LinkError::Handshake(error.to_string()))?;
-    let name = ServerName::try_from(SERVER_NAME).expect("the constant is a name");
+    let mut config = credentials.client_config(verifier).map_err(|error| LinkError::Handshake(error.to_string()))?;
+
+    let name = ServerName::try_from(host.to_owned());
+    config.enable_sni = name.is_ok();
+    let name = name.or_else(|_| ServerName::try_from(SERVER_NAME)).expect("the constant is a name");
+
     let connecting =
         TlsConnector::from(Arc::new(config)).connect_with(name, stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
     let begun = Instant::now();
     established(connecting.await.map_err(handshake_error)?.into(), begun)
 }
 
-pub(crate) async fn accept(stream: TcpStream, config: &Arc<rustls::ServerConfig>) -> Result<Established, LinkError> {
-    set_options(&stream)?;
+pub(crate) async fn accept(stream: Carrier, config: &Arc<rustls::ServerConfig>) -> Result<Established, LinkError> {
+    stream.socket().map_or(Ok(()), set_options)?;
     let accepting =
         TlsAcceptor::from(Arc::clone(config)).accept_with(stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER)));
     let begun = Instant::now();
@@ -77,13 +90,14 @@ fn handshake_error(error: io::Error) -> LinkError {
     }
 }
 
-fn established(stream: TlsStream<TcpStream>, begun: Instant) -> Result<Established, LinkError> {
+fn established(stream: TlsStream<Carrier>, begun: Instant) -> Result<Established, LinkError> {
     let tls = stream.get_ref().1;
     if tls.alpn_protocol() != Some(crate::tls::ALPN) {
         return Err(LinkError::Handshake("the peer does not speak sinew/1".to_owned()));
     }
     let peer = peer_of_chain(tls.peer_certificates())?;
-    let is_local = stream.get_ref().0.peer_addr().is_ok_and(crate::socket::is_local);
+    let is_local =
+        stream.get_ref().0.socket().is_some_and(|socket| socket.peer_addr().is_ok_and(crate::socket::is_local));
     let round_trip = if is_local { Duration::ZERO } else { begun.elapsed() };
     let shared = Arc::new(Mutex::new(stream));
     Ok((peer, TlsReader { stream: Arc::clone(&shared), round_trip }, TlsWriter(shared)))
@@ -123,8 +137,7 @@ impl TlsWriter {
     }
 
     pub(crate) fn abort(&self) {
-        let stream = self.0.lock();
-        let _gone_already = SockRef::from(stream.get_ref().0).shutdown(std::net::Shutdown::Both);
+        self.0.lock().get_mut().0.abort();
     }
 }
 
@@ -141,7 +154,7 @@ const KEEP_ALIVE: TcpKeepalive =
 ///
 /// By default TCP doubles its retransmission timeout after each loss. At 20 % loss that occasionally stalls the stream
 /// for two seconds. Linux can retry six times without backoff when too few packets are in flight to cause congestion.
-fn set_options(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     // Some sandboxes lack these options. The link works without them.

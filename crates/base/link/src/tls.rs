@@ -15,7 +15,7 @@ use crate::{Identity, LinkError};
 /// The application protocol that TLS and QUIC negotiate.
 pub(crate) const ALPN: &[u8] = b"sinew/1";
 
-/// rustls requires a server name. It is neither sent nor checked, because peers are identified by their keys.
+/// rustls requires a server name. This stand-in is neither sent nor checked, because peers are identified by their keys.
 pub(crate) const SERVER_NAME: &str = "sinew";
 
 /// This side's libp2p certificate and its key. Generated once per listener or dialer.

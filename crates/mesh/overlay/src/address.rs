@@ -4,18 +4,63 @@ use std::net::{IpAddr, SocketAddr};
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
+use sinew_link::{Address, AddressError};
 
 /// Maximum length in bytes. Even a relayed address is much shorter.
 const MAX_LEN: usize = 512;
 
-/// Parses a dialable address, or explains what is wrong with it.
+/// Parses a dialable multiaddress or a `wss://` URL, or explains what is wrong with it.
 pub(crate) fn parse(text: &str) -> Result<Multiaddr, String> {
     if text.len() > MAX_LEN {
         return Err(format!("{} bytes; at most {MAX_LEN} are allowed", text.len()));
     }
-    let address: Multiaddr = text.parse().map_err(|error: libp2p::multiaddr::Error| error.to_string())?;
+    let address = match text.contains("://") {
+        true => of_url(text)?,
+        false => text.parse().map_err(|error: libp2p::multiaddr::Error| error.to_string())?,
+    };
     check(&address)?;
     Ok(address)
+}
+
+fn of_url(text: &str) -> Result<Multiaddr, String> {
+    let url: Address = text.parse().map_err(|error: AddressError| error.to_string())?;
+    let web = url.web().ok_or("neither a multiaddress nor a wss:// URL")?;
+
+    let host = web.host.parse::<IpAddr>().map_or_else(|_| Protocol::Dns(web.host.into()), Protocol::from);
+    Ok(Multiaddr::from(host).with(Protocol::Tcp(web.port)).with(Protocol::Wss(web.path.into())))
+}
+
+/// The `wss://` URL of an address that is not relayed.
+pub(crate) fn url(address: &Multiaddr) -> Option<Address> {
+    let mut parts = address.iter();
+    let host = match parts.next()? {
+        Protocol::Ip4(ip) => ip.to_string(),
+        Protocol::Ip6(ip) => format!("[{ip}]"),
+        Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) => name.into_owned(),
+        _ => return None,
+    };
+
+    match (parts.next()?, parts.next()?) {
+        (Protocol::Tcp(port), Protocol::Wss(path)) if !is_relayed(address) => {
+            format!("wss://{host}:{port}{path}").parse().ok()
+        }
+        _ => None,
+    }
+}
+
+/// The `wss://` URL that an address of the overlay stands for, if any.
+pub fn websocket_url(text: &str) -> Option<Address> {
+    url(&parse(text).ok()?)
+}
+
+/// Whether the address of a connection is that of a WebSocket, whichever side has dialled.
+pub fn is_websocket(text: &str) -> bool {
+    text.parse().is_ok_and(|address| is_web(&address))
+}
+
+/// Whether the address uses a WebSocket. Its host may be a proxy, and so says nothing about where the peer is.
+pub(crate) fn is_web(address: &Multiaddr) -> bool {
+    address.iter().any(|part| matches!(part, Protocol::Wss(_)))
 }
 
 /// Accepts `host/transport[/p2p/ID]`, followed by `/p2p-circuit[/p2p/ID]` if the address is relayed.
@@ -30,7 +75,7 @@ pub(crate) fn check(address: &Multiaddr) -> Result<(), String> {
         None => return Err("empty".into()),
     }
     match parts.next() {
-        Some(Protocol::Tcp(_)) => {}
+        Some(Protocol::Tcp(_)) => _ = parts.next_if(|part| matches!(part, Protocol::Wss(_))),
         Some(Protocol::Udp(_)) if parts.next() == Some(Protocol::QuicV1) => {}
         _ => return Err("needs /tcp/PORT or /udp/PORT/quic-v1 after the host".into()),
     }
@@ -75,6 +120,7 @@ pub(crate) fn is_relayed(address: &Multiaddr) -> bool {
 
 pub(crate) fn ip(address: &Multiaddr) -> Option<IpAddr> {
     match address.iter().next() {
+        _ if is_web(address) => None,
         Some(Protocol::Ip4(ip)) => Some(ip.into()),
         Some(Protocol::Ip6(ip)) => Some(ip.into()),
         _ => None,
@@ -85,6 +131,7 @@ pub(crate) fn ip(address: &Multiaddr) -> Option<IpAddr> {
 pub(crate) fn host_and_port(address: &Multiaddr) -> Option<Multiaddr> {
     let mut parts = address.iter();
     match (parts.next()?, parts.next()?) {
+        _ if is_web(address) => None,
         (host, Protocol::Udp(port) | Protocol::Tcp(port)) => Some(Multiaddr::from(host).with(Protocol::Tcp(port))),
         _ => None,
     }
@@ -117,9 +164,9 @@ pub(crate) fn quic_socket(address: &Multiaddr) -> Option<SocketAddr> {
     }
 }
 
-/// Whether the host is a DNS name.
+/// Whether the host is a DNS name to resolve before the dial. A WebSocket needs the name itself.
 pub(crate) fn has_name(address: &Multiaddr) -> bool {
-    matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)))
+    !is_web(address) && matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)))
 }
 
 #[cfg(test)]

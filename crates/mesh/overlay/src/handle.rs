@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use sinew_link::{Identity, Link};
+use sinew_link::{ByteStream, Identity, Link};
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -242,6 +242,14 @@ impl Overlay {
         let answered = timeout(timeout_after, answer).await;
         let answered = answered.map_err(|_| OverlayError::TimedOut { peer, timeout: timeout_after })?;
         answered.unwrap_or(Err(OverlayError::Closed))
+    }
+
+    /// Makes the payload of a WebSocket an incoming connection. If too many wait, it is closed and counted.
+    pub fn accept_websocket(&self, stream: Box<dyn ByteStream>, remote: SocketAddr) {
+        if self.shared.websockets.get().is_none_or(|arrivals| arrivals.try_send((stream, remote)).is_err()) {
+            tracing::debug!(%remote, "refused a WebSocket: too many wait");
+            self.shared.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Reports that a connected peer does not answer. It may have restarted or its path may be broken, so the overlay

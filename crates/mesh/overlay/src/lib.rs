@@ -39,7 +39,9 @@ mod store;
 mod streams;
 mod swarm;
 mod task;
+mod web;
 
+pub use address::{is_websocket, websocket_url};
 pub use config::{OverlayConfig, PeerFilter, Reserve};
 pub use error::{DhtError, OverlayError, RequestError, SendError};
 pub use event::{Ask, Event, Purpose};

@@ -11,11 +11,12 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_link::Link;
 use sinew_wire::PeerId;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::book::AddressBook;
 use crate::mailbox::{Budget, Outgoing};
 use crate::status::AtomicCounters;
+use crate::web::Arrival;
 use crate::{DhtError, KEY_LEN, OverlayError, OverlayPeer, Purpose, RequestError, Status};
 
 pub(crate) type Key = [u8; KEY_LEN];
@@ -61,6 +62,7 @@ pub(crate) struct Shared {
     pub(crate) status: ArcSwap<Status>,
     pub(crate) addresses: ArcSwap<Vec<String>>,
     pub(crate) beat: OnceLock<Beat>,
+    pub(crate) websockets: OnceLock<mpsc::Sender<Arrival>>,
 }
 
 impl Shared {
@@ -77,6 +79,7 @@ impl Shared {
             status: ArcSwap::default(),
             addresses: ArcSwap::default(),
             beat: OnceLock::new(),
+            websockets: OnceLock::new(),
         })
     }
 }

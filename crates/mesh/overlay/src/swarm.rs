@@ -20,6 +20,7 @@ use crate::detour::DetourTransport;
 use crate::names::DnsTransport;
 use crate::quic_first::QuicFirst;
 use crate::status::AtomicCounters;
+use crate::web::WebTransport;
 use crate::{OverlayConfig, OverlayError, address};
 
 /// Timeout of QUIC's handshake and of TCP's, which take one round trip. It can be short, because failed dials are retried.
@@ -49,10 +50,11 @@ pub(crate) fn build(
     book: Arc<Mutex<AddressBook>>,
     counters: &Arc<AtomicCounters>,
     detours: DetourTransport,
+    web: WebTransport,
 ) -> Result<Swarm<Behaviour>, OverlayError> {
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
-    let transport = transport(keypair, relay_transport, detours)?;
+    let transport = transport(keypair, relay_transport, detours, web)?;
     let behaviour = Behaviour::new(keypair, names, config, relay_client, book, counters)?;
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
@@ -65,6 +67,7 @@ fn transport(
     keypair: &Keypair,
     relay: relay::client::Transport,
     detours: DetourTransport,
+    web: WebTransport,
 ) -> Result<Boxed<(PeerId, StreamMuxerBox)>, OverlayError> {
     let noise = noise::Config::new(keypair)
         .map_err(|error| OverlayError::Setup { what: "noise", source: io::Error::other(error) })?;
@@ -90,13 +93,15 @@ fn transport(
     let direct = quic.or_transport(tcp).map(|either, _| either.into_inner());
     let direct = direct.and_then(|(peer, muxer), point| ready(check_peer(peer, point).map(|()| (peer, muxer)))).boxed();
     let direct = DnsTransport::new(QuicFirst::new(direct));
-    let relayed = detours
+    // They share one upgrade, because each adds its own copy of noise and yamux to the program.
+    let carried = detours
         .or_transport(relay)
+        .or_transport(web)
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(muxer)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    let all = relayed.or_transport(direct).map(|either, _| either.into_inner());
+    let all = carried.or_transport(direct).map(|either, _| either.into_inner());
     Ok(TransportTimeout::new(all, CONNECT).boxed())
 }
 

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use sinew_access::report::DeniedRow;
 use sinew_access::{Login, Refusal};
-use sinew_link::Listener;
+use sinew_link::{Incoming, Listener};
 use sinew_observe::{Metrics, Pulse};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::accept::limiter::Queued;
 use crate::accept::{self, OnLeaf};
 use crate::access::admission::Admission;
 use crate::access::control::origin_of_socket;
@@ -35,6 +36,11 @@ impl Gateway {
     pub fn serve(&self, listener: Listener, on_leaf: OnLeaf) -> (JoinHandle<()>, Pulse) {
         let pulse = Pulse::new();
         (self.0.tasks.spawn(accept::accept(listener, Arc::clone(&self.0), on_leaf, pulse.beats())), pulse)
+    }
+
+    /// Serves a peer that has come another way than through a listener.
+    pub(crate) fn serve_one(&self, incoming: Incoming, queued: Queued, on_leaf: &OnLeaf) {
+        self.0.tasks.spawn(accept::serve(Box::new(incoming), queued, Arc::clone(&self.0), Arc::clone(on_leaf)));
     }
 
     /// Admits a client of another protocol, and enters it in the client table. Cancel safe.

@@ -27,6 +27,7 @@ mod mesh;
 mod node;
 pub mod pool;
 mod realm;
+mod web;
 
 pub use accept::limiter::{HandshakeLimiter, HandshakePermit, Queued, most_pending};
 pub use accept::{OnLeaf, UPLINK_CHANNEL};
@@ -51,3 +52,4 @@ pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, Path, PeerInfo, PoolInfo, Settled};
 pub use realm::tags::Tagged;
 pub use sinew_membership::{NodeInfo, Signer};
+pub use web::{WebEntrance, WebPass, WebRefusal};

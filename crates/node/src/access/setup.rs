@@ -51,13 +51,7 @@ impl AccessSetup {
         let parts = AccessParts {
             name: settings.node_name(),
             started_open: settings.open,
-            // The host of each multiaddress, which is contacted at the default client port.
-            contacts: settings
-                .mesh
-                .bootstrap
-                .iter()
-                .filter_map(|address| Some(address.split('/').nth(2)?.to_owned()))
-                .collect(),
+            contacts: settings.mesh.bootstrap.iter().filter_map(|address| contact_of(address)).collect(),
             gateway: gateway.clone(),
             dialer: Dialer::new(identity.clone(), component_config::link(settings)),
             store: Arc::new(self.store),
@@ -67,6 +61,14 @@ impl AccessSetup {
         status.export(readings);
         health.probe("access", Scope::Ready, move || status.problem().map_or(Ok(()), Err));
         service
+    }
+}
+
+/// Where a bootstrap node takes clients: at the same URL, or else at the default port of its host.
+fn contact_of(bootstrap: &str) -> Option<String> {
+    match sinew_overlay::websocket_url(bootstrap) {
+        Some(url) => Some(url.to_string()),
+        None => bootstrap.split('/').nth(2).map(str::to_owned),
     }
 }
 

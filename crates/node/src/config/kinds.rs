@@ -160,7 +160,7 @@ pub(super) const NETWORK_ADDRESSES: Kind<Vec<Address>> = Kind {
         Some(local) => Err(format!("{local} can't be reached from another host")),
         None => check_length(list),
     },
-    ..kind("list of `quic://` and `tls://` URLs", List(parse_addresses), |list| urls(list.iter()))
+    ..kind("list of URLs", List(parse_addresses), |list| urls(list.iter()))
 };
 
 pub(super) const MULTIADDRESSES: Kind<Vec<String>> = Kind {
@@ -248,6 +248,10 @@ fn check_length<T>(list: &[T]) -> Result<(), String> {
 }
 
 fn check_multiaddress(address: &str) -> Result<(), String> {
+    if address.starts_with("wss://") {
+        return parse_addresses(&[address.to_owned()]).map(drop);
+    }
+
     let valid = address.starts_with('/') && address.len() <= MAX_ADDRESS;
     ensure(valid, format!("{} is not a multiaddress such as /ip4/127.0.0.1/udp/4500/quic-v1", quoted(address)))
 }

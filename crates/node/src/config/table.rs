@@ -133,7 +133,7 @@ declare! {
         /// Identity file with which this realm logs in at its hub, as a leaf. Give the same one to each node that may
         /// dial.
         uplink_identity as "uplink.identity": Option<PathBuf> = None, PATH, alias "uplink";
-        /// The hub's nodes. If empty, those that the identity file names.
+        /// The hub's nodes, with `quic`, `tls` or `wss`. If empty, those that the identity file names.
         uplink_hub as "uplink.hub": Vec<Address> = Vec::new(), NETWORK_ADDRESSES;
         /// The hub's realm, if the identity file does not name it.
         uplink_realm as "uplink.realm": String = "default".to_owned(), REALM;
@@ -188,6 +188,7 @@ declare! {
         listen: Option<Vec<String>> = None, MESH_LISTENERS, alias "mesh",
             effective |c: &Settings| Some(c.with_joined_defaults().mesh.listeners());
         /// Nodes to contact first, retried indefinitely. A `/dns4/NAME/...` is resolved at each attempt.
+        /// `wss://HOST/PATH` leads to the HTTP listener of a node.
         bootstrap: Vec<String> = Vec::new(), MULTIADDRESSES, alias "bootstrap";
         /// Find nodes on the local network by multicast DNS. No effect if all mesh listeners are on loopback.
         mdns: bool = true, SWITCH;
@@ -197,7 +198,8 @@ declare! {
         /// When this node reserves an address on a relay. With `never` it also takes no detours through other members,
         /// and carries none.
         use_relays: UseRelays = UseRelays::WhenPrivate, USE_RELAYS;
-        /// Additional mesh addresses at which this node is reachable, such as a forwarded port or a public name.
+        /// Additional mesh addresses at which this node is reachable: a forwarded port, a public name, or
+        /// `wss://HOST/PATH` for its HTTP listener.
         external: Vec<String> = Vec::new(), MULTIADDRESSES;
         /// Where other nodes send messages for this one. If empty, the client listeners, with `0.0.0.0` replaced by the
         /// interface addresses.

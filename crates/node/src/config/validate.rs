@@ -58,7 +58,13 @@ impl Settings {
                 })?;
             }
         }
+        for address in &self.mesh.advertise {
+            ensure(address.web().is_none(), "mesh.advertise", || format!("{address} belongs in mesh.external"))?;
+        }
         for address in &self.mesh.listeners() {
+            ensure(sinew_overlay::websocket_url(address).is_none(), "mesh.listen", || {
+                format!("{address} is served by an HTTP listener: use --listen with http:// or https://")
+            })?;
             ensure(self.may_be_public() || Mesh::is_loopback(address), "mesh.listen", || {
                 beyond_loopback(address, &self.realm)
             })?;

@@ -98,6 +98,11 @@ pub(crate) struct HubDialer {
     process: u64,
 }
 
+/// QUIC is first, because it survives a change of address and costs an idle leaf fewer bytes. A WebSocket is last.
+fn rank(server: &Address) -> (bool, bool) {
+    (!matches!(server, Address::Quic { .. }), server.web().is_some())
+}
+
 impl HubDialer {
     pub(crate) fn new(
         UplinkConfig { identity, mut servers, mut realm, send, receive, link }: UplinkConfig,
@@ -112,8 +117,7 @@ impl HubDialer {
                 servers.clone_from(&profile.servers);
             }
         }
-        // QUIC survives a change of address, and costs an idle leaf fewer bytes.
-        servers.sort_by_key(|server| !matches!(server, Address::Quic { .. }));
+        servers.sort_by_key(rank);
         if servers.is_empty() {
             return Err("it names no node of the hub: add --hub URL".to_owned());
         }
@@ -134,8 +138,8 @@ impl HubDialer {
 
     /// A random one of the preferred servers, so that leaves spread over the hub's nodes.
     pub(crate) fn any_server(&self) -> usize {
-        let quic = self.servers.iter().filter(|server| matches!(server, Address::Quic { .. })).count();
-        rand::random_range(0..if quic > 0 { quic } else { self.servers.len() })
+        let preferred = self.servers.partition_point(|server| rank(server) == rank(&self.servers[0]));
+        rand::random_range(0..preferred)
     }
 
     /// Opens a link to any node of the hub. It prefers the one at `first`, which may have the leaf's session.
@@ -154,7 +158,7 @@ impl HubDialer {
         };
         let count = self.servers.len();
         let mut order: Vec<_> = (0..count).map(|turn| (first + turn) % count).collect();
-        order[1..].sort_by_key(|server| !matches!(self.servers[*server], Address::Quic { .. }));
+        order[1..].sort_by_key(|server| rank(&self.servers[*server]));
         let mut attempts: FuturesUnordered<_> =
             order.into_iter().enumerate().map(|(turn, server)| attempt(server, turn.min(4))).collect();
         let mut errors = Vec::new();

@@ -45,6 +45,13 @@ impl Admin {
         let connection = connection.context("the connection is lost")?;
         let none = || failure(Code::CannotConnect, format!("{}: the node has no admin server", connection.server));
         let admin = connection.admin.ok_or_else(none)?;
+        // The host of a WebSocket may be a proxy, with another node on it.
+        let is_web = connection.server.web().is_some();
+        if is_web && admin.ip().is_unspecified() {
+            let text =
+                format!("{} does not lead to the admin server: name it with --admin HOST:PORT", connection.server);
+            return Err(failure(Code::CannotConnect, text));
+        }
         // Another host's loopback address would lead to a node on this host, and `drain` would stop that one.
         if admin.ip().is_loopback() && !connection.server.is_loopback() {
             let local = view(&Self { address: admin.to_string(), token: None }, "/api/v1/node", common.timeout()).await;

@@ -29,6 +29,12 @@ const FROM: [u8; 8] = *b"whoisup?";
 pub(super) async fn probe(address: &Address, limit: Duration) -> anyhow::Result<Duration> {
     let begun = Instant::now();
     let answer = async {
+        if let Some(target) = address.web() {
+            return sinew_link::open_websocket(target, sinew_link::Plane::Link)
+                .await
+                .map(drop)
+                .map_err(anyhow::Error::from);
+        }
         match address {
             Address::Unix(path) => UnixStream::connect(path).await.map(drop).map_err(anyhow::Error::from),
             Address::Tls { host, port } => {

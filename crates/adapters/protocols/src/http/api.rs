@@ -79,7 +79,7 @@ impl Api {
         mut login: Box<Login>,
         asked: Asked,
     ) -> Result<Response, HttpError> {
-        let (Console { survey, viewers, history }, context, remote) =
+        let (Console { survey, viewers, history, .. }, context, remote) =
             (&*client.console, &client.context, client.remote);
         let (permit, session) = (&login.session.permit().clone(), &mut login.session);
         let is_admin = matches!(

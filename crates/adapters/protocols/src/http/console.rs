@@ -1,10 +1,11 @@
-//! The parts of a node that only the HTTP API reads.
+//! The parts of a node that only the HTTP listeners use.
 
 use sinew_observe::{View, Viewers};
+use sinew_peers::WebEntrance;
 
 use crate::survey::Survey;
 
-/// What the HTTP API shows of the whole realm.
+/// What the HTTP API shows of the whole realm, and the way into it.
 pub struct Console {
     /// Topics, clients, denials and providers.
     pub survey: Survey,
@@ -12,6 +13,8 @@ pub struct Console {
     pub viewers: Viewers,
     /// The traffic of the last 15 minutes.
     pub history: View,
+    /// Takes the WebSockets of SDK clients, leaves and nodes.
+    pub entrance: WebEntrance,
 }
 
 impl std::fmt::Debug for Console {

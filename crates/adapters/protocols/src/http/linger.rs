@@ -10,11 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use sinew_link::ByteStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-
-use crate::connection::ByteStream;
 
 /// How long input is discarded at most, and how long a pause in it may be.
 const LINGER: Duration = Duration::from_secs(30);

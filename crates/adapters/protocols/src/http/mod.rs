@@ -21,6 +21,7 @@ pub(crate) mod store;
 mod subscribe;
 mod tickets;
 mod topics;
+mod upgrade;
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -31,8 +32,8 @@ use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -40,7 +41,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use sinew_observe::{Readings, console_file};
 use socket2::{SockRef, TcpKeepalive};
 use tracing::{debug, info};
-use tungstenite::handshake::derive_accept_key;
 
 use self::api::Api;
 use self::client::HttpClient;
@@ -48,11 +48,11 @@ pub use self::console::Console;
 use self::error::{HttpError, ok};
 use self::linger::{Lent, lend};
 use self::origin::{Origins, cors_headers};
+use self::upgrade::is_upgrade;
 use crate::address::Protocol;
 use crate::connection::{Connection, Remote};
 use crate::context::Context;
 use crate::listener::Accepted;
-use crate::websocket::WebSocketStream;
 
 /// The most bytes of a request's line and headers, and of a response that waits to be written.
 const MAX_BUFFER: usize = 64 << 10;
@@ -129,16 +129,9 @@ impl HttpServer {
     }
 
     async fn respond(self: Arc<Self>, client: &HttpClient, request: Request) -> Response {
-        let file = file(&request);
-        let mut response = match (self.origins.check(request.headers(), file.is_some()), file) {
-            (Ok(()), Some(file)) => (cors_headers(request.headers()), file).into_response(),
-            (Ok(()), None) => (cors_headers(request.headers()), self.route(client, request).await).into_response(),
-            (Err(reason), _) => {
-                // A browser hides this response from the page, so the log is where a developer finds the cause.
-                info!(protocol = "http", remote = %client.remote.address, reason, "request refused");
-                self.context.metrics.handshakes_failed.inc();
-                HttpError(StatusCode::FORBIDDEN, reason).into_response()
-            }
+        let mut response = match upgrade::plane(request.headers()) {
+            Some(plane) => upgrade::to_sinew(client, request, plane),
+            None => self.respond_to_web(client, request).await,
         };
         let must_close = !client.may_stay() && response.status() != StatusCode::SWITCHING_PROTOCOLS;
         let mut set =
@@ -154,6 +147,21 @@ impl HttpServer {
         response
     }
 
+    /// Answers a request that may come from a browser.
+    async fn respond_to_web(self: Arc<Self>, client: &HttpClient, request: Request) -> Response {
+        let file = file(&request);
+        match (self.origins.check(request.headers(), file.is_some()), file) {
+            (Ok(()), Some(file)) => (cors_headers(request.headers()), file).into_response(),
+            (Ok(()), None) => (cors_headers(request.headers()), self.route(client, request).await).into_response(),
+            (Err(reason), _) => {
+                // A browser hides this response from the page, so the log is where a developer finds the cause.
+                info!(protocol = "http", remote = %client.remote.address, reason, "request refused");
+                self.context.metrics.handshakes_failed.inc();
+                HttpError(StatusCode::FORBIDDEN, reason).into_response()
+            }
+        }
+    }
+
     async fn route(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
         if is_upgrade(&request) {
             return self.upgrade(client, request);
@@ -164,36 +172,18 @@ impl HttpServer {
         self.api.respond(client, request).await
     }
 
-    /// MQTT clients name their subprotocol, and NATS clients name none. The path does not matter.
-    fn upgrade(self: Arc<Self>, client: &HttpClient, mut request: Request) -> Result<Response, HttpError> {
-        let headers = request.headers();
-        let is_valid = request.method() == Method::GET
-            && headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
-        let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_valid);
-        let key = key.ok_or_else(|| HttpError::bad_request("a WebSocket needs GET, version 13 and a key"))?;
-        let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|list| list.to_str().ok());
-        let offered: Vec<_> = offered.flat_map(|list| list.split(',')).map(str::trim).collect();
-        let mqtt = ["mqtt", "mqttv3.1"].into_iter().find(|name| offered.contains(name));
-        let response = (
-            StatusCode::SWITCHING_PROTOCOLS,
-            [(header::CONNECTION, "upgrade"), (header::UPGRADE, "websocket")],
-            [(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes()))],
-            mqtt.map(|name| [(header::SEC_WEBSOCKET_PROTOCOL, name)]),
-            (),
-        );
+    /// MQTT clients name their subprotocol, and NATS clients name none.
+    fn upgrade(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
+        let mqtt = ["mqtt", "mqttv3.1"].into_iter().find(|name| upgrade::offers(request.headers(), name));
         let protocol = if mqtt.is_some() { Protocol::Mqtt } else { Protocol::Nats };
-        let (remote, pending) = (Remote { websocket: true, ..client.remote }, client.pending.lock().take());
-        let upgrade = hyper::upgrade::on(&mut request);
-        tokio::spawn(upgrade.map_ok(move |socket| {
-            let stream = Box::new(WebSocketStream::new(TokioIo::new(socket), protocol == Protocol::Nats));
-            (self.upgraded)(protocol, Connection::new(stream, remote, pending, self.context.metrics.clone()));
-        }));
-        Ok(response.into_response())
-    }
-}
+        let remote = Remote { websocket: true, ..client.remote };
+        let pending = client.pending.lock().take();
 
-fn is_upgrade(request: &Request) -> bool {
-    request.headers().get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"))
+        let serve = move |stream| {
+            (self.upgraded)(protocol, Connection::new(stream, remote, pending, self.context.metrics.clone()));
+        };
+        upgrade::accept(request, mqtt, Box::new(serve))
+    }
 }
 
 /// What is the same on every node, and needs no login.

@@ -244,7 +244,10 @@ async fn a_listener_needs_the_key_of_its_certificate() {
         let server = async { acceptor.accept(listener.accept().await.unwrap().0).await };
         let (dialled, accepted) = tokio::join!(dialer.dial(&address), server);
         assert_eq!(dialled.ok().map(|link| link.peer()), expected);
-        assert!(accepted.iter().all(|stream| stream.get_ref().1.server_name().is_none()), "no SNI is sent");
+        assert!(
+            accepted.iter().all(|stream| stream.get_ref().1.server_name().is_none()),
+            "an IP address is not sent as a name"
+        );
     }
 }
 

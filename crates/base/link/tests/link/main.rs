@@ -11,3 +11,4 @@ mod links;
 mod memory;
 mod signs;
 mod unix;
+mod web;

@@ -53,6 +53,7 @@ use crate::detour::DetourTransport;
 use crate::event::Reply;
 use crate::reach::Reachability;
 use crate::shared::{Command, Shared};
+use crate::web::WebTransport;
 use crate::{Ask, Event, Nat, OverlayConfig, OverlayError, Purpose, RequestError, address, swarm};
 
 /// Maximum incoming requests that await their reply.
@@ -180,7 +181,9 @@ impl Task {
             book.lock().set(*peer, addresses);
         }
         let (detours, entrance) = DetourTransport::new();
-        let swarm = swarm::build(identity.keypair(), &names, &config, book, &shared.counters, detours)?;
+        let (web, arrivals) = WebTransport::new();
+        shared.websockets.get_or_init(|| arrivals);
+        let swarm = swarm::build(identity.keypair(), &names, &config, book, &shared.counters, detours, web)?;
         let (libp2p_id, own, now) = (*swarm.local_peer_id(), shared.peer, Instant::now());
         let mut bootstrap = Bootstrap::new(libp2p_id);
         for text in &config.bootstrap {

@@ -160,6 +160,10 @@ impl Connection {
         !self.closing && !self.stalled && self.rival.is_none()
     }
 
+    pub(super) fn is_web(&self) -> bool {
+        !self.relayed && address::is_web(&self.remote)
+    }
+
     pub(super) fn is_detour(&self) -> bool {
         detour::is_detour(&self.remote)
     }
@@ -281,7 +285,7 @@ impl Peer {
     ///
     /// 1. One to the latest incarnation. An unidentified connection may lead to a dead process.
     /// 2. One that is not stalled, and then a direct one.
-    /// 3. QUIC. Under packet loss, TCP can stall until a live peer is considered dead.
+    /// 3. QUIC, then TCP, then WebSocket. Under packet loss, TCP can stall until a live peer is considered dead.
     /// 4. For a suspected peer, the one that answered last. The others may use an outdated address.
     /// 5. One dialled by the peer with the smaller id, and then the oldest.
     pub(super) fn best(&self, own: PeerId) -> Option<&Connection> {
@@ -298,6 +302,7 @@ impl Peer {
                     one.stalled,
                     one.relayed,
                     !one.quic,
+                    one.is_web(),
                     self.suspected.map(|_| Reverse(one.heard)),
                     one.dialled != smaller_dials,
                     one.opened,

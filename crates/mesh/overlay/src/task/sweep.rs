@@ -129,6 +129,8 @@ impl Task {
             && peer.links() == 0
             && peer.has_nothing_queued()
             && !self.bootstrap.wants(peer.id)
+            // It may be the only way to reach the side that has dialled.
+            && !peer.connections.iter().any(Connection::is_web)
             && !self.is_relay_partner(peer)
     }
 
@@ -148,7 +150,7 @@ impl Task {
             let own = self.swarm.listeners().filter(|one| !address::is_relayed(one)).filter_map(address::ip).collect();
             let connections = || self.peers.values().flat_map(|peer| &peer.connections);
             let seen = connections().filter_map(|connection| connection.seen_at).collect();
-            let dialled = connections().any(|connection| !connection.dialled && !connection.relayed);
+            let dialled = connections().any(|one| !one.dialled && !one.relayed && !one.is_web());
             self.reach.verdict(&own, &seen, dialled)
         };
     }

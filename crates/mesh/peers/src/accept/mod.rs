@@ -79,7 +79,7 @@ fn refuse_overloaded(incoming: Incoming, context: &Context) {
     incoming.refuse();
 }
 
-async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>, on_leaf: OnLeaf) {
+pub(crate) async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<Context>, on_leaf: OnLeaf) {
     // Boxed, so that an idle session does not keep the memory of its handshake.
     let greeted = tokio::select! {
         () = context.draining.cancelled() => return,

@@ -165,7 +165,9 @@ async fn due(state: &State, targets: &mut Targets) -> Vec<Target> {
 /// One target per IP address, because the name of a headless service stands for several nodes.
 async fn resolve(text: &str) -> Vec<Vec<Address>> {
     let addresses = invite_addresses(text).unwrap_or_default();
-    let Some(Address::Quic { host, port } | Address::Tls { host, port }) = addresses.first() else {
+    let Some(Address::Quic { host, port } | Address::Tls { host, port }) =
+        addresses.first().filter(|first| first.web().is_none())
+    else {
         return vec![addresses];
     };
     let Ok(Ok(resolved)) = timeout(DIAL_TIMEOUT, tokio::net::lookup_host((host.clone(), *port))).await else {

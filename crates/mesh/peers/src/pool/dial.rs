@@ -78,6 +78,7 @@ pub(crate) async fn connect(context: &Context, member: &Member, goal: Goal) -> R
     let may_overlay = match goal {
         Goal::Any => true,
         Goal::BetterThan(Path::Relayed) => context.is_direct(&member.peer),
+        Goal::BetterThan(Path::Wss) => context.overlay_path(&member.peer) == Some(Path::Overlay),
         Goal::BetterThan(_) => false,
     };
     let wait = if addresses.is_empty() { std::time::Duration::ZERO } else { config.direct_first };

@@ -95,7 +95,7 @@ impl Slot {
         let may_be = match up.info.path {
             Path::Quic => false,
             Path::Tls => dial::has_quic(&self.member) && !self.member.has_calls(),
-            Path::Overlay | Path::Relayed => true,
+            Path::Overlay | Path::Wss | Path::Relayed => true,
         };
         let due = self.dial.is_none()
             && self.upgrade <= now

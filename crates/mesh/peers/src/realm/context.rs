@@ -132,8 +132,15 @@ impl Context {
         self.overlay.peers().iter().any(|known| known.peer == *peer && known.direct)
     }
 
+    /// The path that a new link over the overlay would take, if the node is connected.
+    pub(crate) fn overlay_path(&self, peer: &PeerId) -> Option<Path> {
+        let peers = self.overlay.peers();
+        let best = peers.iter().find(|known| known.peer == *peer)?.addresses.first()?;
+        Some(Path::new(sinew_link::Transport::Overlay, best))
+    }
+
     pub(crate) fn link_info(&self, greeting: &Greeting, dialled: bool) -> LinkInfo {
-        let path = Path::new(greeting.transport, greeting.remote.contains("/p2p-circuit"));
+        let path = Path::new(greeting.transport, &greeting.remote);
         LinkInfo { path, remote: greeting.remote.clone(), dialled, since: Instant::now() }
     }
 }

@@ -14,17 +14,21 @@ pub enum Path {
     Tls,
     /// A stream of the overlay, straight to the node.
     Overlay,
+    /// A stream of the overlay, in a WebSocket to the HTTP listener of one of the two.
+    Wss,
     /// A stream of the overlay, through a relay.
     Relayed,
 }
 
 impl Path {
-    pub(crate) const fn new(transport: Transport, relayed: bool) -> Self {
+    pub(crate) fn new(transport: Transport, remote: &str) -> Self {
         match transport {
             Transport::Quic => Self::Quic,
             Transport::Tls | Transport::Unix | Transport::Memory => Self::Tls,
-            Transport::Overlay if relayed => Self::Relayed,
+            Transport::Overlay if remote.contains("/p2p-circuit") => Self::Relayed,
+            Transport::Overlay if sinew_overlay::is_websocket(remote) => Self::Wss,
             Transport::Overlay => Self::Overlay,
+            Transport::Wss => Self::Wss,
         }
     }
 
@@ -39,6 +43,7 @@ impl Path {
             Self::Quic => "quic",
             Self::Tls => "tls",
             Self::Overlay => "overlay",
+            Self::Wss => "wss",
             Self::Relayed => "relayed",
         }
     }

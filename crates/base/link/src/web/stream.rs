@@ -1,4 +1,4 @@
-//! A WebSocket as a byte stream. Frame boundaries mean nothing to NATS and MQTT.
+//! A WebSocket as a byte stream. Frame boundaries mean nothing to NATS, MQTT and Sinew.
 //!
 //! The library's socket collects each frame in memory, and nats.go sends up to 8 MiB in one. So only the frame headers
 //! come from the library, and payloads are passed on as they arrive.
@@ -14,6 +14,8 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
+use crate::carrier::ByteStream;
+
 /// Proxies close connections that are silent for a minute.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -26,9 +28,14 @@ const MAX_CONTROL: u64 = 125;
 /// Bytes per read between two frames, and the largest output buffer that an idle connection keeps.
 const BUFFER: usize = 4 << 10;
 
+/// The payload of an open WebSocket. Writes need a flush.
 #[derive(Debug)]
-pub(crate) struct WebSocketStream<S> {
-    stream: S,
+pub struct WebSocketStream {
+    stream: Box<dyn ByteStream>,
+    /// A client masks its frames, and leaves the pings to the server.
+    is_client: bool,
+    /// A write or a flush waits for the stream.
+    is_writer_waiting: bool,
     /// Read, and not yet handled.
     input: BytesMut,
     /// Frames that the stream has not taken yet.
@@ -36,36 +43,68 @@ pub(crate) struct WebSocketStream<S> {
     /// The unread bytes of the current data frame, and the mask of the next four.
     unread: u64,
     mask: [u8; 4],
-    /// MQTT forbids text frames.
+    /// Only NATS has text frames.
     allows_text: bool,
     pings: Interval,
     has_sent_close: bool,
     has_read_close: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketStream<S> {
-    pub(crate) fn new(stream: S, allows_text: bool) -> Self {
+impl WebSocketStream {
+    pub(super) fn client(stream: Box<dyn ByteStream>) -> Self {
+        Self { is_client: true, ..Self::server(stream, false) }
+    }
+
+    /// The end that has accepted the upgrade. Needs a tokio runtime.
+    pub fn server(stream: Box<dyn ByteStream>, allows_text: bool) -> Self {
         let mut pings = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (input, output, unread, mask, has_sent_close, has_read_close) = Default::default();
-        Self { stream, input, output, unread, mask, allows_text, pings, has_sent_close, has_read_close }
+        Self {
+            stream,
+            is_client: false,
+            is_writer_waiting: false,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            unread: 0,
+            mask: [0; 4],
+            allows_text,
+            pings,
+            has_sent_close: false,
+            has_read_close: false,
+        }
     }
 
     fn queue(&mut self, opcode: OpCode, payload: &[u8]) -> io::Result<()> {
-        let header = FrameHeader { opcode, ..FrameHeader::default() };
+        let header = FrameHeader { opcode, mask: self.is_client.then(rand::random), ..FrameHeader::default() };
         header.format(payload.len() as u64, &mut (&mut self.output).writer()).map_err(io::Error::other)?;
+
+        let start = self.output.len();
         self.output.extend_from_slice(payload);
+        if let Some(mut mask) = header.mask {
+            apply_mask(&mut self.output[start..], &mut mask);
+        }
         Ok(())
     }
 
-    /// Sends a ping or a pong, unless the client is far behind with reading.
+    /// Sends a ping or a pong, unless the peer is far behind with reading.
     fn signal(&mut self, control: Control, payload: &[u8], cx: &mut Context<'_>) -> io::Result<()> {
         if !self.has_sent_close && self.output.len() < 2 * MAX_FRAME {
             self.queue(OpCode::Control(control), payload)?;
-            // The next read reports a broken connection, and the next write sends what is left.
-            let _ = Pin::new(self).poll_flush(cx);
+            // The stream wakes only the task that has tried to write last, which must remain a waiting writer.
+            if !self.is_writer_waiting {
+                // The next read reports a broken connection, and the next write sends what is left.
+                let _ = self.poll_all_output(cx);
+            }
         }
         Ok(())
+    }
+
+    fn poll_all_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_output(cx))?;
+        if self.output.try_reclaim(BUFFER + 1) {
+            self.output = BytesMut::new();
+        }
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -83,10 +122,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketStream<S> {
         let mut cursor = Cursor::new(&self.input);
         let Some((header, len)) = FrameHeader::parse(&mut cursor).map_err(io::Error::other)? else { return Ok(false) };
         let start = cursor.position() as usize;
-        let mask = header.mask.filter(|_| !(header.rsv1 || header.rsv2 || header.rsv3));
-        self.mask = mask.ok_or_else(|| io::Error::other("a WebSocket frame has no mask, or uses an extension"))?;
+        if header.mask.is_some() == self.is_client || header.rsv1 || header.rsv2 || header.rsv3 {
+            return Err(io::Error::other("a WebSocket frame is masked wrongly, or uses an extension"));
+        }
+        self.mask = header.mask.unwrap_or_default();
+
         match header.opcode {
-            OpCode::Data(Data::Text) if !self.allows_text => return Err(io::Error::other("MQTT needs binary frames")),
+            OpCode::Data(Data::Text) if !self.allows_text => {
+                return Err(io::Error::other("this protocol needs binary frames"));
+            }
             OpCode::Data(_) => {
                 self.input.advance(start);
                 self.unread = len;
@@ -97,7 +141,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketStream<S> {
             OpCode::Control(_) if self.input.len() < start + len as usize => return Ok(false),
             OpCode::Control(control) => {
                 let mut payload = self.input.split_to(start + len as usize).split_off(start);
-                unmask(&mut payload, &mut self.mask);
+                apply_mask(&mut payload, &mut self.mask);
                 self.has_read_close = control == Control::Close;
                 if control == Control::Ping {
                     self.signal(Control::Pong, &payload, cx)?;
@@ -120,14 +164,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketStream<S> {
             self.input.advance(len);
         }
         let payload = &mut buffer.filled_mut()[start..];
-        unmask(payload, &mut self.mask);
+        apply_mask(payload, &mut self.mask);
         self.unread -= payload.len() as u64;
         Poll::Ready(Ok(()))
     }
 }
 
 /// Leaves `mask` ready for the bytes that follow.
-fn unmask(bytes: &mut [u8], mask: &mut [u8; 4]) {
+fn apply_mask(bytes: &mut [u8], mask: &mut [u8; 4]) {
     let (words, rest) = bytes.as_chunks_mut::<4>();
     for word in words {
         *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(*mask)).to_ne_bytes();
@@ -136,10 +180,10 @@ fn unmask(bytes: &mut [u8], mask: &mut [u8; 4]) {
     mask.rotate_left(rest.len());
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocketStream<S> {
+impl AsyncRead for WebSocketStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        while this.pings.poll_tick(cx).is_ready() {
+        while !this.is_client && this.pings.poll_tick(cx).is_ready() {
             this.signal(Control::Ping, &[], cx)?;
         }
         while this.unread == 0 {
@@ -157,19 +201,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocketStream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for WebSocketStream<S> {
+impl AsyncWrite for WebSocketStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        ready!(self.poll_output(cx))?;
+        let written = self.poll_output(cx);
+        self.is_writer_waiting = written.is_pending();
+        ready!(written)?;
+
         let frame = &bytes[..bytes.len().min(MAX_FRAME)];
         Poll::Ready(self.queue(OpCode::Data(Data::Binary), frame).map(|()| frame.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_output(cx))?;
-        if self.output.try_reclaim(BUFFER + 1) {
-            self.output = BytesMut::new();
-        }
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = self.poll_all_output(cx);
+        self.is_writer_waiting = flushed.is_pending();
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -196,7 +241,7 @@ mod tests {
         let (client, server) = duplex(piece);
         let ((mut answers, mut requests), mut answered) = (tokio::io::split(client), Vec::new());
         let serve = async move {
-            let (mut socket, mut read) = (WebSocketStream::new(server, false), Vec::new());
+            let (mut socket, mut read) = (WebSocketStream::server(Box::new(server), false), Vec::new());
             socket.read_to_end(&mut read).await?;
             socket.shutdown().await.map(|()| read)
         };

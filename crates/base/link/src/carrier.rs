@@ -1,0 +1,96 @@
+//! What TLS runs on. It is one type, so that a program has one copy of the code above it.
+
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// TCP, TLS or WebSocket.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+impl fmt::Debug for dyn ByteStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ByteStream")
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Carrier {
+    Tcp(TcpStream),
+    /// A stream of another protocol, and the task that has last read it.
+    Nested(Box<dyn ByteStream>, Waker),
+    Aborted,
+}
+
+impl Carrier {
+    pub(crate) fn nested(stream: impl ByteStream + 'static) -> Self {
+        Self::Nested(Box::new(stream), Waker::noop().clone())
+    }
+
+    pub(crate) const fn socket(&self) -> Option<&TcpStream> {
+        if let Self::Tcp(socket) = self { Some(socket) } else { None }
+    }
+
+    /// Closes both directions, and wakes the reader.
+    pub(crate) fn abort(&mut self) {
+        if let Some(socket) = self.socket() {
+            let _gone_already = SockRef::from(socket).shutdown(std::net::Shutdown::Both);
+        } else if let Self::Nested(_, reader) = std::mem::replace(self, Self::Aborted) {
+            reader.wake();
+        }
+    }
+
+    fn stream(&mut self) -> io::Result<Pin<&mut dyn ByteStream>> {
+        let stream: &mut dyn ByteStream = match self {
+            Self::Tcp(socket) => socket,
+            Self::Nested(stream, _) => &mut **stream,
+            Self::Aborted => return Err(io::ErrorKind::ConnectionAborted.into()),
+        };
+        Ok(Pin::new(stream))
+    }
+}
+
+impl AsyncRead for Carrier {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Self::Nested(_, reader) = &mut *self {
+            reader.clone_from(cx.waker());
+        }
+        self.get_mut().stream()?.poll_read(cx, room)
+    }
+}
+
+impl AsyncWrite for Carrier {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.get_mut().stream()?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().stream()?.poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket().is_some()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().stream()?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(socket) => Pin::new(socket).poll_shutdown(cx),
+            // TLS has marked the end already. A proxy that saw a WebSocket close would end the other direction too.
+            nested => nested.stream()?.poll_flush(cx),
+        }
+    }
+}

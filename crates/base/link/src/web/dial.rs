@@ -1,0 +1,154 @@
+//! Opens a WebSocket to a node.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, Error};
+use tokio::net::TcpStream;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::timeout;
+use tokio_rustls::{TlsConnector, TlsStream};
+use tungstenite::handshake::client::generate_key;
+use tungstenite::handshake::derive_accept_key;
+
+use super::forward_proxy::ForwardProxy;
+use super::http::{Response, exchange};
+use super::stream::WebSocketStream;
+use super::trust;
+use crate::address::{WebAddress, authority};
+use crate::carrier::{ByteStream, Carrier};
+use crate::{socket, tcp};
+
+/// The header in which a node says why it refuses a WebSocket. A proxy may compress or replace the body.
+pub const REFUSAL_HEADER: &str = "sinew-refusal";
+
+/// How long one IP address of a name may be silent before the next is tried as well.
+const STAGGER: Duration = Duration::from_millis(250);
+
+/// What a WebSocket carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Plane {
+    /// What a `tls://` listener speaks.
+    Link,
+    /// What a TCP listener of the overlay speaks.
+    Overlay,
+}
+
+impl Plane {
+    /// Its name in `Sec-WebSocket-Protocol`.
+    pub const fn subprotocol(self) -> &'static str {
+        match self {
+            Self::Link => "sinew.link.1",
+            Self::Overlay => "sinew.overlay.1",
+        }
+    }
+}
+
+/// Boxed, so that it is compiled once and does not enlarge the dials of other transports.
+type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + 'a>>;
+
+/// Opens a WebSocket, through the proxy of the environment if there is one. The node is not authenticated yet.
+///
+/// It has no timeout. Dropping the future closes the connection.
+pub fn open_websocket(target: WebAddress<'_>, plane: Plane) -> Opening<'_> {
+    Box::pin(async move {
+        let stream = match ForwardProxy::of_environment(target)? {
+            Some(proxy) => tunnel(&proxy, target).await.map_err(|error| {
+                io::Error::other(format!("the proxy {} of HTTPS_PROXY: {error}", authority(&proxy.host, proxy.port)))
+            })?,
+            None => connect(target.host, target.port).await?,
+        };
+
+        let mut stream = secure(stream, target.host).await?;
+        upgrade(&mut stream, target, plane).await?;
+        Ok(Box::new(WebSocketStream::client(Box::new(stream))) as Box<dyn ByteStream>)
+    })
+}
+
+async fn connect(host: &str, port: u16) -> io::Result<Carrier> {
+    let resolved = socket::resolve(host, port).await;
+    let mut waiting =
+        resolved.map_err(|error| io::Error::other(format!("cannot resolve {host}: {error}")))?.into_iter();
+
+    let mut attempts = JoinSet::new();
+    let socket = loop {
+        if let Some(address) = waiting.next() {
+            attempts.spawn(TcpStream::connect(address));
+        }
+        let Ok(Some(attempt)) = timeout(STAGGER, attempts.join_next()).await else { continue };
+        match attempt? {
+            Ok(socket) => break socket,
+            Err(error) if attempts.is_empty() && waiting.len() == 0 => return Err(error),
+            Err(_) => {}
+        }
+    };
+
+    tcp::set_options(&socket)?;
+    // Such probes would only show that a proxy is alive, and a leaf may pay for each byte.
+    tcp::stop_keep_alive(&socket);
+    Ok(Carrier::Tcp(socket))
+}
+
+async fn tunnel(proxy: &ForwardProxy, target: WebAddress<'_>) -> io::Result<Carrier> {
+    let mut stream = connect(&proxy.host, proxy.port).await?;
+    if proxy.tls {
+        stream = secure(stream, &proxy.host).await?;
+    }
+
+    let response = exchange(&mut stream, &proxy.request(target)).await?;
+    let remedy = match response.status {
+        200..=299 => return Ok(stream),
+        401 | 407 => "it needs a valid login, as in http://USER:PASSWORD@HOST:PORT",
+        _ => "to go around it, add the host to NO_PROXY",
+    };
+    Err(io::Error::other(format!("it answers {response}; {remedy}")))
+}
+
+async fn secure(stream: Carrier, host: &str) -> io::Result<Carrier> {
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    let config = spawn_blocking(trust::client_config).await??;
+
+    match TlsConnector::from(Arc::new(config)).connect(name, stream).await {
+        Ok(stream) => Ok(Carrier::nested(TlsStream::from(stream))),
+        Err(error) => Err(io::Error::other(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                format!("its certificate is not trusted: {}", trust::REMEDY)
+            }
+            Some(Error::InvalidCertificate(_)) => error.to_string(),
+            _ => format!("no HTTPS on that port: {error}"),
+        })),
+    }
+}
+
+async fn upgrade(stream: &mut Carrier, target: WebAddress<'_>, plane: Plane) -> io::Result<()> {
+    let key = generate_key();
+    let request = format!(
+        "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: sinew/{}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nSec-WebSocket-Protocol: {}\r\n\r\n",
+        target.path,
+        target.authority(),
+        env!("CARGO_PKG_VERSION"),
+        plane.subprotocol(),
+    );
+
+    let response = exchange(stream, &request).await?;
+    let is_accepted = response.status == 101
+        && response.header("sec-websocket-accept") == Some(derive_accept_key(key.as_bytes()).as_str())
+        && response.header("sec-websocket-protocol") == Some(plane.subprotocol());
+    if is_accepted { Ok(()) } else { Err(io::Error::other(explain(&response))) }
+}
+
+fn explain(response: &Response) -> String {
+    if let Some(refusal) = response.header(REFUSAL_HEADER) {
+        return refusal.to_owned();
+    }
+
+    match (response.status, response.header("location")) {
+        (300..=399, Some(location)) => format!("it redirects to {location}: name that host and path"),
+        (502..=504, _) => format!("it answers {response}: the node behind it may be down"),
+        _ => format!("it answers {response}, but not as a node of 0.1.3 or later: check the path"),
+    }
+}

@@ -1,0 +1,11 @@
+//! The way to a node through its HTTP listener.
+//!
+//! ```text
+//! TCP ─► CONNECT, if there is a proxy ─► TLS with the host's certificate ─► WebSocket ─► Sinew's own handshake
+//! ```
+
+pub(crate) mod dial;
+mod forward_proxy;
+mod http;
+pub(crate) mod stream;
+mod trust;
