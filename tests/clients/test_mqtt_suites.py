@@ -15,6 +15,7 @@ LEFT_OUT = {
     # aiomqtt
     "test_aenter_state_reset_connect_failure": "connects to another host",
     "test_aenter_state_reset_connack_negative": "needs a broker with logins",
+    "test_aenter_state_reset_connack_timeout": "expects a timeout of 0 to beat the CONNACK, which a local node can win",
     "test_client_reusable_message": "expects the exceptions of anyio 3",
     "test_messages_view_len": "expects a QoS 2 message to be delivered after its PUBCOMP; Sinew delivers it earlier",
 }
@@ -50,4 +51,4 @@ def test_aiomqtt(nodes, tmp_path, certificate):
     shutil.copy(certificate[0], source / "tests/mosquitto.org.crt")
     listeners = ("mqtt://127.0.0.1:1883", "mqtts://127.0.0.1:8883", "http://127.0.0.1:8080")
     nodes.node("--set", f"tls.certificate={certificate[0]}", "--set", f"tls.key={certificate[1]}", listen=listeners)
-    assert run_suite(source, tests, "-p", "no:asyncio", "-k", " and ".join(f"not {name}" for name in LEFT_OUT)) == 23
+    assert run_suite(source, tests, "-p", "no:asyncio", "-k", " and ".join(f"not {name}" for name in LEFT_OUT)) == 22
