@@ -105,16 +105,22 @@ impl<'a> DeliverHeader<'a> {
         let len = FIXED_LEN + self.topic.len() + body_entries;
         out.reserve(HEADER_LEN + FIXED_LEN + self.topic.len());
         FrameHeader { kind: FrameKind::Deliver, len }.encode(out);
-        out.put_u8(self.flags.0);
-        out.put_u8(0);
-        out.put_u16_le(self.topic.len() as u16);
-        out.put_u32_le(self.messages);
-        out.put_u64_le(self.first_seq);
-        out.put_u32_le(self.subscription);
-        out.put_u32_le(self.entries_len);
-        out.put_u64_le(self.ack);
-        out.put_u64_le(self.instance);
-        out.put_slice(self.publisher.public_key());
+
+        // Each write to `out` is a call and a copy, whereas these become single stores.
+        let mut fixed = [0; FIXED_LEN];
+        let mut rest = &mut fixed[..];
+        rest.put_u8(self.flags.0);
+        rest.put_u8(0);
+        rest.put_u16_le(self.topic.len() as u16);
+        rest.put_u32_le(self.messages);
+        rest.put_u64_le(self.first_seq);
+        rest.put_u32_le(self.subscription);
+        rest.put_u32_le(self.entries_len);
+        rest.put_u64_le(self.ack);
+        rest.put_u64_le(self.instance);
+        rest.put_slice(self.publisher.public_key());
+
+        out.put_slice(&fixed);
         out.put_slice(self.topic.as_bytes());
     }
 }

@@ -47,6 +47,12 @@ impl StoredTopics {
 
     /// Replaces the captures among a topic's subscribers with [`Matched::stored`].
     pub(crate) fn separate(&self, topic: &Topic, matched: &mut Matched) {
+        let is_captured = matched.remote.iter().any(|other| other.mark.is_some())
+            || matched.local.iter().any(|local| local.client.capture.get().is_some());
+        if !is_captured && self.patterns.is_empty() {
+            return;
+        }
+
         let marks: Vec<_> = matched.remote.extract_if(.., |other| other.mark.is_some()).collect();
         // The owner of an inbox decides who gets its messages, so there a stream stays a subscriber like any other.
         if sinew_topic::is_inbox(topic.as_str()) {
