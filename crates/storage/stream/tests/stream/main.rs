@@ -5,6 +5,7 @@ mod decoders;
 mod formats;
 mod large;
 mod model;
+mod plain;
 mod ruled;
 mod rules;
 mod support;
