@@ -173,7 +173,8 @@ def test_a_stream_can_opt_out_and_in_again(nodes, mqtt):
     assert post(edge, "meters.1") == 507
 
 
-def test_opting_out_frees_the_devices_that_wait_for_room(node):
+def test_opting_out_frees_the_devices_that_wait_for_room(nodes):
+    node = nodes.node()
     node.sinew("stream", "create", "meters", "--keep-count", 1, "--full", "refuse")
     assert post(node, "meters.1") == 200
     with socket.create_connection(("127.0.0.1", node.port("mqtt")), PATIENCE) as device:
