@@ -62,7 +62,7 @@ impl View {
             Self::Overview => vec![overview(names, frame, window)],
             Self::Nodes => vec![nodes(names, frame), usage(names, frame), links(names, frame)],
             Self::Topics => [topics(frame, window)].into_iter().chain(inventory::thinned(names, frame)).collect(),
-            Self::Procedures => vec![procedures(frame, window), providers(window)],
+            Self::Procedures => vec![procedures(frame, window), providers(names, window)],
             Self::Clients => vec![slow(names, frame), clients(names, frame), inventory::connections(names, frame)],
             Self::Queues => vec![queues(names, frame), drops(names, frame)],
             Self::Events => vec![feed(names, events)],
@@ -260,8 +260,8 @@ fn procedures(frame: &Frame, window: &Window) -> Table {
     table("Procedures and services", &PROCEDURES, rows.collect(), "no service is announced")
 }
 
-fn providers(window: &Window) -> Table {
-    let rows = window.by_provider.iter().map(|sums| called(Cell::new(short(&sums.key)), sums, sums.key.clone()));
+fn providers(names: &Names<'_>, window: &Window) -> Table {
+    let rows = window.by_provider.iter().map(|sums| called(Cell::new(names.of(&sums.key)), sums, sums.key.clone()));
     table("Providers", &PROVIDERS, rows.collect(), "no call was answered in this window")
 }
 
@@ -348,7 +348,7 @@ fn feed(names: &Names<'_>, events: &[Sample]) -> Table {
                 Cell::new(clean(&event.name)),
                 whole(event.messages.into()),
                 whole(event.nodes.into()),
-                Cell::new(event.provider.as_deref().map_or_else(|| "-".to_owned(), short)),
+                Cell::new(event.provider.as_deref().map_or_else(|| "-".to_owned(), |node| names.of(node))),
                 Cell::new(clean(&event.outcome)).tone(tone),
                 latency(event.latency_us.map(u64::from)),
             ],
