@@ -47,6 +47,21 @@ def test_a_call_to_all_reaches_more_providers_than_other_calls_choose_from(meeti
         wait_until(lambda: len(list(near.gather("echo", timeout=60))) == 70)
 
 
+def test_a_short_script_is_heard_also_after_the_first_node_has_left(meeting_point: str) -> None:
+    def publish(text: str) -> None:
+        with sinew.blocking.embedded(mesh=meeting_point) as script:
+            script.publish("news", text)
+
+    first = sinew.blocking.embedded(mesh=meeting_point)
+    with sinew.blocking.embedded(mesh=meeting_point) as listener:
+        with first:
+            messages = listener.subscribe("news")
+            publish("as a guest")
+
+        publish("with the meeting port")
+        assert [messages.next(timeout=30).text for _ in range(2)] == ["as a guest", "with the meeting port"]
+
+
 def test_bootstrap_takes_host_and_port(meeting_point):
     with sinew.blocking.embedded(mesh=meeting_point, realm="plant", node_name="first") as first:
         seed = meeting_point.replace("127.0.0.1", "localhost")

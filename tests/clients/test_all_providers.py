@@ -50,3 +50,16 @@ def test_a_silent_node_is_a_failed_answer(nodes: Nodes) -> None:
         done = mesh[0].sinew("call", "who", "--strategy=all", check=False)
         assert done.stdout, done
         assert done.returncode != 0 or counted(mesh[0]) == 2, done
+
+
+def test_a_lost_node_is_a_failed_answer_until_it_is_back(nodes: Nodes) -> None:
+    with providers(nodes, 2) as mesh:
+        mesh[1].process.send_signal(signal.SIGSTOP)
+        wait_until(lambda: counted(mesh[0]) == 1, "the node is lost")
+        assert not reaches_all(mesh[0], 2)
+
+        mesh[1].process.send_signal(signal.SIGCONT)
+        wait_until(lambda: reaches_all(mesh[0], 2), "all answer")
+
+        mesh[1].stop()
+        wait_until(lambda: reaches_all(mesh[0], 1), "a node that has drained is not missed")

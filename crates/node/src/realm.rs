@@ -75,6 +75,12 @@ impl Realm {
         };
         let members = remembered.as_ref().map(Remembered::members).unwrap_or_default();
         let expected = members.len().max((!config.mesh.bootstrap.is_empty()).into());
+        let mesh_config = MeshConfig {
+            access: access.clone(),
+            has_seeds: !config.mesh.bootstrap.is_empty(),
+            remembered: members.iter().map(|(peer, _)| *peer).collect(),
+            ..component_config::mesh(config)
+        };
         let Started { overlay, events, asks } = start_overlay(config, identity, access, members).await?;
         let (discovery, changes) =
             Discovery::start(discovery, peer, Some(overlay.clone()), Some(asks), metrics.clone());
@@ -92,7 +98,7 @@ impl Realm {
             features: Features::OURS.0,
         };
         let mesh = Mesh::start(MeshParts {
-            config: MeshConfig { access: access.clone(), ..component_config::mesh(config) },
+            config: mesh_config,
             info,
             client_addresses: Box::new(client_addresses),
             signer: Box::new(Key(identity.clone())),

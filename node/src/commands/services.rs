@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::TryFutureExt;
 use futures::future::{select_all, try_join_all};
 use serde_json::{Value, json};
-use sinew_client::{Client, LookupError, Reconnect, Service, ServiceInstance, ServiceSummaryRow};
+use sinew_client::{Client, ListError, LookupError, Reconnect, Service, ServiceInstance, ServiceSummaryRow};
 
 use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, within};
 use super::signals::Signals;
@@ -54,7 +54,24 @@ async fn get(client: &Client, name: &str, common: &Common, output: Output) -> an
     };
     let listing = Listing { head: ["PROVIDER", "NODE", "REGION", "METADATA"], nothing: "nobody provides it" };
     listing.print(output, &instances, |one| row(one), |one| cells(one))?;
+
+    let all = within(common.timeout(), "services", count(client, name)).await?;
+    if instances.len() < all {
+        let shown = instances.len();
+        output.say_always(format_args!("{shown} of {all} providers: no more fit into one answer, or a node is silent"));
+    }
     Ok(Code::Ok)
+}
+
+/// The number of a service's providers in the realm.
+async fn count(client: &Client, name: &str) -> Result<usize, ListError> {
+    let mut services = client.services();
+    while let Some(row) = services.next().await? {
+        if row.name == name {
+            return Ok(row.instances as usize);
+        }
+    }
+    Ok(0)
 }
 
 fn cells(instance: &ServiceInstance) -> [String; 4] {

@@ -3,29 +3,28 @@
 
 use std::time::Duration;
 
-use sinew_peers::Services;
+use sinew_peers::{JOIN_TIMEOUT, Services};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-
-/// After this time the node serves with the nodes that it has found.
-pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Nodes that start together then need this long to elect the leader of their log.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Returns a token that is cancelled once the node knows `expected` others, or has stopped waiting for them.
+/// Returns a token that is cancelled once the node has joined, or has stopped waiting for that. A node that
+/// `expected` others also waits for their election.
 pub(crate) fn join(Services { mesh, streams, .. }: Services, expected: usize) -> CancellationToken {
     let joined = CancellationToken::new();
     let done = joined.clone().drop_guard();
-    let Some(mesh) = mesh.filter(|_| expected > 0) else { return joined };
+    let Some(mesh) = mesh else { return joined };
     tokio::spawn(async move {
-        let (_done, mut changes) = (done, mesh.members_changed());
+        let _done = done;
         let meet = async {
-            while mesh.peer_count() < expected && changes.changed().await.is_ok() {}
+            mesh.joined(JOIN_TIMEOUT).await;
             mesh.settle(JOIN_TIMEOUT).await;
         };
         let _alone = timeout(JOIN_TIMEOUT, meet).await;
-        if let Some(streams) = streams {
+
+        if let Some(streams) = streams.filter(|_| expected > 0) {
             streams.opened().await;
             if mesh.peer_count() == 0 {
                 return;

@@ -50,6 +50,7 @@ pub use node::channel::ChannelError;
 pub use realm::config::MeshConfig;
 pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, Path, PeerInfo, PoolInfo, Settled};
+pub use realm::join::JOIN_TIMEOUT;
 pub use realm::tags::Tagged;
 pub use sinew_membership::{NodeInfo, Signer};
 pub use web::{WebEntrance, WebPass, WebRefusal};

@@ -24,6 +24,7 @@ use crate::realm::context::Context;
 use crate::realm::counters::{counted, held};
 use crate::realm::driver::{ClientAddresses, Command, Driver};
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
+use crate::realm::join::Join;
 use crate::realm::tags::{self, Tagged};
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
@@ -74,6 +75,7 @@ impl fmt::Debug for MeshParts {
 pub struct Mesh {
     context: Arc<Context>,
     commands: mpsc::Sender<Command>,
+    join: Join,
 }
 
 impl Mesh {
@@ -87,11 +89,19 @@ impl Mesh {
         let (membership_config, seed) = (context.config.membership.clone(), context.config.seed);
         let mut membership = Membership::new(membership_config, info, signer, seed, Instant::now());
         membership.set_filter(context.config.access.nodes.clone());
+        let join = Join::start(&context, parts.discovery.clone(), commands.clone());
         let services = (parts.pubsub, parts.discovery, parts.changes);
         let driver = Driver::new(Arc::clone(&context), membership, services, parts.client_addresses);
         context.tasks.spawn(driver.run(events, receiver));
         context.tasks.spawn(crate::pool::task::run(Arc::clone(&context), requests));
-        Self { context, commands }
+        Self { context, commands, join }
+    }
+
+    /// Waits until this node has the subscriptions and services of the nodes that it expects: those of its seeds, its
+    /// invite and its last run. Returns at the latest once it has searched for `limit`, or [`crate::JOIN_TIMEOUT`].
+    /// Cancel safe.
+    pub async fn joined(&self, limit: Duration) {
+        self.join.clone().wait(limit).await;
     }
 
     /// The heartbeat of the membership task.

@@ -52,7 +52,7 @@ pub(super) async fn show(
     };
     let members = survey.members();
     let answers = survey.ask::<Calls>(members.clone(), &Question::Calls { service: name.clone() }).await;
-    let callable = context.discovery.providers(&name, Duration::ZERO).await;
+    let callable = context.discovery.all_providers(&name).await;
     let mut callable: Vec<_> = callable.iter().flat_map(|providers| &providers.instances).collect();
     let provider = |one: &ServiceInstance| {
         // Calls are counted by the node's number for a provider. An instance that is only announced has none.
@@ -79,7 +79,11 @@ pub(super) async fn show(
     };
     let about = instances.iter().map(|one| sinew_search::about(&one.metadata)).find(|about| !about.is_empty());
     let providers: Value = instances.iter().map(provider).collect();
-    Ok(ok(
-        &json!({ "name": name, "about": about.unwrap_or_default(), "providers": providers, "missing": answers.missing }),
-    ))
+    Ok(ok(&json!({
+        "name": name,
+        "about": about.unwrap_or_default(),
+        "instances": context.discovery.instances(&name),
+        "providers": providers,
+        "missing": answers.missing,
+    })))
 }

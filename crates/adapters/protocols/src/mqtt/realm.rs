@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use sinew_connection::Channel;
-use sinew_peers::Mesh;
+use sinew_peers::{JOIN_TIMEOUT, Mesh};
 use sinew_wire::PeerId;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -19,7 +19,6 @@ use super::members::Members;
 use super::receive::receive_sessions;
 use super::registry::Whereabouts;
 use super::sessions::Sessions;
-use crate::joining::JOIN_TIMEOUT;
 
 /// Channels that other nodes may have open. Further ones are closed, and their nodes try again.
 const MAX_CHANNELS: usize = 1_024;

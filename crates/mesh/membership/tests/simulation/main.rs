@@ -8,6 +8,7 @@ mod apart;
 mod back;
 mod far;
 mod invariants;
+mod providers;
 mod scenario;
 mod world;
 

@@ -21,6 +21,7 @@ use crate::client::context::Context;
 use crate::client::entry::ClientEntry;
 use crate::client::session;
 use crate::client::table::ClientSlot;
+use crate::realm::join::SDK_JOIN_TIMEOUT;
 
 /// The channel that a leaf realm opens to its hub. It logs in like a client.
 pub const UPLINK_CHANNEL: &str = "uplink";
@@ -170,6 +171,12 @@ async fn enter(
     };
     let client = context.draining.run_until_cancelled(login).await.ok_or(Refusal::Draining)??;
     drop(handshake);
+
+    // Without the handshake's permit, which the other nodes need in order to reach this one.
+    if let Some(mesh) = &context.mesh {
+        context.draining.run_until_cancelled(mesh.joined(SDK_JOIN_TIMEOUT)).await.ok_or(Refusal::Draining)?;
+    }
+
     context
         .slot(client)
         .await

@@ -1,13 +1,16 @@
 use std::time::Duration;
 
 use sinew_membership::MembershipConfig;
-use sinew_wire::Features;
+use sinew_wire::{Features, PeerId};
 
 use crate::access::control::AccessControl;
 use crate::pool::PoolConfig;
 
 /// How long a leaving node waits for the overlay to send its leave announcement, before it closes its links.
 pub(crate) const LEAVE_TIME: Duration = Duration::from_millis(200);
+
+/// For how long an unreachable node whose services are unknown counts as a possible provider of all.
+pub(crate) const UNKNOWN_TIME: Duration = Duration::from_secs(60);
 
 /// Limits and timeouts of the mesh. The defaults suit up to several hundred nodes.
 ///
@@ -20,6 +23,10 @@ pub struct MeshConfig {
     pub name: String,
     /// Admits the other nodes.
     pub access: AccessControl,
+    /// Whether the overlay has bootstrap addresses.
+    pub has_seeds: bool,
+    /// The members that this node knew in its last run.
+    pub remembered: Vec<PeerId>,
     /// Limits and times of the membership.
     pub membership: MembershipConfig,
     /// How many links there may be, and how long an idle one stays.
@@ -69,6 +76,8 @@ impl MeshConfig {
             realm,
             access: AccessControl::unrestricted(),
             name: String::new(),
+            has_seeds: false,
+            remembered: Vec::new(),
             pool: PoolConfig::default(),
             features: Features::OURS,
             handshake_timeout: Duration::from_secs(3),

@@ -13,7 +13,7 @@ use sinew_membership::{
 };
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
-use sinew_services::find::{Discovery, LocalChanges};
+use sinew_services::find::{Discovery, LocalChanges, Unseen};
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
@@ -22,6 +22,7 @@ use tracing::{debug, info, warn};
 
 use crate::access::message::OVERLAY_PREFIX;
 use crate::node::accept;
+use crate::realm::config::UNKNOWN_TIME;
 use crate::realm::context::Context;
 use crate::realm::freshness::Freshness;
 use crate::realm::info::Settled;
@@ -300,7 +301,11 @@ impl Driver {
         }
 
         std::mem::take(&mut self.overlooked).report(&self.pubsub);
-        self.freshness.applied(|peer| self.membership.member(peer).map_or(0, sinew_membership::Member::version));
+
+        let held = |peer: &PeerId| self.membership.member(peer).map_or(0, sinew_membership::Member::version);
+        for peer in self.freshness.applied(held) {
+            self.discovery.set_unseen(peer, None);
+        }
     }
 
     fn apply(&mut self, event: Event) {
@@ -330,6 +335,7 @@ impl Driver {
 
     fn insert(&mut self, member: Arc<Member>) {
         self.freshness.met(member.peer, member.record.load().version);
+        self.discovery.set_unseen(member.peer, Some(Unseen::Arriving));
         self.context.members.insert(member);
         self.context.metrics.peers.set(self.context.members.len() as i64);
     }
@@ -343,12 +349,18 @@ impl Driver {
         self.pubsub.remote_back(&before.remote);
         self.insert(before.back(record));
         // Discovery dropped its services when it failed. Pub/sub has kept its subscriptions.
-        let published = self.membership.member(&peer).into_iter().flat_map(sinew_membership::Member::published);
-        for (key, value) in published {
-            if let (Key::Service(name), Value::Service(ServiceSummary { instances })) = (key, value) {
-                self.discovery.remote_changed(peer, name, Some(*instances));
-            }
+        for (name, instances) in self.services_of(&peer) {
+            self.discovery.remote_changed(peer, name, Some(instances));
         }
+    }
+
+    /// The services that a member has published, with their numbers of instances.
+    fn services_of(&self, peer: &PeerId) -> impl Iterator<Item = (&str, u32)> {
+        let published = self.membership.member(peer).into_iter().flat_map(sinew_membership::Member::published);
+        published.filter_map(|entry| match entry {
+            (Key::Service(name), Value::Service(ServiceSummary { instances })) => Some((name.as_str(), *instances)),
+            _ => None,
+        })
     }
 
     /// Gives up on a failed member.
@@ -360,6 +372,7 @@ impl Driver {
 
     /// Ends an incarnation. Messages that are queued for it are dropped and counted.
     fn end(&self, member: Arc<Member>) {
+        self.discovery.set_unseen(member.peer, None);
         self.pubsub.remove_remote(&member.remote);
         self.context.tasks.spawn(async move { member.retire().await });
     }
@@ -392,7 +405,12 @@ impl Driver {
         }
         self.context.members.remove(&peer);
         member.gone.cancel();
-        self.freshness.gone(&peer);
+        let is_known = self.freshness.gone(&peer);
+        if reason == Some(DownReason::Failed) {
+            let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
+            let unknown_until = (!is_known).then(|| Instant::now() + UNKNOWN_TIME);
+            self.discovery.set_unseen(peer, Some(Unseen::Away { services, unknown_until }));
+        }
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
         if reason == Some(DownReason::Failed) {

@@ -29,14 +29,15 @@ impl Freshness {
         self.doubted.insert(peer, now);
     }
 
-    pub(crate) fn gone(&mut self, peer: &PeerId) {
-        self.arriving.remove(peer);
+    /// Returns whether its state had arrived.
+    pub(crate) fn gone(&mut self, peer: &PeerId) -> bool {
         self.doubted.remove(peer);
+        self.arriving.remove(peer).is_none()
     }
 
-    /// `held` gives the version of a member's state that has been applied.
-    pub(crate) fn applied(&mut self, held: impl Fn(&PeerId) -> u64) {
-        self.arriving.retain(|peer, version| held(peer) < *version);
+    /// `held` gives the version of a member's state that has been applied. Returns those whose state has arrived now.
+    pub(crate) fn applied(&mut self, held: impl Fn(&PeerId) -> u64) -> Vec<PeerId> {
+        self.arriving.extract_if(|peer, version| held(peer) >= *version).map(|(peer, _)| peer).collect()
     }
 
     /// The age from which a subscription that arrives now was overlooked. `None` for a member in steady contact.

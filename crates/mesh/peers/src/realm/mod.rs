@@ -7,6 +7,7 @@ pub(crate) mod driver;
 mod freshness;
 pub(crate) mod inbound;
 pub(crate) mod info;
+pub(crate) mod join;
 pub(crate) mod member;
 pub(crate) mod members;
 pub(crate) mod tags;

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_access::Permit;
-use sinew_wire::{ProviderHealth, Refusal};
+use sinew_wire::{PeerId, ProviderHealth, Refusal};
 
 use crate::find::{AnnounceSpec, Discovery, Grant, Owner, Providers, ProvidersError};
 
@@ -28,6 +28,8 @@ pub trait Directory: Send + Sync + 'static {
     fn all_providers<'a>(&'a self, name: &'a str) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>>;
     /// See [`Discovery::providers_now`].
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>>;
+    /// See [`Discovery::unseen`].
+    fn unseen(&self, name: &str) -> Vec<PeerId>;
     /// See [`Discovery::revision`].
     fn revision(&self) -> u64;
     /// See [`Discovery::forget`].
@@ -65,6 +67,10 @@ impl Directory for Discovery {
 
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>> {
         Self::providers_now(self, name)
+    }
+
+    fn unseen(&self, name: &str) -> Vec<PeerId> {
+        Self::unseen(self, name)
     }
 
     fn revision(&self) -> u64 {

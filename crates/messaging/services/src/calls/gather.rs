@@ -70,9 +70,15 @@ impl Router {
             return self.end_call(attempt, &overloaded(BUSY_MS, OUT_OF_MEMORY), now);
         };
 
-        let not_sent = Reply::failure(0, Status::NotSent, "the provider or its node has not answered recently");
-        for index in picks.len()..picks.len() + missed.len() {
-            self.gathered(attempt.call, index, &not_sent, now);
+        for (index, (node, provider)) in missed.iter().enumerate() {
+            let why = if *provider == self.node {
+                "this node has not joined its realm yet, which may have more providers"
+            } else if provider == node {
+                "a node that may have providers has not answered"
+            } else {
+                "the provider or its node has not answered recently"
+            };
+            self.gathered(attempt.call, picks.len() + index, &Reply::failure(0, Status::NotSent, why), now);
         }
 
         for (index, (pick, _)) in picks.into_iter().enumerate() {

@@ -168,6 +168,11 @@ impl Procedure {
         all: Option<&Arc<Providers>>,
         now: Instant,
     ) -> Option<Everyone> {
+        let mut unseen = directory.unseen(&self.name);
+        if all.is_none() && !unseen.is_empty() {
+            return None;
+        }
+
         let mut state = self.state.lock();
         if let Some(all) = all {
             state.apply(all, node, now);
@@ -176,9 +181,17 @@ impl Procedure {
         }
 
         let set = state.set.clone()?;
+
+        // Read before and after the set, because a node may pass from either to the other.
+        unseen.extend(directory.unseen(&self.name));
+        unseen.retain(|other| *other == node || set.instances.iter().all(|one| one.node != *other));
+        unseen.extend(&set.unlisted);
+        unseen.sort_unstable();
+        unseen.dedup();
+
         let available: HashMap<InstanceId, Pick> = state.balancer.choose_all(now).map(|pick| (pick.id, pick)).collect();
         let mut picks = Vec::new();
-        let mut missed: Vec<_> = set.unlisted.iter().map(|node| (*node, *node)).collect();
+        let mut missed: Vec<_> = unseen.into_iter().map(|node| (node, node)).collect();
         let mut seen = HashSet::new();
         // The pages of a listing may overlap.
         for one in set.instances.iter().filter(|one| seen.insert(id_of(one))) {

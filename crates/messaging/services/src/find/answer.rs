@@ -43,7 +43,7 @@ pub(crate) async fn answer_all(
 }
 
 impl DiscoveryState {
-    fn instances_page(&self, name: String, start: u32, max: u32, now: Instant) -> Bytes {
+    pub(crate) fn instances_page(&self, name: String, start: u32, max: u32, now: Instant) -> Bytes {
         let max = (max as usize).min(MAX_INSTANCES);
         let mut answer = (Vec::new(), false);
         if let Some(service) = self.snapshot.load().get(&name) {

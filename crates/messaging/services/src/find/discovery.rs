@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use sinew_access::{Permit, Verb};
 use sinew_observe::{Metrics, Pulse};
@@ -14,10 +15,13 @@ use crate::find::answer::answer_all;
 use crate::find::config::DiscoveryConfig;
 use crate::find::local::LocalChanges;
 use crate::find::maintenance::maintain;
+use crate::find::network::Network;
+use crate::find::protocol::Question;
 use crate::find::provider::{Providers, ProvidersError};
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
 use crate::find::stats::Stats;
+use crate::find::view::Unseen;
 use crate::find::watch::{Watch, check_prefix};
 use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, check_name};
 
@@ -74,7 +78,29 @@ impl Discovery {
         asks: Option<mpsc::Receiver<Ask>>,
         metrics: Metrics,
     ) -> (Self, LocalChanges) {
-        let shared = Arc::new(DiscoveryState::new(config, node, overlay, metrics));
+        Self::run(DiscoveryState::new(config, node, overlay, metrics), asks)
+    }
+
+    /// Like [`Discovery::start`], without a DHT and on another network, which calls [`Discovery::answer_lookup`].
+    pub fn start_on(
+        network: Arc<dyn Network>,
+        config: DiscoveryConfig,
+        node: PeerId,
+        metrics: Metrics,
+    ) -> (Self, LocalChanges) {
+        let mut state = DiscoveryState::new(config, node, None, metrics);
+        state.network = Some(network);
+        Self::run(state, None)
+    }
+
+    /// The answer to another node's lookup. `None` for any other question.
+    pub fn answer_lookup(&self, question: &[u8]) -> Option<Bytes> {
+        let Question::Instances { name, start, max } = Question::decode(question)? else { return None };
+        Some(self.shared().instances_page(name, start, max, Instant::now()))
+    }
+
+    fn run(state: DiscoveryState, asks: Option<mpsc::Receiver<Ask>>) -> (Self, LocalChanges) {
+        let shared = Arc::new(state);
         let (stop, stopped) = watch::channel(false);
         let pulse = Pulse::new();
         tokio::spawn(maintain(Arc::clone(&shared), stopped.clone(), pulse.beats()));
@@ -165,7 +191,12 @@ impl Discovery {
 
     /// Whether the directory lists an instance of this service on any node.
     pub fn is_announced(&self, name: &str) -> bool {
-        self.shared().state.lock().directory.instances(name) > 0
+        self.instances(name) > 0
+    }
+
+    /// How many instances of this service the directory lists on all nodes.
+    pub fn instances(&self, name: &str) -> u32 {
+        self.shared().state.lock().directory.instances(name)
     }
 
     /// Ends all leases of a session.
@@ -186,7 +217,7 @@ impl Discovery {
     /// | answer | means |
     /// |---|---|
     /// | [`LookupOutcome::NotFound`] | all nodes that could have it were asked, or this node is standalone |
-    /// | [`LookupOutcome::NoPeers`] | this node has no peers, but had or [expects](DiscoveryConfig::expects_peers) some |
+    /// | [`LookupOutcome::NoPeers`] | this node is joining, or has no peers but had or [expects](DiscoveryConfig::expects_peers) some |
     /// | [`LookupOutcome::TimedOut`] | the nodes or the DHT did not answer in time |
     /// | [`LookupOutcome::Refused`] | the name is invalid or denied, too many lookups are open, or no node answered |
     ///
@@ -338,6 +369,21 @@ impl Discovery {
     /// Removes all services of a node that has left the realm.
     pub fn remote_gone(&self, node: PeerId) {
         self.shared().forget_node(node);
+    }
+
+    /// Records why the directory may lack services of a node, or with `None` that it lacks none.
+    pub fn set_unseen(&self, node: PeerId, why: Option<Unseen>) {
+        self.shared().view.send_modify(|view| view.set(node, why));
+    }
+
+    /// The nodes that may have instances of this service which the directory lacks.
+    pub fn unseen(&self, name: &str) -> Vec<PeerId> {
+        self.shared().view.borrow().unseen(Some(name), Instant::now())
+    }
+
+    /// Whether the services of any node are [on their way](Unseen::Arriving).
+    pub fn is_catching_up(&self) -> bool {
+        self.shared().view.borrow().has(&Unseen::Arriving)
     }
 
     /// The current gauges and counters.

@@ -4,21 +4,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::stream::{self, StreamExt};
 use rand::RngExt;
-use sinew_overlay::{DhtError, Overlay, Purpose, RequestError};
+use sinew_overlay::{DhtError, RequestError};
 use sinew_wire::{Limit, LookupOutcome, PeerId, Refusal};
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 use tracing::debug;
 
 use crate::find::cache::{FetchOutcome, RemoteInstance, RemoteInstances};
+use crate::find::network::Network;
 use crate::find::protocol::{Answer, MAX_INSTANCES, Question, dht_key};
 use crate::find::scope::Scope;
 use crate::find::state::{DiscoveryState, RunningFetch};
+use crate::find::view::Unseen;
 
 /// Maximum pages fetched from one node per lookup.
 const MAX_PAGES: usize = 8;
+
+/// Nodes that one fetch asks at once. The overlay refuses more than 256 dials at a time.
+const ASKED_AT_ONCE: usize = 128;
 
 /// How long to wait for the remaining nodes, which may be dead, once one node has returned instances.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -31,6 +36,7 @@ impl DiscoveryState {
     /// See [`crate::find::Discovery::lookup`].
     pub(crate) async fn lookup(self: &Arc<Self>, name: &str, deadline: Duration) -> LookupOutcome {
         let now = Instant::now();
+        let was_joining = self.is_joining();
         let mut found = self.local_instances(name, now);
         let remote = match self.cached_entry(name, !found.is_empty(), Scope::Listing, now) {
             Some(entry) => {
@@ -43,6 +49,7 @@ impl DiscoveryState {
             }
         };
         match remote {
+            FetchOutcome::Known(entry) if was_joining && found.is_empty() && entry.is_empty() => LookupOutcome::NoPeers,
             FetchOutcome::Known(entry) => {
                 found.extend(entry.instances(Instant::now()));
                 LookupOutcome::found(found)
@@ -52,6 +59,11 @@ impl DiscoveryState {
             FetchOutcome::TimedOut => LookupOutcome::TimedOut,
             FetchOutcome::Refused(refusal) => LookupOutcome::Refused(refusal),
         }
+    }
+
+    /// A node that is joining cannot tell that nobody has a service.
+    pub(crate) fn is_joining(&self) -> bool {
+        self.view.borrow().has(&Unseen::Joining)
     }
 
     fn cached_entry(&self, name: &str, is_local: bool, scope: Scope, now: Instant) -> Option<Arc<RemoteInstances>> {
@@ -101,7 +113,7 @@ impl DiscoveryState {
                     self.entries.insert(name.into(), Arc::clone(&entry));
                     return (FetchOutcome::Known(entry), false);
                 }
-                let Some(overlay) = self.overlay.clone() else { return (self.without_peers(now), false) };
+                let Some(network) = self.network.clone() else { return (self.without_peers(now), false) };
                 if nodes.is_empty() && alone {
                     return (self.without_peers(now), false);
                 }
@@ -117,7 +129,7 @@ impl DiscoveryState {
                 // A separate task, so that the fetch continues for the others if this lookup is cancelled.
                 tokio::spawn(async move {
                     let outcome = match timeout(shared.config.fetch_timeout, shared.fetches.acquire()).await {
-                        Ok(Ok(_turn)) => shared.fetch(&overlay, &name, nodes, scope, reached).await,
+                        Ok(Ok(_turn)) => shared.fetch(&*network, &name, nodes, scope, reached).await,
                         _ => FetchOutcome::TimedOut,
                     };
                     shared.store(&name, &sender.subscribe(), &outcome);
@@ -156,7 +168,7 @@ impl DiscoveryState {
 
     async fn fetch(
         &self,
-        overlay: &Overlay,
+        network: &dyn Network,
         name: &Arc<str>,
         nodes: Vec<PeerId>,
         scope: Scope,
@@ -166,7 +178,7 @@ impl DiscoveryState {
         let nodes = if known {
             nodes
         } else {
-            match self.providers(overlay, name).await {
+            match self.providers(name).await {
                 Ok(nodes) => nodes,
                 Err(DhtError::NoPeers) => return self.without_peers(Instant::now()),
                 Err(DhtError::TimedOut) => return FetchOutcome::TimedOut,
@@ -174,8 +186,8 @@ impl DiscoveryState {
             }
         };
         let stragglers = self.patience(STRAGGLER_TIMEOUT, &nodes);
-        let mut asked: FuturesUnordered<_> =
-            nodes.into_iter().map(|node| self.ask(overlay, name, node, scope)).collect();
+        let questions: Vec<_> = nodes.into_iter().map(|node| self.ask(network, name, node, scope)).collect();
+        let mut asked = stream::iter(questions).buffer_unordered(ASKED_AT_ONCE);
         let (mut instances, mut answered, mut timed_out, mut failed) = (Vec::new(), false, false, false);
         let mut busy = false;
         let mut listed = Vec::new();
@@ -226,7 +238,8 @@ impl DiscoveryState {
     }
 
     /// The other nodes that the DHT lists for a service.
-    async fn providers(&self, overlay: &Overlay, name: &str) -> Result<Vec<PeerId>, DhtError> {
+    async fn providers(&self, name: &str) -> Result<Vec<PeerId>, DhtError> {
+        let overlay = self.overlay.as_ref().ok_or(DhtError::NoPeers)?;
         let begun = Instant::now();
         let limit = self.config.fetch_timeout;
         let Ok(Ok(_permit)) = timeout(limit, self.dht_queries.acquire()).await else { return Err(DhtError::TimedOut) };
@@ -242,7 +255,13 @@ impl DiscoveryState {
     }
 
     /// Fetches the instances of one node.
-    async fn ask(&self, overlay: &Overlay, name: &Arc<str>, node: PeerId, scope: Scope) -> Result<Listing, Failure> {
+    async fn ask(
+        &self,
+        network: &dyn Network,
+        name: &Arc<str>,
+        node: PeerId,
+        scope: Scope,
+    ) -> Result<Listing, Failure> {
         let begun = Instant::now();
         let mut instances: Vec<RemoteInstance> = Vec::new();
         for _ in 0..MAX_PAGES {
@@ -253,7 +272,7 @@ impl DiscoveryState {
             let start = u32::try_from(instances.len()).unwrap_or(u32::MAX);
             let question = Question::Instances { name: name.as_ref().to_owned(), start, max: max as u32 };
             let limit = self.config.fetch_timeout.saturating_sub(begun.elapsed());
-            let answer = request_with_retry(overlay, node, question.encode(), limit).await.map_err(Failure::of)?;
+            let answer = request_with_retry(network, node, question.encode(), limit).await.map_err(Failure::of)?;
             let page = Answer::decode(&answer, node, name, max).map_err(|bad| {
                 self.counts.answers_refused.inc();
                 debug!(%node, ?bad, "a node sent an invalid answer to a lookup");
@@ -272,7 +291,7 @@ impl DiscoveryState {
 /// Sends a question and retries with backoff until `limit`. Retries if the node's rate limit refuses it, or if the
 /// connection closes, as happens to one of two duplicate connections.
 pub(crate) async fn request_with_retry(
-    overlay: &Overlay,
+    network: &dyn Network,
     node: PeerId,
     question: Bytes,
     limit: Duration,
@@ -281,7 +300,7 @@ pub(crate) async fn request_with_retry(
     let mut backoff = FIRST_BACKOFF;
     loop {
         let left = limit.saturating_sub(begun.elapsed());
-        let answer = overlay.request(node, Purpose::Discovery, question.clone(), left).await;
+        let answer = network.ask(node, question.clone(), left).await;
         let Err(RequestError::Refused | RequestError::Busy | RequestError::Lost) = answer else { return answer };
         if backoff >= limit.saturating_sub(begun.elapsed()) {
             return answer;

@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
+use tokio::time::timeout;
 
 use crate::find::cache::{CachedSet, FetchOutcome, RemoteInstances};
 use crate::find::provider::{Provider, Providers, ProvidersError};
 use crate::find::refusal::refusal_of;
 use crate::find::scope::Scope;
 use crate::find::state::{DiscoveryState, Tables};
+use crate::find::view::Unseen;
 use crate::leases::{Instance, check_name};
 
 /// Maximum local instances in one set.
@@ -18,6 +20,9 @@ const MAX_LOCAL: usize = 4_096;
 
 /// How long the providers that are known already wait for the rest to be listed.
 const COMPLETION_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// How long they wait for the service names of new members.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The nodes in the directory whose instances `entry` lacks.
 fn unlisted(state: &Tables, name: &str, entry: Option<&RemoteInstances>) -> Vec<PeerId> {
@@ -41,6 +46,10 @@ impl DiscoveryState {
 
     /// See [`crate::find::Discovery::all_providers`].
     pub(crate) async fn all_callable(self: &Arc<Self>, name: &str) -> Result<Arc<Providers>, ProvidersError> {
+        // A node that has just come up is not missed for the sake of a round trip.
+        let mut view = self.view.subscribe();
+        let _is_late = timeout(ARRIVAL_TIMEOUT, view.wait_for(|view| !view.has(&Unseen::Arriving))).await.is_err();
+
         let deadline = match self.callable_now(name) {
             Some(known) if known.unlisted.is_empty() => return Ok(known),
             Some(known) => self.patience(COMPLETION_TIMEOUT, &known.unlisted),
@@ -64,10 +73,12 @@ impl DiscoveryState {
         if let Err(error) = check_name(name) {
             return Err(ProvidersError::Refused(refusal_of(error, 0)));
         }
+
+        let nobody = if self.is_joining() { ProvidersError::NoPeers } else { ProvidersError::NotFound };
         match self.fetch_remote(name, false, scope, deadline).await {
             FetchOutcome::Known(entry) => self.build_from_fetch(name, &entry).ok_or_else(|| {
                 self.note_move(name, &entry);
-                ProvidersError::NotFound
+                nobody
             }),
             FetchOutcome::NoPeers => Err(ProvidersError::NoPeers),
             FetchOutcome::TimedOut => Err(ProvidersError::TimedOut),

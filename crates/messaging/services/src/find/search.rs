@@ -50,7 +50,7 @@ struct Sources {
     searchable: Vec<PeerId>,
     /// The services of the remaining nodes.
     lookups: Vec<(PeerId, Arc<str>)>,
-    /// Nodes whose services exceed [`MAX_LOOKUPS`].
+    /// Nodes whose services exceed [`MAX_LOOKUPS`], or are not in the directory.
     skipped: HashSet<PeerId>,
 }
 
@@ -88,6 +88,7 @@ impl DiscoveryState {
 
     fn sources(&self, searchable: &[PeerId]) -> Sources {
         let mut sources = Sources::default();
+        sources.skipped.extend(self.view.borrow().unseen(None, Instant::now().into_std()));
         for (node, names) in self.state.lock().directory.by_node() {
             if searchable.contains(node) {
                 sources.searchable.push(*node);
@@ -144,8 +145,8 @@ impl RunningSearch<'_> {
 
     /// Merges the shortlist of another node.
     async fn ask(&self, node: PeerId, request: &Bytes) -> Result<(), PeerId> {
-        let overlay = self.shared.overlay.as_ref().ok_or(node)?;
-        let answer = request_with_retry(overlay, node, request.clone(), self.wait).await.map_err(|_| node)?;
+        let network = self.shared.network.as_deref().ok_or(node)?;
+        let answer = request_with_retry(network, node, request.clone(), self.wait).await.map_err(|_| node)?;
         Answer::decode_shortlist(&answer).and_then(|shortlist| Ok(self.merge(shortlist)?)).map_err(|problem| {
             self.shared.counts.answers_refused.inc();
             debug!(%node, ?problem, "a node sent an invalid answer to a search");

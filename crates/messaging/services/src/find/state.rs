@@ -17,7 +17,9 @@ use crate::find::cache::{CachedSet, FetchOutcome, RemoteInstances};
 use crate::find::config::DiscoveryConfig;
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
+use crate::find::network::Network;
 use crate::find::scope::Scope;
+use crate::find::view::View;
 use crate::find::watchers::Watchers;
 use crate::leases::{ChangeSet, Ended, Registry, Snapshot};
 
@@ -47,6 +49,8 @@ pub(crate) struct DiscoveryState {
     pub(crate) config: DiscoveryConfig,
     pub(crate) node: PeerId,
     pub(crate) overlay: Option<Overlay>,
+    pub(crate) network: Option<Arc<dyn Network>>,
+    pub(crate) view: watch::Sender<View>,
     pub(crate) metrics: Metrics,
     pub(crate) cached: CacheCounters,
     pub(crate) counts: Counts,
@@ -154,6 +158,8 @@ impl DiscoveryState {
             instances_ended: Notify::new(),
             had_peers: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
+            network: overlay.clone().map(|overlay| Arc::new(overlay) as _),
+            view: watch::Sender::default(),
             config,
             node,
             overlay,

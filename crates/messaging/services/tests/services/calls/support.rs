@@ -142,6 +142,10 @@ impl Directory for NodeDirectory {
         Ok(Grant { ttl, id })
     }
 
+    fn unseen(&self, _: &str) -> Vec<PeerId> {
+        Vec::new()
+    }
+
     fn withdraw(&self, session: u64, lease: u32) -> Result<(), Refusal> {
         self.realm.0.lock().end(self.node, |row| row.session == session && row.lease == lease);
         Ok(())

@@ -4,3 +4,4 @@ mod access;
 mod alone;
 mod overlay;
 mod search;
+mod simulated;

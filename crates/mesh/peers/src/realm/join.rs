@@ -1,0 +1,99 @@
+//! The start of a node that knows of others: its clients wait, and its view of the services counts as incomplete.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sinew_services::find::{Discovery, Unseen};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{sleep, timeout};
+use tracing::info;
+
+use crate::realm::config::UNKNOWN_TIME;
+use crate::realm::context::Context;
+use crate::realm::driver::Command;
+
+/// After this time a node serves all clients, with the nodes that it has found.
+pub const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The SDK gives up on a node after 5 s, of which the wait for the access list may take 2 s.
+pub(crate) const SDK_JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between checks while clients wait, and afterwards.
+const SHORT_PAUSE: Duration = Duration::from_millis(5);
+const LONG_PAUSE: Duration = Duration::from_millis(500);
+
+/// The progress of the join. It holds the time at which the search began, and closes when clients need not wait.
+#[derive(Debug, Clone)]
+pub(crate) struct Join(watch::Receiver<Option<Instant>>);
+
+impl Join {
+    /// Call it before the membership starts.
+    pub(crate) fn start(context: &Arc<Context>, discovery: Discovery, commands: mpsc::Sender<Command>) -> Self {
+        discovery.set_unseen(context.peer, Some(Unseen::Joining));
+        let unknown_until = Some(Instant::now() + UNKNOWN_TIME);
+        for peer in context.config.remembered.iter().filter(|peer| **peer != context.peer) {
+            discovery.set_unseen(*peer, Some(Unseen::Away { services: BTreeSet::new(), unknown_until }));
+        }
+
+        let (progress, receiver) = watch::channel(None);
+        let joining = run(Arc::clone(context), discovery, commands, progress);
+        context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(joining));
+        Self(receiver)
+    }
+
+    /// Waits until the node has joined, or has searched for `limit`.
+    pub(crate) async fn wait(mut self, limit: Duration) {
+        let Some(begun) = self.0.wait_for(Option::is_some).await.ok().and_then(|begun| *begun) else { return };
+        let _still_joining = timeout(limit.saturating_sub(begun.elapsed()), self.0.changed()).await;
+    }
+}
+
+async fn run(
+    context: Arc<Context>,
+    discovery: Discovery,
+    commands: mpsc::Sender<Command>,
+    progress: watch::Sender<Option<Instant>>,
+) {
+    // Only then is it known whether the invite names other hosts.
+    context.config.access.started.cancelled().await;
+    progress.send_replace(Some(Instant::now()));
+
+    let meet = async {
+        while is_searching(&context) || discovery.is_catching_up() {
+            sleep(SHORT_PAUSE).await;
+        }
+        discovery.set_unseen(context.peer, None);
+
+        while context.members.len() < context.config.remembered.len() || discovery.is_catching_up() {
+            sleep(SHORT_PAUSE).await;
+        }
+
+        // The others must know this node before its clients subscribe, or they would report a gap.
+        let (answer, settled) = oneshot::channel();
+        let _stopped = commands.send(Command::Settle { answer }).await;
+        let _stopped = settled.await;
+    };
+    if timeout(JOIN_TIMEOUT, meet).await.is_err() {
+        info!(found = context.members.len(), "clients no longer wait for the other nodes");
+    }
+    drop(progress);
+
+    let mut members = context.members.watchers.subscribe();
+    while is_searching(&context) {
+        let _unchanged = timeout(LONG_PAUSE, members.changed()).await;
+    }
+    discovery.set_unseen(context.peer, None);
+}
+
+/// Whether the node has no member, although its seeds or its invite name another node.
+fn is_searching(context: &Context) -> bool {
+    if context.members.len() > 0 {
+        return false;
+    }
+
+    let seeds = context.overlay.status().bootstrap;
+    let is_own_seed = !seeds.is_empty() && seeds.iter().all(|seed| seed.ourselves);
+    let invite = context.config.access.joining();
+    (context.config.has_seeds && !is_own_seed) || !invite.hosts.is_empty() || invite.answering.is_some()
+}

@@ -1,0 +1,107 @@
+//! Hundreds of nodes with a provider each, on a simulated network.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use sinew_observe::{Metrics, Registry};
+use sinew_overlay::RequestError;
+use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError, Unseen};
+use sinew_wire::{PeerId, Procedure};
+use tokio::sync::Semaphore;
+
+use super::alone::UNRESTRICTED;
+
+const NODES: u16 = 300;
+const NAME: &str = "cache.flush";
+
+/// As many as the overlay allows.
+const DIALS: usize = 256;
+
+struct Simulated {
+    reachable: BTreeMap<PeerId, Discovery>,
+    dials: Semaphore,
+}
+
+impl Network for Simulated {
+    fn ask(&self, node: PeerId, question: Bytes, _: Duration) -> BoxFuture<'_, Result<Bytes, RequestError>> {
+        Box::pin(async move {
+            let _dial = self.dials.try_acquire().map_err(|_| RequestError::Unreachable)?;
+            tokio::time::sleep(Duration::from_millis(1 + u64::from(node.public_key()[0]))).await;
+
+            let other = self.reachable.get(&node).ok_or(RequestError::Unreachable)?;
+            other.answer_lookup(&question).ok_or(RequestError::Refused)
+        })
+    }
+}
+
+fn id(number: u16) -> PeerId {
+    let mut key = [0; 32];
+    key[..2].copy_from_slice(&number.to_le_bytes());
+    PeerId::from_public_key(key)
+}
+
+fn serve(node: &Discovery) {
+    let owner = Owner { session: 1, peer: id(u16::MAX), instance: 1 };
+    let procedure = Some(Procedure::default());
+    let spec = AnnounceSpec { lease: 1, name: NAME.to_owned(), ttl: Duration::ZERO, metadata: Vec::new(), procedure };
+    node.announce(&UNRESTRICTED, owner, spec).expect("has room");
+}
+
+/// Returns node 0, whose directory lists all nodes.
+fn realm(nodes: u16, cut_off: &[u16]) -> Discovery {
+    let metrics = Metrics::new(&mut Registry::default());
+    let mut reachable = BTreeMap::new();
+    for node in (1..nodes).filter(|number| !cut_off.contains(number)).map(id) {
+        let (other, _) = Discovery::start(DiscoveryConfig::default(), node, None, None, metrics.clone());
+        serve(&other);
+        reachable.insert(node, other);
+    }
+
+    let network = Arc::new(Simulated { reachable, dials: Semaphore::new(DIALS) });
+    let (first, _) = Discovery::start_on(network, DiscoveryConfig::default(), id(0), metrics);
+    serve(&first);
+    (1..nodes).for_each(|number| first.remote_changed(id(number), NAME, Some(1)));
+    first
+}
+
+#[tokio::test(start_paused = true)]
+async fn three_hundred_providers_are_all_found_at_the_first_attempt() {
+    let found = realm(NODES, &[]).all_providers(NAME).await.expect("has providers");
+
+    let nodes: BTreeSet<PeerId> = found.instances.iter().map(|provider| provider.node).collect();
+    assert_eq!(nodes, (0..NODES).map(id).collect());
+    assert_eq!(found.unlisted, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_nodes_that_do_not_answer_are_named() {
+    let found = realm(NODES, &[7, 299]).all_providers(NAME).await.expect("has providers");
+
+    assert_eq!(found.instances.len(), 298);
+    assert_eq!(found.unlisted, [id(7), id(299)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_joining_node_does_not_say_that_nobody_provides_a_service() {
+    let node = realm(1, &[]);
+    node.set_unseen(id(0), Some(Unseen::Joining));
+    assert_eq!(node.providers("other", Duration::ZERO).await, Err(ProvidersError::NoPeers));
+
+    node.set_unseen(id(0), None);
+    assert_eq!(node.providers("other", Duration::ZERO).await, Err(ProvidersError::NotFound));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_away_counts_for_the_services_that_it_may_have() {
+    let node = realm(1, &[]);
+    let unknown = |until| Unseen::Away { services: BTreeSet::new(), unknown_until: Some(until) };
+    node.set_unseen(id(1), Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
+    node.set_unseen(id(2), Some(unknown(Instant::now() + Duration::from_secs(3_600))));
+    node.set_unseen(id(3), Some(unknown(Instant::now())));
+
+    assert_eq!(node.unseen(NAME), [id(1), id(2)]);
+    assert_eq!(node.unseen("other"), [id(2)]);
+}

@@ -1,0 +1,43 @@
+"""A node that serves clients before it has found the others."""
+
+import asyncio
+import json
+import signal
+import urllib.request
+from collections.abc import Callable
+
+import nats
+
+from mqtt_client import Client
+from nodes import PATIENCE, Nodes, wait_until
+
+
+async def test_a_node_that_joins_late_says_what_was_missed(nodes: Nodes, mqtt: Callable[..., Client]) -> None:
+    seed = nodes.node()
+    device = mqtt(seed)
+    device.subscribe("news")
+    events = await asyncio.to_thread(urllib.request.urlopen, seed.url("http") + "/sub/news", timeout=PATIENCE)
+    connection = await nats.connect(seed.url("nats"))
+    news = await connection.subscribe("news")
+    quiet = await connection.subscribe("quiet")
+    await connection.flush()
+
+    seed.process.send_signal(signal.SIGSTOP)
+    joiner = nodes.node("--bootstrap", seed.ready["mesh"][0])
+    joiner.sinew("pub", "news", "lost")
+    with joiner.running("serve", "who", "--echo"):
+        wait_until(lambda: joiner.sinew("call", "who", check=False).returncode == 0, "it is served")
+        done = joiner.sinew("call", "who", "--strategy=all", check=False)
+        assert done.returncode != 0, done
+        assert b"has not joined" in done.stderr, done
+
+    seed.process.send_signal(signal.SIGCONT)
+    with events:
+        assert json.loads(next(line for line in events if line.strip())) == {"event": "lagged"}
+
+    joiner.sinew("pub", "news", "next")
+    joiner.sinew("pub", "quiet", "first")
+    assert (await news.next_msg(PATIENCE)).headers == {"Sinew-Gap": "unknown"}
+    assert not (await quiet.next_msg(PATIENCE)).headers
+    assert ("Sinew-Gap", "unknown") in device.next().properties.UserProperty
+    await connection.close()
