@@ -12,6 +12,7 @@
 //! * `client` and `node` handle the frames of the two roles. Both run on [`sinew_connection::Connection`].
 //! * `realm` runs the membership protocol over the overlay. It publishes this node's subscriptions and services, and
 //!   passes those of the other members to pub/sub and discovery.
+//! * `ask` puts questions to other nodes, and answers theirs.
 //! * `pool` decides which members have a link: it dials on demand, closes idle links and moves to better paths.
 //!
 //! [`Gateway`] is the handle for listeners and clients, [`Mesh`] the one for the realm.
@@ -21,6 +22,7 @@
 
 mod accept;
 mod access;
+mod ask;
 mod client;
 mod gateway;
 mod mesh;
@@ -40,6 +42,7 @@ pub use access::joining::Joining;
 pub use access::service::{AccessService, AccessStatus};
 pub use access::state::AccessParts;
 pub use access::store::{AccessStore, KnownNode, StoredAccess};
+pub use ask::{AskError, Effort, Exchange, Subject};
 pub use client::config::GatewayConfig;
 pub use client::context::Services;
 pub use client::entry::{ClientEntry, ClientEvent, LoginError, NewClient};

@@ -21,7 +21,7 @@ use crate::node::channel::{self, ChannelError};
 use crate::pool::handle::Pool;
 use crate::realm::config::{LEAVE_TIME, MeshConfig};
 use crate::realm::context::Context;
-use crate::realm::counters::{counted, held};
+use crate::realm::counters::{MeshCounters, counted, held};
 use crate::realm::driver::{ClientAddresses, Command, Driver};
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
 use crate::realm::join::Join;
@@ -162,6 +162,10 @@ impl Mesh {
     /// Signals whenever a member comes up, goes down, or changes its addresses or tags.
     pub fn members_changed(&self) -> watch::Receiver<()> {
         self.context.members.watchers.subscribe()
+    }
+
+    pub(crate) fn counters(&self) -> &MeshCounters {
+        &self.context.counters
     }
 
     /// The records of the live members.

@@ -60,7 +60,7 @@ impl RetainedValues {
             self.tasks.spawn(Arc::clone(saver).run(self.pubsub.clone()));
         }
         if let Some(mesh) = mesh {
-            self.tasks.spawn(repair::receive_repairs(mesh.clone(), self.pubsub.clone()));
+            repair::receive_repairs(mesh, self.pubsub.clone());
             self.tasks.spawn(repair::send_repairs(mesh.clone(), self.pubsub.clone()));
         }
     }

@@ -4,26 +4,24 @@
 //! buckets that differ, and an empty message. The receiver confirms with an empty message.
 
 use std::collections::{HashMap, VecDeque};
-use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_connection::{Channel, End};
-use sinew_peers::Mesh;
+use sinew_peers::{AskError, Effort, Exchange, Mesh, Subject};
 use sinew_pubsub::{Digest, PubSub};
 use sinew_wire::{Features, MAX_LARGE_PAYLOAD, MAX_PAYLOAD, PeerId};
-use tokio::sync::mpsc;
+use tokio::sync::Mutex;
 use tokio::task::{JoinSet, spawn_blocking, yield_now};
-use tokio::time::{MissedTickBehavior, interval, timeout};
-use tracing::debug;
+use tokio::time::{MissedTickBehavior, interval};
 
-const CHANNEL: &str = "retained";
+const SUBJECT: Subject = Subject { channel: "retained", step: Duration::from_secs(20), max_answering: 1 + MAX_WAITING };
+const EFFORT: Effort = Effort { attempts: 3, deadline: Duration::from_secs(3_600) };
 /// How often a node compares its values with those of one other node.
 const ROUND: Duration = Duration::from_secs(10);
 /// A periodic repair skips younger updates. Their copies are still on the way, and subscribers would get them twice.
 const IN_TRANSIT: Duration = Duration::from_secs(2);
-/// The longest wait for one message.
-const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Repairs that a node sends at the same time.
 const MAX_SENDING: usize = 4;
 /// Repairs that may wait for the receiver. Further ones are closed, and happen in a later round.
@@ -35,8 +33,6 @@ const MAX_CHUNK: usize = MAX_LARGE_PAYLOAD + (256 << 10);
 /// lower limits always differs, and would otherwise be sent all values in every round.
 const SEND_RATE: u64 = 256 << 10;
 const SEND_AHEAD: Duration = Duration::from_secs(3_600);
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 /// Keeps the list of replicas current. Repairs each node that joins or returns, and one more node in every round.
 pub(super) async fn send_repairs(mesh: Mesh, pubsub: PubSub) {
@@ -55,7 +51,7 @@ pub(super) async fn send_repairs(mesh: Mesh, pubsub: PubSub) {
         while sending.len() < MAX_SENDING
             && let Some((peer, min_age)) = due.pop_front()
         {
-            sending.spawn(send_with_retries(mesh.clone(), pubsub.clone(), peer, min_age));
+            sending.spawn(repair(mesh.clone(), pubsub.clone(), peer, min_age));
         }
         tokio::select! {
             Ok(()) = members_changed.changed() => {}
@@ -73,65 +69,56 @@ pub(super) async fn send_repairs(mesh: Mesh, pubsub: PubSub) {
     }
 }
 
-/// A node that has just started may not know this one yet, and refuses the first attempt. Returns the bytes sent.
-async fn send_with_retries(mesh: Mesh, pubsub: PubSub, peer: PeerId, min_age: Duration) -> (PeerId, u64) {
-    let mut sent = 0;
-    for pause_ms in [0, 100, 1_000] {
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        match send(&mesh, &pubsub, peer, min_age, &mut sent).await {
-            Ok(()) => break,
-            Err(error) => debug!(peer = %peer.short(), %error, "could not compare retained values"),
-        }
+/// Returns the bytes sent.
+async fn repair(mesh: Mesh, pubsub: PubSub, peer: PeerId, min_age: Duration) -> (PeerId, u64) {
+    let sent = AtomicU64::new(0);
+    if pubsub.retained_stats().record_bytes > 0 {
+        let _left_to_a_later_round =
+            mesh.ask(peer, SUBJECT, EFFORT, || send(&mesh, &pubsub, peer, min_age, &sent)).await;
     }
-    (peer, sent)
+    (peer, sent.into_inner())
 }
 
-async fn send(mesh: &Mesh, pubsub: &PubSub, peer: PeerId, min_age: Duration, sent: &mut u64) -> Result<(), Failure> {
-    if pubsub.retained_stats().record_bytes == 0 {
-        return Ok(());
-    }
-    let Channel { mut sender, mut receiver, .. } = mesh.open_channel(peer, CHANNEL).await?;
-    let digest = step(receiver.recv(size_of::<Digest>())).await?;
+async fn send(mesh: &Mesh, pubsub: &PubSub, peer: PeerId, min_age: Duration, sent: &AtomicU64) -> Result<(), AskError> {
+    let mut exchange = mesh.exchange(peer, SUBJECT).await?;
+    let digest = exchange.receive(size_of::<Digest>()).await?;
+    let digest = digest.as_chunks().0.try_into().map_err(AskError::unusable)?;
+
     let takes_large = mesh.members_with(Features::LARGE_PAYLOADS).contains(&peer);
     let max_payload = if takes_large { MAX_LARGE_PAYLOAD } else { MAX_PAYLOAD };
-    let mut chunks = pubsub.retained_differences(digest.as_chunks().0.try_into()?, min_age, max_payload);
+    let mut chunks = pubsub.retained_differences(digest, min_age, max_payload);
     // One chunk can take a search through all values.
-    while let (Some(chunk), rest) = spawn_blocking(move || (chunks.next(), chunks)).await? {
+    while let (Some(chunk), rest) = spawn_blocking(move || (chunks.next(), chunks)).await.map_err(AskError::unusable)? {
         chunks = rest;
-        *sent += chunk.len() as u64;
-        step(sender.send(chunk)).await?;
+        sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        exchange.send(chunk).await?;
     }
-    step(sender.send(Bytes::new())).await?;
-    step(receiver.recv(0)).await.map(drop)
+
+    exchange.send(Bytes::new()).await?;
+    exchange.receive(0).await.map(drop)
 }
 
 /// Receives one repair at a time, so that a new node gets the values once and not from every member.
-pub(super) async fn receive_repairs(mesh: Mesh, pubsub: PubSub) {
-    let (opened, mut waiting) = mpsc::channel(MAX_WAITING);
-    mesh.on_channel(CHANNEL, move |channel| _ = opened.try_send(channel));
-    while let Some(channel) = waiting.recv().await {
-        if let Err(error) = receive(channel, &pubsub).await {
-            debug!(%error, "could not receive retained values");
-        }
-    }
+pub(super) fn receive_repairs(mesh: &Mesh, pubsub: PubSub) {
+    let pubsub = Arc::new(Mutex::new(pubsub));
+    mesh.answer(SUBJECT, move |exchange| {
+        let pubsub = Arc::clone(&pubsub);
+        async move { receive(exchange, &*pubsub.lock().await).await }
+    });
 }
 
-async fn receive(channel: Channel, pubsub: &PubSub) -> Result<(), Failure> {
-    let Channel { mut sender, mut receiver, .. } = channel;
+async fn receive(mut exchange: Exchange, pubsub: &PubSub) -> Result<(), AskError> {
     let digest = Bytes::copy_from_slice(pubsub.retained_digest().as_flattened());
-    step(sender.send(digest)).await?;
+    exchange.send(digest).await?;
+
     loop {
-        let chunk = step(receiver.recv(MAX_CHUNK)).await?;
+        let chunk = exchange.receive(MAX_CHUNK).await?;
         if chunk.is_empty() {
-            step(sender.send(chunk)).await?;
-            sender.finish().await;
+            exchange.send(chunk).await?;
+            exchange.finish().await;
             return Ok(());
         }
-        pubsub.repair_retained(&chunk, Instant::now())?;
+        pubsub.repair_retained(&chunk, Instant::now()).map_err(AskError::unusable)?;
         yield_now().await;
     }
-}
-
-async fn step<T>(io: impl Future<Output = Result<T, End>>) -> Result<T, Failure> {
-    timeout(STEP_TIMEOUT, io).await?.map_err(|end| end.to_string().into())
 }

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_connection::Channel;
 use sinew_mqtt::saved::Table;
-use sinew_peers::Mesh;
+use sinew_peers::{AskError, Mesh};
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::channel::{self, Failure, MAX_PIECE_BYTES, Purpose};
+use super::channel::{self, MAX_PIECE_BYTES, Purpose};
 use super::compare::compare_with;
 use super::records::Place;
 use super::sessions::Sessions;
@@ -57,7 +57,7 @@ pub(super) async fn send_backup(sessions: Arc<Sessions>, mesh: Mesh) {
 }
 
 /// Returns when the sessions have closed or another node is next.
-async fn send_to(sessions: &Sessions, mesh: &Mesh, peer: PeerId, incarnation: u64) -> Result<(), Failure> {
+async fn send_to(sessions: &Sessions, mesh: &Mesh, peer: PeerId, incarnation: u64) -> Result<(), AskError> {
     let (records, node) = (&sessions.records, sessions.context.limits.node);
     records.follow(Place::Backup);
     // A node without sessions opens no channel.
@@ -66,11 +66,11 @@ async fn send_to(sessions: &Sessions, mesh: &Mesh, peer: PeerId, incarnation: u6
         () = sessions.members.after_changed(node, Some(peer)) => return Ok(()),
         () = sessions.closed.cancelled() => return Ok(()),
     }
-    let mut channel = channel::open(mesh, peer, Purpose::Backup { incarnation }).await?;
+    let mut exchange = channel::open(mesh, peer, Purpose::Backup { incarnation }).await?;
     loop {
         let is_last = sessions.closed.is_cancelled();
         while let Some(changes) = records.changes(Place::Backup) {
-            channel::send(&mut channel, changes).await?;
+            exchange.send(changes).await?;
         }
         if is_last {
             break;
@@ -81,13 +81,13 @@ async fn send_to(sessions: &Sessions, mesh: &Mesh, peer: PeerId, incarnation: u6
             () = sessions.closed.cancelled() => {}
             () = sessions.members.after_changed(node, Some(peer)) => {
                 // An empty message withdraws the backup.
-                channel.sender.queue(Bytes::new());
+                exchange.channel.sender.queue(Bytes::new());
                 break;
             }
-            _ = channel.receiver.recv(0) => return Err("the other node has closed the channel".into()),
+            _ = exchange.channel.receiver.recv(0) => return Err(AskError::Ended("closed by the other node".to_owned())),
         }
     }
-    channel.sender.finish().await;
+    exchange.finish().await;
     Ok(())
 }
 

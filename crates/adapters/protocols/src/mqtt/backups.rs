@@ -1,6 +1,7 @@
 //! The backups that this node keeps of other nodes' sessions: usually of one node, the previous by id.
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -8,7 +9,6 @@ use sinew_core::Budget;
 use sinew_mqtt::saved::{Record, Table};
 use sinew_wire::PeerId;
 
-use super::channel::Failure;
 use super::key::Key;
 use super::records::clock;
 
@@ -46,7 +46,7 @@ impl Backups {
     }
 
     /// Fails if a newer channel has replaced this one, or the backups are too large.
-    pub(super) fn apply(&self, of: PeerId, channel: u64, changes: &[u8]) -> Result<(), Failure> {
+    pub(super) fn apply(&self, of: PeerId, channel: u64, changes: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
         let mut backups = self.by_node.lock();
         let size = |Backup { table, .. }: &Backup| table.state_bytes() + table.iter().len() * 2 * size_of::<Record>();
         if backups.values().map(size).sum::<usize>() > self.max_state_bytes {

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sinew_connection::Channel;
 use sinew_mqtt::saved::Rank;
-use sinew_peers::Mesh;
+use sinew_peers::{AskError, Effort, Exchange, Mesh};
 use sinew_wire::PeerId;
 use tokio::sync::Semaphore;
-use tracing::debug;
 
-use super::channel::{self, Failure, Purpose};
+use super::channel::{self, Purpose};
 use super::key::Key;
 use super::sessions::Sessions;
 
 /// Comparisons that a process starts at the same time.
 static SENDING: Semaphore = Semaphore::const_new(4);
+
+const EFFORT: Effort = Effort { attempts: 5, deadline: Duration::from_secs(600) };
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Item {
@@ -51,36 +51,29 @@ pub(super) fn compare_with(sessions: &Arc<Sessions>, mesh: &Mesh, peers: Vec<Pee
     for peer in peers {
         let (sessions, mesh) = (Arc::clone(sessions), mesh.clone());
         tokio::spawn(sessions.closed.clone().run_until_cancelled_owned(async move {
-            // A node that has just started may not know this one yet, and refuses the first attempt.
-            for pause_ms in [0, 100, 500, 2_000, 10_000] {
-                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-                let _turn = SENDING.acquire().await;
-                match ask(&sessions, &mesh, peer).await {
-                    Ok(()) => return,
-                    Err(error) => debug!(peer = %peer.short(), %error, "could not compare MQTT sessions"),
-                }
+            if !sessions.records.ranks().is_empty() || !wills(&sessions).is_empty() {
+                let _counted = mesh.ask(peer, channel::SUBJECT, EFFORT, || ask(&sessions, &mesh, peer)).await;
             }
         }));
     }
 }
 
-async fn ask(sessions: &Sessions, mesh: &Mesh, peer: PeerId) -> Result<(), Failure> {
+async fn ask(sessions: &Sessions, mesh: &Mesh, peer: PeerId) -> Result<(), AskError> {
+    let _turn = SENDING.acquire().await;
     let mut ours = wills(sessions);
     ours.extend(sessions.records.ranks().into_iter().map(|(key, rank)| session(&key, rank)));
-    if ours.is_empty() {
-        return Ok(());
-    }
+
     let mut channel = channel::open(mesh, peer, Purpose::Compare).await?;
     channel::send_list(&mut channel, &ours).await?;
     apply(sessions, peer, channel::receive_list(&mut channel).await?);
     Ok(())
 }
 
-pub(super) async fn answer(sessions: &Sessions, mut channel: Channel) -> Result<(), Failure> {
-    let mut ours = apply(sessions, channel.peer, channel::receive_list(&mut channel).await?);
+pub(super) async fn answer(sessions: &Sessions, mut channel: Exchange) -> Result<(), AskError> {
+    let mut ours = apply(sessions, channel.peer(), channel::receive_list(&mut channel).await?);
     ours.extend(wills(sessions));
     channel::send_list(&mut channel, &ours).await?;
-    channel.sender.finish().await;
+    channel.finish().await;
     Ok(())
 }
 

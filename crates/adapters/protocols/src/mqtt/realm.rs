@@ -2,16 +2,13 @@
 
 use std::sync::{Arc, Weak};
 
-use sinew_connection::Channel;
-use sinew_peers::{JOIN_TIMEOUT, Mesh};
+use sinew_peers::{AskError, Exchange, JOIN_TIMEOUT, Mesh};
 use sinew_wire::PeerId;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 use super::backup::{keep_backup, send_backup};
-use super::channel::{self, Failure, Purpose};
+use super::channel::{self, Purpose};
 use super::claims::{Answer, Claim};
 use super::compare::{self, compare_with};
 use super::key::Key;
@@ -19,9 +16,6 @@ use super::members::Members;
 use super::receive::receive_sessions;
 use super::registry::Whereabouts;
 use super::sessions::Sessions;
-
-/// Channels that other nodes may have open. Further ones are closed, and their nodes try again.
-const MAX_CHANNELS: usize = 1_024;
 
 /// Starts the tasks. The token is cancelled once this node and the others get each other's claims.
 pub(super) fn join(sessions: &Arc<Sessions>) -> CancellationToken {
@@ -93,25 +87,23 @@ fn answer(sessions: &Arc<Sessions>, from: PeerId, claim: Claim, key: &Key) -> An
 }
 
 fn accept_channels(sessions: Weak<Sessions>, mesh: &Mesh) {
-    let (places, serving) = (Arc::new(Semaphore::new(MAX_CHANNELS)), mesh.clone());
-    mesh.on_channel(channel::NAME, move |channel| {
-        let (Some(sessions), Ok(place)) = (sessions.upgrade(), Arc::clone(&places).try_acquire_owned()) else { return };
-        let (mesh, peer) = (serving.clone(), channel.peer);
-        tokio::spawn(async move {
-            let (_place, serving) = (place, Box::pin(serve(&sessions, &mesh, channel)));
-            let serving = sessions.context.abort.run_until_cancelled(sessions.closed.run_until_cancelled(serving));
-            if let Some(Some(Err(error))) = serving.await {
-                debug!(peer = %peer.short(), %error, "a channel for MQTT sessions has ended");
-            }
-        });
+    let serving = mesh.clone();
+    mesh.answer(channel::SUBJECT, move |channel| {
+        let sessions = sessions.upgrade();
+        let mesh = serving.clone();
+        async move {
+            let Some(sessions) = sessions else { return Ok(()) };
+            let serving = sessions.closed.run_until_cancelled(Box::pin(serve(&sessions, &mesh, channel)));
+            sessions.context.abort.run_until_cancelled(serving).await.flatten().unwrap_or(Ok(()))
+        }
     });
 }
 
-async fn serve(sessions: &Arc<Sessions>, mesh: &Mesh, mut channel: Channel) -> Result<(), Failure> {
-    match channel::read_purpose(&mut channel).await? {
-        Purpose::Backup { incarnation } => keep_backup(sessions, mesh, channel, incarnation).await,
-        Purpose::Move => receive_sessions(sessions, mesh, channel).await?,
-        Purpose::Compare => compare::answer(sessions, channel).await?,
+async fn serve(sessions: &Arc<Sessions>, mesh: &Mesh, mut exchange: Exchange) -> Result<(), AskError> {
+    match channel::read_purpose(&mut exchange).await? {
+        Purpose::Backup { incarnation } => keep_backup(sessions, mesh, exchange.channel, incarnation).await,
+        Purpose::Move => receive_sessions(sessions, mesh, exchange).await?,
+        Purpose::Compare => compare::answer(sessions, exchange).await?,
     }
     Ok(())
 }

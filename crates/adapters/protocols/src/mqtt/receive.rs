@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use sinew_connection::Channel;
-use sinew_peers::Mesh;
+use sinew_peers::{AskError, Exchange, Mesh};
 use sinew_wire::Refusal;
 use tracing::warn;
 
-use super::channel::{self, Failure};
+use super::channel;
 use super::key::Key;
 use super::send::{FLUSH_TIMEOUT, MAX_BATCH};
 use super::sessions::Sessions;
@@ -18,14 +17,14 @@ use crate::session::Taken;
 pub(super) async fn receive_sessions(
     sessions: &Arc<Sessions>,
     mesh: &Mesh,
-    mut channel: Channel,
-) -> Result<(), Failure> {
+    mut channel: Exchange,
+) -> Result<(), AskError> {
     loop {
         receive_batch(sessions, mesh, &mut channel).await?;
     }
 }
 
-async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Channel) -> Result<(), Failure> {
+async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Exchange) -> Result<(), AskError> {
     let budget = &sessions.config.budget;
     let heads = channel::receive_table(channel, budget, MAX_BATCH).await?;
     let expected: Vec<_> = heads.iter().map(|(key, _)| sessions.registry.expect(&Key(key.clone()))).collect();
@@ -49,10 +48,12 @@ async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Chan
 
     let records = channel::receive_table(channel, budget, MAX_BATCH).await?;
     for (key, messages) in channel::receive_list::<(Vec<u8>, Taken)>(channel).await? {
-        clients.get_mut(&key[..]).ok_or("messages of an unknown session")?.2.push(messages);
+        clients.get_mut(&key[..]).ok_or_else(|| AskError::unusable("messages of an unknown session"))?.2.push(messages);
     }
     for (key, (mut client, _expected, taken)) in clients {
-        client.restore(records.get(&key).ok_or("a session is missing")?.1)?;
+        client
+            .restore(records.get(&key).ok_or_else(|| AskError::unusable("a session is missing"))?.1)
+            .map_err(AskError::unusable)?;
         client.session.skip(taken);
         if !is_known {
             client.codec.report_gap();

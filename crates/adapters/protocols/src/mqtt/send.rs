@@ -16,17 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_connection::Channel;
 use sinew_mqtt::saved::Table;
 use sinew_observe::Counter;
-use sinew_peers::Mesh;
+use sinew_peers::{AskError, Exchange, Mesh};
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
-use super::channel::{self, Failure, Purpose};
+use super::channel::{self, Purpose};
 use super::claims::Claims;
 use super::client::Client;
 use super::members::Members;
@@ -86,9 +84,7 @@ impl Sender {
                 }
             }
             let sent = self.abort.run_until_cancelled(self.send_batch(&mut channel, to, &mut batch)).await;
-            let refused = sent.and_then(|sent| {
-                sent.inspect_err(|error| debug!(peer = %to.short(), %error, "could not move MQTT sessions")).ok()
-            });
+            let refused = sent.and_then(|sent| self.mesh.count_asked(to, channel::SUBJECT, sent).ok());
             for (client, done) in batch.drain(..) {
                 let key = &client.saver.key().0;
                 let has_moved = refused.as_ref().is_some_and(|refused| !refused.iter().any(|other| other == key));
@@ -101,16 +97,16 @@ impl Sender {
     /// Returns the keys that the other node has refused. Leaves `idle` empty after a failure.
     async fn send_batch(
         &self,
-        idle: &mut Option<Channel>,
+        idle: &mut Option<Exchange>,
         to: PeerId,
         batch: &mut [Parcel],
-    ) -> Result<Vec<Vec<u8>>, Failure> {
+    ) -> Result<Vec<Vec<u8>>, AskError> {
         let mut channel = match idle.take() {
             Some(channel) => channel,
             // A node that has begun to drain accepts no link, and the dial would wait for its timeout.
             None => tokio::select! {
                 opened = channel::open(&self.mesh, to, Purpose::Move) => opened?,
-                () = self.members.gone(to) => return Err("the node takes no sessions".into()),
+                () = self.members.gone(to) => return Err(AskError::Ended("the node takes no sessions".to_owned())),
             },
         };
         let mut table = Table::default();

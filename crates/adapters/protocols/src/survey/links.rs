@@ -7,20 +7,18 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use sinew_connection::{Channel, End};
-use sinew_peers::{ChannelError, Mesh};
+use sinew_peers::{AskError, ChannelError, Effort, Exchange, Mesh, Subject};
 use sinew_wire::PeerId;
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
 
 use super::answer::Answerer;
 use super::question::Question;
 
-const CHANNEL: &str = "survey";
+const SUBJECT: Subject = Subject { channel: "survey", step: IDLE.saturating_mul(3), max_answering: 256 };
 
-/// Channels that a node answers at once. Further ones are closed, and their nodes report this one as missing.
-const MAX_SERVED: usize = 256;
+/// The first attempt may use an idle channel that the other node has closed.
+const ATTEMPTS: u32 = 2;
 
 /// Idle channels that are kept for each member.
 const MAX_IDLE: usize = 4;
@@ -42,7 +40,7 @@ pub(super) struct Links {
     own: Member,
     mesh: Option<Mesh>,
     answerer: Arc<Answerer>,
-    idle: Mutex<HashMap<PeerId, Vec<(Channel, Instant)>>>,
+    idle: Mutex<HashMap<PeerId, Vec<(Exchange, Instant)>>>,
     /// The members of a release before 0.1.2, and when they said so.
     outdated: Mutex<HashMap<PeerId, Instant>>,
 }
@@ -61,45 +59,55 @@ impl Links {
         [self.own.clone()].into_iter().chain(others).collect()
     }
 
+    /// `None` if the node gives no usable answer. The log says why.
     pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
         &self,
         node: PeerId,
         question: &Question,
         patience: Duration,
     ) -> Option<T> {
-        let answer = match node == self.own.id {
-            true => self.answerer.answer(question.clone()).await?.into(),
-            false => timeout(patience, self.exchange(node, serde_json::to_vec(question).ok()?.into())).await.ok()??,
-        };
-        tokio::task::spawn_blocking(move || serde_json::from_slice(&answer).ok()).await.ok()?
-    }
+        if node == self.own.id {
+            let answer = decode(self.answerer.answer(question.clone()).await?.into()).await;
+            return answer.inspect_err(|error| debug!(%error, "this node's part of a survey is unusable")).ok();
+        }
 
-    async fn exchange(&self, node: PeerId, question: Bytes) -> Option<Bytes> {
-        let kept = self.idle.lock().get_mut(&node).and_then(Vec::pop);
-        if let Some((channel, _)) = kept
-            && let Ok(answer) = self.exchange_on(channel, question.clone()).await
-        {
-            return Some(answer);
-        }
-        if self.outdated.lock().contains_key(&node) {
-            return None;
-        }
-        let opened = self.mesh.as_ref()?.open_channel(node, CHANNEL).await;
-        if matches!(opened, Err(ChannelError::Unsupported)) {
+        let mesh = self.mesh.as_ref().filter(|_| !self.outdated.lock().contains_key(&node))?;
+        let effort = Effort { attempts: ATTEMPTS, deadline: patience };
+        let answer = mesh.ask(node, SUBJECT, effort, || self.attempt(mesh, node, question)).await;
+        if matches!(answer, Err(AskError::Open(ChannelError::Unsupported))) {
             self.outdated.lock().insert(node, Instant::now());
         }
-        self.exchange_on(opened.ok()?, question).await.ok()
+        answer.ok()
     }
 
-    async fn exchange_on(&self, mut channel: Channel, question: Bytes) -> Result<Bytes, End> {
-        channel.sender.send(question).await?;
-        let answer = channel.receiver.recv(MAX_ANSWER_BYTES).await?;
+    async fn attempt<T: DeserializeOwned + Send + 'static>(
+        &self,
+        mesh: &Mesh,
+        node: PeerId,
+        question: &Question,
+    ) -> Result<T, AskError> {
+        let question = serde_json::to_vec(question).map_err(AskError::unusable)?;
+        let kept = self.idle.lock().get_mut(&node).and_then(Vec::pop);
+        let mut exchange = match kept {
+            Some((exchange, _)) => exchange,
+            None => mesh.exchange(node, SUBJECT).await?,
+        };
+
+        // If one channel has ended, the others to that node probably have too.
+        let close_idle = |_: &AskError| drop(self.idle.lock().remove(&node));
+        exchange.send(question.into()).await.inspect_err(close_idle)?;
+        let answer = exchange.receive(MAX_ANSWER_BYTES).await.inspect_err(close_idle)?;
+
+        self.keep(exchange);
+        decode(answer).await
+    }
+
+    fn keep(&self, exchange: Exchange) {
         let mut idle = self.idle.lock();
-        let kept = idle.entry(channel.peer).or_default();
+        let kept = idle.entry(exchange.peer()).or_default();
         if kept.len() < MAX_IDLE {
-            kept.push((channel, Instant::now()));
+            kept.push((exchange, Instant::now()));
         }
-        Ok(answer)
     }
 
     pub(super) fn tidy(&self) {
@@ -110,28 +118,28 @@ impl Links {
         });
     }
 
-    /// Answers the other nodes.
-    pub(super) async fn serve(&self) {
+    /// Answers the other nodes, until this one drains.
+    pub(super) fn serve(&self, draining: CancellationToken) {
         let Some(mesh) = &self.mesh else { return };
-        let ((opened, mut waiting), mut served) = (mpsc::channel(MAX_SERVED), JoinSet::new());
-        mesh.on_channel(CHANNEL, move |channel| _ = opened.try_send(channel));
-        loop {
-            tokio::select! {
-                Some(_) = served.join_next() => {}
-                channel = waiting.recv() => match channel {
-                    Some(channel) if served.len() < MAX_SERVED => _ = served.spawn(serve(Arc::clone(&self.answerer), channel)),
-                    Some(_) => {}
-                    None => return,
-                },
-            }
-        }
+        let answerer = Arc::clone(&self.answerer);
+        mesh.answer(SUBJECT, move |exchange| {
+            let serving = draining.clone().run_until_cancelled_owned(serve(Arc::clone(&answerer), exchange));
+            async move { serving.await.unwrap_or(Ok(())) }
+        });
     }
 }
 
-async fn serve(answerer: Arc<Answerer>, mut channel: Channel) -> Option<()> {
+async fn decode<T: DeserializeOwned + Send + 'static>(answer: Bytes) -> Result<T, AskError> {
+    let decoded = tokio::task::spawn_blocking(move || serde_json::from_slice(&answer)).await;
+    decoded.map_err(AskError::unusable)?.map_err(AskError::unusable)
+}
+
+async fn serve(answerer: Arc<Answerer>, mut exchange: Exchange) -> Result<(), AskError> {
     loop {
-        let question = timeout(3 * IDLE, channel.receiver.recv(MAX_QUESTION_BYTES)).await.ok()?.ok()?;
-        let answer = answerer.answer(serde_json::from_slice(&question).ok()?).await?;
-        timeout(3 * IDLE, channel.sender.send(answer.into())).await.ok()?.ok()?;
+        let question = exchange.receive(MAX_QUESTION_BYTES).await?;
+        let question = serde_json::from_slice(&question).map_err(AskError::unusable)?;
+
+        let answer = answerer.answer(question).await.ok_or_else(|| AskError::unusable("no answer could be made"))?;
+        exchange.send(answer.into()).await?;
     }
 }

@@ -48,19 +48,17 @@ impl Survey {
     pub fn start(gateway: &Gateway, node: PeerId, name: String) -> Self {
         let answerer = Arc::new(Answerer::new(gateway.clone()));
         let links = Arc::new(Links::new(Member { id: node, name }, gateway.services().mesh, Arc::clone(&answerer)));
+        links.serve(gateway.draining());
         let topics = Arc::new(Topics::new(Arc::clone(&links), gateway.services().pubsub));
         let survey = Self { links, topics };
         let this = survey.clone();
         tokio::spawn(gateway.draining().run_until_cancelled_owned(async move {
-            let tidy = async {
-                loop {
-                    tokio::time::sleep(TIDY_INTERVAL).await;
-                    answerer.tidy().await;
-                    this.links.tidy();
-                    this.topics.tidy().await;
-                }
-            };
-            tokio::join!(this.links.serve(), tidy);
+            loop {
+                tokio::time::sleep(TIDY_INTERVAL).await;
+                answerer.tidy().await;
+                this.links.tidy();
+                this.topics.tidy().await;
+            }
         }));
         survey
     }

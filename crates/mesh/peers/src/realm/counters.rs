@@ -59,6 +59,18 @@ counters! {
     violations,
     /// Links ended because the peer was silent.
     silent,
+    /// Questions that another node has answered.
+    asks_answered,
+    /// Attempts that failed and were followed by another.
+    asks_repeated,
+    /// Questions given up at a deadline.
+    asks_timed_out,
+    /// Questions given up for another reason.
+    asks_failed,
+    /// Questions of other nodes that were refused because too many were open.
+    asks_turned_away,
+    /// Questions of other nodes that stalled or could not be used.
+    answers_failed,
 }
 
 /// What the membership has counted, by name.
