@@ -21,6 +21,7 @@ mod moving_on;
 mod other_languages;
 mod pressure;
 mod queue_groups;
+mod recovery;
 mod replicas;
 mod search;
 mod silent_clients;

@@ -24,6 +24,9 @@ const NAME: &str = "log0";
 /// The longest that a drain waits for a new leader, for queued messages to be stored, and for the files to close.
 pub(crate) const DRAIN_STEP: Duration = Duration::from_secs(2);
 
+/// Two full batches.
+const MIN_CACHE_BYTES: u64 = 4 << 20;
+
 pub(crate) fn log(settings: &Settings, node: PeerId, realm: &Realm) -> Log {
     let config = LogConfig {
         node,
@@ -32,6 +35,7 @@ pub(crate) fn log(settings: &Settings, node: PeerId, realm: &Realm) -> Log {
         region: settings.mesh.region.clone(),
         host: hostname::get().unwrap_or_default().to_string_lossy().into_owned(),
         data_dir: settings.data_dir.clone(),
+        cache_bytes: crate::memory::scaled(sinew_replica::CACHE_BYTES as u64, MIN_CACHE_BYTES) as usize,
     };
     Log::new(config, realm.others.clone().map(|others| Arc::new(others) as Arc<dyn Network>))
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use sinew_client::Reconnect;
-use sinew_replica::{Recovery, ReplicaStatus, Status, StoreRequest, store_directory};
+use sinew_replica::{IndexRecovery, Recovery, ReplicaStatus, Status, StoreRequest, store_directory};
 
 use super::config::node_data_dir;
 use super::connect::connect;
@@ -25,7 +25,7 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
         StoreCommand::Replace { old, new } => StoreRequest::Replace { old, new },
         StoreCommand::Upgrade => StoreRequest::Upgrade,
         StoreCommand::Backup { dir, host } => return backup(&dir, &host, &common, output),
-        StoreCommand::Recover { force } => return recover(force, &common, output).await,
+        StoreCommand::Recover { force, skip_ahead } => return recover(force, skip_ahead, &common, output).await,
     };
     let status: Status = ask(&common, &request).await?;
     print_status(&status, output)?;
@@ -127,8 +127,25 @@ fn backup(dir: &Path, host: &HostFlags, common: &Common, output: Output) -> Resu
     Ok(Code::Failure)
 }
 
-async fn recover(force: bool, common: &Common, output: Output) -> Result<Code> {
-    let recovery: Recovery = ask(common, &StoreRequest::Recover { confirm: force }).await?;
+fn describe_index(index: &IndexRecovery) -> Vec<String> {
+    let IndexRecovery::Refilled(streams) = index else {
+        return vec!["the index is damaged; the log files rebuild all of it".to_owned()];
+    };
+
+    let consequences = [
+        "the index is lost, and the log files cannot rebuild it; prefer another replica or a backup",
+        "lost: messages in rewritten files, dead letters, and keys whose last value is uncertain",
+        "the other messages get new numbers and are delivered again, also finished, purged and refused ones",
+    ];
+    let counts =
+        streams.iter().map(|it| format!("{}: {} messages, and {} at the last checkpoint", it.name, it.has, it.had));
+    consequences.map(str::to_owned).into_iter().chain(counts).collect()
+}
+
+async fn recover(force: bool, skip_ahead: bool, common: &Common, output: Output) -> Result<Code> {
+    let request =
+        if force && skip_ahead { StoreRequest::RecoverAhead } else { StoreRequest::Recover { confirm: force } };
+    let recovery: Recovery = ask(common, &request).await?;
     let Recovery { node, last_batch, last_time, .. } = &recovery;
     let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*last_time));
     let written = if *last_time > 0 { format!(", written at {time}") } else { String::new() };
@@ -138,6 +155,7 @@ async fn recover(force: bool, common: &Common, output: Output) -> Result<Code> {
         _ if first == last => format!("lost to damage: batch {first}"),
         _ => format!("lost to damage: batches {first} to {last}"),
     }));
+    lines.extend(recovery.index.iter().flat_map(describe_index));
     lines.extend(recovery.ahead.iter().map(|(other, last)| format!("{other} has more: up to batch {last}")));
     lines.extend(recovery.silent.iter().map(|other| format!("{other} does not answer; make sure that it is stopped")));
     output.result(&recovery, lines.join("\n"))?;

@@ -6,9 +6,6 @@ use bytes::Bytes;
 
 use crate::machine::{Batch, Location};
 
-/// The oldest batches are dropped beyond this size.
-pub(crate) const CACHE_BYTES: usize = 64 << 20;
-
 /// The memory that a cached batch takes, with its bookkeeping.
 pub(crate) const fn weight(data: &Bytes) -> usize {
     data.len() + 384
@@ -21,10 +18,11 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    pub(crate) fn push(&mut self, batch: Batch) {
+    /// Drops the oldest batches beyond `max_bytes`.
+    pub(crate) fn push(&mut self, batch: Batch, max_bytes: usize) {
         self.bytes += weight(&batch.data);
         self.batches.push_back(batch);
-        while self.bytes > CACHE_BYTES
+        while self.bytes > max_bytes
             && let Some(oldest) = self.batches.pop_front()
         {
             self.bytes -= weight(&oldest.data);

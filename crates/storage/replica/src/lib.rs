@@ -23,6 +23,7 @@ mod seen;
 pub mod serve;
 mod shared;
 mod status;
+mod tables;
 
 pub use channel::Channel;
 #[doc(hidden)]
@@ -33,4 +34,5 @@ pub use machine::{Application, Batch, Location};
 pub use network::{Network, Peer};
 pub use proposals::{Lane, Proposal, Turn};
 pub use shared::{LogConfig, View, store_directory};
-pub use status::{Recovery, ReplicaStatus, Status, StoreRequest};
+pub use sinew_store::CACHE_BYTES;
+pub use status::{IndexRecovery, Recovery, RefilledStream, ReplicaStatus, Status, StoreRequest};

@@ -81,6 +81,7 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("erasing", is_erasing(&log).into()),
             ("index_bytes", index.stored_bytes),
             ("index_files", index.files),
+            ("index_tiers", index.tiers),
             ("index_unwritten_bytes", index.unwritten_bytes),
             ("index_cached_bytes", index.cached_bytes),
         ]

@@ -21,7 +21,7 @@ use crate::consensus::overview::Overview;
 use crate::error::{LogError, Result};
 use crate::network::{LogId, Network, Peer, Purpose};
 use crate::proposals::Proposals;
-use crate::status::{Recovery, Status};
+use crate::status::{Recovery, RecoveryMode, Status};
 
 /// How long a request waits for a leader or for another node.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,6 +46,8 @@ pub struct LogConfig {
     pub host: String,
     /// Without a data directory, it cannot have a replica.
     pub data_dir: Option<PathBuf>,
+    /// The memory for the end of the log. The replica's other caches and buffers are in proportion to it.
+    pub cache_bytes: usize,
 }
 
 /// The role of this node.
@@ -90,7 +92,7 @@ pub(crate) enum Event {
 pub(crate) enum Command {
     Create { format: u8, reply: oneshot::Sender<Result<()>> },
     Join { source: PeerId, id: LogId },
-    Recover { confirm: bool, reply: oneshot::Sender<Result<Recovery>> },
+    Recover { mode: RecoveryMode, reply: oneshot::Sender<Result<Recovery>> },
 }
 
 #[derive(Debug, Clone)]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::members::FORMAT;
 
-/// An operator's request. Nodes are given by name or id. All but `Recover` are answered with a [`Status`].
+/// An operator's request. Nodes are given by name or id. All but the recoveries are answered with a [`Status`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -21,6 +21,8 @@ pub enum StoreRequest {
     Upgrade,
     /// Makes the answering node the only replica. Without `confirm` it only reports the [`Recovery`].
     Recover { confirm: bool },
+    /// A confirmed `Recover`, after which no stream gives a number that it may have given before.
+    RecoverAhead,
 }
 
 /// The log as one replica sees it.
@@ -101,4 +103,35 @@ pub struct Recovery {
     pub ahead: Vec<(String, u64)>,
     /// Replicas that did not answer, and may still be running.
     pub silent: Vec<String>,
+    /// What becomes of the index, if that is lost.
+    pub index: Option<IndexRecovery>,
+}
+
+/// How a lost index is replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IndexRecovery {
+    /// The log yields all of it.
+    Rebuilt,
+    /// The streams get the messages that the log still has whole, under new numbers. Lists up to 1,000 of them, those
+    /// that lose the most first.
+    Refilled(Vec<RefilledStream>),
+}
+
+/// A stream whose index could not be rebuilt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefilledStream {
+    /// Its name.
+    pub name: String,
+    /// Its messages according to the last state file.
+    pub had: u64,
+    /// Its messages after the recovery.
+    pub has: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecoveryMode {
+    Preview,
+    Force,
+    SkipAhead,
 }

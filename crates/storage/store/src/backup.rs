@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use crate::directory::{Directory, Handle, failed, log_name};
-use crate::disk::FileSystem;
+use crate::disk::{FileSystem, ReadOnly};
 use crate::error::{Result, StoreError};
 use crate::record::Scan;
 use crate::recovery::{check_end, open};
@@ -54,7 +54,8 @@ pub fn backup(from: &Path, to: &Path) -> Result<Backup> {
 }
 
 fn attempt(from: &Path, to: &Path) -> Result<Backup> {
-    let [source, target] = [from, to].map(|path| Directory::new(Arc::new(FileSystem(path.to_owned())), 0));
+    let source = Directory::new(Arc::new(ReadOnly(FileSystem(from.to_owned()))), 0);
+    let target = Directory::new(Arc::new(FileSystem(to.to_owned())), 0);
     let (vote, state, synced) = (Vote::read(&source)?, State::read(&source)?, Synced::read(&source)?);
     let (mut linked, mut to_copy) = (0, Vec::new());
     // Open files stay readable when the replica deletes them.

@@ -9,6 +9,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use crate::directory::{TEMPORARY, log_name};
+use crate::disk::PARTS;
 use crate::error::{Result, StoreError};
 use crate::record::{self, Extent, Record};
 use crate::segment::{Builder, SLOT_LEN, Segment};
@@ -24,8 +25,8 @@ pub type Live = Box<dyn Fn(RangeInclusive<u64>, &mut dyn FnMut(Extent)) -> Resul
 
 /// Compacts the files of one log. Only one may exist at a time.
 ///
-/// It measures each file once, and again when an eighth of what was live has been freed. Its methods leave the files
-/// with batches after `through` alone.
+/// It measures each file once, and again when an eighth of what was live has been freed, or less on a tight disk. Its
+/// methods leave the files with batches after `through` alone.
 pub struct Compaction {
     store: Arc<Store>,
     live: Live,
@@ -67,7 +68,8 @@ impl Compaction {
     pub fn measure_next(&mut self, through: u64) -> Result<bool> {
         let segments = self.segments(through);
         let measure = |segment: &Segment| self.measures.get(&segment.file.first);
-        let is_outdated = |measure: &Measure| measure.freed > measure.referenced / 8;
+        let waste = self.store.directory.lasting_space()?.tolerated_waste();
+        let is_outdated = |measure: &Measure| measure.freed * 4 * PARTS > measure.referenced * waste;
         let outdated = segments.iter().find(|segment| measure(segment).is_some_and(is_outdated));
         let Some(segment) = outdated.or_else(|| segments.iter().find(|segment| measure(segment).is_none())) else {
             return Ok(false);
@@ -87,29 +89,22 @@ impl Compaction {
             .try_for_each(|group| self.replace(group, &[], &mut |_| {}))
     }
 
-    /// Rewrites the first group of files that is worth it, and returns whether there was one. `pace` is called with
+    /// Rewrites a group of files that is worth it, and returns whether there was one. `pace` is called with
     /// the bytes written, and may sleep.
     pub fn rewrite_next(&mut self, through: u64, pace: &mut dyn FnMut(usize)) -> Result<bool> {
         let segments = self.segments(through);
-        let file_bytes = self.store.directory.file_bytes;
-        let room = file_bytes.min(self.store.directory.space()?.free / 2);
         let sizes: Vec<_> = segments.iter().map(|segment| self.sizes(segment)).collect();
-        for start in 0..segments.len() {
-            let (mut live, mut stored, mut best) = (0, 0, None);
-            for (end, &(file_live, file_stored)) in sizes.iter().enumerate().skip(start) {
-                (live, stored) = (live + file_live, stored + file_stored);
-                if live > room || (file_live * 2 > file_stored && file_stored > file_bytes / MERGE as u64) {
-                    break;
-                }
-                if live * 2 < stored || end - start + 1 >= MERGE {
-                    best = Some(end);
-                }
-            }
-            if let Some(end) = best {
-                return self.replace(&segments[start..=end], &[], pace).map(|()| true);
-            }
-        }
-        Ok(false)
+        let directory = &self.store.directory;
+        let room = directory.space()?.free / 2;
+        let tolerated = directory.lasting_space()?.tolerated_waste();
+
+        // The emptiest files go first, because the space that they free may spare the others.
+        let mut wastes =
+            std::iter::successors(Some(PARTS / 2), |waste| (*waste > tolerated).then(|| tolerated.max(waste * 3 / 4)));
+        let Some(group) = wastes.find_map(|waste| choose(&sizes, waste, directory.file_bytes, room)) else {
+            return Ok(false);
+        };
+        self.replace(&segments[group], &[], pace).map(|()| true)
     }
 
     /// Whether the state file includes this batch, and the disk has room to rewrite its file.
@@ -135,7 +130,7 @@ impl Compaction {
 
     /// The size of a file's records after and before a rewrite. A file that was not measured counts as too large.
     fn sizes(&self, segment: &Segment) -> (u64, u64) {
-        let stored = if segment.is_empty() { 0 } else { segment.trailer.records_end };
+        let stored = segment.content_bytes();
         (self.measures.get(&segment.file.first).map_or(u64::MAX / 2, |measure| measure.rewritten), stored)
     }
 
@@ -163,6 +158,7 @@ impl Compaction {
         let Store { directory, label, files, indexes, .. } = &*self.store;
         let (first, last) = (group[0].file.first, group[group.len() - 1].trailer.last);
         let mut builder = Builder::new(directory, *label, first, TEMPORARY)?;
+        builder.loan = Some(directory.loan());
         let mut total = Measure::default();
         for segment in group.iter().filter(|segment| self.sizes(segment).0 > 0) {
             let (live, measure) = self.live_in(segment, holes)?;
@@ -187,6 +183,31 @@ impl Compaction {
         self.measures.insert(first, total);
         group[1..].iter().try_for_each(|segment| directory.remove(&segment.file.handle.name))
     }
+}
+
+/// The first neighbouring files with more than `waste` [`PARTS`] unused, or that are many and small. `sizes` has the
+/// live and the stored bytes of each file. The result has at most `room` live bytes.
+fn choose(sizes: &[(u64, u64)], waste: u64, file_bytes: u64, room: u64) -> Option<RangeInclusive<usize>> {
+    let is_wasteful = |live: u64, stored: u64| stored.saturating_sub(live) * PARTS > stored * waste;
+    (0..sizes.len()).find_map(|start| {
+        let mut live = 0;
+        let mut stored = 0;
+        let mut best = None;
+        for (end, &(file_live, file_stored)) in sizes.iter().enumerate().skip(start) {
+            live += file_live;
+            stored += file_stored;
+
+            // A single file may be oversized, because of a large batch or since it comes from a larger disk.
+            let fits = live < room && (end == start || live <= file_bytes);
+            if !fits || (!is_wasteful(file_live, file_stored) && file_stored > file_bytes / MERGE as u64) {
+                break;
+            }
+            if is_wasteful(live, stored) || end - start + 1 >= MERGE {
+                best = Some(start..=end);
+            }
+        }
+        best
+    })
 }
 
 /// The parts of `within` that the sorted `extents` cover, counted from its start.

@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
@@ -14,6 +15,13 @@ pub(crate) const TEMPORARY: &str = ".tmp";
 
 const FILE_BYTES: RangeInclusive<u64> = 1 << 20..=64 << 20;
 const FILES_PER_DISK: u64 = 32;
+
+const TABLE_BYTES: RangeInclusive<u64> = 64 << 10..=16 << 20;
+/// A merge must have room in the reserve for two copies of one table per tier.
+const TABLES_PER_RESERVE: u64 = 64;
+
+/// The default of [`Directory::cache_bytes`].
+pub const CACHE_BYTES: usize = 64 << 20;
 
 const BALLAST: &str = "ballast";
 const BALLAST_BYTES: u64 = 8 << 20;
@@ -27,23 +35,52 @@ pub struct Directory {
     pub(crate) salt: u32,
     /// The size at which a log file is sealed.
     pub file_bytes: u64,
+    /// The size at which a table ends, and the next one of its tier begins.
+    pub table_bytes: u64,
+    /// The memory for the blocks of tables. The slots of log files get a further three eighths of this.
+    pub cache_bytes: usize,
+    /// The sum of all [`Loan`]s.
+    lent: Arc<AtomicU64>,
 }
 
 impl Directory {
     /// `salt` should be random. It seeds the checksums of new files, so that a payload cannot imitate a record.
     pub fn new(disk: Arc<dyn Disk>, salt: u32) -> Self {
-        Self { disk, salt, file_bytes: *FILE_BYTES.end() }
+        Self {
+            disk,
+            salt,
+            file_bytes: *FILE_BYTES.end(),
+            table_bytes: *TABLE_BYTES.end(),
+            cache_bytes: CACHE_BYTES,
+            lent: Arc::default(),
+        }
     }
 
     /// Makes the files smaller on a small disk. Space is freed file by file, so a disk must hold many of them.
     #[must_use]
     pub fn sized_for(self, space: Space) -> Self {
-        Self { file_bytes: (space.total / FILES_PER_DISK).clamp(*FILE_BYTES.start(), *FILE_BYTES.end()), ..self }
+        Self {
+            file_bytes: (space.total / FILES_PER_DISK).clamp(*FILE_BYTES.start(), *FILE_BYTES.end()),
+            table_bytes: (space.reserve() / TABLES_PER_RESERVE).clamp(*TABLE_BYTES.start(), *TABLE_BYTES.end()),
+            ..self
+        }
     }
 
     /// The capacity of its file system.
     pub fn space(&self) -> Result<Space> {
         self.disk.space().map_err(failed(ITSELF))
+    }
+
+    /// The capacity once the rewrites and merges in progress have ended. They may use half of the reserve without
+    /// making the disk count as full.
+    pub fn lasting_space(&self) -> Result<Space> {
+        let space = self.space()?;
+        let lent = self.lent.load(Ordering::Relaxed).min(space.reserve() / 2);
+        Ok(Space { free: space.free.saturating_add(lent), ..space })
+    }
+
+    pub(crate) fn loan(&self) -> Loan {
+        Loan { lent: Arc::clone(&self.lent), bytes: 0 }
     }
 
     /// Holds a little space in an empty file, and releases it when the disk has run out. Deleting log files needs room
@@ -116,6 +153,26 @@ impl Directory {
 
     pub(crate) fn sync(&self) -> Result<()> {
         self.disk.sync().map_err(|error| StoreError::Sync(ITSELF.to_owned(), error))
+    }
+}
+
+/// Space that is taken only until a rewrite or a merge has deleted what it replaces.
+#[derive(Debug)]
+pub(crate) struct Loan {
+    lent: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl Loan {
+    pub(crate) fn set(&mut self, bytes: u64) {
+        self.lent.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 

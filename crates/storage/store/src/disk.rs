@@ -55,10 +55,34 @@ pub struct Space {
     pub total: u64,
 }
 
+/// [`Space::tolerated_waste`] counts in these parts of a whole.
+pub(crate) const PARTS: u64 = 64;
+
 impl Space {
-    /// Whether only the reserve for deletes and compaction is left: 1 GiB, or a quarter of a smaller disk.
+    /// What stays free for deletes, rewrites and merges: 1 GiB, or a quarter of a smaller disk.
+    pub fn reserve(self) -> u64 {
+        (self.total / 4).min(1 << 30)
+    }
+
+    /// The free bytes beyond the reserve.
+    pub fn spare(self) -> u64 {
+        self.free.saturating_sub(self.reserve())
+    }
+
+    /// Whether only the reserve is left.
     pub fn is_low(self) -> bool {
-        self.free < (self.total / 4).min(1 << 30)
+        self.free < self.reserve()
+    }
+
+    /// Whether space is so short that freeing it is worth more writes than usual.
+    pub fn is_tight(self) -> bool {
+        self.spare() < self.reserve()
+    }
+
+    /// How many [`PARTS`] of a log file or of the index may be unused before it is rewritten. That is half, so that a
+    /// rewrite frees more than it writes, and on a tight disk ever less.
+    pub(crate) fn tolerated_waste(self) -> u64 {
+        if self.is_tight() { (PARTS / 2 * self.spare() / self.reserve()).max(1) } else { PARTS / 2 }
     }
 
     /// Whether the disk would not be low with this much less.
@@ -112,6 +136,35 @@ impl Disk for FileSystem {
         let stat = rustix::fs::statvfs(&self.0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(Space { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
+    }
+}
+
+/// A directory that is only read, and so needs no permission to write.
+#[derive(Debug)]
+pub struct ReadOnly(pub FileSystem);
+
+impl Disk for ReadOnly {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.0.list()
+    }
+
+    fn open(&self, name: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        if create {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
+        Ok(Arc::new(File::open(self.0.0.join(name))?))
+    }
+
+    fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn remove(&self, _name: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
     }
 }
 

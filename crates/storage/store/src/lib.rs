@@ -38,8 +38,8 @@ mod writer;
 
 pub use backup::{Backup, backup};
 pub use compact::{Compaction, Live};
-pub use directory::Directory;
-pub use disk::{Disk, DiskFile, FileSystem, Space};
+pub use directory::{CACHE_BYTES, Directory};
+pub use disk::{Disk, DiskFile, FileSystem, ReadOnly, Space};
 pub use error::{Result, StoreError};
 #[cfg(any(test, feature = "simulation"))]
 pub use fuzz::fuzz_files;
@@ -49,7 +49,7 @@ pub use import::Import;
 pub use memory::{Damage, MemoryDisk};
 pub use record::{Extent, Kind, Record};
 pub use recovery::{Opened, inspect, open};
-pub use salvage::{Salvage, salvage};
+pub use salvage::{Salvage, salvage, salvage_with, whole_batches};
 pub use state::State;
 pub use store::{Export, Store};
 pub use tables::{FILTERED, Keeper, TableInfo, TableSizes, Tables};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, Space};
 
 /// The unit in which a write is torn. Far below a real sector, so that small records tear too.
 const SECTOR: usize = 48;
@@ -28,6 +28,7 @@ pub enum Damage {
 #[derive(Debug, Default)]
 pub struct MemoryDisk {
     names: Mutex<Names>,
+    capacity: Mutex<Option<u64>>,
     fault: Arc<Fault>,
 }
 
@@ -73,6 +74,11 @@ impl Contents {
 }
 
 impl MemoryDisk {
+    /// Sets the size that the disk reports. A write beyond it succeeds, and leaves no free space.
+    pub fn set_capacity(&self, bytes: u64) {
+        *self.capacity.lock() = Some(bytes);
+    }
+
     /// Makes one sync fail, after this many successful ones. As on Linux, later syncs skip the data that it dropped.
     pub fn fail_sync_after(&self, syncs: Option<u64>) {
         *self.fault.0.lock() = syncs;
@@ -134,6 +140,12 @@ impl MemoryDisk {
 }
 
 impl Disk for MemoryDisk {
+    fn space(&self) -> io::Result<Space> {
+        let total = self.capacity.lock().unwrap_or(u64::MAX);
+        let used: usize = self.names.lock().visible.values().map(|file| file.contents.lock().cached.len()).sum();
+        Ok(Space { free: total.saturating_sub(used as u64), total })
+    }
+
     fn list(&self) -> io::Result<Vec<String>> {
         Ok(self.names.lock().visible.keys().cloned().collect())
     }

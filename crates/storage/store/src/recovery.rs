@@ -10,9 +10,9 @@ use crate::error::{Result, StoreError, if_intact};
 use crate::record::Kind;
 use crate::segment::{LogFile, Segment, Slot};
 use crate::state::{self, State};
-use crate::store::{Files, Store};
+use crate::store::{Files, Saved, Store};
 use crate::synced::{self, End, Synced};
-use crate::tables::{self, Keeper, Tables};
+use crate::tables::{Keeper, Tables};
 use crate::vote::{Condition, Vote};
 use crate::window::Window;
 use crate::writer::Writer;
@@ -80,7 +80,7 @@ pub fn open(directory: &Directory) -> Result<Opened> {
         label: state.label,
         files: Mutex::new(Files { sealed, active: file.clone(), slots }),
         indexes: Mutex::default(),
-        saved: Mutex::new((state.index, Arc::new(tables.written()))),
+        saved: Mutex::new(Saved::new(&state, tables.written())),
     });
     // Before the end is cut off, so that a salvage still finds it.
     synced.map_or(Ok(()), |synced| check_end(&store, &file, last, synced.end))?;
@@ -93,7 +93,7 @@ pub fn open(directory: &Directory) -> Result<Opened> {
     let synced = synced::reset(directory, &vote, last)?;
     let writer = Writer { store: Arc::clone(&store), vote, file, end, last, synced, buffer: Vec::new() };
     writer.preallocate();
-    let keeper = Keeper::new(tables, directory, state.label);
+    let keeper = Keeper::new(tables, directory, state.label, state.tables());
     Ok(Opened { store, writer, keeper, vote, state, committed: committed.min(last.index) })
 }
 
@@ -120,9 +120,7 @@ fn term_at(store: &Store, index: u64) -> Result<Option<u64>> {
 /// Also removes the tables that the state does not name.
 fn open_tables(directory: &Directory, state: &State) -> Result<Tables> {
     let opened = Tables::open(directory, state.label, state.tables())?;
-    let used: Vec<_> = state.tables().iter().flat_map(|table| tables::names(table.number)).collect();
-    let unused = |name: &&String| tables::is_table(name) && !used.contains(name);
-    directory.list()?.iter().filter(unused).try_for_each(|name| directory.remove(name))?;
+    Keeper::remove_all_but(directory, state.tables())?;
     Ok(opened)
 }
 

@@ -1,6 +1,7 @@
 //! Makes a damaged log usable again, at the cost of the damaged batches.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use crate::directory::{Directory, log_name};
 use crate::error::{Result, if_intact};
@@ -10,6 +11,7 @@ use crate::record::{self, Record, Scan};
 use crate::segment::{LogFile, Segment};
 use crate::state::State;
 use crate::synced::Synced;
+use crate::tables::Table;
 use crate::vote::{Condition, Vote};
 
 /// What a salvage keeps and loses.
@@ -21,6 +23,8 @@ pub struct Salvage {
     pub time: u64,
     /// Batches that are lost, in whole or in part. An end of `u64::MAX` means that it is unknown.
     pub lost: Vec<RangeInclusive<u64>>,
+    /// Whether a part of the state's tables is lost in both copies. The log then needs [`salvage_with`].
+    pub is_index_lost: bool,
 }
 
 /// Checks all files of a log that is not open. With a `vote`, it also replaces them by their intact parts.
@@ -28,7 +32,14 @@ pub struct Salvage {
 /// Up to the state file, only the damaged records are lost. After it, the log ends before the first damaged batch,
 /// because later batches would have a different effect without that one.
 pub fn salvage(directory: &Directory, vote: Option<Vote>) -> Result<Salvage> {
-    let state = State::read(directory)?;
+    salvage_with(directory, State::read(directory)?, vote)
+}
+
+/// Like [`salvage`], with `state` in place of the state file. It must not be older, and its tables must be here.
+pub fn salvage_with(directory: &Directory, state: State, vote: Option<Vote>) -> Result<Salvage> {
+    let verify = |info: &_| Table::open(directory, state.label, *info, Arc::default())?.verify();
+    let is_index_lost = if_intact(state.tables().iter().try_for_each(verify))?.is_none();
+
     let (label, mut next) = (state.label, state.index + 1);
     let mut import = Import::begin(directory, state)?;
     import.reuse_files(true, &[])?;
@@ -66,7 +77,19 @@ pub fn salvage(directory: &Directory, vote: Option<Vote>) -> Result<Salvage> {
     if let Some(vote) = vote {
         import.commit_with(vote, &tail)?;
     }
-    Ok(Salvage { last: next - 1, time, lost })
+    Ok(Salvage { last: next - 1, time, lost, is_index_lost })
+}
+
+/// The batches up to `through` that neither damage nor compaction has touched, ascending and one file at a time.
+pub fn whole_batches(directory: &Directory, through: u64) -> Result<impl Iterator<Item = Result<Vec<Record>>>> {
+    let mut next = 1;
+    Ok(directory.log_files()?.into_iter().map(move |first| {
+        let mut records = intact_records(directory, first)?;
+        // A batch starts with the head of an item, which compaction never keeps.
+        records.retain(|record| record.base == 0 && (next..=through).contains(&record.index));
+        next = records.last().map_or(next, |record| record.index + 1);
+        Ok(records)
+    }))
 }
 
 fn scan(directory: &Directory, first: u64) -> Result<Scan> {

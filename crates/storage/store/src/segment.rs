@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::directory::{Directory, Handle, log_name};
+use crate::directory::{Directory, Handle, Loan, log_name};
 use crate::error::{Result, StoreError};
 use crate::header::{self, Label, Magic};
 use crate::record::{self, BLOCK, Extent, Progress, Record};
@@ -153,6 +153,11 @@ impl Segment {
         self.trailer.records_end == header::LEN as u64
     }
 
+    /// The size of its records and their slots.
+    pub(crate) const fn content_bytes(&self) -> u64 {
+        self.size.saturating_sub((header::LEN + 4 + TRAILER_LEN) as u64)
+    }
+
     pub(crate) fn slots(&self) -> Result<Vec<Slot>> {
         let (handle, end) = (&self.file.handle, self.trailer.records_end);
         let bytes = handle.read(end, (self.size - end) as usize - TRAILER_LEN)?;
@@ -191,12 +196,14 @@ pub(crate) struct Builder {
     slots: Vec<Slot>,
     buffer: Vec<u8>,
     written: u64,
+    /// Grows with the file, if that replaces others.
+    pub(crate) loan: Option<Loan>,
 }
 
 impl Builder {
     pub(crate) fn new(directory: &Directory, label: Label, first: u64, suffix: &str) -> Result<Self> {
         let file = LogFile { handle: directory.create(&(log_name(first) + suffix))?, salt: directory.salt, first };
-        Ok(Self { buffer: header::encode(MAGIC, label, file.salt), file, slots: Vec::new(), written: 0 })
+        Ok(Self { buffer: header::encode(MAGIC, label, file.salt), file, slots: Vec::new(), written: 0, loan: None })
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -211,15 +218,25 @@ impl Builder {
         if self.buffer.len() as u64 >= CHUNK { self.flush() } else { Ok(()) }
     }
 
-    pub(crate) fn flush(&mut self) -> Result<()> {
+    fn write(&mut self) -> Result<()> {
+        let size = self.size();
+        if let Some(loan) = &mut self.loan {
+            loan.set(size + (self.slots.len() * SLOT_LEN) as u64);
+        }
+
         self.file.handle.write(self.written, &self.buffer)?;
-        self.written = self.size();
+        self.written = size;
         self.buffer.clear();
+        Ok(())
+    }
+
+    pub(crate) fn flush(&mut self) -> Result<()> {
+        self.write()?;
         self.file.handle.sync()
     }
 
-    pub(crate) fn seal(self, last: u64) -> Result<()> {
-        self.file.handle.write(self.written, &self.buffer)?;
+    pub(crate) fn seal(&mut self, last: u64) -> Result<()> {
+        self.write()?;
         let trailer = Trailer { last, committed: last, records_end: self.size(), compacted: true };
         self.file.seal(&self.slots, trailer).map(drop)
     }

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 use crate::directory::Directory;
 use crate::error::{Result, if_intact};
 use crate::header::{self, Label, Magic};
-use crate::tables::TableInfo;
+use crate::tables::{self, TableInfo};
 
 /// In the order in which they are written.
 pub(crate) const NAMES: [&str; 2] = ["state-a", "state-b"];
@@ -25,7 +25,8 @@ pub struct State {
 }
 
 impl State {
-    pub(crate) fn read(directory: &Directory) -> Result<Self> {
+    /// Reads the newest intact copy, and changes nothing.
+    pub fn read(directory: &Directory) -> Result<Self> {
         Self::read_newest(directory).map(|(state, _)| state)
     }
 
@@ -42,9 +43,18 @@ impl State {
         Ok(match (if_intact(first)?, second) {
             (Some(first), Ok(second)) if first == second => (first, None),
             (Some(first), Ok(second)) if first.index < second.index => (second, Some(NAMES[0])),
+            // After a merge, the same state is saved with other tables. The older copy may name deleted ones.
+            (Some(first), Ok(second)) if first.index == second.index && !first.has_its_tables(directory)? => {
+                (second, Some(NAMES[0]))
+            }
             (Some(first), _) => (first, Some(NAMES[1])),
             (None, second) => (second?, Some(NAMES[0])),
         })
+    }
+
+    fn has_its_tables(&self, directory: &Directory) -> Result<bool> {
+        let present = directory.list()?;
+        Ok(self.tables().iter().all(|table| tables::names(table.number).iter().any(|name| present.contains(name))))
     }
 
     fn read_copy(directory: &Directory, name: &str) -> Result<Self> {

@@ -8,16 +8,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::directory::Directory;
-use crate::error::{Result, StoreError};
+use crate::error::{Result, StoreError, if_intact};
 use crate::header::Label;
 use crate::record::{BLOCK, Extent, Record};
 use crate::segment::{self, CHUNK, LogFile, Segment, Slot};
 use crate::state::State;
 use crate::tables::{TableInfo, Tables};
 
-/// The most sealed files whose slots stay in memory, and the most such slots. The file loaded first is dropped first.
+/// The most sealed files whose slots stay in memory. The file loaded first is dropped first.
 const CACHED_INDEXES: usize = 1_024;
-const CACHED_SLOTS: usize = 1 << 20;
+/// One slot is kept for this many of [`Directory::cache_bytes`].
+const CACHE_BYTES_PER_SLOT: usize = 64;
 
 /// The log files. Together they cover every batch from 1, without gaps.
 #[derive(Debug)]
@@ -38,9 +39,40 @@ pub struct Store {
     /// The cached slots of sealed files, each with the number of its file's first batch. Locked before `files`, and
     /// held while a sealed file is replaced or truncated.
     pub(crate) indexes: Mutex<VecDeque<(u64, Vec<Slot>)>>,
-    /// The last batch that the state file includes, and the tables as of that batch. The lock is held while that file
-    /// is read or written.
-    pub(crate) saved: Mutex<(u64, Arc<Tables>)>,
+    /// Held while the state file is read or written.
+    pub(crate) saved: Mutex<Saved>,
+}
+
+/// What the state file includes.
+#[derive(Debug)]
+pub(crate) struct Saved {
+    /// The last batch.
+    index: u64,
+    /// As of that batch. Holding them keeps their files.
+    tables: Arc<Tables>,
+    names_tables: bool,
+    /// Those of failed writes, which one copy of the file may name all the same.
+    in_doubt: Vec<Tables>,
+}
+
+impl Saved {
+    pub(crate) fn new(state: &State, tables: Tables) -> Self {
+        Self {
+            index: state.index,
+            tables: Arc::new(tables),
+            names_tables: state.tables.is_some(),
+            in_doubt: Vec::new(),
+        }
+    }
+
+    fn replace(&mut self, directory: &Directory, state: &State, tables: Tables) -> Result<()> {
+        let written = state.write(directory, "");
+        match written {
+            Ok(()) => *self = Self::new(state, tables),
+            Err(_) => self.in_doubt.push(tables),
+        }
+        written
+    }
 }
 
 /// Neighbouring extents of one record, which are read together.
@@ -122,7 +154,8 @@ impl Store {
         if cached.is_none() {
             indexes.push_front((segment.file.first, segment.slots()?));
             let mut slots: usize = indexes.iter().map(|(_, slots)| slots.len()).sum();
-            while indexes.len() > CACHED_INDEXES || (indexes.len() > 1 && slots > CACHED_SLOTS) {
+            let max_slots = self.directory.cache_bytes / CACHE_BYTES_PER_SLOT;
+            while indexes.len() > CACHED_INDEXES || (indexes.len() > 1 && slots > max_slots) {
                 slots -= indexes.pop_back().map_or(0, |(_, slots)| slots.len());
             }
         }
@@ -157,12 +190,12 @@ impl Store {
 
     /// The last batch that the state file includes.
     pub fn state_index(&self) -> u64 {
-        self.saved.lock().0
+        self.saved.lock().index
     }
 
     /// The tables as of [`Store::state_index`].
     pub fn saved_tables(&self) -> Arc<Tables> {
-        Arc::clone(&self.saved.lock().1)
+        Arc::clone(&self.saved.lock().tables)
     }
 
     /// Whether a sealed file ends with this batch.
@@ -173,8 +206,7 @@ impl Store {
     /// Replaces the state file. `index` is the last batch that `data` includes. That batch must be committed, and must
     /// be the last batch of a sealed file. `tables` is the result of [`Tables::written`] after that batch.
     pub fn write_state_with_tables(&self, index: u64, data: Bytes, tables: Tables) -> Result<()> {
-        let list = tables.files().iter().map(|table| table.info).collect();
-        self.save(&State { label: self.label, index, data, tables: Some(list) }, tables)
+        self.save(&State { label: self.label, index, data, tables: Some(tables.infos()) }, tables)
     }
 
     /// Like [`Store::write_state_with_tables`], but in format 1: `data` includes the contents of the tables, whose
@@ -184,21 +216,36 @@ impl Store {
     }
 
     fn save(&self, state: &State, tables: Tables) -> Result<()> {
+        self.saved.lock().replace(&self.directory, state, tables)
+    }
+
+    /// If the state file is that of batch `index`, makes it name `tables`, which must have the contents of that moment.
+    /// So a merge frees space without waiting for further batches. Returns whether anything has changed.
+    pub fn save_merged(&self, index: u64, tables: Tables) -> Result<bool> {
         let mut saved = self.saved.lock();
-        state.write(&self.directory, "")?;
-        *saved = (state.index, Arc::new(tables));
-        Ok(())
+        if saved.index != index || !saved.in_doubt.is_empty() || saved.tables.infos() == tables.infos() {
+            return Ok(false);
+        } else if !saved.names_tables {
+            saved.tables = Arc::new(tables);
+            return Ok(true);
+        }
+
+        // The next checkpoint replaces a file that was damaged or set back meanwhile.
+        let Some(state) = if_intact(State::read(&self.directory))?.filter(|state| state.index == index) else {
+            return Ok(false);
+        };
+        saved.replace(&self.directory, &State { tables: Some(tables.infos()), ..state }, tables).map(|()| true)
     }
 
     /// Sets [`Store::saved_tables`] to those that a state file of format 1 was loaded into.
     pub fn loaded_into(&self, tables: Tables) {
-        self.saved.lock().1 = Arc::new(tables);
+        self.saved.lock().tables = Arc::new(tables);
     }
 
     /// The saved state, and the sealed log files whose batches it includes.
     pub fn export(&self) -> Result<Export> {
         let saved = self.saved.lock();
-        let (state, tables) = (State::read(&self.directory)?, Arc::clone(&saved.1));
+        let (state, tables) = (State::read(&self.directory)?, Arc::clone(&saved.tables));
         Ok(Export { segments: self.sealed_through(state.index), state, tables, index: Mutex::default() })
     }
 

@@ -37,6 +37,17 @@ pub enum Outcome {
     Leased(Selection),
 }
 
+/// Removes the first item from `rest`, which is the end of a batch's `content`. Also returns its ticket and its entries.
+pub(crate) fn take_item<'a>(
+    batch: u64,
+    content: &[u8],
+    rest: &mut &'a [u8],
+) -> Result<(u64, Item, Block<'a>), FormatError> {
+    let (ticket, item, entries) = sinew_wire::stream::decode(take_record(rest)?)?;
+    let offset = (content.len() - rest.len() - entries.len()) as u32;
+    Ok((ticket, item, Block { entries, at: Location { batch, offset, len: entries.len() as u32 } }))
+}
+
 impl State {
     /// Applies the batch with index `batch`, whose `content` is a sequence of encoded [`Item`]s.
     ///
@@ -45,11 +56,10 @@ impl State {
     pub fn apply(&mut self, batch: u64, time_ms: u64, content: &[u8]) -> Result<Effects, FormatError> {
         self.common.now = self.common.now.max(time_ms);
         self.expire(STEP);
-        let (mut rest, mut outcomes) = (content, Vec::new());
+        let mut rest = content;
+        let mut outcomes = Vec::new();
         while !rest.is_empty() {
-            let (ticket, item, entries) = sinew_wire::stream::decode(take_record(&mut rest)?)?;
-            let offset = (content.len() - rest.len() - entries.len()) as u32;
-            let block = Block { entries, at: Location { batch, offset, len: entries.len() as u32 } };
+            let (ticket, item, block) = take_item(batch, content, &mut rest)?;
             outcomes.push((ticket, self.apply_item(item, block)));
         }
         self.catch_up();
@@ -96,7 +106,7 @@ impl State {
         })
     }
 
-    fn execute(&mut self, operation: Operation, peer: PeerId, block: Block<'_>) -> Response {
+    pub(crate) fn execute(&mut self, operation: Operation, peer: PeerId, block: Block<'_>) -> Response {
         let result = match operation {
             // A leader of 0.1.1 proposes these, and refuses them when it applies them.
             operation if !self.has_rules() && operation.needs_rules() => Err(Breach::Format.into()),

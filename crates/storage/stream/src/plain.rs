@@ -110,7 +110,7 @@ impl State {
     }
 }
 
-fn part(block: Block<'_>, offset: usize, len: usize) -> Block<'_> {
+pub(crate) fn part(block: Block<'_>, offset: usize, len: usize) -> Block<'_> {
     let at = Location { offset: block.at.offset + offset as u32, len: len as u32, ..block.at };
     Block { entries: &block.entries[offset..offset + len], at }
 }

@@ -177,6 +177,28 @@ impl State {
         self.reschedule();
     }
 
+    /// After a forced recovery, makes every stream go on above the numbers that clients may have seen.
+    pub fn skip_ahead(&mut self, clock_ms: u64) {
+        let clock_ms = clock_ms.max(self.common.now);
+        self.streams.values_mut().for_each(|stream| stream.skip_ahead(clock_ms));
+    }
+
+    /// Whether both have the same streams and consumers, with the same numbers and counts. It reads no tables.
+    pub fn has_totals_of(&self, other: &Self) -> bool {
+        let totals = |stream: &Stream| {
+            let Stream { id, last_seq, keys, index, config, lineage, consumers, .. } = stream;
+            let consumers: Vec<_> = consumers.values().map(|it| (it.info(), it.progress.next)).collect();
+            (
+                [*id, *last_seq, index.runs, index.messages, index.bytes],
+                *keys,
+                config.clone(),
+                lineage.clone(),
+                consumers,
+            )
+        };
+        self.streams.values().map(totals).eq(other.streams.values().map(totals))
+    }
+
     pub(crate) fn storing(&self, topic: &str) -> Result<&Stream, Rejection> {
         let mut found = None;
         self.routes.for_each_match(topic, |id| found = self.streams.get(&id));

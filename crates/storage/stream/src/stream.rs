@@ -17,6 +17,9 @@ use crate::ruled::Ruled;
 use crate::run::Run;
 use crate::tables::Tables;
 
+/// The least that a skip adds, in case the clock is wrong or the numbers are ahead of it.
+const MIN_SKIP: u64 = 1_000_000_000;
+
 /// Parses the topics of a stream, or a filter.
 pub fn parse_patterns(texts: &[String]) -> Result<Vec<Pattern>, Rejection> {
     if !(1..=MAX_PATTERNS).contains(&texts.len()) {
@@ -115,6 +118,15 @@ impl Stream {
                 Err(Rejection::Conflict(format!("{} is a copy: write to it in the hub", self.config.name)))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Goes on above all numbers that a lost part of its history can have given: at the time in microseconds. Unlike a
+    /// fixed distance, that also holds if one backup is restored twice. JavaScript still counts exactly there.
+    pub(crate) fn skip_ahead(&mut self, clock_ms: u64) {
+        // These get their numbers from elsewhere.
+        if self.direction() != Some(CopyDirection::FromHub) && !self.rules().is_some_and(|rules| rules.importing) {
+            self.last_seq = clock_ms.saturating_mul(1_000).max(self.last_seq + MIN_SKIP);
         }
     }
 

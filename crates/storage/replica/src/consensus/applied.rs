@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sinew_store::{Keeper, Record, Store, Tables};
+use sinew_store::{Directory, Keeper, Record, Store, Tables};
 use sinew_stream::references;
 
 use super::checkpoint::{Checkpoint, Summary};
 use crate::error::Result;
 use crate::machine::{Application, Batch};
 
+/// With more tiers of tables than this, merging goes before flushing, and so slows the writers down.
+const MAX_TIERS: u64 = 40;
+
 /// The changes of the tables go to a file at this size. While that is written, as much may collect again.
-pub(crate) const FLUSH_BYTES: usize = 32 << 20;
-/// With more tables than this, merging goes before flushing, and so slows the writers down.
-const MAX_TABLES: u64 = 40;
+pub(crate) const fn flush_bytes(directory: &Directory) -> usize {
+    directory.cache_bytes / 2
+}
 
 /// How far the application has got.
 #[derive(Debug)]
@@ -23,7 +26,7 @@ pub(crate) struct Applied {
     pub(crate) tables: Arc<Tables>,
     /// The batch of the last checkpoint.
     pub(super) checkpointed: u64,
-    pub(super) flush_bytes: usize,
+    pub(crate) flush_bytes: usize,
 }
 
 /// An order to write the changes that were frozen with it.
@@ -79,17 +82,20 @@ pub(crate) struct Flusher {
     store: Arc<Store>,
     /// See [`Checkpoint::freed`].
     freed: BTreeMap<u64, u64>,
+    /// The checkpoint whose contents the files have, unless later changes were flushed.
+    checkpoint: Option<u64>,
 }
 
 impl Flusher {
-    pub(super) const fn new(keeper: Keeper, store: Arc<Store>) -> Self {
-        Self { keeper, store, freed: BTreeMap::new() }
+    pub(super) fn new(keeper: Keeper, store: Arc<Store>) -> Self {
+        Self { checkpoint: Some(store.state_index()), keeper, store, freed: BTreeMap::new() }
     }
 
     /// A new checkpoint takes the place of one that is still `unsaved`.
     pub(crate) fn flush(&mut self, flush: Flush, unsaved: &parking_lot::Mutex<Option<Checkpoint>>) -> Result<()> {
         self.write_frozen()?;
         let Some((summary, snapshot)) = flush.rest else { return Ok(()) };
+        self.checkpoint = Some(summary.index);
         let (mut unsaved, mut freed) = (unsaved.lock(), std::mem::take(&mut self.freed));
         for (file, bytes) in unsaved.take().into_iter().flat_map(|older| older.freed) {
             *freed.entry(file).or_default() += bytes;
@@ -99,7 +105,8 @@ impl Flusher {
     }
 
     pub(super) fn write_frozen(&mut self) -> Result<()> {
-        while self.keeper.tables().sizes().files > MAX_TABLES && self.merge()? {}
+        while self.keeper.tables().sizes().tiers > MAX_TIERS && self.merge()? {}
+        self.checkpoint = None;
         let (files, freed) = (self.store.sealed(), &mut self.freed);
         Ok(self.keeper.flush(&mut |key| {
             if let Some(block) = references::location(key)
@@ -112,6 +119,16 @@ impl Flusher {
 
     /// Does a few milliseconds of merging. Returns false if there is nothing to merge.
     pub(crate) fn merge(&mut self) -> Result<bool> {
-        Ok(self.keeper.merge()?)
+        if self.keeper.merge()? {
+            return Ok(true);
+        }
+
+        let Some(index) = self.checkpoint.filter(|_| self.keeper.has_retired()) else { return Ok(false) };
+        Ok(self.store.save_merged(index, self.keeper.tables().written())?)
+    }
+
+    /// Whether merged tables wait for their deletion.
+    pub(crate) const fn has_retired(&self) -> bool {
+        self.keeper.has_retired()
     }
 }

@@ -18,7 +18,6 @@ use super::message::{Envelope, Report, WITH_HISTORY};
 use super::reads::Reads;
 use super::tail::Tail;
 use super::writes::Writes;
-use crate::cache::CACHE_BYTES;
 use crate::error::{LogError, Result};
 
 /// The interval of [`Core::tick`].
@@ -47,11 +46,17 @@ pub(crate) struct Limits {
     pub(super) message_bytes: u64,
     pub(super) messages_in_flight: usize,
     pub(super) tail_bytes: usize,
+    pub(super) unwritten_bytes: usize,
 }
 
-impl Default for Limits {
-    fn default() -> Self {
-        Self { message_bytes: READ_BYTES, messages_in_flight: 16, tail_bytes: CACHE_BYTES }
+impl Limits {
+    pub(crate) const fn new(cache_bytes: usize) -> Self {
+        Self {
+            message_bytes: READ_BYTES,
+            messages_in_flight: 16,
+            tail_bytes: cache_bytes,
+            unwritten_bytes: cache_bytes,
+        }
     }
 }
 
@@ -403,7 +408,7 @@ impl Core {
             MessageType::MsgReadIndex => self.confirms_reads(),
             MessageType::MsgTimeoutNow => !self.is_sole_voter(),
             MessageType::MsgAppend if self.is_busy => false,
-            _ => !self.writes.is_full(),
+            _ => !self.writes.is_full(self.limits.unwritten_bytes),
         }
     }
 

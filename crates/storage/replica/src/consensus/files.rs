@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sinew_store::{Condition, Directory, Import, Label, Opened, Record, Salvage, State, Store, Vote, Write, Writer};
+use sinew_store::{Condition, Directory, Import, Keeper, Label, Opened, Record, State, Store, Vote, Write, Writer};
 
-use super::applied::{Applied, FLUSH_BYTES, Flusher};
+use super::applied::{Applied, Flusher, flush_bytes};
 use super::bugs::Bug;
 use super::checkpoint::{Checkpoint, Summary, compaction, for_each_record};
 use super::members::{Members, Placement};
+use super::rebuild::rebuild;
 use crate::error::{LogError, Result};
 use crate::machine::Application;
+use crate::status::{Recovery, RecoveryMode};
 
 const BACKUP: &str = "its files are a backup. To restore it, stop all other replicas and run `sinew store recover`. \
     To only read it, start this node with `--mesh off` before that command";
@@ -131,28 +133,48 @@ pub(crate) fn begin_copy(directory: &Directory, state: State, fresh: Vote) -> Re
 }
 
 /// Makes this replica the only one of a new generation. All its intact batches count as committed.
+///
+/// A preview does the same work up to the first change, so that it reports what the recovery will.
 pub(crate) fn recover(
     directory: &Directory,
     application: &dyn Application,
     fresh: Vote,
     own: Placement,
     clock: u64,
-) -> Result<Salvage> {
+    mode: RecoveryMode,
+) -> Result<Recovery> {
+    let salvage = sinew_store::salvage(directory, None)?;
+    let saved = State::read(directory)?;
+    let (rebuilt, index) =
+        salvage.is_index_lost.then(|| rebuild(directory, &saved, salvage.last, clock)).transpose()?.unzip();
+
+    let lost = salvage.lost.iter().map(|range| (*range.start(), *range.end())).collect();
+    let recovery = Recovery { last_batch: salvage.last, last_time: salvage.time, lost, index, ..Recovery::default() };
+    if mode == RecoveryMode::Preview {
+        if rebuilt.is_some() {
+            Keeper::remove_all_but(directory, saved.tables())?;
+        }
+        return Ok(recovery);
+    }
+
     // After a crash in between, the replica waits for another recovery, and must not supersede the others yet.
     let unfinished = Vote { condition: Condition::Damaged, generation: 0, ..fresh };
-    let salvage = sinew_store::salvage(directory, Some(unfinished))?;
+    let salvage = sinew_store::salvage_with(directory, rebuilt.unwrap_or(saved), Some(unfinished))?;
     let mut opened = sinew_store::open(directory)?;
     opened.writer.write(&Write { committed: salvage.last, seal: true, ..Write::default() })?;
     let Files { store, mut applied, mut flusher, unsaved, .. } =
-        replay(opened, application, FLUSH_BYTES, salvage.last)?;
+        replay(opened, application, flush_bytes(directory), salvage.last)?;
     let members = &mut applied.summary.members;
     *members = Members { wanted: members.wanted, format: members.format, ..Members::single(fresh.replica, own) };
     application.recovered(clock);
+    if mode == RecoveryMode::SkipAhead {
+        application.skip_ahead(clock);
+    }
     flusher.flush(applied.checkpoint(application)?, &unsaved)?;
     let checkpoint = unsaved.lock().take();
     checkpoint.map(|checkpoint| checkpoint.save(&store, application, &mut compaction(&store))).transpose()?;
     fresh.write(directory)?;
-    Ok(Salvage { time: applied.summary.time, ..salvage })
+    Ok(Recovery { done: true, last_time: applied.summary.time, ..recovery })
 }
 
 /// Refuses the files of another realm. Files too damaged to have a label pass.

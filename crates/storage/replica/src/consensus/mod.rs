@@ -16,6 +16,7 @@ pub(crate) mod message;
 pub(crate) mod overview;
 mod reads;
 mod ready;
+mod rebuild;
 #[cfg(test)]
 mod simulation;
 mod tail;

@@ -5,8 +5,7 @@ use sinew_store::{Record, Write};
 
 use crate::cache::weight;
 
-/// Beyond these limits a replica with a slow disk ignores appends and votes. Their senders repeat them.
-const MAX_BYTES: usize = 64 << 20;
+/// The most messages that wait for one write.
 const MAX_HELD: usize = 16_384;
 
 /// What happens when a write is complete.
@@ -46,8 +45,9 @@ impl Writes {
         self.pending().any(|completion| completion.has_vote)
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.next_bytes > MAX_BYTES || self.pending().any(|completion| completion.messages.len() > MAX_HELD)
+    /// If so, a replica with a slow disk ignores appends and votes. Their senders repeat them.
+    pub(super) fn is_full(&self, max_bytes: usize) -> bool {
+        self.next_bytes > max_bytes || self.pending().any(|completion| completion.messages.len() > MAX_HELD)
     }
 
     /// Schedules a write, and returns it for changes.

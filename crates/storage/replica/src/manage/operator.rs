@@ -13,14 +13,16 @@ use crate::consensus::members::{FORMAT, MAX_REPLICAS, Members, Placement};
 use crate::error::{LogError, Result};
 use crate::network::is_named;
 use crate::shared::{Command, REQUEST_TIMEOUT, Shared};
-use crate::status::{Recovery, Status, StoreRequest};
+use crate::status::{Recovery, RecoveryMode, Status, StoreRequest};
 
 /// How long a reply waits for a change to complete. The change continues after that.
 const COMPLETION: Duration = Duration::from_secs(8);
 
 pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Vec<u8>> {
     match request {
-        StoreRequest::Recover { confirm } => Ok(json(&recover(shared, confirm).await?)),
+        StoreRequest::Recover { confirm: false } => Ok(json(&recover(shared, RecoveryMode::Preview).await?)),
+        StoreRequest::Recover { confirm: true } => Ok(json(&recover(shared, RecoveryMode::Force).await?)),
+        StoreRequest::RecoverAhead => Ok(json(&recover(shared, RecoveryMode::SkipAhead).await?)),
         StoreRequest::Status => Ok(json(&status(shared).await?)),
         request => {
             let status = match locate::leader(shared).await? {
@@ -79,7 +81,7 @@ pub(super) async fn want_here(shared: &Shared, replicas: u8) -> Result<Vec<Strin
 
 pub(super) async fn execute_here(shared: &Shared, request: StoreRequest) -> Result<Status> {
     match request {
-        StoreRequest::Status | StoreRequest::Recover { .. } => {
+        StoreRequest::Status | StoreRequest::Recover { .. } | StoreRequest::RecoverAhead => {
             return shared.status().ok_or_else(LogError::not_running);
         }
         StoreRequest::Add { node, read_only } => {
@@ -220,7 +222,7 @@ fn resolve(shared: &Shared, text: &str, has_replica: bool) -> Result<Placement> 
     }
 }
 
-async fn recover(shared: &Shared, confirm: bool) -> Result<Recovery> {
+async fn recover(shared: &Shared, mode: RecoveryMode) -> Result<Recovery> {
     if !shared.has_replica() {
         let name = &shared.config.name;
         return Err(LogError::Refused(format!(
@@ -238,8 +240,8 @@ async fn recover(shared: &Shared, confirm: bool) -> Result<Recovery> {
     let answered =
         |node| node == shared.config.node || others.iter().any(|(peer, info)| peer.node == node && info.is_some());
     let silent = shared.members().placements.into_iter().filter(|it| !answered(it.node)).map(|it| it.name).collect();
-    let recovery = shared.command(|reply| Command::Recover { confirm, reply }).await?;
-    if confirm {
+    let recovery = shared.command(|reply| Command::Recover { mode, reply }).await?;
+    if recovery.done {
         locate::leader(shared).await?;
     }
     let others =

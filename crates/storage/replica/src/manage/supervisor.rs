@@ -19,7 +19,7 @@ use tracing::{error, info, warn};
 use super::calls::{Call, call};
 use super::readiness::{CatchUp, Progress};
 use super::{copy, locate, place};
-use crate::consensus::applied::FLUSH_BYTES;
+use crate::consensus::applied::flush_bytes;
 use crate::consensus::core::Stop;
 use crate::consensus::files;
 use crate::consensus::members::{Members, Placement};
@@ -28,7 +28,7 @@ use crate::machine::Application;
 use crate::metrics;
 use crate::network::LogId;
 use crate::shared::{Command, Phase, Shared, blocking, store_directory};
-use crate::status::Recovery;
+use crate::status::{Recovery, RecoveryMode};
 
 const REVIEW: Duration = Duration::from_millis(500);
 /// The pause after a failure that may be temporary, such as a full disk.
@@ -69,7 +69,8 @@ impl Supervisor {
         if path.try_exists().unwrap_or(true) {
             shared.local.lock().phase = Phase::Starting;
         }
-        let directory = Directory::new(Arc::new(FileSystem(path.clone())), rand::random());
+        let mut directory = Directory::new(Arc::new(FileSystem(path.clone())), rand::random());
+        directory.cache_bytes = shared.config.cache_bytes;
         let directory = match shared.config.data_dir.clone().map(|data_dir| FileSystem(data_dir).space()) {
             Some(Ok(space)) => directory.sized_for(space),
             _ => directory,
@@ -113,7 +114,7 @@ impl Supervisor {
     async fn execute(&mut self, command: Command) {
         match command {
             Command::Create { format, reply } => drop(reply.send(self.create(format).await)),
-            Command::Recover { confirm, reply } => drop(reply.send(self.recover(confirm).await)),
+            Command::Recover { mode, reply } => drop(reply.send(self.recover(mode).await)),
             Command::Join { source, id } => {
                 let is_free = matches!(self.shared.phase(), Phase::Absent | Phase::Stopped(LogError::Damaged(_)));
                 if is_free && self.shared.log_id().is_none_or(|own| own == id) {
@@ -163,7 +164,9 @@ impl Supervisor {
         files::check_realm(vote.label, &self.shared.config.realm)?;
         self.shared.set_vote(Some(vote));
         self.with_files(|directory, _| Ok(directory.adjust_ballast()?)).await?;
-        let opened = self.with_files(|directory, application| files::load(directory, application, FLUSH_BYTES)).await?;
+        let opened = self
+            .with_files(|directory, application| files::load(directory, application, flush_bytes(directory)))
+            .await?;
         let applied = &opened.0.applied;
         if applied.members.node_of(vote.replica).is_some_and(|node| node != self.shared.config.node) {
             return Err(LogError::Damaged("its files were copied from a node with another identity".to_owned()));
@@ -244,7 +247,7 @@ impl Supervisor {
         }
     }
 
-    async fn recover(&mut self, confirm: bool) -> Result<Recovery> {
+    async fn recover(&mut self, mode: RecoveryMode) -> Result<Recovery> {
         let unreadable = || LogError::Refused(self.shared.fault().unwrap_or_else(|| LogError::NoLog.to_string()));
         let own = self.shared.log_id().ok_or_else(unreadable)?;
         let generations = self.shared.other_replicas().into_iter().map(|(_, id)| id.generation);
@@ -257,21 +260,16 @@ impl Supervisor {
         self.stop().await;
         self.set_phase(Phase::Starting);
         let work = move |directory: &Directory, application: &dyn Application| {
-            if confirm {
-                files::recover(directory, application, fresh, placement, wall_clock_ms())
-            } else {
-                Ok(sinew_store::salvage(directory, None)?)
-            }
+            files::recover(directory, application, fresh, placement, wall_clock_ms(), mode)
         };
-        let salvage = self.with_files(work).await;
+        let recovery = self.with_files(work).await;
         self.start().await;
-        let sinew_store::Salvage { last: last_batch, time: last_time, lost } = salvage?;
-        if confirm {
-            warn!(last_batch, ?lost, "forced recovery: this node now has the only replica");
+
+        let recovery = Recovery { node: self.shared.config.name.clone(), ..recovery? };
+        if let Recovery { done: true, last_batch, lost, index, .. } = &recovery {
+            warn!(last_batch, ?lost, ?index, "forced recovery: this node now has the only replica");
         }
-        let (node, lost) =
-            (self.shared.config.name.clone(), lost.into_iter().map(|range| range.into_inner()).collect());
-        Ok(Recovery { node, done: confirm, last_batch, last_time, lost, ..Recovery::default() })
+        Ok(recovery)
     }
 
     async fn review(&mut self) {

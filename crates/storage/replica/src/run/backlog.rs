@@ -13,12 +13,10 @@ use crate::shared::Shared;
 
 /// After applying for this long, the replica's task answers the others first.
 const SLICE: Duration = Duration::from_millis(20);
-/// With this much waiting, a follower takes no more batches.
-const MAX_BYTES: usize = 32 << 20;
 /// The most flushes that wait for the disk. Only one of them is full; the others end a log file.
 pub(super) const MAX_FLUSHES: usize = 4;
-/// After this many flushes the log file is sealed early. A start replays the batches since the last sealed one.
-const FLUSHES_PER_CHECKPOINT: usize = 3;
+/// After flushes of this size the log file is sealed early. A start replays the batches since the last sealed one.
+const BYTES_PER_CHECKPOINT: usize = 96 << 20;
 
 pub(super) struct Backlog {
     applied: Applied,
@@ -57,8 +55,9 @@ impl Backlog {
         self.records.is_empty()
     }
 
+    /// If so, a follower takes no more batches.
     pub(super) const fn is_full(&self) -> bool {
-        self.bytes >= MAX_BYTES
+        self.bytes >= self.applied.flush_bytes
     }
 
     pub(super) const fn flushed(&mut self) {
@@ -79,7 +78,7 @@ impl Backlog {
         {
             self.bytes -= record.data.len();
             if let Some(batch) = Batch::of(&record) {
-                shared.cache.write().push(batch);
+                shared.cache.write().push(batch, shared.config.cache_bytes);
                 shared.counters.batches.inc();
             }
             let had_switched = self.applied.summary.members.has_switched();
@@ -103,7 +102,7 @@ impl Backlog {
             return Ok(false);
         } else if let Some(flush) = self.applied.freeze(application, self.unfinished_flushes == 0)? {
             self.flushes_since_checkpoint = if flush.is_checkpoint() { 0 } else { self.flushes_since_checkpoint + 1 };
-            self.wants_seal |= self.flushes_since_checkpoint >= FLUSHES_PER_CHECKPOINT;
+            self.wants_seal |= self.flushes_since_checkpoint >= BYTES_PER_CHECKPOINT / self.applied.flush_bytes;
             self.unfinished_flushes += 1;
             let _the_thread_reports_its_failure = self.flushes.try_send(flush);
         }

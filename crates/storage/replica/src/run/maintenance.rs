@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_store::Compaction;
+use sinew_store::{Compaction, Space};
 
 use super::erase::{Eraser, Step};
 use crate::consensus::checkpoint::{Checkpoint, compaction};
@@ -15,7 +15,10 @@ use crate::machine::Application;
 use crate::shared::{Event, Running, Shared};
 
 const POLL: Duration = Duration::from_millis(250);
-/// The pause between rewrites. Meanwhile, retention often empties a file completely.
+/// For this long after a checkpoint, the next one is awaited more eagerly. A flood fills a small disk within a `POLL`.
+const BUSY_TIME: Duration = Duration::from_secs(1);
+const BUSY_POLL: Duration = Duration::from_millis(25);
+/// The pause between rewrites, unless the disk is tight. Meanwhile, retention often empties a file completely.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long one round goes on starting to measure files, and to rewrite them.
 const MEASURE_TIME: Duration = Duration::from_millis(50);
@@ -24,7 +27,7 @@ const REWRITE_BYTES_PER_SECOND: f64 = 50e6;
 /// One log file is checked per interval, and these parts of the tables, which have 4 MiB each.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 const SCRUBBED_TABLE_PARTS: usize = 8;
-/// At most this much of the log stays complete for replicas that are behind.
+/// At most this much of the log stays complete for replicas that are behind, and no more than the disk can spare.
 const KEPT_BYTES: u64 = 1 << 30;
 const KEPT_FILES: usize = 64;
 
@@ -74,11 +77,11 @@ impl Maintenance {
 
     /// Runs until the sender of `stopped` is dropped.
     pub(super) fn run(mut self, stopped: &Receiver<()>) -> Result<()> {
-        while pause(stopped, POLL) {
-            let is_full = self.running.store.directory().space()?.is_low();
-            self.save(is_full)?;
+        while pause(stopped, if self.saved_at.elapsed() < BUSY_TIME { BUSY_POLL } else { POLL }) {
+            let space = self.running.store.directory().lasting_space()?;
+            self.save(space.is_tight())?;
             self.erase(stopped)?;
-            self.compact(is_full, stopped)?;
+            self.compact(space, stopped)?;
             if self.scrubbed_at.elapsed() >= SCRUB_INTERVAL {
                 self.scrub()?;
             }
@@ -86,7 +89,7 @@ impl Maintenance {
         Ok(())
     }
 
-    fn save(&mut self, is_full: bool) -> Result<()> {
+    fn save(&mut self, is_tight: bool) -> Result<()> {
         let store = &self.running.store;
         let saved = store.state_index();
         // Before the switch, the state file holds everything. A large one is then written less often, so that its two
@@ -95,7 +98,7 @@ impl Maintenance {
             let new_bytes =
                 || store.sealed().iter().filter(|(last, _)| *last > saved).map(|(_, size)| size).sum::<u64>();
             let is_old = self.saved_at.elapsed() >= REWRITE_INTERVAL + Duration::from_secs(self.state_bytes >> 20);
-            checkpoint.summary.members.has_switched() || is_full || is_old || new_bytes() > 2 * self.state_bytes
+            checkpoint.summary.members.has_switched() || is_tight || is_old || new_bytes() > 2 * self.state_bytes
         };
         let Some(checkpoint) = self.unsaved.lock().take_if(is_due) else { return Ok(()) };
         self.state_bytes = self.eraser.complete(checkpoint).save(store, &*self.application, &mut self.compaction)?;
@@ -122,9 +125,12 @@ impl Maintenance {
         Ok(())
     }
 
-    fn compact(&mut self, is_full: bool, stopped: &Receiver<()>) -> Result<()> {
+    fn compact(&mut self, space: Space, stopped: &Receiver<()>) -> Result<()> {
         let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, Instant::now());
-        let limit = if is_full { u64::MAX } else { compaction_limit(&self.running.store.sealed(), applied_by_all) };
+        let limit = compaction_limit(&self.running.store.sealed(), applied_by_all, space.spare());
+
+        // The less room there is, the less it takes to make a rewrite worthwhile.
+        self.may_rewrite |= space.is_tight();
         while started.elapsed() < MEASURE_TIME && self.compaction.measure_next(limit)? {
             self.may_rewrite = true;
         }
@@ -132,11 +138,11 @@ impl Maintenance {
             self.compaction.delete_unused(limit)?;
         }
         if self.may_rewrite
-            && (is_full || self.rewritten_at.elapsed() >= REWRITE_INTERVAL)
+            && (space.is_tight() || self.rewritten_at.elapsed() >= REWRITE_INTERVAL)
             && self.rewrite(limit, stopped)?
         {
-            // On a full disk, a rewrite may only have lacked room.
-            (self.may_rewrite, self.rewritten_at) = (is_full, Instant::now());
+            self.may_rewrite = space.is_tight();
+            self.rewritten_at = Instant::now();
         }
         Ok(())
     }
@@ -147,6 +153,9 @@ impl Maintenance {
         while started.elapsed() < REWRITE_TIME && pause(stopped, Duration::ZERO) {
             if !self.compaction.rewrite_next(limit, &mut pace)? {
                 return Ok(true);
+            } else if self.unsaved.lock().is_some() && self.running.store.directory().space()?.is_tight() {
+                // It may free whole files at no cost.
+                break;
             }
         }
         Ok(false)
@@ -191,10 +200,10 @@ fn pause(stopped: &Receiver<()>, time: Duration) -> bool {
 }
 
 /// The last index that may be compacted.
-fn compaction_limit(files: &[(u64, u64)], applied_by_all: u64) -> u64 {
+fn compaction_limit(files: &[(u64, u64)], applied_by_all: u64, spare: u64) -> u64 {
     let mut bytes = 0;
     for (count, &(last, size)) in files.iter().rev().enumerate() {
-        if last <= applied_by_all || bytes >= KEPT_BYTES || count >= KEPT_FILES {
+        if last <= applied_by_all || bytes >= KEPT_BYTES.min(spare) || count >= KEPT_FILES {
             return last;
         }
         bytes += size;
@@ -209,9 +218,10 @@ mod tests {
     #[test]
     fn files_are_kept_for_a_lagging_replica_up_to_a_limit() {
         let files = |size| (1..=100).map(|file| (file * 10, size)).collect::<Vec<_>>();
-        assert_eq!(compaction_limit(&files(64 << 20), 1_000), 1_000);
-        assert_eq!(compaction_limit(&files(64 << 20), 985), 980);
-        assert_eq!(compaction_limit(&files(64 << 20), 0), 840);
-        assert_eq!(compaction_limit(&files(100), 0), 360);
+        assert_eq!(compaction_limit(&files(64 << 20), 1_000, u64::MAX), 1_000);
+        assert_eq!(compaction_limit(&files(64 << 20), 985, u64::MAX), 980);
+        assert_eq!(compaction_limit(&files(64 << 20), 0, u64::MAX), 840);
+        assert_eq!(compaction_limit(&files(64 << 20), 0, 128 << 20), 980);
+        assert_eq!(compaction_limit(&files(100), 0, u64::MAX), 360);
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod erase;
 pub(crate) mod links;
 mod maintenance;
 mod task;
+mod throttle;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -36,8 +37,9 @@ use crate::shared::{Event, Phase, Running, Shared, View};
 /// Capacity of the task's queue. Links and threads wait when it is full.
 const EVENTS: usize = 256;
 
-/// How often an idle replica looks for tables to merge or delete.
+/// How often an idle replica looks for tables to merge, and for merged ones that it may delete.
 const MERGE_POLL: Duration = Duration::from_secs(1);
+const DELETE_POLL: Duration = Duration::from_millis(25);
 
 /// Runs a replica until `stop` or a failure. Its threads have ended when this returns.
 pub(crate) async fn run(
@@ -47,7 +49,7 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> std::result::Result<(), Stop> {
     let links = Links::new(Arc::clone(&shared), LogId::of(loaded.vote));
-    let core = Core::new(loaded, Limits::default(), rand::random())?;
+    let core = Core::new(loaded, Limits::new(shared.config.cache_bytes), rand::random())?;
     *shared.overview.lock() = Overview::of(&core);
     let (events, inputs) = mpsc::channel(EVENTS);
     let running = Running { store, tables: Arc::clone(&applied.tables), events };
@@ -110,7 +112,13 @@ fn keep_tables(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
-        wait = if flusher.merge()? { Duration::ZERO } else { MERGE_POLL };
+        wait = if flusher.merge()? {
+            Duration::ZERO
+        } else if flusher.has_retired() {
+            DELETE_POLL
+        } else {
+            MERGE_POLL
+        };
     }
 }
 

@@ -16,6 +16,7 @@ use tracing::{error, info, warn};
 
 use super::backlog::Backlog;
 use super::links::Links;
+use super::throttle::Throttle;
 use crate::consensus::checkpoint::READ_BYTES;
 use crate::consensus::core::{Core, Stop, TICK_MS};
 use crate::consensus::overview::Overview;
@@ -39,6 +40,7 @@ pub(super) struct Task {
     links: Links,
     writes: SyncSender<Write>,
     backlog: Backlog,
+    throttle: Throttle,
     started: Instant,
     ticks: u64,
     first_complete: u64,
@@ -66,6 +68,7 @@ impl Task {
             links,
             writes,
             backlog,
+            throttle: Throttle::default(),
             started: start_of_millisecond(),
             ticks: 0,
             first_complete: 0,
@@ -193,7 +196,8 @@ impl Task {
     }
 
     fn check_space(&mut self) {
-        if let Ok(space) = self.running.store.directory().space() {
+        if let Ok(space) = self.running.store.directory().lasting_space() {
+            self.throttle.set_space(space);
             match (self.core.report.full, space.is_low()) {
                 (false, true) => {
                     warn!(free_bytes = space.free, "the disk is nearly full; the replica takes no messages")
@@ -212,7 +216,7 @@ impl Task {
         let is_due = if full {
             age >= SEAL_WHEN_FULL_MS
         } else {
-            age >= SEAL_MS && store.bytes() > store.directory().file_bytes
+            age >= SEAL_MS && store.bytes() + self.running.tables.sizes().stored_bytes > store.directory().file_bytes
         };
         if is_due && applied > self.sealed.1 {
             self.sealed = (now, applied);
@@ -222,7 +226,7 @@ impl Task {
 
     /// Starts the next batch, if there is one and the core takes it.
     fn propose(&mut self, check_due: bool) -> bool {
-        if !self.core.wants_batch() || !self.backlog.is_empty() {
+        if !self.core.wants_batch() || !self.backlog.is_empty() || !self.throttle.permits(self.core.now) {
             return false;
         }
         let is_due = || self.application.next_due().is_some_and(|due| due <= self.core.log_time());
@@ -233,6 +237,7 @@ impl Task {
         };
         // A reader that starts at a time would miss a message that is dated before its publish.
         self.read_clocks();
+        self.throttle.charge(batch.len(), self.core.now);
         self.core.propose(batch);
         self.shared.room.notify_waiters();
         true

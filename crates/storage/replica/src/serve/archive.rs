@@ -7,11 +7,11 @@ use sinew_store::{Condition, Directory, Store, StoreError, Tables, Vote, Write};
 use sinew_stream::{Piece, State};
 use sinew_wire::stream::StoredRun;
 
-use super::tables::Failure;
 use crate::channel::Channel;
 use crate::consensus::files;
 use crate::error::{LogError, Result};
 use crate::machine::{Application, Batch, extent};
+use crate::tables::Failure;
 
 /// The changes of the tables that stay in memory while the log is replayed.
 const FLUSH_BYTES: usize = 16 << 20;

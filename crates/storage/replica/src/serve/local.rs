@@ -16,12 +16,12 @@ use super::errand::Reply;
 use super::lanes::turn_of;
 use super::metrics::StreamMetrics;
 use super::read_ahead::ReadAhead;
-use super::tables::Failure;
 use crate::error::LogError;
 use crate::log::Log;
 use crate::machine::Batch;
 use crate::proposals::{Proposal, Turn};
 use crate::shared::View;
+use crate::tables::Failure;
 
 /// How long a fetch or a pull waits for messages. It bounds the life of a request that its client has abandoned.
 pub(super) const POLL_TIME: Duration = Duration::from_secs(10);

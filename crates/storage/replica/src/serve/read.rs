@@ -84,12 +84,17 @@ impl Local {
 
     async fn get(&self, topic: &str) -> Result<Answer, Rejection> {
         let selection = self.checked(|state| state.get(topic))?;
+        let location = selection.pieces.first().and_then(Piece::location);
         let answer = self.load(selection).await?;
-        match &answer.response {
-            // Usually the value was just replaced, and the client's next attempt gets the new one.
-            Response::Page(page) if page.missed > 0 => Err(LogError::Removed.into()),
-            _ => Ok(answer),
+        if !matches!(answer.response, Response::Page(Page { missed: 1.., .. })) {
+            return Ok(answer);
         }
+
+        // Usually the value was just replaced, and the client's next attempt gets the new one.
+        if self.checked(|state| state.get(topic))?.pieces.first().and_then(Piece::location) != location {
+            return Err(LogError::Removed.into());
+        }
+        Err(Rejection::Store(format!("the value of {topic} was lost to damage; put a new one, or delete the key")))
     }
 
     async fn fetch(self: &Arc<Self>, mut fetch: Fetch) -> Result<Answer, Rejection> {

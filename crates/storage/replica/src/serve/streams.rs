@@ -25,15 +25,15 @@ use super::errand::Errand;
 use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
 use super::metrics::{consumer_lag, table_limits, table_sizes};
-use super::plain;
 use super::route::Router;
 use super::session::{Context, StreamSession};
-use super::tables::Failure;
 use super::topics::TopicTracker;
+use super::{orphans, plain};
 use crate::channel::Channel;
 use crate::error::LogError;
 use crate::log::Log;
 use crate::machine::{Application, Batch};
+use crate::tables::Failure;
 
 const LEADER_POLL: Duration = Duration::from_millis(50);
 const FLUSH_POLL: Duration = Duration::from_millis(5);
@@ -54,6 +54,7 @@ impl Streams {
         let stopped = CancellationToken::new();
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
         let local = Arc::clone(&executor.local);
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(orphans::run(Arc::clone(&local))));
         let tracker = Arc::new(TopicTracker::new(Arc::clone(&local), pubsub.clone()));
 
         let router = Router::start(executor, &stopped);
@@ -262,6 +263,10 @@ impl Application for Applier {
 
     fn recovered(&self, clock: u64) {
         self.local().inspect(|local| local.state.write().renew_stream_ids(clock));
+    }
+
+    fn skip_ahead(&self, clock: u64) {
+        self.local().inspect(|local| local.state.write().skip_ahead(clock));
     }
 
     fn snapshot(&self) -> Result<Vec<u8>, LogError> {

@@ -4,33 +4,33 @@ use std::sync::Arc;
 
 use super::block::{Block, Entry};
 use super::changes::Range;
-use super::file::Table;
+use super::tier::Tier;
 use crate::error::Result;
 
-/// A position in one table.
+/// A position in one tier.
 pub(super) struct Cursor {
-    table: Arc<Table>,
-    /// From the root down. Empty at the end.
+    tier: Tier,
+    /// The position of the current table.
+    table: usize,
+    /// From its root down. Empty at the end.
     path: Vec<(Arc<Block>, usize)>,
 }
 
 impl Cursor {
     /// At the first key that is not below `from`.
-    pub(super) fn new(table: Arc<Table>, from: &[u8]) -> Result<Self> {
-        let root = table.root()?;
-        let (position, mut cursor) = (root.rank(from), Self { table, path: Vec::new() });
-        if position < root.len() {
-            cursor.path.push((root, position));
-            cursor.descend(from, true)?;
-        }
+    pub(super) fn new(tier: Tier, from: &[u8]) -> Result<Self> {
+        let mut cursor = Self { table: tier.rank(from), tier, path: Vec::new() };
+        cursor.descend(from, true)?;
         Ok(cursor)
     }
 
     fn descend(&mut self, from: &[u8], keep: bool) -> Result<()> {
-        while self.path.len() as u64 <= self.table.info.height
-            && let Some((parent, position)) = self.path.last()
-        {
-            let block = self.table.child(parent, *position, keep)?;
+        let Some(table) = self.tier.0.get(self.table) else { return Ok(()) };
+        while self.path.len() as u64 <= table.info.height {
+            let block = match self.path.last() {
+                Some((parent, position)) => table.child(parent, *position, keep)?,
+                None => table.root()?,
+            };
             let position = block.rank(from).min(block.len() - 1);
             self.path.push((block, position));
         }
@@ -45,6 +45,8 @@ impl Cursor {
             }
             self.path.pop();
         }
+        self.table += usize::from(self.path.is_empty());
+
         // A long scan must not push everything else out of the cache.
         self.descend(&[], false)
     }

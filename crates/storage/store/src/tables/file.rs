@@ -54,6 +54,15 @@ pub(crate) fn names(number: u64) -> [String; 2] {
     EXTENSIONS.map(|extension| format!("{number:016x}{extension}"))
 }
 
+pub(super) fn remove(directory: &Directory, number: u64) -> Result<()> {
+    names(number).iter().try_for_each(|name| directory.remove_if_present(name))
+}
+
+/// The size of both copies of these tables.
+pub(super) fn stored_bytes<'a>(tables: impl IntoIterator<Item = &'a Arc<Table>>) -> u64 {
+    tables.into_iter().map(|table| 2 * table.info.size).sum()
+}
+
 pub(crate) fn is_table(name: &str) -> bool {
     EXTENSIONS.iter().any(|extension| name.ends_with(extension))
 }
@@ -74,6 +83,9 @@ pub(crate) struct Common {
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) info: TableInfo,
+    /// Its first and last key, after [`Table::with_bounds`].
+    pub(super) first: Vec<u8>,
+    pub(super) last: Vec<u8>,
     label: Label,
     /// Both, unless one is lost and cannot be replaced now.
     copies: Vec<Handle>,
@@ -88,7 +100,28 @@ impl Table {
             Some(first) => [first].into_iter().chain(if_intact(second)?).collect(),
             None => vec![second?],
         };
-        Ok(Self { info, label, copies, common })
+        Ok(Self { info, first: Vec::new(), last: Vec::new(), label, copies, common })
+    }
+
+    /// Reads its first and last key.
+    pub(super) fn with_bounds(mut self) -> Result<Self> {
+        let mut block = self.root()?;
+        self.last = block.entry(block.len() - 1).0.to_vec();
+
+        for _ in 0..self.info.height {
+            block = self.child(&block, 0, false)?;
+        }
+        self.first = block.entry(0).0.to_vec();
+        Ok(self)
+    }
+
+    /// Checks that each block is intact in one copy at least.
+    pub(crate) fn verify(&self) -> Result<()> {
+        let mut offset = 0;
+        while offset < self.info.size {
+            offset += self.part(offset)?.len() as u64;
+        }
+        Ok(())
     }
 
     /// Opens it, after replacing a copy that is missing or has the wrong length.
@@ -106,7 +139,7 @@ impl Table {
                 common.repairs.fetch_add(1, Ordering::Relaxed);
             }
         }
-        Self::open(directory, label, info, Arc::clone(common))
+        Self::open(directory, label, info, Arc::clone(common))?.with_bounds()
     }
 
     /// Atomically and durably writes a checked copy.

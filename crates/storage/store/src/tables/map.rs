@@ -7,10 +7,12 @@ use std::sync::atomic::Ordering;
 use parking_lot::RwLock;
 
 use super::block::Entry;
+use super::cache::Cache;
 use super::changes::Changes;
 use super::cursor::{Cursor, Layer, Merged};
-use super::file::{Common, Table, TableInfo};
+use super::file::{Common, Table, TableInfo, stored_bytes};
 use super::filter;
+use super::tier::{self, Tier};
 use crate::directory::Directory;
 use crate::error::Result;
 use crate::header::Label;
@@ -28,7 +30,7 @@ pub(super) struct Layers {
     /// Waiting to be written, oldest first.
     pub(super) frozen: VecDeque<Arc<Changes>>,
     /// Oldest first.
-    pub(super) files: Vec<Arc<Table>>,
+    pub(super) tiers: Vec<Tier>,
 }
 
 impl Layers {
@@ -49,27 +51,39 @@ pub struct TableSizes {
     pub files: u64,
     /// Their size, with both copies.
     pub stored_bytes: u64,
+    /// The groups of tables that a read has to look at.
+    pub tiers: u64,
     /// The damaged parts that were restored from their other copy.
     pub repairs: u64,
 }
 
 impl Tables {
     pub(crate) fn open(directory: &Directory, label: Label, infos: &[TableInfo]) -> Result<Self> {
-        let tables = Self::default();
+        let common = Arc::new(Common { cache: Cache::new(directory.cache_bytes), ..Common::default() });
+        let tables = Self { layers: RwLock::default(), common };
         let open = |info: &TableInfo| Table::open_and_repair(directory, label, *info, &tables.common).map(Arc::new);
-        tables.layers.write().files = infos.iter().map(open).collect::<Result<_>>()?;
+        tables.layers.write().tiers = Tier::split(&infos.iter().map(open).collect::<Result<Vec<_>>>()?);
         Ok(tables)
     }
 
     /// The contents of the files alone. Later changes and merges do not affect the result.
     #[must_use]
     pub fn written(&self) -> Self {
-        let layers = Layers { files: self.files(), ..Layers::default() };
+        let layers = Layers { tiers: self.tiers(), ..Layers::default() };
         Self { layers: RwLock::new(layers), common: Arc::clone(&self.common) }
     }
 
     pub(crate) fn files(&self) -> Vec<Arc<Table>> {
-        self.layers.read().files.clone()
+        tier::tables(&self.layers.read().tiers).cloned().collect()
+    }
+
+    pub(super) fn tiers(&self) -> Vec<Tier> {
+        self.layers.read().tiers.clone()
+    }
+
+    /// Its files, as a state file lists them.
+    pub fn infos(&self) -> Vec<TableInfo> {
+        tier::tables(&self.layers.read().tiers).map(|table| table.info).collect()
     }
 
     /// Adds a key that is absent.
@@ -94,8 +108,8 @@ impl Tables {
             return Ok(value(entry));
         }
         let hash = filter::hash(key);
-        for table in layers.files.iter().rev() {
-            if let Some((block, position)) = table.find(key, hash)? {
+        for tier in layers.tiers.iter().rev() {
+            if let Some((block, position)) = tier.find(key, hash)? {
                 return Ok(value(block.entry(position)));
             }
         }
@@ -112,8 +126,8 @@ impl Tables {
         for mut range in layers.in_memory().map(|changes| changes.range(from, to)) {
             sources.push(Layer::Memory(range.pop_first(), range));
         }
-        for table in layers.files.iter().rev() {
-            sources.push(Layer::File(Cursor::new(Arc::clone(table), from)?));
+        for tier in layers.tiers.iter().rev() {
+            sources.push(Layer::File(Cursor::new(tier.clone(), from)?));
         }
         let mut merged = Merged::new(sources);
         while merged.entry().is_some_and(|(key, value)| key < to && value.is_none_or(|value| visit(key, value))) {
@@ -126,7 +140,7 @@ impl Tables {
     pub fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
         let (layers, mut to) = (self.layers.read(), to.to_vec());
         while from < &to[..] {
-            let in_files = layers.files.iter().map(|table| table.find_before(&to)).collect::<Result<Vec<_>>>()?;
+            let in_files = layers.tiers.iter().map(|tier| tier.find_before(&to)).collect::<Result<Vec<_>>>()?;
             let in_files = in_files.iter().rev().flatten().map(|(block, position)| block.entry(*position));
             let in_memory = layers.in_memory().filter_map(|changes| changes.range(from, &to).pop_last());
             // Of equal keys the first is kept, which is the newest.
@@ -156,8 +170,9 @@ impl Tables {
         TableSizes {
             unwritten_bytes: layers.in_memory().map(|changes| changes.bytes as u64).sum(),
             cached_bytes: self.common.cache.bytes() as u64,
-            files: layers.files.len() as u64,
-            stored_bytes: layers.files.iter().map(|table| 2 * table.info.size).sum(),
+            files: tier::tables(&layers.tiers).count() as u64,
+            stored_bytes: stored_bytes(tier::tables(&layers.tiers)),
+            tiers: layers.tiers.len() as u64,
             repairs: self.common.repairs.load(Ordering::Relaxed),
         }
     }

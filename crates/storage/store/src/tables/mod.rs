@@ -12,12 +12,14 @@ mod file;
 mod filter;
 mod keeper;
 mod map;
+mod merge;
 #[cfg(test)]
 mod tests;
+mod tier;
 mod write;
 
 pub use file::TableInfo;
-pub(crate) use file::{Table, is_table, names};
+pub(crate) use file::{Table, names};
 pub use filter::FILTERED;
 pub use keeper::Keeper;
 pub use map::{TableSizes, Tables};

@@ -7,7 +7,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::block::{Block, Draft};
-use super::{FILTERED, Tables, is_table};
+use super::file::is_table;
+use super::{FILTERED, Tables};
 use crate::directory::Directory;
 use crate::disk::Disk;
 use crate::error::StoreError;
@@ -155,7 +156,7 @@ fn damage_to_one_copy_loses_nothing_and_is_repaired() {
 fn a_block_that_is_damaged_in_both_copies_is_an_error() {
     let (disk, directory, _, names) = with_one_table();
     names.iter().for_each(|name| disk.flip_bit(name, 100).unwrap());
-    let found = contents(open(&directory).unwrap().keeper.tables(), &[], &[255]);
+    let found = open(&directory).and_then(|opened| contents(opened.keeper.tables(), &[], &[255]));
     assert!(matches!(found, Err(StoreError::Damaged(..))));
 }
 

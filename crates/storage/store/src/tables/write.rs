@@ -1,9 +1,11 @@
-//! Writes a table from sorted entries.
+//! Writes tables from sorted entries.
+
+use std::sync::Arc;
 
 use bytes::BufMut;
 
 use super::block::{Draft, Entry};
-use super::file::{MAGIC, TableInfo, names, seed};
+use super::file::{self, Common, MAGIC, Table, TableInfo, names, seed};
 use super::filter;
 use crate::directory::{Directory, Handle};
 use crate::error::Result;
@@ -11,6 +13,29 @@ use crate::header::{self, Label};
 
 /// Written and synced at once. One large fsync at the end would stall the fsyncs that publishers wait for.
 const BUFFER_BYTES: usize = 2 << 20;
+
+/// Starts the new tables of a replica.
+pub(super) struct Factory {
+    pub(super) directory: Directory,
+    pub(super) label: Label,
+    pub(super) common: Arc<Common>,
+    pub(super) counter: u32,
+}
+
+impl Factory {
+    /// The salt keeps the numbers of different replicas and runs apart.
+    pub(super) fn writer(&mut self) -> TableWriter {
+        self.counter = self.counter.wrapping_add(1);
+        TableWriter::new(&self.directory, self.label, u64::from(self.directory.salt) << 32 | u64::from(self.counter))
+    }
+
+    /// Makes the table of `writer` durable, if it has any entries. `writer` goes on with a new one.
+    pub(super) fn finish(&mut self, writer: &mut TableWriter) -> Result<Option<Arc<Table>>> {
+        let Some(info) = std::mem::replace(writer, self.writer()).finish()? else { return Ok(None) };
+        let table = Table::open(&self.directory, self.label, info, Arc::clone(&self.common))?;
+        Ok(Some(Arc::new(table.with_bounds()?)))
+    }
+}
 
 pub(super) struct TableWriter {
     directory: Directory,
@@ -25,7 +50,7 @@ pub(super) struct TableWriter {
 }
 
 impl TableWriter {
-    pub(super) fn new(directory: &Directory, label: Label, number: u64) -> Self {
+    fn new(directory: &Directory, label: Label, number: u64) -> Self {
         Self {
             directory: directory.clone(),
             info: TableInfo { number, ..TableInfo::default() },
@@ -34,6 +59,24 @@ impl TableWriter {
             hashes: Vec::new(),
             buffer: header::encode(MAGIC, label, 0),
         }
+    }
+
+    /// The size of one copy so far.
+    pub(super) const fn size(&self) -> u64 {
+        self.written() + self.buffer.len() as u64
+    }
+
+    /// The part of that which is on the disk.
+    pub(super) const fn written(&self) -> u64 {
+        self.info.size
+    }
+
+    pub(super) const fn is_full(&self) -> bool {
+        self.size() >= self.directory.table_bytes
+    }
+
+    pub(super) fn discard(self) -> Result<()> {
+        file::remove(&self.directory, self.info.number)
     }
 
     pub(super) fn push(&mut self, entry: Entry<'_>) -> Result<()> {
@@ -77,7 +120,7 @@ impl TableWriter {
     }
 
     /// Makes the table durable, if it has any entries.
-    pub(super) fn finish(mut self) -> Result<Option<TableInfo>> {
+    fn finish(mut self) -> Result<Option<TableInfo>> {
         if self.info.entries == 0 {
             return Ok(None);
         }

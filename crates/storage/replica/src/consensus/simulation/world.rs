@@ -64,7 +64,8 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
-        let tiny = Limits { message_bytes: 1, messages_in_flight: 2, tail_bytes: 1_000 };
+        let usual = Limits::new(sinew_store::CACHE_BYTES);
+        let tiny = Limits { message_bytes: 1, messages_in_flight: 2, tail_bytes: 1_000, ..usual };
         let file_bytes = random.random_range(300..3_000);
         let mut world = Self {
             now: 0,
@@ -77,7 +78,7 @@ impl World {
             elected: BTreeSet::new(),
             events: BTreeMap::new(),
             counter: 0,
-            limits: if random.random() { tiny } else { Limits::default() },
+            limits: if random.random() { tiny } else { usual },
             write_ms: random.random_range(2..40),
             random,
         };

@@ -10,7 +10,7 @@ use sinew_wire::stream::{Append, Operation, Purge, Scope, StreamConfig, Which};
 
 use super::*;
 use crate::channel::Channel;
-use crate::consensus::applied::FLUSH_BYTES;
+use crate::consensus::applied::flush_bytes;
 use crate::consensus::checkpoint::compaction;
 use crate::consensus::files::{self, Files};
 use crate::consensus::members::Placement;
@@ -113,7 +113,7 @@ impl Replica {
 
     fn start(disk: Arc<MemoryDisk>, directory: &Directory) -> Self {
         let (streams, now) = (Streams::default(), Instant::now());
-        let (loaded, files) = files::load(directory, &streams, FLUSH_BYTES).unwrap();
+        let (loaded, files) = files::load(directory, &streams, flush_bytes(directory)).unwrap();
         let eraser = Eraser::new(files.store.clone(), files.applied.tables.clone(), loaded.applied.erased, now);
         let compaction = compaction(&files.store);
         Self { disk, streams, files, compaction, eraser, now, applied_by_all: u64::MAX, rewrites: 0 }

@@ -8,19 +8,19 @@ use crate::error::LogError;
 
 /// The first read that has failed. The state sees such a read as finding nothing, so its results are void from then on.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Failure(Arc<Mutex<Option<LogError>>>);
+pub(crate) struct Failure(Arc<Mutex<Option<LogError>>>);
 
 impl Failure {
-    pub(super) fn check(&self) -> Result<(), LogError> {
+    pub(crate) fn check(&self) -> Result<(), LogError> {
         self.0.lock().clone().map_or(Ok(()), Err)
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.0.lock() = None;
     }
 
     /// Tables that report their failed reads here.
-    pub(super) fn watch(&self, tables: Arc<sinew_store::Tables>) -> Box<dyn sinew_stream::Tables> {
+    pub(crate) fn watch(&self, tables: Arc<sinew_store::Tables>) -> Box<dyn sinew_stream::Tables> {
         Box::new(Watched { tables, failure: self.clone() })
     }
 

@@ -1,0 +1,234 @@
+//! The last resort when the tables are lost, and the log can no longer be replayed from its start.
+//!
+//! The snapshot still has the streams and consumers. They are emptied, and get the messages of the batches that are
+//! left. A batch does not say which numbers its messages got, so they get new ones. For the same reason,
+//! acknowledgements and purges by number have no effect.
+
+use std::sync::Arc;
+
+use sinew_wire::PeerId;
+use sinew_wire::stream::{
+    Append, CopiedRun, CopyDirection, Label, Operation, Purge, Put, Response, Rollup, Sequence, StreamKind, WhenFull,
+};
+
+use crate::append::Block;
+use crate::apply::take_item;
+use crate::clients::Clients;
+use crate::copy_step::CopyStep;
+use crate::ids::Ids;
+use crate::index::Index;
+use crate::item::{ClientId, FormatError, Item};
+use crate::key::Section;
+use crate::open::OpenMessages;
+use crate::pairs::Pairs;
+use crate::plain::part;
+use crate::state::State;
+use crate::stream::Stream;
+
+/// Fills a state anew. Give it the batches in their order.
+#[derive(Debug)]
+pub struct Refill {
+    state: State,
+    /// Finds the writes that are in the log twice.
+    clients: Clients,
+    /// The last batch that the snapshot includes, and its time.
+    saved: u64,
+    saved_time: u64,
+    unbroken_from: u64,
+    clock_ms: u64,
+}
+
+impl Refill {
+    /// `state` is the snapshot of batch `saved`, with empty tables. No batch is missing from `unbroken_from` on.
+    pub fn new(mut state: State, saved: u64, unbroken_from: u64, clock_ms: u64) -> Self {
+        // The messages keep their times, so the log's time passes once more.
+        let saved_time = std::mem::take(&mut state.common.now);
+        let clock_ms = clock_ms.max(saved_time);
+
+        state.streams.values_mut().for_each(|stream| stream.start_anew(clock_ms));
+        state.ids = Ids::default();
+        state.common.runs = 0;
+        state.common.keys = 0;
+        Self { state, clients: Clients::default(), saved, saved_time, unbroken_from, clock_ms }
+    }
+
+    /// Stores the messages of a batch. The arguments and errors are those of [`State::apply`].
+    pub fn add(&mut self, batch: u64, time_ms: u64, content: &[u8]) -> Result<(), FormatError> {
+        self.state.common.now = self.state.common.now.max(time_ms);
+        self.clients.expire(time_ms);
+
+        let mut rest = content;
+        while !rest.is_empty() {
+            let (_, item, block) = take_item(batch, content, &mut rest)?;
+            self.add_item(item, block);
+        }
+
+        self.state.catch_up();
+        self.state.finish_batch();
+        Ok(())
+    }
+
+    /// Call it where batches are missing.
+    pub fn skip_gap(&mut self) {
+        self.clients = Clients::default();
+    }
+
+    /// The state after the last batch.
+    pub fn finish(mut self) -> State {
+        self.state.common.now = self.state.common.now.max(self.saved_time);
+        self.state
+    }
+
+    fn add_item(&mut self, item: Item, block: Block<'_>) {
+        match item {
+            Item::Write { client, sequence, operation, .. } if self.is_new(client, sequence) => {
+                self.execute(operation, client.peer, block);
+            }
+            Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
+            Item::Plain { writer, number, runs }
+                if self.is_new(writer, Sequence { number, previous: 0, oldest: number }) =>
+            {
+                self.store_all(runs.iter().map(|run| (run.append(), run.publisher, run.bytes)), block);
+            }
+            Item::Copy(peer, step) => {
+                let CopyStep::Store { runs, .. } = *step else { return };
+                let append = |CopiedRun { topic, messages, ttl_ms, delay_ms, deleted, bytes, .. }| {
+                    (Append { topic, messages, ttl_ms, delay_ms, delete: deleted, ..Append::default() }, peer, bytes)
+                };
+                self.store_all(runs.into_iter().map(append), block);
+            }
+            Item::Closed(client) => self.clients.close(client, self.state.common.now),
+            _ => {}
+        }
+    }
+
+    fn is_new(&mut self, client: ClientId, mut sequence: Sequence) -> bool {
+        // Its previous write may be in a missing batch.
+        if !self.clients.known.contains_key(&client) {
+            sequence.previous = 0;
+        }
+
+        let is_new = self.clients.intercept(&client, sequence).is_none();
+        if is_new {
+            self.clients.record(client, sequence, Response::Done, self.state.common.now);
+        }
+        is_new
+    }
+
+    fn execute(&mut self, operation: Operation, peer: PeerId, block: Block<'_>) {
+        let is_of_all = |purge: &Purge| purge.from <= 1 && purge.limit == u64::MAX;
+        match operation {
+            Operation::Append(append) => self.store(append, &Put::default(), peer, block),
+            Operation::Put(append, put) => self.store(append, &put, peer, block),
+            Operation::Import(import) => {
+                let Some(message) = import.message else { return };
+                let Label { topic, publisher, ttl_ms, delay_ms, deleted, .. } = message.label;
+
+                // An import writes a key only on the condition that nobody else has.
+                let append = Append {
+                    topic,
+                    messages: 1,
+                    any_id: false,
+                    if_revision: Some(0),
+                    ttl_ms,
+                    delay_ms,
+                    delete: deleted,
+                };
+                self.store(append, &Put::default(), publisher, block);
+            }
+            Operation::Purge(purge) | Operation::Clear(purge) if !is_of_all(&purge) => {}
+            Operation::Purge(_) | Operation::Clear(_) => drop(self.state.execute(operation, peer, block)),
+            // The snapshot lacks these changes of streams and consumers.
+            _ if block.at.batch > self.saved => drop(self.state.execute(operation, peer, block)),
+            // The messages so far were those of an earlier stream of this name.
+            Operation::Remove(name) => {
+                let Some(&id) = self.state.names.get(&name) else { return };
+                let (stream, common) = self.state.edit(id);
+                stream.roll_up(&Rollup::Stream(name), "", stream.last_seq + 1, common);
+            }
+            _ => {}
+        }
+    }
+
+    fn store_all(&mut self, runs: impl Iterator<Item = (Append, PeerId, u32)>, block: Block<'_>) {
+        let mut offset = 0;
+        for (append, publisher, bytes) in runs {
+            if offset + bytes as usize > block.entries.len() {
+                return;
+            }
+            self.store(append, &Put::default(), publisher, part(block, offset, bytes as usize));
+            offset += bytes as usize;
+        }
+    }
+
+    fn store(&mut self, append: Append, put: &Put, publisher: PeerId, block: Block<'_>) {
+        let Append { topic, messages, any_id, if_revision, ttl_ms, delay_ms, delete } = append;
+        let Ok(id) = self.state.storing(&topic).map(|stream| stream.id) else { return };
+        let (stream, common) = self.state.edit(id);
+        let is_bucket = stream.config.kind == StreamKind::Bucket;
+        if messages == 0 || (delete && !is_bucket) || stream.check_writable().is_err() {
+            return;
+        }
+
+        // It was created after the snapshot.
+        if stream.last_seq == 0 {
+            stream.skip_ahead(self.clock_ms);
+        }
+
+        // No value is better than a wrong one. A missing batch may have replaced it, and a condition may have failed.
+        let has_condition = if_revision.is_some() || put.if_last.is_some() || put.if_last_on.is_some();
+        if is_bucket && (has_condition || block.at.batch < self.unbroken_from) {
+            return stream.roll_up(&Rollup::Topic, &topic, stream.last_seq + 1, common);
+        }
+
+        // Finished jobs come back, and must not take the room of the open ones.
+        let refuses = stream.config.full == WhenFull::Refuse;
+        let limits = refuses.then(|| (stream.config.keep_count.take(), stream.config.keep_bytes.take()));
+
+        let may_roll_up = stream.rules().is_some_and(|rules| rules.allow_rollup);
+        let put = Put { rollup: put.rollup.clone().filter(|_| may_roll_up), ..Put::default() };
+        let ttl_ms = if delete { stream.marker_ttl(ttl_ms) } else { ttl_ms };
+        let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: delete, source: None });
+        let _was_refused_then_too =
+            self.state.append_run(id, &label, (messages, Some(any_id)), None, Some(&put), block);
+
+        if let Some((count, bytes)) = limits {
+            let config = &mut self.state.edit(id).0.config;
+            config.keep_count = count;
+            config.keep_bytes = bytes;
+        }
+    }
+}
+
+impl Stream {
+    /// Forgets all that was in the tables.
+    fn start_anew(&mut self, clock_ms: u64) {
+        self.index = Index::new(self.index.owner);
+        self.expiries = Pairs::new(Section::Expiries, self.index.owner);
+        self.keys = self.keys.map(|_| 0);
+        self.sweep = None;
+        self.ruled.iter_mut().for_each(|ruled| ruled.chores.clear());
+
+        // A mirror gets everything from its hub again.
+        if let Some(copy) = self.copy.as_mut().filter(|copy| copy.direction == CopyDirection::FromHub) {
+            copy.position = None;
+            self.last_seq = 0;
+        }
+        self.trimmed = self.last_seq;
+        self.skip_ahead(clock_ms);
+
+        for consumer in self.consumers.values_mut() {
+            consumer.open = OpenMessages::new(consumer.open.owner);
+            consumer.progress.next = self.last_seq + 1;
+            consumer.progress.backlog = 0;
+            consumer.uncounted = None;
+            if consumer.aside.is_some() {
+                consumer.set_delayed_aside(self.last_seq + 1);
+            }
+            if let Some(tally) = &mut consumer.tally {
+                tally.unacknowledged.clear();
+                tally.picking = None;
+            }
+        }
+    }
+}
