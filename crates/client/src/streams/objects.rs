@@ -53,6 +53,14 @@ pub struct ObjectInfo {
     options: serde_json::Value,
 }
 
+/// The last message about a name.
+#[derive(Default)]
+struct Former {
+    /// 0 if there is none.
+    seq: u64,
+    description: Option<ObjectInfo>,
+}
+
 /// Why an object was not stored or read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -134,9 +142,9 @@ impl Objects {
     }
 
     /// Stores all of `input` under a name, in place of any other object. Readers see the old object until the new one is
-    /// whole. If the future is dropped, its chunks stay in the stream.
+    /// whole. If the future is dropped, or `input` pauses for a day, the store removes its chunks after that day.
     pub async fn put(&self, name: &str, input: impl AsyncRead + Unpin + Send) -> Result<ObjectInfo, ObjectError> {
-        let former = self.info(name).await?;
+        let mut former = self.last_description(name).await?;
         let (nuid, options) =
             (Alphanumeric.sample_string(&mut rand::rng(), 22), json!({ "max_chunk_size": CHUNK_BYTES }));
         let mut info =
@@ -145,8 +153,9 @@ impl Objects {
             let _may_fail_too = self.remove_chunks(&info).await;
             return Err(error);
         }
-        self.describe(&info).await?;
-        if let Some(former) = former {
+
+        while !self.describe(&info, &mut former).await? {}
+        if let Some(former) = former.description {
             self.remove_chunks(&former).await?;
         }
         Ok(info)
@@ -170,23 +179,43 @@ impl Objects {
             }
         }
         futures::future::try_join_all(receipts).await?;
+
+        // The first chunks of a stalled upload may have been taken for abandoned ones.
+        let stored = self.matching(self.topic("C", &info.nuid)).topics().await?;
+        if stored.iter().map(|topic| topic.messages).sum::<u64>() < info.chunks {
+            return Err(ObjectError::Incomplete(info.name.clone()));
+        }
         info.digest = format!("SHA-256={}", URL_SAFE.encode(hash.finish()));
         Ok(())
     }
 
-    async fn describe(&self, info: &ObjectInfo) -> Result<(), StreamError> {
+    /// If `former` is out of date, updates it and returns false. So whoever replaces an object knows its chunks.
+    async fn describe(&self, info: &ObjectInfo, former: &mut Former) -> Result<bool, StreamError> {
         let (mut headers, mut description) = (BytesMut::new(), json!(info));
         encode_header("Nats-Rollup", b"sub", &mut headers).expect("one short header fits");
         // Clients need the field, and take the time from the message.
         description["mtime"] = "0001-01-01T00:00:00Z".into();
         let append = Append { topic: self.description_topic(&info.name), messages: 1, ..Append::default() };
-        let put = Operation::Put(append, Box::new(Put { rollup: Some(Rollup::Topic), ..Put::default() }));
+        let if_last_on = Some((append.topic.clone(), former.seq));
+        let put = Operation::Put(append, Box::new(Put { if_last_on, rollup: Some(Rollup::Topic), ..Put::default() }));
         let payload = description.to_string();
-        self.client
-            .send_operation(put, Some(Entry { id: &[], headers: &headers, payload: payload.as_bytes() }))
-            .await?
-            .await
-            .map(drop)
+        let entry = Entry { id: &[], headers: &headers, payload: payload.as_bytes() };
+        match self.client.send_operation(put, Some(entry)).await?.await {
+            Err(StreamError::Rejected(Rejection::WrongRevision { current, .. })) => {
+                // A description that was lost to damage has a number, but cannot be read.
+                *former = self.last_description(&info.name).await?;
+                former.seq = former.seq.max(current);
+                Ok(false)
+            }
+            stored => stored.map(|_| true),
+        }
+    }
+
+    async fn last_description(&self, name: &str) -> Result<Former, StreamError> {
+        let message = self.matching(self.description_topic(name)).last().await?;
+        Ok(message
+            .map(|message| Former { seq: message.seq(), description: description_in(&message) })
+            .unwrap_or_default())
     }
 
     async fn remove_chunks(&self, info: &ObjectInfo) -> Result<(), StreamError> {
@@ -200,7 +229,7 @@ impl Objects {
 
     /// The description of an object, if there is one.
     pub async fn info(&self, name: &str) -> Result<Option<ObjectInfo>, StreamError> {
-        Ok(self.matching(self.description_topic(name)).last().await?.as_ref().and_then(description_in))
+        Ok(self.last_description(name).await?.description)
     }
 
     /// Writes an object to `output`, and checks its digest. It follows a link that a NATS client has stored.
@@ -237,9 +266,14 @@ impl Objects {
 
     /// Removes an object. Returns whether there was one.
     pub async fn delete(&self, name: &str) -> Result<bool, StreamError> {
-        let Some(info) = self.info(name).await? else { return Ok(false) };
-        self.describe(&ObjectInfo { deleted: true, size: 0, chunks: 0, digest: String::new(), ..info.clone() }).await?;
-        self.remove_chunks(&info).await.map(|()| true)
+        let mut former = self.last_description(name).await?;
+        while let Some(info) = former.description.take() {
+            let deleted = ObjectInfo { deleted: true, size: 0, chunks: 0, digest: String::new(), ..info };
+            if self.describe(&deleted, &mut former).await? {
+                return self.remove_chunks(&deleted).await.map(|()| true);
+            }
+        }
+        Ok(false)
     }
 
     /// All objects, sorted by name.
