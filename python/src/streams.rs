@@ -75,8 +75,10 @@ impl Changes {
         config.keep_last = self.keep_last.unwrap_or(config.keep_last);
         config.full = self.full.unwrap_or(config.full);
         config.dedup = self.dedup.unwrap_or(config.dedup);
-        if !self.without.is_empty() {
-            client.replicate(&name, Replicas::default().without(self.without)).await?;
+        // A new store must know of it before it takes three replicas.
+        let is_single = self.replicas == Some(1);
+        if is_single || !self.without.is_empty() {
+            client.replicate(&name, Replicas::at_least(is_single.into()).without(self.without)).await?;
         }
         if is_new {
             client.create_stream(config).await?

@@ -21,7 +21,7 @@ def pytest_configure():
 def mesh(tmp_path_factory):
     """Three nodes with NATS, MQTT and HTTP listeners, shared by the tests of a file."""
     with Nodes(tmp_path_factory.mktemp("mesh")) as nodes:
-        yield nodes.mesh(3)
+        yield nodes.mesh(3, "--set=store.replica=on-request")  # so that two of them pass requests on to the replica
 
 
 @pytest.fixture

@@ -77,4 +77,5 @@ pub use node::{Drained, Node};
 pub use sinew_link::{Address, DEFAULT_PORT};
 pub use sinew_observe::count_lost_log_line;
 pub use sinew_protocols::{HTTP_PORT, ListenAddress, ListenAddressError};
+pub use sinew_replica::Offer;
 pub use sinew_wire::{PROTOCOL_VERSION, PeerId};

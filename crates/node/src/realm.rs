@@ -35,7 +35,7 @@ pub(crate) struct Realm {
 pub(crate) struct Others {
     pub(crate) overlay: Overlay,
     pub(crate) mesh: Mesh,
-    access: AccessControl,
+    pub(crate) access: AccessControl,
     /// How many other nodes this one remembers, or 1 if it only has bootstrap addresses.
     pub(crate) expected: usize,
     /// The task that remembers members in the data directory.

@@ -1,5 +1,6 @@
 //! Connects the replicated log to the node's configuration and mesh.
 
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +9,10 @@ use sinew_connection::Channel;
 use sinew_core::Budget;
 use sinew_observe::{Health, Readings};
 use sinew_overlay::BootstrapStatus;
-use sinew_peers::NodeInfo;
+use sinew_peers::{NodeInfo, PeerInfo};
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::{Settle, Streams};
-use sinew_replica::{Log, LogConfig, Network, Peer};
+use sinew_replica::{Log, LogConfig, Network, Peer, PeerPath, Tag};
 use sinew_wire::{Features, PeerId};
 use tokio_util::sync::DropGuard;
 
@@ -20,6 +21,7 @@ use crate::realm::{Others, Realm};
 
 /// The name of the log's channels and of its tag in the membership record. It ends with the log's number.
 const NAME: &str = "log0";
+const NOTICE: &str = "log0.notice";
 
 /// The longest that a drain waits for a new leader, for queued messages to be stored, and for the files to close.
 pub(crate) const DRAIN_STEP: Duration = Duration::from_secs(2);
@@ -36,8 +38,26 @@ pub(crate) fn log(settings: &Settings, node: PeerId, realm: &Realm) -> Log {
         host: hostname::get().unwrap_or_default().to_string_lossy().into_owned(),
         data_dir: settings.data_dir.clone(),
         cache_bytes: crate::memory::scaled(sinew_replica::CACHE_BYTES as u64, MIN_CACHE_BYTES) as usize,
+        is_ephemeral: settings.data_dir.as_deref().is_some_and(is_ephemeral),
+        offer: settings.store_replica,
+        heal_after: settings.store_heal_after,
     };
-    Log::new(config, realm.others.clone().map(|others| Arc::new(others) as Arc<dyn Network>))
+    let network = realm.others.clone().map(|others| LogNetwork { others, settings: settings.clone() });
+    Log::new(config, network.map(|network| Arc::new(network) as Arc<dyn Network>))
+}
+
+/// Whether the directory is in memory, or in a container's own layer.
+#[cfg(target_os = "linux")]
+fn is_ephemeral(directory: &Path) -> bool {
+    const TMPFS: u32 = 0x0102_1994;
+    const RAMFS: u32 = 0x8584_58f6;
+    const OVERLAYFS: u32 = 0x794c_7630;
+    rustix::fs::statfs(directory).is_ok_and(|found| matches!(found.f_type as u32, TMPFS | RAMFS | OVERLAYFS))
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn is_ephemeral(_: &Path) -> bool {
+    false
 }
 
 pub(crate) fn streams(log: &Log, pubsub: &PubSub, budget: &Arc<Budget>, realm: &Realm) -> Streams {
@@ -83,45 +103,95 @@ impl Settle for Others {
     }
 }
 
-impl Network for Others {
+const fn key(tag: Tag) -> &'static str {
+    match tag {
+        Tag::Replica => NAME,
+        Tag::Notice => NOTICE,
+    }
+}
+
+#[derive(Debug)]
+struct LogNetwork {
+    others: Others,
+    settings: Settings,
+}
+
+impl Network for LogNetwork {
     fn open(&self, node: PeerId) -> Pin<Box<dyn Future<Output = Result<Channel, String>> + Send + '_>> {
-        Box::pin(async move { self.mesh.open_channel(node, NAME).await.map_err(|error| error.to_string()) })
+        Box::pin(async move { self.others.mesh.open_channel(node, NAME).await.map_err(|error| error.to_string()) })
     }
 
     fn peers(&self) -> Vec<Peer> {
-        let up = self.mesh.peers().into_iter().map(|peer| (peer.info, peer.name, true));
-        let all = up.chain(self.mesh.lost_peers().into_iter().map(|peer| (peer.info, peer.name, false)));
+        let up = self.others.mesh.peers().into_iter().map(|peer| (peer.info, peer.name, true));
+        let all = up.chain(self.others.mesh.lost_peers().into_iter().map(|peer| (peer.info, peer.name, false)));
         let has_streams = |info: &NodeInfo| Features(info.features).contains(Features::STREAMS);
         all.filter(|(info, ..)| has_streams(info)).map(|(info, name, up)| peer(info.peer, name, up)).collect()
     }
 
     fn features(&self, node: PeerId) -> Option<Features> {
-        self.mesh.peers().into_iter().find(|peer| peer.info.peer == node).map(|peer| Features(peer.info.features))
+        self.others
+            .mesh
+            .peers()
+            .into_iter()
+            .find(|peer| peer.info.peer == node)
+            .map(|peer| Features(peer.info.features))
     }
 
-    fn tagged(&self) -> Vec<(Peer, String)> {
-        self.mesh.tagged(NAME).into_iter().map(|node| (peer(node.peer, node.name, node.up), node.value)).collect()
+    fn tagged(&self, tag: Tag) -> Vec<(Peer, String)> {
+        self.others
+            .mesh
+            .tagged(key(tag))
+            .into_iter()
+            .map(|node| (peer(node.peer, node.name, node.up), node.value))
+            .collect()
     }
 
     fn changes(&self) -> tokio::sync::watch::Receiver<()> {
-        self.mesh.members_changed()
+        self.others.mesh.members_changed()
     }
 
-    fn set_tag(&self, tag: Option<String>) {
-        self.mesh.set_tag(NAME, tag);
+    fn set_tag(&self, tag: Tag, value: Option<String>) {
+        self.others.mesh.set_tag(key(tag), value);
     }
 
     fn silent_bootstrap(&self) -> Vec<String> {
-        let members: Vec<_> = self.mesh.peers().into_iter().flat_map(|peer| peer.info.mesh).collect();
-        let mut silent = silent_addresses(&self.overlay.status().bootstrap, &members);
-        silent.extend(self.joining().hosts);
+        let members: Vec<_> = self.others.mesh.peers().into_iter().flat_map(|peer| peer.info.mesh).collect();
+        let mut silent = silent_addresses(&self.others.overlay.status().bootstrap, &members);
+
+        // A member may be a host that this node cannot dial, so silence counts only while nodes are missing.
+        let hosts = self.others.access.invite_hosts();
+        if self.others.mesh.peer_count() + 1 < hosts.count {
+            silent.extend(hosts.silent);
+        } else if !hosts.includes_own {
+            silent.extend(self.others.joining().hosts);
+        }
         silent
     }
 
+    fn inviters(&self) -> Vec<String> {
+        // A node may get its invite while it runs.
+        let invite = self.settings.join_path().map(|_| "invite".to_owned());
+        self.settings.mesh.bootstrap.iter().cloned().chain(invite).collect()
+    }
+
+    fn is_inviter(&self) -> bool {
+        self.others.access.invite_hosts().includes_own
+            || self.others.overlay.status().bootstrap.iter().any(|entry| entry.ourselves)
+    }
+
+    fn paths(&self) -> Vec<PeerPath> {
+        let path = |peer: PeerInfo| PeerPath {
+            node: peer.info.peer,
+            since: peer.since,
+            is_relayed: peer.overlay == Some(false),
+        };
+        self.others.mesh.peers().into_iter().map(path).collect()
+    }
+
     fn is_joining(&self) -> bool {
-        self.mesh.peer_count() == 0 && {
-            let overlay = self.overlay.status();
-            overlay.peers > 0 || overlay.alone().is_some() || self.joining().answering.is_some()
+        self.others.mesh.peer_count() == 0 && {
+            let overlay = self.others.overlay.status();
+            overlay.peers > 0 || overlay.alone().is_some() || self.others.joining().answering.is_some()
         }
     }
 }

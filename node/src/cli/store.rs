@@ -46,6 +46,12 @@ pub(crate) enum StoreCommand {
         /// The node that gets it
         new: String,
     },
+    /// Set the number of replicas that the store keeps up; it removes none
+    Want {
+        /// The number
+        #[arg(value_parser = clap::value_parser!(u8).range(1..))]
+        replicas: u8,
+    },
     /// Switch the log to the newest format once all replicas run this release; 0.1.2 and older cannot use it then
     Upgrade,
     /// Copy the replica on this host, whether or not its node is running

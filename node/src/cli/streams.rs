@@ -169,10 +169,10 @@ pub(crate) struct StreamSettings {
     /// End --no-ack
     #[arg(long, group = "acks")]
     pub(crate) ack: bool,
-    /// Keep all streams of the realm on at least 1, 3 or 5 nodes
+    /// Keep all streams of the realm on at least 1, 3 or 5 nodes; without it, a new store takes 3 if it can
     #[arg(long, value_name = "N", value_parser = parse_replicas)]
     pub(crate) replicas: Option<u8>,
-    /// Create the realm's first stream although these nodes do not answer; they must hold no streams
+    /// Start a new store although these nodes, or `all`, do not answer; what they have stored counts as lost
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     pub(crate) without: Vec<String>,
 }

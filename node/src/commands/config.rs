@@ -84,6 +84,7 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
 fn loader(file: Option<&Path>) -> Result<Loader, ConfigError> {
     let mut defaults = Settings::from(Config { data_dir: default_data_dir(), ..Config::default() });
     defaults.http_local_port = Some(HTTP_PORT);
+    defaults.store_replica = sinew_node::Offer::Auto;
     let mut loader = Loader::with_settings(defaults);
     if let Some(path) = file {
         loader = loader.file(path)?;

@@ -28,6 +28,7 @@ mod serve;
 mod services;
 mod signals;
 mod store;
+mod store_health;
 mod streams;
 mod subscribe;
 mod table;

@@ -23,6 +23,7 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
         StoreCommand::Add { node, read_only } => StoreRequest::Add { node, read_only },
         StoreCommand::Remove { node } => StoreRequest::Remove { node },
         StoreCommand::Replace { old, new } => StoreRequest::Replace { old, new },
+        StoreCommand::Want { replicas } => StoreRequest::Want { replicas },
         StoreCommand::Upgrade => StoreRequest::Upgrade,
         StoreCommand::Backup { dir, host } => return backup(&dir, &host, &common, output),
         StoreCommand::Recover { force, skip_ahead } => return recover(force, skip_ahead, &common, output).await,
@@ -63,7 +64,8 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
         ));
     }
     if status.replicas.iter().filter(|replica| replica.role != "read-only").count() < status.wanted.into() {
-        output.say(format_args!("{} replicas are wanted; the others are added when nodes join", status.wanted));
+        output
+            .say(format_args!("{} replicas are wanted; the others are added when suitable nodes join", status.wanted));
     }
     if status.may_upgrade() {
         output.say("the log has an earlier format, with limits that `sinew store upgrade` lifts");
@@ -74,6 +76,7 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
 fn cells(replica: &ReplicaStatus) -> [String; 6] {
     let state = match (replica.up, replica.full) {
         _ if replica.differs => "differs",
+        _ if replica.stalled => "hangs",
         (false, _) if replica.role == "joining" => "-",
         (false, _) => "down",
         (true, true) => "full",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_access::Permit;
 use sinew_core::Budget;
-use sinew_observe::{Metrics, Readings};
+use sinew_observe::Readings;
 use sinew_pubsub::{PubSub, SessionQueue};
 use sinew_replica::serve::{StoreClient, Streams};
 use sinew_wire::PeerId;
@@ -37,23 +37,10 @@ pub struct JetStream {
 
 impl JetStream {
     /// What waits for clients counts against `budget`. `draining` tells of the node's drain.
-    pub fn new(
-        streams: Streams,
-        pubsub: PubSub,
-        budget: Arc<Budget>,
-        metrics: Metrics,
-        draining: CancellationToken,
-    ) -> Self {
+    pub fn new(streams: Streams, pubsub: PubSub, budget: Arc<Budget>, draining: CancellationToken) -> Self {
         let (consumers, requests, errors): (Arc<Consumers>, _, _) = Default::default();
-        let shared = Shared {
-            pubsub,
-            metrics,
-            bindings: Bindings::new(Arc::clone(&consumers)),
-            consumers,
-            requests,
-            errors,
-            draining,
-        };
+        let shared =
+            Shared { pubsub, bindings: Bindings::new(Arc::clone(&consumers)), consumers, requests, errors, draining };
         let (catalog, stopped) = Default::default();
         Self { shared: Arc::new(shared), streams, catalog, budget, started: Once::new(), stopped }
     }

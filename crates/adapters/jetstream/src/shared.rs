@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sinew_observe::{Counter, Metrics};
+use sinew_observe::Counter;
 use sinew_pubsub::PubSub;
 use tokio_util::sync::CancellationToken;
 
@@ -11,7 +11,6 @@ use crate::deliver::{Bindings, Consumers};
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) pubsub: PubSub,
-    pub(crate) metrics: Metrics,
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) bindings: Bindings,
     pub(crate) requests: Counter,

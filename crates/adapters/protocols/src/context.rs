@@ -59,15 +59,8 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(gateway: &Gateway, mqtt: &MqttConfig, expected_peers: usize) -> Self {
         let services = gateway.services();
-        let jetstream = |streams| {
-            JetStream::new(
-                streams,
-                services.pubsub.clone(),
-                Arc::clone(&mqtt.budget),
-                gateway.metrics().clone(),
-                gateway.draining(),
-            )
-        };
+        let jetstream =
+            |streams| JetStream::new(streams, services.pubsub.clone(), Arc::clone(&mqtt.budget), gateway.draining());
         Self {
             jetstream: services.streams.map(jetstream),
             gateway: gateway.clone(),

@@ -33,6 +33,8 @@ pub struct Replicas {
 
 impl Replicas {
     /// At least 1, 3 or 5 replicas. Missing ones are added as nodes become available.
+    ///
+    /// By default a store takes three. To keep it at one, ask for 1 before you create its first stream.
     pub const fn at_least(count: u8) -> Self {
         Self { count, without: Vec::new() }
     }

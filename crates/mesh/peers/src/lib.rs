@@ -38,7 +38,7 @@ pub use access::client::AccessClient;
 pub use access::contact::invite_addresses;
 pub use access::control::AccessControl;
 pub use access::denials::Line;
-pub use access::joining::Joining;
+pub use access::joining::{InviteHosts, Joining};
 pub use access::service::{AccessService, AccessStatus};
 pub use access::state::AccessParts;
 pub use access::store::{AccessStore, KnownNode, StoredAccess};

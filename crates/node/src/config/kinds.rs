@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sinew_link::{Address, AddressError, Proxies};
 use sinew_protocols::{ListenAddress, check_origin_entry};
+use sinew_replica::Offer;
 
 use self::Parser::{List, Single};
 use super::values::{
@@ -149,6 +150,10 @@ pub(super) const USE_RELAYS: Kind<UseRelays> =
     kind("`when-private`, `always`, `never`", Single(|text| parse_word(text, RELAY_MODES)), |mode| {
         word(mode, RELAY_MODES)
     });
+
+const OFFERS: &[(&str, Offer)] = &[("auto", Offer::Auto), ("on-request", Offer::OnRequest), ("never", Offer::Never)];
+pub(super) const OFFER: Kind<Offer> =
+    kind("`auto`, `on-request`, `never`", Single(|text| parse_word(text, OFFERS)), |offer| word(offer, OFFERS));
 
 pub(super) const LISTENERS: Kind<Option<Vec<Address>>> = Kind {
     check: |list| list.as_deref().map_or(Ok(()), check_length),

@@ -19,6 +19,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sinew_link::Address;
 use sinew_protocols::ListenAddress;
+use sinew_replica::Offer;
 use sinew_wire::{MAX_HEADERS, MAX_LARGE_PAYLOAD, MAX_PAYLOAD};
 
 use super::declare::declare;
@@ -97,6 +98,12 @@ declare! {
         prefer_local_members as "mesh.prefer_local_members": bool = false, SWITCH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
+        /// When this node takes a replica of the store. `sinew up` defaults to `auto`: whenever the store needs one.
+        /// With `on-request` it takes one only for `--replicas` or `sinew store`, or as the best place for a new store.
+        store_replica as "store.replica": Offer = Offer::OnRequest, OFFER;
+        /// A replica that is down for this long is replaced. A node must have been up for as long before a store with
+        /// one replica spreads to it. The leader's value counts.
+        store_heal_after as "store.heal_after": Duration = secs(600), TIME in secs(1)..=secs(365 * 86_400);
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
         /// `https`; the last two include WebSocket. You can also put these URLs in the top-level `listen`.
         protocol_listeners as "protocols.listen": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;

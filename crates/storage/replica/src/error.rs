@@ -44,6 +44,13 @@ impl LogError {
         Self::unavailable("the log has no leader, because no majority of its replicas is reachable; see `sinew store`")
     }
 
+    pub(crate) fn all_down(nodes: &str) -> Self {
+        Self::Unavailable(format!(
+            "no node with a replica is up; last seen: {nodes}. If that data is lost for good, restore a backup, or pass \
+             `--without all` to `sinew stream create`"
+        ))
+    }
+
     pub(crate) fn not_running() -> Self {
         Self::unavailable("no replica is running on this node; see `sinew store`")
     }

@@ -6,17 +6,20 @@
 //! | `consensus` | Raft, the set of replicas and checkpoints, without a runtime, sockets or a clock |
 //! | `run` | the task and threads of a running replica |
 //! | `manage` | creating the log, adding and removing replicas, copying files, forced recovery |
+//! | `notice`, `verdict`, `health` | what every node knows of the store: which log is the realm's, and how it is |
 //! | [`serve`] | the requests of clients: streams, consumers and buckets |
 
 mod cache;
 mod channel;
 mod consensus;
 mod error;
+mod health;
 mod log;
 mod machine;
 mod manage;
 mod metrics;
 mod network;
+mod notice;
 mod proposals;
 mod run;
 mod seen;
@@ -24,6 +27,7 @@ pub mod serve;
 mod shared;
 mod status;
 mod tables;
+mod verdict;
 
 pub use channel::Channel;
 #[doc(hidden)]
@@ -31,8 +35,8 @@ pub use consensus::message::fuzz_envelope;
 pub use error::LogError;
 pub use log::Log;
 pub use machine::{Application, Batch, Location};
-pub use network::{Network, Peer};
+pub use network::{Network, Peer, PeerPath, Tag};
 pub use proposals::{Lane, Proposal, Turn};
-pub use shared::{LogConfig, View, store_directory};
+pub use shared::{LogConfig, Offer, View, store_directory};
 pub use sinew_store::CACHE_BYTES;
 pub use status::{IndexRecovery, Recovery, RefilledStream, ReplicaStatus, Status, StoreRequest};

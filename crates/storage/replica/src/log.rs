@@ -16,8 +16,9 @@ use tokio_util::task::TaskTracker;
 use crate::channel::Channel;
 use crate::consensus::core::JOINT_STOP_MS;
 use crate::error::{LogError, Result};
+use crate::health::StoreHealth;
 use crate::machine::{Application, Location, extent};
-use crate::manage::{accept, create, locate, operator, supervisor};
+use crate::manage::{accept, announce, create, locate, operator, supervisor};
 use crate::network::{Network, Purpose};
 use crate::proposals::{Lane, Proposal, Turn};
 use crate::shared::{Command, LogConfig, Phase, Shared, View};
@@ -63,11 +64,11 @@ impl Log {
     pub fn start(&self, application: Arc<dyn Application>, health: Health) -> DropGuard {
         if let Some(commands) = self.startup.commands.lock().take() {
             self.startup.application.get_or_init(|| Arc::downgrade(&application));
+            let announcing = announce::run(Arc::clone(&self.shared), Arc::clone(&application), health.clone());
             let supervisor = supervisor::Supervisor::new(Arc::clone(&self.shared), application, health);
+            tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(announce::keep_saved(&self.shared)));
+            tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(announcing));
             self.startup.supervisor.spawn(supervisor.run(commands));
-            tokio::spawn(
-                self.shared.stop.clone().run_until_cancelled_owned(locate::remember_replicas(Arc::clone(&self.shared))),
-            );
         }
         self.shared.stop.clone().drop_guard()
     }
@@ -131,10 +132,24 @@ impl Log {
         }
     }
 
+    /// Waits until another log becomes the realm's. Cancel safe.
+    pub(crate) async fn superseded(&self) {
+        let mut seen = self.shared.seen.subscribe();
+        let before = seen.borrow().winner.map(|claim| claim.log);
+        let _never_closed = seen.wait_for(|seen| seen.winner.map(|claim| claim.log) != before).await;
+    }
+
+    /// The nodes that have a replica or might take one, including those that are down.
+    pub(crate) fn known_nodes(&self) -> usize {
+        let voters = self.shared.seen.borrow().winner.map_or(0, |claim| claim.voters);
+        let counts = StoreHealth::of(&self.shared).unwrap_or_default().counts;
+        let replicas = voters.max(counts.copies.saturating_add(counts.missing));
+        usize::from(replicas).max(self.shared.peers().len() + 1)
+    }
+
     /// Whether the release of another node is known to lack a feature.
     pub(crate) fn lacks(&self, node: PeerId, feature: Features) -> bool {
-        let features = self.shared.network.as_ref().and_then(|network| network.features(node));
-        features.is_some_and(|features| !features.contains(feature))
+        self.shared.lacks(node, feature)
     }
 
     pub(crate) fn config(&self) -> &LogConfig {
@@ -265,9 +280,10 @@ impl Log {
     }
 
     /// Creates the log unless a member has one, and raises the number of replicas to `replicas`. All members but those
-    /// in `without` must answer before a log is created. Returns the names of the replicas' nodes.
+    /// in `without` must answer before a log is created. With 1, a single replica stays single, and 0 leaves the number
+    /// to the log. Returns the names of the replicas' nodes.
     pub async fn ensure(&self, replicas: u8, without: &[String]) -> Result<Vec<String>> {
-        create::ensure(&self.shared, without).await?;
+        create::ensure(&self.shared, without, replicas == 1).await?;
         operator::want(&self.shared, replicas).await
     }
 

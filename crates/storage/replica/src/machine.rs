@@ -54,6 +54,10 @@ pub trait Application: Send + Sync + 'static {
     fn check(&self) -> Result<()> {
         Ok(())
     }
+    /// How many streams refuse messages, because they are at their limit.
+    fn full_streams(&self) -> usize {
+        0
+    }
     /// The log time at which the state needs a batch, even an empty one.
     fn next_due(&self) -> Option<u64>;
     /// Takes a channel that another node has opened with `Log::connect`.

@@ -6,14 +6,13 @@ use std::sync::atomic::Ordering;
 use sinew_observe::Readings;
 use sinew_store::TableSizes;
 
-use crate::consensus::leader::CAUGHT_UP;
+use crate::health::{StoreHealth, free_bytes, is_behind};
 use crate::run::erase::last_deletion;
 use crate::shared::Shared;
 use crate::status::Status;
 
-/// The replicas that are down, are full or have not caught up.
 fn replicas_behind(status: &Status) -> u64 {
-    status.replicas.iter().filter(|replica| !replica.up || replica.full || replica.behind > CAUGHT_UP).count() as u64
+    status.replicas.iter().filter(|replica| is_behind(replica)).count() as u64
 }
 
 fn replicas_differing(status: &Status) -> u64 {
@@ -22,11 +21,6 @@ fn replicas_differing(status: &Status) -> u64 {
 
 const fn is_writable(status: &Status) -> bool {
     status.leader.is_some() && status.may_fail.is_some()
-}
-
-fn free_bytes(shared: &Shared, status: &Status) -> u64 {
-    let own = shared.config.node.to_string();
-    status.replicas.iter().find(|replica| replica.node == own).map_or(0, |replica| replica.free_bytes)
 }
 
 fn index_sizes(shared: &Shared) -> TableSizes {
@@ -48,6 +42,8 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
         log.status().as_ref().map_or(0, replicas_behind)
     });
     let log = Arc::clone(shared);
+    readings.gauges("store_health", "The realm's store, as this node sees it", move || StoreHealth::readings(&log));
+    let log = Arc::clone(shared);
     readings.counters("store", "Events of this node's replica", move || {
         let counters = &log.counters;
         vec![
@@ -58,6 +54,7 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("unsent", counters.unsent.get()),
             ("refused", counters.refused.get()),
             ("channels_refused", counters.channels_refused.get()),
+            ("replacements", counters.replacements.get()),
             ("failures", counters.failures.get()),
             ("index_repairs", index_sizes(&log).repairs),
         ]
@@ -86,24 +83,6 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
             ("index_cached_bytes", index.cached_bytes),
         ]
     });
-}
-
-/// The field `store` of the health reports.
-pub(crate) fn health_fact(shared: &Shared, status: &Status) -> serde_json::Value {
-    let full: Vec<_> =
-        status.replicas.iter().filter(|replica| replica.up && replica.full).map(|replica| &replica.name).collect();
-    let missing = shared.members().missing();
-    serde_json::json!({
-        "has_leader": status.leader.is_some(),
-        "writable": is_writable(status),
-        "problem": status.problem,
-        "may_fail": status.may_fail,
-        "replicas_behind": replicas_behind(status),
-        "replicas_missing": missing,
-        "full_disks": full,
-        "replicas_differing": replicas_differing(status),
-        "free_bytes": free_bytes(shared, status),
-    })
 }
 
 #[cfg(test)]

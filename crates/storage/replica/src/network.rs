@@ -1,6 +1,7 @@
 //! What the log needs from the mesh.
 
 use std::fmt::Debug;
+use std::time::Instant;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -16,15 +17,41 @@ pub trait Network: Debug + Send + Sync + 'static {
     /// The features of a member that is up.
     fn features(&self, node: PeerId) -> Option<Features>;
     /// The members that have a tag, including those that have failed.
-    fn tagged(&self) -> Vec<(Peer, String)>;
+    fn tagged(&self, tag: Tag) -> Vec<(Peer, String)>;
     /// Signals changes of the members and their tags.
     fn changes(&self) -> tokio::sync::watch::Receiver<()>;
-    /// Sets the tag in this node's membership record.
-    fn set_tag(&self, tag: Option<String>);
+    /// Sets a tag in this node's membership record.
+    fn set_tag(&self, tag: Tag, value: Option<String>);
     /// Whether this node is configured to join other nodes, and has found none yet.
     fn is_joining(&self) -> bool;
-    /// The bootstrap addresses at which no node answers.
+    /// The bootstrap addresses and hosts of the invite at which no node answers.
     fn silent_bootstrap(&self) -> Vec<String>;
+    /// What this node is configured to join. It is only compared with an earlier value.
+    fn inviters(&self) -> Vec<String>;
+    /// Whether this node has found itself among its bootstrap addresses or the hosts of its invite.
+    fn is_inviter(&self) -> bool;
+    /// The paths to the members that are up.
+    fn paths(&self) -> Vec<PeerPath>;
+}
+
+/// The log's tags in a membership record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tag {
+    /// The log that the node has a replica of.
+    Replica,
+    /// What the node says about the store. Releases before 0.1.3 lack it.
+    Notice,
+}
+
+/// How this node reaches a member.
+#[derive(Debug, Clone, Copy)]
+pub struct PeerPath {
+    /// The member.
+    pub node: PeerId,
+    /// Since when it has been up without a break.
+    pub since: Instant,
+    /// Whether the path leads through a third node.
+    pub is_relayed: bool,
 }
 
 /// Another node.
@@ -36,6 +63,14 @@ pub struct Peer {
     pub name: String,
     /// False if it has failed.
     pub up: bool,
+}
+
+/// The names for a message. `None` if there are none.
+pub(crate) fn names<'a>(peers: impl Iterator<Item = &'a Peer>) -> Option<String> {
+    let mut names: Vec<_> = peers.map(|peer| peer.name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    (!names.is_empty()).then(|| names.join(","))
 }
 
 /// Whether an operator means this node: by its name, its id, or the short form of its id.

@@ -65,6 +65,8 @@ pub(crate) struct Proposals {
     /// The term in which this replica leads.
     term: Option<u64>,
     pub(crate) disks_full: bool,
+    /// Why the log takes nothing at all.
+    pub(crate) refusal: Option<String>,
     pub(crate) bytes: usize,
     waiting: BinaryHeap<Reverse<Waiting>>,
     lanes: HashMap<Lane, Backlog>,
@@ -78,6 +80,8 @@ impl Proposals {
     pub(crate) fn push(&mut self, item: &[u8], kind: Proposal, turn: Turn) -> Result<bool> {
         if self.term.is_none() {
             return Err(LogError::NotLeader);
+        } else if let Some(refusal) = &self.refusal {
+            return Err(LogError::Refused(refusal.clone()));
         } else if item.len() > MAX_ITEM {
             return Err(LogError::TooLarge);
         } else if self.disks_full && kind == Proposal::Data {
@@ -124,7 +128,7 @@ impl Proposals {
     /// Items of an earlier term are dropped. Their senders see the view change, and repeat them.
     pub(crate) fn set_term(&mut self, term: Option<u64>) {
         if self.term != term {
-            *self = Self { term, disks_full: self.disks_full, ..Self::default() };
+            *self = Self { term, disks_full: self.disks_full, refusal: self.refusal.take(), ..Self::default() };
         }
     }
 }

@@ -10,6 +10,7 @@ use sinew_store::atomic_file;
 
 use crate::channel::json;
 use crate::network::{LogId, Peer};
+use crate::notice::Claim;
 
 const NAME: &str = "replicas.json";
 const VERSION: u32 = 1;
@@ -24,11 +25,17 @@ struct File {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seen {
-    /// Those on other nodes.
+    /// Those of the realm's log on other nodes.
     pub(crate) replicas: Vec<(Peer, LogId)>,
     /// Whether this node had one too. It outlasts a deleted `store` directory.
     #[serde(default)]
     pub(crate) own: bool,
+    /// The realm's log.
+    pub(crate) winner: Option<Claim>,
+    /// The log that an operator has last declared lost.
+    pub(crate) lost: Option<u64>,
+    /// This node's log, and the inviters among which it is no guest.
+    pub(crate) accepted: Option<(u64, Vec<String>)>,
 }
 
 /// A missing or unreadable file counts as empty.

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
 use sinew_observe::{Counter, Histogram};
 use sinew_store::{Record, Store, Tables, Vote};
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -19,9 +20,12 @@ use crate::consensus::members::Members;
 use crate::consensus::message::Envelope;
 use crate::consensus::overview::Overview;
 use crate::error::{LogError, Result};
-use crate::network::{LogId, Network, Peer, Purpose};
+use crate::network::{LogId, Network, Peer, PeerPath, Purpose, Tag};
+use crate::notice::{Claim, Notice, Standing};
 use crate::proposals::Proposals;
+use crate::seen::Seen;
 use crate::status::{Recovery, RecoveryMode, Status};
+use crate::verdict::{Tags, Verdict, judge};
 
 /// How long a request waits for a leader or for another node.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,6 +52,26 @@ pub struct LogConfig {
     pub data_dir: Option<PathBuf>,
     /// The memory for the end of the log. The replica's other caches and buffers are in proportion to it.
     pub cache_bytes: usize,
+    /// Whether the data directory ends with a reboot or with its container.
+    pub is_ephemeral: bool,
+    /// When it takes a replica.
+    pub offer: Offer,
+    /// A replica that is down for this long is replaced, and a member that is up for this long counts as staying.
+    pub heal_after: Duration,
+}
+
+/// When a node takes a replica of the store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Offer {
+    /// Whenever the store needs one.
+    Auto,
+    /// If somebody asks for replicas, or no better node can create the store.
+    #[default]
+    OnRequest,
+    /// Not at all. It keeps a replica that it has.
+    Never,
 }
 
 /// The role of this node.
@@ -55,7 +79,7 @@ pub struct LogConfig {
 pub struct View {
     /// Whether a replica is running here.
     pub replica: bool,
-    /// Whether the local replica gets no batches, because its disk is full. Reads then go to the leader.
+    /// Whether the local replica stores no batches, because its disk is full or hangs. Reads then go to the leader.
     pub paused: bool,
     /// The leader, if the local replica knows one.
     pub leader: Option<PeerId>,
@@ -90,7 +114,7 @@ pub(crate) enum Event {
 /// An input of the supervisor.
 #[derive(Debug)]
 pub(crate) enum Command {
-    Create { format: u8, reply: oneshot::Sender<Result<()>> },
+    Create { log: u64, format: u8, automatic: bool, reply: oneshot::Sender<Result<()>> },
     Join { source: PeerId, id: LogId },
     Recover { mode: RecoveryMode, reply: oneshot::Sender<Result<Recovery>> },
 }
@@ -150,6 +174,7 @@ pub(crate) struct Counters {
     pub(crate) unsent: Counter,
     pub(crate) refused: Counter,
     pub(crate) channels_refused: Counter,
+    pub(crate) replacements: Counter,
     pub(crate) failures: Counter,
 }
 
@@ -171,8 +196,13 @@ pub(crate) struct Shared {
     pub(crate) readable: watch::Sender<u64>,
     /// Held while this node checks that it may create the log.
     pub(crate) creating: tokio::sync::Mutex<()>,
-    /// The last replicas seen. They still count after all of them have left the realm.
-    last_seen: Mutex<Vec<(Peer, LogId)>>,
+    /// When this process created the log.
+    pub(crate) created: Mutex<Option<Instant>>,
+    /// What this node remembers of the realm's store.
+    pub(crate) seen: watch::Sender<Seen>,
+    /// The claim of the local replica. Lock it before `seen` and `notice`.
+    claim: Mutex<Option<Claim>>,
+    notice: Mutex<Option<Notice>>,
     /// Whether this node had one of several replicas when it last ran.
     pub(crate) had_replica: bool,
     pub(crate) draining: AtomicBool,
@@ -203,7 +233,10 @@ impl Shared {
             readable: watch::Sender::default(),
             creating: tokio::sync::Mutex::default(),
             had_replica: last_seen.own,
-            last_seen: Mutex::new(last_seen.replicas),
+            created: Mutex::default(),
+            seen: watch::Sender::new(last_seen),
+            claim: Mutex::default(),
+            notice: Mutex::default(),
             draining: AtomicBool::new(false),
             finished: AtomicBool::new(false),
             erased_through: AtomicU64::new(0),
@@ -243,8 +276,12 @@ impl Shared {
 
     pub(crate) fn set_vote(&self, vote: Option<Vote>) {
         self.local.lock().vote = vote;
+        // In this order: a replica without a notice would pass for one of an earlier release.
+        if vote.is_some() {
+            self.renew_claim();
+        }
         if let Some(network) = &self.network {
-            network.set_tag(self.log_id().map(LogId::tag));
+            network.set_tag(Tag::Replica, self.log_id().map(LogId::tag));
         }
     }
 
@@ -262,17 +299,120 @@ impl Shared {
         self.network.as_ref().is_some_and(|network| network.is_joining())
     }
 
-    /// The other nodes that have a replica of any log.
-    pub(crate) fn other_replicas(&self) -> Vec<(Peer, LogId)> {
-        let tagged = self.network.iter().flat_map(|network| network.tagged());
-        let tagged: Vec<_> = tagged.filter_map(|(peer, tag)| Some((peer, LogId::from_tag(&tag)?))).collect();
-        let mut last_seen = self.last_seen.lock();
-        if tagged.is_empty() {
-            last_seen.iter_mut().for_each(|(peer, _)| peer.up = false);
-        } else {
-            *last_seen = tagged;
+    /// Whether the release of another node is known to lack a feature.
+    pub(crate) fn lacks(&self, node: PeerId, feature: Features) -> bool {
+        let features = self.network.as_ref().and_then(|network| network.features(node));
+        features.is_some_and(|features| !features.contains(feature))
+    }
+
+    pub(crate) fn paths(&self) -> Vec<PeerPath> {
+        self.network.iter().flat_map(|network| network.paths()).collect()
+    }
+
+    pub(crate) fn tags(&self) -> Tags {
+        let Some(network) = &self.network else { return Tags::default() };
+        let replicas = network.tagged(Tag::Replica).into_iter();
+        let notices = network.tagged(Tag::Notice).into_iter().filter(|(peer, _)| peer.up);
+        Tags {
+            replicas: replicas.filter_map(|(peer, tag)| Some((peer, LogId::from_tag(&tag)?))).collect(),
+            notices: notices.filter_map(|(peer, tag)| Some((peer, Notice::from_tag(&tag)?))).collect(),
         }
-        last_seen.clone()
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        self.verdict_for(*self.claim.lock())
+    }
+
+    fn verdict_for(&self, own: Option<Claim>) -> Verdict {
+        let tags = self.tags();
+        let has_replica = self.has_replica();
+        let mut verdict = Verdict::default();
+        self.seen.send_if_modified(|seen| {
+            let before = seen.clone();
+            verdict = judge(seen, own, &tags);
+            seen.own = has_replica && !verdict.replicas.is_empty();
+            *seen != before
+        });
+        verdict
+    }
+
+    /// See [`Verdict::replicas`].
+    pub(crate) fn other_replicas(&self) -> Vec<(Peer, LogId)> {
+        self.verdict().replicas
+    }
+
+    /// Notes that this log is no guest, for as long as this node's inviters stay the same.
+    pub(crate) fn accept(&self, log: u64) {
+        let accepted = self.network.as_ref().map(|network| (log, network.inviters()));
+        self.seen.send_modify(|seen| seen.accepted = accepted);
+    }
+
+    pub(crate) fn is_accepted(&self, log: u64) -> bool {
+        let inviters = self.network.as_ref().map(|network| network.inviters()).unwrap_or_default();
+        inviters.is_empty() || self.seen.borrow().accepted == Some((log, inviters))
+    }
+
+    /// Announces the claim of the local replica, and lets it take writes only while it wins.
+    pub(crate) fn renew_claim(&self) {
+        let mut claim = self.claim.lock();
+        *claim = self.log_id().map(|LogId { log, .. }| {
+            let standing = if self.is_accepted(log) { Standing::Host } else { Standing::Guest };
+            // A replica that is still loading must not lose for that reason.
+            let remembered = self.seen.borrow().winner.filter(|winner| winner.log == log);
+            let voters = match self.view.borrow().voters {
+                0 => remembered.map_or(1, |winner| winner.voters),
+                voters => voters,
+            };
+            Claim { log, standing, voters }
+        });
+
+        let refusal = self.defeat(&self.verdict_for(*claim));
+        let before = std::mem::replace(&mut self.proposals.lock().refusal, refusal.clone());
+        if let (None, Some(cause)) = (before, &refusal) {
+            tracing::error!(%cause, "this node's replica refuses writes");
+        }
+
+        let lost = self.seen.borrow().lost;
+        self.edit_notice(|notice| match *claim {
+            Some(claim) => {
+                let rest = notice.unwrap_or_else(|| Notice::new(claim));
+                Some(Notice { claim, lost, yields: refusal.is_some(), last_on: None, ..rest })
+            }
+            None => notice.filter(|notice| notice.last_on.is_some()),
+        });
+    }
+
+    /// Why the local replica's log takes no writes, if it has lost against another one.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.proposals.lock().refusal.clone()
+    }
+
+    fn defeat(&self, verdict: &Verdict) -> Option<String> {
+        let winner = verdict.beaten_by.as_ref()?;
+        let directory = store_directory(self.config.data_dir.as_ref()?);
+        let mut text = format!(
+            "the realm has two logs, and the one on {} gives way to the one on {winner}. Stop its nodes, move {} away on \
+             each, start them, and bring the data over with `sinew stream import DIRECTORY`",
+            self.config.name,
+            directory.display()
+        );
+        if verdict.last_on.is_some() {
+            text += ". If the other log is gone for good, pass `--without all` to `sinew stream create` instead";
+        }
+        Some(text)
+    }
+
+    pub(crate) fn notice(&self) -> Option<Notice> {
+        self.notice.lock().clone()
+    }
+
+    pub(crate) fn edit_notice(&self, edit: impl FnOnce(Option<Notice>) -> Option<Notice>) {
+        let mut notice = self.notice.lock();
+        let edited = edit(notice.clone());
+        if let Some(network) = self.network.as_ref().filter(|_| edited != *notice) {
+            network.set_tag(Tag::Notice, edited.as_ref().map(Notice::tag));
+        }
+        *notice = edited;
     }
 
     pub(crate) async fn open(&self, node: PeerId, purpose: Purpose) -> Result<Channel> {
@@ -296,7 +436,13 @@ impl Shared {
         self.wake.notify_one();
         let confirmed = timeout(REQUEST_TIMEOUT, readable.wait_for(|readable| *readable >= ticket)).await.is_ok();
         // While a replica restarts, the application's state is older than it was.
-        if confirmed && self.view.borrow().replica { Ok(()) } else { Err(LogError::no_leader()) }
+        match *self.view.borrow() {
+            View { replica: true, .. } if confirmed => Ok(()),
+            View { leader: Some(leader), .. } if leader != self.config.node => {
+                Err(LogError::Unavailable(format!("the replica on {} lags behind its leader", self.config.name)))
+            }
+            _ => Err(LogError::no_leader()),
+        }
     }
 
     /// A fault of this node that does not pass by itself.
@@ -304,21 +450,13 @@ impl Shared {
         let name = &self.config.name;
         match self.phase() {
             Phase::Stopped(LogError::Damaged(cause)) => Some(format!(
-                "the replica on {name} is stopped: {cause}. The leader will repair it; if there is none, run `sinew store recover`"
+                "the replica on {name} is stopped: {cause}. Start the other replicas, and their leader will repair it. \
+                 Only if there are none, or they are lost for good, run `sinew store recover`"
             )),
             Phase::Stopped(cause) => Some(format!("the replica on {name} is stopped: {cause}")),
-            Phase::Running(_) => self.second_log().or_else(|| self.overview.lock().isolation()),
-            _ => self.second_log(),
+            Phase::Running(_) => self.refusal().or_else(|| self.overview.lock().isolation(self.config.node)),
+            _ => self.refusal(),
         }
-    }
-
-    fn second_log(&self) -> Option<String> {
-        let own = self.log_id()?.log;
-        let (peer, other) = self.other_replicas().into_iter().find(|(peer, id)| peer.up && id.log != own)?;
-        Some(format!(
-            "the realm has two logs: {own:016x} on {} and {:016x} on {}; stop the nodes of one and move their `store` directories away",
-            self.config.name, other.log, peer.name
-        ))
     }
 
     pub(crate) fn status(&self) -> Option<Status> {
@@ -341,6 +479,7 @@ impl Shared {
             }
         };
         let log = self.log_id().map(|id| format!("{:016x}", id.log)).unwrap_or_default();
-        Some(Status { log, problem: self.fault().or(status.problem), ..status })
+        let may_fail = status.may_fail.filter(|_| self.refusal().is_none());
+        Some(Status { log, may_fail, problem: self.fault().or(status.problem), ..status })
     }
 }

@@ -17,6 +17,8 @@ pub enum StoreRequest {
     Remove { node: String },
     /// Adds a replica on `new`, and removes the one on `old` once it has caught up.
     Replace { old: String, new: String },
+    /// Sets the wanted number of replicas. It removes none.
+    Want { replicas: u8 },
     /// Switches the log to the newest format, for good. Every replica must be up and know that format.
     Upgrade,
     /// Makes the answering node the only replica. Without `confirm` it only reports the [`Recovery`].
@@ -44,7 +46,7 @@ pub struct Status {
     pub index_bytes: u64,
     /// The format of the log's batches; 0 if the node does not say.
     pub format: u8,
-    /// The largest `--replicas` asked for.
+    /// The number of replicas that the leader keeps up.
     pub wanted: u8,
     /// How many more voters may fail. `None` if no majority is up and has room.
     pub may_fail: Option<u8>,
@@ -80,6 +82,8 @@ pub struct ReplicaStatus {
     pub free_bytes: u64,
     /// Whether its disk has only the reserve left.
     pub full: bool,
+    /// Whether a write to its disk has been going on for 5 s.
+    pub stalled: bool,
     /// Whether it has applied other batches than the replica that answers. It then does not count as up.
     pub differs: bool,
 }

@@ -33,8 +33,8 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
     let pending = PendingInvite::new(None, InviteScope::Nodes, Some(ONE_DAY))?;
     edit.list = pending.add_to(&edit.list)?;
     operator.output.say_always(
-        "if `sinew store` lists this node, it keeps a copy of all streams, and its replica counts as down until you run: \
-         sinew store replace OLD NEW",
+        "if `sinew store` lists this node, it keeps a copy of all streams, and its replica counts as down until it is \
+         replaced: sinew store replace OLD NEW",
     );
     operator.confirm(&mut edit, &format!("Revoke node {target} and all invites for nodes permanently?")).await?;
     let outcome = operator.commit(edit).await?;

@@ -3,6 +3,7 @@
 mod paths;
 mod report;
 mod samples;
+mod store;
 mod uplinks;
 mod writes;
 
@@ -59,7 +60,8 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
         queues(check, &after),
         drops(check, (&before, &after), seconds),
     ];
-    findings.extend(store(&readiness["store"]));
+    findings.extend(store::state(&readiness["store"]));
+    findings.extend(store::full_streams(&readiness["store"], &after));
     findings.extend(writes::failing(&after));
     findings.extend(writes::lost(&after));
     findings.extend(writes::damaged_files(&after, &node));
@@ -133,26 +135,6 @@ fn ready(status: u16, readiness: &Value) -> Finding {
         }
         _ => Finding::new("ready", State::Unknown, format!("/readyz answers {status} without a readiness state")),
     }
-}
-
-/// The state of the log; `None` for a node without a replica.
-fn store(fact: &Value) -> Option<Finding> {
-    if !fact["writable"].as_bool()? || fact["replicas_differing"].as_u64() > Some(0) {
-        let problem = fact["problem"].as_str().unwrap_or("the log has no leader");
-        return Some(Finding::new("store", State::Critical, format!("{problem}: see `sinew store`")));
-    }
-    let behind = fact["replicas_behind"].as_f64()?;
-    let figure = Figure::at_most("replicas_behind", behind, "", 0.0, None);
-
-    let mut detail = format!("{behind} replicas are down or behind");
-    for name in fact["full_disks"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        detail += &format!(", the disk of {name} is full");
-    }
-    // No warning: a realm of two nodes asks for three replicas, and upgrades wait for this check.
-    if let Some(missing @ 1..) = fact["replicas_missing"].as_u64() {
-        detail += &format!(", {missing} more are wanted");
-    }
-    Some(Finding::measured("store", detail, vec![figure]))
 }
 
 /// The fullest table of the streams, once it is worth a warning. A full one makes all streams refuse what needs it.
@@ -276,7 +258,7 @@ mod tests {
 
     #[test]
     fn the_store_is_critical_without_a_majority_and_warns_of_a_missing_replica() {
-        let state = |fact| store(&fact).map(|finding| finding.state);
+        let state = |fact| store::state(&fact).map(|finding| finding.state);
         assert_eq!(state(Value::Null), None);
         assert_eq!(state(json!({ "writable": true, "replicas_behind": 0 })), Some(State::Ok));
         assert_eq!(state(json!({ "writable": true, "replicas_behind": 1 })), Some(State::Warning));

@@ -1,18 +1,19 @@
-//! Checks the node's replica, as its readiness report describes it.
+//! Checks the realm's store, as the node's readiness report describes it.
 
 use serde_json::Value;
 
 use super::report::Line;
+use crate::commands::store_health::warnings;
 use crate::human;
 
-/// `None` for a node without a replica.
+/// `None` in a realm without a store.
 pub(super) fn line(readiness: &Value) -> Option<Line> {
-    let store = &readiness["store"];
-    let free = human::bytes(store["free_bytes"].as_f64()?);
-    let advice = "`sinew store` lists the replicas";
-    Some(match (store["problem"].as_str(), store["replicas_behind"].as_u64()?) {
-        (Some(problem), _) => Line::failed("store", problem, advice),
-        (None, 0) => Line::passed("store", format!("messages can be stored; {free} free on this disk")),
-        (None, behind) => Line::failed("store", format!("replicas down or behind: {behind}"), advice),
-    })
+    let store = readiness.get("store").filter(|store| store.is_object())?;
+    let problems: Vec<_> = store["problem"].as_str().map(str::to_owned).into_iter().chain(warnings(store)).collect();
+    if !problems.is_empty() {
+        return Some(Line::failed("store", problems.join(", "), "`sinew store` lists the replicas"));
+    }
+
+    let free = store["free_bytes"].as_f64().map(|free| format!("; {} free on this disk", human::bytes(free)));
+    Some(Line::passed("store", format!("messages can be stored{}", free.unwrap_or_default())))
 }

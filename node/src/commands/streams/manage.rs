@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use sinew_client::Client;
 use sinew_client::streams::{ConsumerInfo, CopyDirection, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
 use sinew_node::{format_duration, format_size};
+use sinew_replica::serve::is_full;
 use sinew_wire::stream::{Retention, StreamRules};
 
 use super::session::with_client;
@@ -47,8 +48,10 @@ pub(super) async fn create(
     output: Output,
 ) -> Result<()> {
     let config = with_settings(config, settings);
-    if !settings.without.is_empty() {
-        client.replicate(&config.name, Replicas::default().without(&settings.without)).await?;
+    // A new store must know of it before it takes three replicas.
+    let is_single = settings.replicas == Some(1);
+    if is_single || !settings.without.is_empty() {
+        client.replicate(&config.name, Replicas::at_least(is_single.into()).without(&settings.without)).await?;
     }
     client.create_stream(config.clone()).await?;
     replicate(client, &config, settings, output).await
@@ -143,15 +146,23 @@ async fn remove(client: &Client, name: &str, consumer: Option<&str>, output: Out
 }
 
 pub(super) async fn list(client: &Client, kind: Option<StreamKind>, output: Output) -> Result<()> {
-    let streams = client.streams().await?.into_iter().filter(|info| kind.is_none_or(|kind| kind == info.config.kind));
+    let mut streams = client.streams().await?;
+    streams.retain(|info| kind.is_none_or(|kind| kind == info.config.kind));
+    let full: Vec<_> = streams.iter().filter(|info| is_full(info)).map(|info| info.config.clone()).collect();
+
     let nothing = format!("no {}s", kind.unwrap_or(StreamKind::Stream));
     let listing =
         Listing { head: ["NAME", "KIND", "MESSAGES", "SIZE", "LAST", "CONSUMERS", "TOPICS"], nothing: &nothing };
-    Ok(listing.print(output, streams, stream_json, |info| {
+    listing.print(output, streams, stream_json, |info| {
         let StreamConfig { name, kind, topics, .. } = &info.config;
         let [messages, last, consumers] = [info.messages, info.last_seq, info.consumers.into()].map(|n| n.to_string());
         [name.clone(), kind.to_string(), messages, human::bytes(info.bytes as f64), last, consumers, topics.join(" ")]
-    })?)
+    })?;
+
+    for config in full {
+        output.say(format_args!("{} is full: it keeps {}", config.name, retention(&config)));
+    }
+    Ok(())
 }
 
 async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
@@ -244,7 +255,7 @@ fn config_json(config: &StreamConfig) -> Value {
 fn stream_json(info: &StreamInfo) -> Value {
     let size = json!({
         "messages": info.messages, "bytes": info.bytes, "first_seq": info.first_seq, "last_seq": info.last_seq,
-        "consumer_count": info.consumers,
+        "consumer_count": info.consumers, "is_full": is_full(info),
     });
     merged(config_json(&info.config), size)
 }

@@ -22,9 +22,9 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Returns the number of nodes.
+    /// Returns the number of nodes, including those that are down.
     pub(super) fn check_replicas(&self, wanted: i64) -> Result<i64, ApiError> {
-        match self.shared.metrics.peers.get() + 1 {
+        match self.log.store.known_nodes() as i64 {
             nodes if wanted <= nodes => Ok(nodes),
             1 => Err(ApiError::new(500, 10_074, "replicas > 1 not supported in non-clustered mode")),
             nodes => Err(ApiError::new(500, 10_074, format!("num_replicas exceeds the {nodes} nodes"))),

@@ -112,7 +112,8 @@ async fn define(call: &Call<'_>, config: &StreamConfig, name: &str, exists: bool
         even @ (2 | 4) => even - 1,
         odd => odd,
     };
-    call.log.store.prepare(name, replicas).await?;
+    // Clients send 1 by default, so it is no choice against more.
+    call.log.store.prepare(name, if replicas == 1 { 0 } else { replicas }).await?;
     match call.log.store.execute(Operation::Define(Box::new(config.definition(name, exists)))).await {
         Ok(_) => {}
         Err(Rejection::Conflict(text)) if text.contains(" overlaps ") => {

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::client::AccessClient;
-use super::joining::Joining;
+use super::joining::{InviteHosts, Joining};
 use super::message::failed;
 use super::state::{State, expulsion};
 use super::store::KnownNode;
@@ -59,7 +59,9 @@ enum Outcome {
 
 pub(super) async fn run(state: Arc<State>) {
     let mut targets = Targets::default();
-    state.control.joining.lock().hosts = state.joined().map(|joined| joined.addresses.clone()).unwrap_or_default();
+    let hosts = state.joined().map(|joined| joined.addresses.clone()).unwrap_or_default();
+    *state.control.invite_hosts.lock() = InviteHosts { count: hosts.len(), silent: hosts.clone(), includes_own: false };
+    state.control.joining.lock().hosts = hosts;
 
     loop {
         let refused = round(&state, &mut targets).await;
@@ -106,6 +108,7 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
         }
         refused |= is_refusal;
         targets.record(&target, node, problem);
+        note_hosts(state, targets);
 
         if answers >= ENOUGH_ANSWERS {
             state.control.started.cancel();
@@ -117,12 +120,19 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
         *joining.lock() = Joining::default();
     } else if answers == 0 {
         // A host of the invite may be all there is of its realm.
-        let is_host = targets.has_found(state.node) || is_mapped_to_invite(state);
+        let is_host = state.control.invite_hosts.lock().includes_own;
         let mut joining = joining.lock();
         joining.answering = None;
         joining.tried = if is_host { Vec::new() } else { targets.problems() };
     }
     refused
+}
+
+fn note_hosts(state: &State, targets: &Targets) {
+    let includes_own = targets.has_found(state.node) || is_mapped_to_invite(state);
+    let mut hosts = state.control.invite_hosts.lock();
+    hosts.includes_own = includes_own;
+    hosts.silent = targets.silent();
 }
 
 /// Whether others reach this node at a host of the invite. Many NATs don't let it reach itself there.

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::Admissions;
 use super::denials::Denials;
-use super::joining::Joining;
+use super::joining::{InviteHosts, Joining};
 use super::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
 use crate::realm::tags::Tags;
 
@@ -33,6 +33,7 @@ pub struct AccessControl {
     /// Cancelled once a starting node has asked others for a newer list. Clients wait for it.
     pub(crate) started: CancellationToken,
     pub(crate) joining: Arc<Mutex<Joining>>,
+    pub(crate) invite_hosts: Arc<Mutex<InviteHosts>>,
     /// The tags for the node's first record, which other nodes would refuse without them.
     pub(crate) first_tags: Tags,
     pub(crate) inbox: Arc<OnceLock<Inbox>>,
@@ -69,6 +70,7 @@ impl AccessControl {
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             started: CancellationToken::new(),
             joining: Arc::default(),
+            invite_hosts: Arc::default(),
             first_tags: Tags::new(),
             inbox: Arc::default(),
             dropped: Counter::default(),
@@ -85,6 +87,11 @@ impl AccessControl {
     /// How far the node has come in joining. It lags behind the members by a few seconds.
     pub fn joining(&self) -> Joining {
         self.joining.lock().clone()
+    }
+
+    /// The hosts of this node's invite.
+    pub fn invite_hosts(&self) -> InviteHosts {
+        self.invite_hosts.lock().clone()
     }
 
     /// The filter for the overlay's connections.

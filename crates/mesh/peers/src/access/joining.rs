@@ -11,6 +11,17 @@ pub struct Joining {
     pub tried: Vec<String>,
 }
 
+/// What a node knows of the hosts of its invite, with or without members.
+#[derive(Debug, Clone, Default)]
+pub struct InviteHosts {
+    /// How many the invite names.
+    pub count: usize,
+    /// The addresses at which no node has answered since the start.
+    pub silent: Vec<String>,
+    /// Whether this node is one of them.
+    pub includes_own: bool,
+}
+
 impl Joining {
     /// Why the node is not part of its realm, or no longer.
     pub fn problem(&self) -> Option<String> {

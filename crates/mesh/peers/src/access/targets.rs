@@ -87,6 +87,12 @@ impl Targets {
         problems
     }
 
+    /// An address of each host of the invite at which no node has ever answered.
+    pub(super) fn silent(&self) -> Vec<String> {
+        let hosts = self.0.iter().filter(|(target, history)| target.key.is_none() && history.node.is_none());
+        hosts.filter_map(|(target, _)| target.addresses.first().map(ToString::to_string)).collect()
+    }
+
     /// Whether this node has answered at a host of the invite.
     pub(super) fn has_found(&self, node: PeerId) -> bool {
         self.0.values().any(|history| history.node == Some(node))

@@ -33,6 +33,8 @@ const REPORT_TICKS: usize = 25;
 pub(crate) const JOINT_STOP_MS: u64 = 150;
 /// A replica counts as down after this much silence.
 const SILENCE_MS: u64 = 2_000;
+/// A replica counts as failed while one write takes longer than this.
+const STALL_MS: u64 = 5_000;
 /// After this long without a write, the replica appends an empty *mark* to its log file. After a crash, the mark shows
 /// that the last batch was synced.
 const MARK_AFTER_MS: u64 = 200;
@@ -254,6 +256,10 @@ impl Core {
     pub(crate) fn is_needed(&self) -> bool {
         let is_finishing = |id: &u64| self.report_of(*id).is_some_and(|report| report.finishing);
         self.is_log_stopping() && self.contacts.keys().any(is_finishing)
+    }
+
+    pub(crate) const fn is_disk_stalled(&self) -> bool {
+        self.writes.is_writing() && self.now - self.writes.started >= STALL_MS
     }
 
     fn is_sole_voter(&self) -> bool {

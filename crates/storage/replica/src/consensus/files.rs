@@ -39,9 +39,8 @@ pub(crate) struct Files {
     pub(crate) unsaved: Arc<Mutex<Option<Checkpoint>>>,
 }
 
-/// Creates a log in the given format, whose only replica is this one.
-pub(crate) fn create(directory: &Directory, vote: Vote, own: Placement, format: u8) -> Result<()> {
-    let members = Members { format, ..Members::single(vote.replica, own) };
+/// Creates a log whose only replica is this one.
+pub(crate) fn create(directory: &Directory, vote: Vote, members: Members) -> Result<()> {
     let (tables, data) = (members.has_switched().then(Vec::new), Summary::new(members).encode(&[]));
     Ok(Import::begin(directory, State { label: vote.label, index: 0, data, tables })?.commit(vote)?)
 }
@@ -165,7 +164,8 @@ pub(crate) fn recover(
     let Files { store, mut applied, mut flusher, unsaved, .. } =
         replay(opened, application, flush_bytes(directory), salvage.last)?;
     let members = &mut applied.summary.members;
-    *members = Members { wanted: members.wanted, format: members.format, ..Members::single(fresh.replica, own) };
+    let Members { wanted, automatic, format, .. } = *members;
+    *members = Members { wanted, automatic, format, ..Members::single(fresh.replica, own) };
     application.recovered(clock);
     if mode == RecoveryMode::SkipAhead {
         application.skip_ahead(clock);

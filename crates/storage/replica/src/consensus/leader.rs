@@ -91,12 +91,12 @@ impl Core {
         }
     }
 
-    /// How many voters that are up and have room could fail before the rest is no majority.
+    /// How many voters that are up and can write could fail before the rest is no majority.
     pub(crate) fn spare_voters(&self) -> Option<usize> {
         let Members { voters, outgoing, .. } = self.members();
-        let has_room = |id: &&u64| self.report_of(**id).is_some_and(|report| !report.full);
+        let can_write = |id: &&u64| self.report_of(**id).is_some_and(|report| !report.full && !report.stalled);
         let sets = [voters, outgoing].into_iter().filter(|set| !set.is_empty());
-        sets.map(|set| set.iter().filter(has_room).count().checked_sub(set.len() / 2 + 1)).min().flatten()
+        sets.map(|set| set.iter().filter(can_write).count().checked_sub(set.len() / 2 + 1)).min().flatten()
     }
 
     /// Whether a commit needs a replica whose disk is full.
@@ -111,7 +111,8 @@ impl Core {
 
     fn has_caught_up(&self, id: u64) -> bool {
         let matched = self.matched(id);
-        self.report_of(id).is_some() && matched > 0 && matched + CAUGHT_UP >= self.node.raft.raft_log.committed
+        let is_working = self.report_of(id).is_some_and(|report| !report.stalled);
+        is_working && matched > 0 && matched + CAUGHT_UP >= self.node.raft.raft_log.committed
     }
 
     pub(super) fn supervise_replicas(&mut self) {

@@ -14,6 +14,9 @@ pub(crate) const FORMAT: u8 = PLAIN_WRITES_FORMAT;
 /// The most nodes with a replica.
 pub(crate) const MAX_REPLICAS: usize = 16;
 
+/// The replicas that a log takes without being asked.
+pub(crate) const DEFAULT_REPLICAS: u8 = 3;
+
 /// A node that should have a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Placement {
@@ -42,6 +45,10 @@ pub(crate) struct Replica {
 pub(crate) struct Members {
     /// The leader adds placements up to this number.
     pub(crate) wanted: u8,
+    /// Nobody has chosen `wanted`. It rises to [`DEFAULT_REPLICAS`], and only suitable nodes are added. A log that
+    /// was created before 0.1.3 lacks it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) automatic: bool,
     pub(crate) placements: Vec<Placement>,
     /// Oldest first.
     pub(crate) replicas: Vec<Replica>,
@@ -123,6 +130,12 @@ impl Members {
         usize::from(self.wanted)
             .saturating_sub(self.eligible().count())
             .min(MAX_REPLICAS.saturating_sub(self.placements.len()))
+    }
+
+    /// How many placements the log would add without being asked. It adds all or none, because two tolerate no failure.
+    pub(crate) fn growth(&self) -> usize {
+        let lacking = usize::from(DEFAULT_REPLICAS).saturating_sub(self.eligible().count());
+        if self.automatic && self.wanted < DEFAULT_REPLICAS { lacking } else { 0 }
     }
 
     /// Whether the replicas match the placements.

@@ -33,6 +33,8 @@ pub(crate) struct Report {
     pub(crate) applied: u64,
     pub(crate) free_bytes: u64,
     pub(crate) full: bool,
+    /// Its disk does not finish a write.
+    pub(crate) stalled: bool,
     pub(crate) draining: bool,
     /// It drains, and its node has not yet stored all that its clients have published.
     pub(crate) finishing: bool,
@@ -63,7 +65,7 @@ impl Envelope {
         let mut out = Vec::with_capacity(256 + entries.map(|entry| 40 + entry.data.len()).sum::<usize>());
         let kind = message.as_ref().and_then(|message| KINDS.iter().position(|kind| *kind == message.msg_type));
         let rejects = message.as_ref().is_some_and(|message| message.reject);
-        let flags = [report.full, report.draining, rejects, history.is_some(), report.finishing];
+        let flags = [report.full, report.draining, rejects, history.is_some(), report.finishing, report.stalled];
         let flags = flags.into_iter().zip(0..).map(|(flag, bit)| u8::from(flag) << bit).sum();
         out.put_slice(&[*format, kind.map_or(0, |position| position as u8 + 1), flags]);
         put_numbers(&[*from, *to, report.clock, report.applied, report.free_bytes], &mut out);
@@ -81,8 +83,8 @@ impl Envelope {
         let [format, kind, flags] = *bytes.first_chunk()?;
         bytes.advance(3);
         let [from, to, clock, applied, free_bytes] = take_numbers(&mut bytes)?;
-        let [full, draining, finishing] = [1, 2, 16].map(|flag| flags & flag != 0);
-        let report = Report { clock, applied, free_bytes, full, draining, finishing };
+        let [full, draining, finishing, stalled] = [1, 2, 16, 32].map(|flag| flags & flag != 0);
+        let report = Report { clock, applied, free_bytes, full, stalled, draining, finishing };
         let history = if flags & 8 == 0 { None } else { Some(Excerpt::decode(&mut bytes)?) };
         let envelope = Self { format, from, to, report, history, message: None };
         let Some(position) = kind.checked_sub(1) else { return Some(envelope) };

@@ -39,7 +39,15 @@ impl Overview {
             let behind = contact.map_or_else(|| applied.saturating_sub(report.applied), |contact| contact.behind);
             let differs = core.differences().any(|(node, _)| members.node_of(id) == Some(node));
             let (free_bytes, full) = (report.free_bytes, report.full);
-            ReplicaStatus { up, behind, free_bytes, full, differs, ..ReplicaStatus::default() }
+            ReplicaStatus {
+                up,
+                behind,
+                free_bytes,
+                full,
+                stalled: up && report.stalled,
+                differs,
+                ..ReplicaStatus::default()
+            }
         };
         // A node that is still copying files needs the batches after them.
         let applied_on = |node| members.newest_on(node).map_or(0, |id| last_report(id).applied);
@@ -72,6 +80,16 @@ impl Overview {
         self.row(node).is_some_and(|(_, row)| row.up)
     }
 
+    pub(crate) fn is_stalled(&self, node: PeerId) -> bool {
+        self.row(node).is_some_and(|(_, row)| row.stalled)
+    }
+
+    /// Whether the replica is down, or its disk hangs. One that differs is left to an operator: it has writes that the
+    /// others lack.
+    pub(crate) fn has_failed(&self, node: PeerId) -> bool {
+        self.row(node).is_none_or(|(_, row)| (!row.up || row.stalled) && !row.differs)
+    }
+
     pub(crate) fn has_caught_up(&self, node: PeerId) -> bool {
         self.row(node).is_some_and(|(_, row)| row.up && row.behind < self.applied.min(CAUGHT_UP))
     }
@@ -95,9 +113,10 @@ impl Overview {
         ))
     }
 
-    /// [`Overview::difference`], if this replica is on the side that cannot go on.
-    pub(crate) fn isolation(&self) -> Option<String> {
-        self.difference().filter(|_| self.leader.is_none() && self.spare_voters.is_none())
+    /// Why the replica on `own` has no leader, if the cause is on its side.
+    pub(crate) fn isolation(&self, own: PeerId) -> Option<String> {
+        let stall = || self.is_stalled(own).then(|| format!("the disk of {} hangs", self.name(own)));
+        self.difference().filter(|_| self.spare_voters.is_none()).or_else(stall).filter(|_| self.leader.is_none())
     }
 
     fn replica_status(&self, node: PeerId) -> ReplicaStatus {
@@ -125,6 +144,8 @@ impl Overview {
         replicas.dedup();
         let problem = if self.disks_full {
             Some("no majority of the replicas has disk space; free some, or delete messages")
+        } else if self.spare_voters.is_none() && replicas.iter().any(|replica| replica.stalled) {
+            Some("no majority of the replicas can write, because a disk hangs")
         } else if self.spare_voters.is_none() && self.leader.is_none() {
             Some(
                 "no majority of the replicas is up; start them, or run `sinew store recover` if they are lost for good",

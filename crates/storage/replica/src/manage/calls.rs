@@ -10,19 +10,26 @@ use crate::channel::Channel;
 use crate::consensus::members::{FORMAT, MAX_REPLICAS};
 use crate::error::Result;
 use crate::network::{LogId, Peer, Purpose};
-use crate::shared::Shared;
+use crate::shared::{Offer, Phase, Shared};
 use crate::status::StoreRequest;
 
 /// The most nodes that are asked at once.
-const PARALLEL: usize = 32;
+pub(super) const PARALLEL: usize = 32;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Call {
     /// Returns [`Info`].
     Info,
-    /// Creates the log for a node without a data directory.
-    Create { without: Vec<String> },
+    /// Creates the log for a node that is less fit for it.
+    Create {
+        without: Vec<String>,
+        #[serde(default)]
+        single: bool,
+    },
+    /// Passes on an operator's word that these nodes are lost. Returns the log that is lost with them. Releases before
+    /// 0.1.3 close the link.
+    Forget(Vec<String>),
     /// Asks for a replica of the caller's log. Returns its id once it runs.
     Invite(LogId),
     /// Returns whether the caller's node is among the members, by a linearizable read.
@@ -38,7 +45,7 @@ pub(super) enum Call {
 pub(super) struct Info {
     pub(super) region: String,
     pub(super) host: String,
-    /// `None` without a data directory.
+    /// `None` without a data directory, and with [`Offer::Never`], so that leaders of earlier releases respect that.
     pub(super) free_bytes: Option<u64>,
     pub(super) full: bool,
     pub(super) creating: bool,
@@ -54,6 +61,15 @@ pub(super) struct Info {
     /// The other nodes on which it last saw a replica. Releases before 0.1.3 leave it out.
     #[serde(default)]
     pub(super) replicas_seen: Vec<Peer>,
+    /// The log that it takes for the realm's.
+    pub(super) follows: Option<u64>,
+    #[serde(default)]
+    pub(super) offer: Offer,
+    #[serde(default)]
+    pub(super) ephemeral: bool,
+    /// Its replica has failed.
+    #[serde(default)]
+    pub(super) stopped: bool,
 }
 
 impl Info {
@@ -64,10 +80,13 @@ impl Info {
         let space = shared.config.data_dir.clone().and_then(|path| FileSystem(path).space().ok());
         let view = shared.view.borrow().clone();
         let replicas_seen = shared.other_replicas().into_iter().map(|(peer, _)| peer).take(MAX_REPLICAS).collect();
+        let follows = shared.seen.borrow().winner.map(|claim| claim.log);
+        let stopped = matches!(shared.phase(), Phase::Stopped(_));
+        let offer = shared.config.offer;
         Self {
             region: shared.config.region.clone(),
             host: shared.config.host.clone(),
-            free_bytes: space.map(|space| space.free),
+            free_bytes: space.map(|space| space.free).filter(|_| offer != Offer::Never),
             full: space.is_some_and(|space| space.is_low()),
             creating,
             has_replica,
@@ -78,7 +97,21 @@ impl Info {
             last: shared.overview.lock().last,
             format: FORMAT,
             replicas_seen,
+            follows,
+            offer,
+            ephemeral: shared.config.is_ephemeral,
+            stopped,
         }
+    }
+
+    /// A node with a higher value is a better place for a replica.
+    pub(super) fn fitness(&self) -> (bool, bool) {
+        (!self.ephemeral, self.offer == Offer::Auto)
+    }
+
+    /// Whether its replica loads or copies files, which may take hours.
+    pub(super) const fn is_loading(&self) -> bool {
+        self.has_replica && !self.running && !self.stopped
     }
 
     /// Why the node cannot take a replica of this log.
@@ -88,7 +121,9 @@ impl Info {
             shared.running().map_or(0, |running| running.store.bytes() + running.tables.sizes().stored_bytes),
         );
         let with_reserve = bytes + (bytes / 3).min(1 << 30);
-        if self.free_bytes.is_none() {
+        if self.offer == Offer::Never {
+            Some("it has `store.replica = never`")
+        } else if self.free_bytes.is_none() {
             Some("it has no data directory")
         } else if self.format < shared.overview.lock().members.format {
             Some("its release is too old for the log's format")
@@ -99,7 +134,8 @@ impl Info {
         } else if self.free_bytes < Some(with_reserve) {
             Some("its disk is too small for the log")
         } else {
-            self.log.zip(id).filter(|(its, ours)| its.log != ours.log).map(|_| "it has a replica of another log")
+            let its = self.log.map(|id| id.log).or(self.follows);
+            its.zip(id).filter(|(its, ours)| *its != ours.log).map(|_| "it uses another log")
         }
     }
 }

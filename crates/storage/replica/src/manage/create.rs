@@ -5,20 +5,26 @@
 
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use tokio::time::sleep;
 
-use super::calls::{Call, Info, call, survey};
+use super::calls::{Call, Info, PARALLEL, call, survey};
 use super::locate::not_joined;
 use crate::consensus::members::FORMAT;
 use crate::error::{LogError, Result};
-use crate::network::{Peer, is_named};
+use crate::network::{Peer, is_named, names};
 use crate::shared::{Command, Shared};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a bootstrap node may take to answer. Less than the clients' default timeout, so that they get the reason.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn ensure(shared: &Shared, without: &[String]) -> Result<()> {
+/// With `single`, a new log takes no further replicas by itself.
+pub(crate) async fn ensure(shared: &Shared, without: &[String], single: bool) -> Result<()> {
+    if !without.is_empty() && shared.verdict().last_on.is_some() {
+        declare_lost(shared, without).await;
+    }
+
     let begun = Instant::now();
     while !shared.has_replica() && !shared.other_replicas().iter().any(|(peer, _)| peer.up) {
         let is_joining = shared.is_joining() && without.is_empty();
@@ -30,7 +36,7 @@ pub(crate) async fn ensure(shared: &Shared, without: &[String]) -> Result<()> {
         } else if begun.elapsed() > TIMEOUT {
             let alone = format!("{}; if they have none, pass `--without all` to `sinew stream create`", not_joined());
             return Err(if is_joining { LogError::Refused(alone) } else { LogError::no_leader() });
-        } else if !is_joining && silent.is_empty() && attempt(shared, without).await? {
+        } else if !is_joining && silent.is_empty() && attempt(shared, without, single).await? {
             break;
         }
         sleep(Duration::from_millis(rand::random_range(20..300))).await;
@@ -38,8 +44,40 @@ pub(crate) async fn ensure(shared: &Shared, without: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Makes all members forget the log that was on these nodes.
+async fn declare_lost(shared: &Shared, nodes: &[String]) {
+    forget(shared, nodes);
+
+    let request = &Call::Forget(nodes.to_vec());
+    let mut peers = shared.peers();
+    peers.retain(|peer| peer.up);
+    let calls = futures::stream::iter(peers).map(|peer| call::<Option<u64>>(shared, peer.node, request));
+    let answers: Vec<_> = calls.buffer_unordered(PARALLEL).collect().await;
+
+    // After losing its disk, this node knows that log only from the others.
+    if let Some(log) = answers.into_iter().flatten().flatten().next() {
+        note_lost(shared, log);
+    }
+}
+
+/// Forgets the realm's log if all its replicas are down and among `nodes`, and returns it.
+pub(super) fn forget(shared: &Shared, nodes: &[String]) -> Option<u64> {
+    shared.verdict().last_on?;
+    let replicas = shared.seen.borrow().replicas.clone();
+    let (_, id) = replicas.first().filter(|_| replicas.iter().all(|(peer, _)| is_waived(peer, nodes)))?;
+
+    tracing::warn!(log = format!("{:016x}", id.log), "an operator has declared the realm's log lost");
+    note_lost(shared, id.log);
+    Some(id.log)
+}
+
+fn note_lost(shared: &Shared, log: u64) {
+    shared.seen.send_modify(|seen| seen.lost = Some(log));
+    shared.renew_claim();
+}
+
 /// Returns whether this node has a replica now.
-async fn attempt(shared: &Shared, without: &[String]) -> Result<bool> {
+async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bool> {
     let creating = shared.creating.lock().await;
     if shared.has_replica() {
         return Ok(true);
@@ -59,17 +97,27 @@ async fn attempt(shared: &Shared, without: &[String]) -> Result<bool> {
         return Err(remembered(&seen));
     }
 
-    let Some(obstacle) = own.obstacle(shared) else {
-        // Any member may be given a replica later.
-        let known = answers.iter().map(|(_, info)| info.format).fold(FORMAT, u8::min);
-        let format = if known >= sinew_stream::UNBOUNDED_FORMAT { known } else { 0 };
-        return shared.command(|reply| Command::Create { format, reply }).await.map(|()| true);
-    };
-    drop(creating);
-    match answers.iter().filter(|(_, info)| info.obstacle(shared).is_none()).max_by_key(|(_, info)| info.free_bytes) {
-        Some((peer, _)) => call(shared, peer.node, &Call::Create { without: without.to_vec() }).await.map(|()| false),
-        None => Err(LogError::Refused(format!("node {} cannot store streams: {obstacle}", shared.config.name))),
+    let obstacle = own.obstacle(shared);
+    // Earlier releases do not tell their fitness.
+    let is_fitter = |info: &Info| obstacle.is_some() || (info.format >= FORMAT && info.fitness() > own.fitness());
+    let fitter = answers.iter().filter(|(_, info)| info.obstacle(shared).is_none() && is_fitter(info));
+    if let Some((peer, _)) = fitter.max_by_key(|(_, info)| (info.fitness(), info.free_bytes)) {
+        drop(creating);
+        return call(shared, peer.node, &Call::Create { without: without.to_vec(), single }).await.map(|()| false);
+    } else if let Some(obstacle) = obstacle {
+        return Err(LogError::Refused(format!("node {} cannot store streams: {obstacle}", shared.config.name)));
     }
+
+    // Any member may be given a replica later.
+    let known = answers.iter().map(|(_, info)| info.format).fold(FORMAT, u8::min);
+    let format = if known >= sinew_stream::UNBOUNDED_FORMAT { known } else { 0 };
+    let log = rand::random_range(1..u64::MAX);
+    // A log that is forced on a node which has met nobody stays a guest.
+    if without.is_empty() || !answers.is_empty() {
+        shared.accept(log);
+    }
+    *shared.created.lock() = Some(Instant::now());
+    shared.command(|reply| Command::Create { log, format, automatic: !single, reply }).await.map(|()| true)
 }
 
 async fn ask_members(shared: &Shared, without: &[String]) -> Result<Vec<(Peer, Info)>> {
@@ -94,11 +142,7 @@ fn is_waived(peer: &Peer, without: &[String]) -> bool {
 }
 
 fn remembered(replicas: &[&Peer]) -> LogError {
-    let mut names: Vec<_> = replicas.iter().map(|peer| peer.name.as_str()).collect();
-    names.sort_unstable();
-    names.dedup();
-    let nodes = names.join(",");
-
+    let nodes = names(replicas.iter().copied()).unwrap_or_default();
     tracing::debug!(nodes, "no log is created, because the realm remembers one");
     LogError::Refused(format!(
         "the realm's streams were last seen on {nodes}; bring that data back, or if it is lost for good, pass `--without {nodes}` to `sinew stream create`"

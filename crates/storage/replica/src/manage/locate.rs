@@ -1,6 +1,5 @@
 //! Finds the leader or another replica, from any node.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_ok;
@@ -9,20 +8,17 @@ use tokio::time::{sleep, timeout};
 
 use super::calls::{Call, Info, call_on};
 use crate::error::{LogError, Result};
-use crate::network::{LogId, Peer, Purpose};
-use crate::seen::{self, Seen};
+use crate::network::{Peer, Purpose};
 use crate::shared::{REQUEST_TIMEOUT, Shared, View};
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long a reader prefers the leader to a replica that may be behind.
 const PREFER_LEADER: Duration = Duration::from_millis(300);
 
-/// The other nodes that are up and have a replica of this node's log, or else of the log with the most replicas.
+/// The other nodes that are up and have a replica of this node's log, or else of the realm's, in its latest generation.
 pub(super) fn replicas(shared: &Shared) -> Vec<Peer> {
     let mut all = shared.other_replicas();
-    let size = |log| all.iter().filter(|(peer, other)| peer.up && other.log == log).count();
-    let is_ours = |id: &LogId| shared.log_id().is_none_or(|own| own.log == id.log);
-    let chosen = all.iter().map(|(_, id)| *id).filter(is_ours).max_by_key(|id| (size(id.log), *id));
+    let chosen = all.iter().map(|(_, id)| *id).max();
     all.retain(|(peer, id)| peer.up && Some(*id) == chosen);
     all.into_iter().map(|(peer, _)| peer).collect()
 }
@@ -48,7 +44,8 @@ async fn find(
     suitable: fn(&Info) -> bool,
     limit: Duration,
 ) -> Result<PeerId> {
-    let has_no_log = || !shared.has_replica() && shared.other_replicas().is_empty();
+    let has_no_log =
+        || !shared.has_replica() && shared.other_replicas().is_empty() && shared.verdict().last_on.is_none();
     let mut view = shared.view.subscribe();
     let search = async {
         loop {
@@ -72,39 +69,11 @@ async fn find(
 
 /// The most specific reason why no leader or replica is found.
 pub(crate) fn why_unavailable(shared: &Shared) -> LogError {
-    let others = shared.other_replicas();
-    let names: Vec<_> = others.iter().map(|(peer, _)| peer.name.as_str()).collect();
+    let verdict = shared.verdict();
     match shared.fault() {
         Some(fault) => LogError::Unavailable(fault),
-        None if shared.has_replica() || others.iter().any(|(peer, _)| peer.up) => LogError::no_leader(),
-        None if others.is_empty() => not_joined(),
-        None => LogError::Unavailable(format!("no node with a replica is up; last seen: {}", names.join(", "))),
-    }
-}
-
-/// Records the realm's replicas whenever they change, also on a node that has none.
-pub(crate) async fn remember_replicas(shared: Arc<Shared>) {
-    let Some(mut changes) = shared.network.as_ref().map(|network| network.changes()) else { return };
-    let (mut saved, mut view) = (Seen::default(), shared.view.subscribe());
-    loop {
-        let replicas = shared.other_replicas();
-        let seen = Seen { own: shared.has_replica() && !replicas.is_empty(), replicas };
-        if seen != saved
-            && let Some(data_dir) = shared.config.data_dir.clone()
-        {
-            saved.clone_from(&seen);
-            let realm = shared.config.realm.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::save(&data_dir, realm, seen)).await {
-                tracing::warn!(%error, "cannot save the list of replicas in the data directory");
-            }
-        }
-        let changed = tokio::select! {
-            changed = changes.changed() => changed,
-            changed = view.changed() => changed,
-        };
-        if changed.is_err() {
-            return;
-        }
+        None if shared.has_replica() || verdict.replicas.iter().any(|(peer, _)| peer.up) => LogError::no_leader(),
+        None => verdict.last_on.map_or_else(not_joined, |nodes| LogError::all_down(&nodes)),
     }
 }
 

@@ -1,7 +1,9 @@
 //! Everything around a running replica: where replicas are, and how they come and go.
 
 pub(crate) mod accept;
+pub(crate) mod announce;
 mod calls;
+mod candidates;
 mod copy;
 pub(crate) mod create;
 pub(crate) mod locate;

@@ -15,6 +15,9 @@ use crate::network::is_named;
 use crate::shared::{Command, REQUEST_TIMEOUT, Shared};
 use crate::status::{Recovery, RecoveryMode, Status, StoreRequest};
 
+/// For this long after its creation, requests wait for a log's first replicas. JetStream's clients wait 5 s.
+const FIRST_REPLICAS: Duration = Duration::from_secs(3);
+
 /// How long a reply waits for a change to complete. The change continues after that.
 const COMPLETION: Duration = Duration::from_secs(8);
 
@@ -28,8 +31,8 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
             let status = match locate::leader(shared).await? {
                 leader if leader == shared.config.node => execute_here(shared, request).await?,
                 leader => {
-                    if matches!(request, StoreRequest::Upgrade) {
-                        // Release 0.1.1 could not even read the request.
+                    if matches!(request, StoreRequest::Upgrade | StoreRequest::Want { .. }) {
+                        // An earlier release could not even read the request.
                         check_release(shared, leader, "the leader").await?;
                     }
                     call(shared, leader, &Call::Operator(request)).await?
@@ -63,17 +66,28 @@ pub(crate) async fn want(shared: &Shared, replicas: u8) -> Result<Vec<String>> {
 
 pub(super) async fn want_here(shared: &Shared, replicas: u8) -> Result<Vec<String>> {
     let before = shared.members();
-    if replicas > before.wanted {
+    if replicas > before.wanted || (replicas == before.wanted && before.automatic) {
         let raise = |members: &mut Members| {
             members.wanted = members.wanted.max(replicas);
+            members.automatic = false;
             check_count(replicas.into())
         };
         change(shared, raise).await?;
         add_missing(shared).await?;
     }
+
+    let created = *shared.created.lock();
     if usize::from(replicas) > before.voters.len() {
         wait_until(shared, Members::is_complete).await;
+    } else if let Some(left) = created.and_then(|created| FIRST_REPLICAS.checked_sub(created.elapsed())) {
+        // Then the first write is already on several disks.
+        let placed = async {
+            let _the_leader_tries_again = add_missing(shared).await;
+            wait_until(shared, Members::is_complete).await;
+        };
+        let _continues_in_the_background = timeout(left, placed).await;
     }
+
     let mut names: Vec<_> = shared.members().eligible().map(|placement| placement.name.clone()).collect();
     names.sort();
     Ok(names)
@@ -94,6 +108,7 @@ pub(super) async fn execute_here(shared: &Shared, request: StoreRequest) -> Resu
             }
             add(shared, Placement { read_only: old.read_only, replaces: Some(old.node), ..new }).await?;
         }
+        StoreRequest::Want { replicas } => set_wanted(shared, replicas).await?,
         StoreRequest::Upgrade => return upgrade(shared).await,
         StoreRequest::Remove { node } => remove(shared, resolve(shared, &node, true)?.node).await?,
     }
@@ -101,6 +116,23 @@ pub(super) async fn execute_here(shared: &Shared, request: StoreRequest) -> Resu
     let is_placed = |members: &Members| members.placement(shared.config.node).is_some();
     wait_until(shared, |members| members.is_complete() || (!is_placed(members) && !shared.has_replica())).await;
     status(shared).await
+}
+
+async fn set_wanted(shared: &Shared, replicas: u8) -> Result<()> {
+    let edit = |members: &mut Members| {
+        let present = members.eligible().count();
+        if usize::from(replicas) < present {
+            return Err(LogError::Refused(format!(
+                "the log has {present} replicas; use `sinew store remove` for fewer"
+            )));
+        }
+
+        members.wanted = replicas;
+        members.automatic = false;
+        check_count(replicas.into())
+    };
+    change(shared, edit).await?;
+    add_missing(shared).await
 }
 
 async fn upgrade(shared: &Shared) -> Result<Status> {
@@ -126,7 +158,7 @@ async fn check_release(shared: &Shared, node: PeerId, name: &str) -> Result<()> 
         Ok(_) => concat!("runs an earlier release than ", env!("CARGO_PKG_VERSION"), "; upgrade that node first"),
         Err(_) => "does not answer; start it, or remove its replica first",
     };
-    Err(LogError::Refused(format!("the log keeps its format, because {name} {problem}")))
+    Err(LogError::Refused(format!("the log stays as it is, because {name} {problem}")))
 }
 
 async fn wait_until(shared: &Shared, done: impl Fn(&Members) -> bool) {
@@ -164,20 +196,23 @@ async fn add(shared: &Shared, new: Placement) -> Result<()> {
 async fn remove(shared: &Shared, node: PeerId) -> Result<()> {
     let overview = shared.overview.lock().clone();
     let votes = |node| overview.members.voters.iter().any(|id| overview.members.node_of(*id) == Some(node));
-    let down = overview.members.placements.iter().find(|other| votes(other.node) && !overview.is_up(other.node));
-    if let Some(Placement { name, .. }) = down.filter(|_| votes(node) && overview.is_up(node)) {
+    let works = |node| overview.is_up(node) && !overview.is_stalled(node);
+    let down = overview.members.placements.iter().find(|other| votes(other.node) && !works(other.node));
+    if let Some(Placement { name, .. }) = down.filter(|_| votes(node) && works(node)) {
         return Err(LogError::Refused(format!("{name} is down; start, replace or remove it before a working voter")));
     }
 
     let info = call::<Info>(shared, node, &Call::Info);
     let is_alive = overview.is_up(node) || matches!(timeout(REQUEST_TIMEOUT / 3, info).await, Ok(Ok(_)));
     let edit = |members: &mut Members| {
+        let counted = members.eligible().any(|placement| placement.node == node);
         members.placements.retain(|placement| placement.node != node);
         for placement in &mut members.placements {
             placement.replaces.take_if(|old| *old == node);
         }
         // Otherwise the leader would add the replica again. The place of a dead node is for the next suitable one.
-        if is_alive {
+        if is_alive && counted {
+            members.automatic = false;
             members.wanted = members.wanted.min(members.eligible().count() as u8);
         }
         check(members)

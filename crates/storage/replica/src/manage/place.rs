@@ -1,23 +1,27 @@
-//! The leader chooses nodes for missing replicas, and invites the nodes whose replica is not running.
+//! The leader chooses nodes for missing and failed replicas, and invites the nodes whose replica is not running.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use sinew_wire::PeerId;
-use tokio::time::sleep;
-use tracing::debug;
+use tokio::time::{MissedTickBehavior, sleep};
+use tracing::{debug, info, warn};
 
-use super::calls::{Call, Info, call, survey};
-use crate::consensus::members::{Members, Placement, Replica};
+use super::calls::{Call, Info, call};
+use super::candidates::{Candidates, has_stayed};
+use crate::consensus::members::{DEFAULT_REPLICAS, MAX_REPLICAS, Members, Placement, Replica};
 use crate::error::{LogError, Result};
-use crate::network::Peer;
-use crate::shared::{Event, Shared};
+use crate::network::names;
+use crate::shared::{Event, Offer, Shared};
 
 pub(super) const POLL: Duration = Duration::from_millis(20);
 const INVITE_INTERVAL: Duration = Duration::from_millis(250);
-/// How often the same nodes are asked again whether they can take a replica.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause before the same nodes are asked again whether they can take a replica. It doubles up to the longest.
+const SURVEY_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_SURVEY_PAUSE: Duration = Duration::from_secs(30);
 
 /// Changes the members on the leader, and waits until that is applied. `edit` must be idempotent.
 pub(super) async fn change(shared: &Shared, edit: impl Fn(&mut Members) -> Result<()>) -> Result<()> {
@@ -38,26 +42,123 @@ pub(super) async fn change(shared: &Shared, edit: impl Fn(&mut Members) -> Resul
 /// Runs as long as the replica does.
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut view = shared.view.subscribe();
-    let mut surveyed = (0, Instant::now());
-    while view.wait_for(|view| view.leading).await.is_ok() {
-        let overview = shared.overview.lock().clone();
-        let placements = &overview.members.placements;
-        if overview.members.missing() > 0 {
-            let up = shared.peers().iter().filter(|peer| peer.up).count();
-            if up != surveyed.0 || surveyed.1.elapsed() >= SURVEY_INTERVAL {
-                surveyed = (up, Instant::now());
-                let _no_longer_leading = add_missing(&shared).await;
+    while let Ok(term) = view.wait_for(|view| view.leading).await.map(|view| view.term) {
+        tokio::select! {
+            _ = view.wait_for(|view| !view.leading || view.term != term) => {}
+            () = keep_inviting(&shared) => {}
+            () = keep_placing(&shared) => {}
+        }
+    }
+}
+
+async fn keep_inviting(shared: &Shared) {
+    // A dead node takes seconds to fail, and must not delay the one that replaces it.
+    let mut invitations = FuturesUnordered::new();
+    let mut open = HashSet::new();
+    let mut rounds = tokio::time::interval(INVITE_INTERVAL);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = rounds.tick() => {
+                for node in absent(shared).into_iter().filter(|node| open.insert(*node)) {
+                    invitations.push(async move {
+                        if let Err(error) = invite(shared, node).await {
+                            debug!(%error, "a node did not start its replica");
+                        }
+                        node
+                    });
+                }
+            }
+            Some(node) = invitations.next() => {
+                open.remove(&node);
             }
         }
-        let down: Vec<_> =
-            placements.iter().map(|placement| placement.node).filter(|node| !overview.is_up(*node)).collect();
-        for error in
-            join_all(down.into_iter().map(|node| invite(&shared, node))).await.into_iter().filter_map(Result::err)
-        {
-            debug!(%error, "a node did not start its replica");
-        }
-        sleep(INVITE_INTERVAL).await;
     }
+}
+
+/// The nodes to invite. A log that has lost against another one must not refill the nodes that have left it.
+fn absent(shared: &Shared) -> Vec<PeerId> {
+    let has_lost = shared.refusal().is_some();
+    let overview = shared.overview.lock();
+    let placed = overview.members.placements.iter().map(|placement| placement.node);
+    placed.filter(|node| !has_lost && !overview.is_up(*node)).collect()
+}
+
+async fn keep_placing(shared: &Shared) {
+    // Each leader counts anew, so that an outage of the whole log replaces nobody.
+    let mut failed_since = HashMap::new();
+    let mut last_situation = None;
+    let mut surveyed = Instant::now();
+    let mut pause = SURVEY_PAUSE;
+    loop {
+        sleep(SURVEY_PAUSE / 2).await;
+        let overdue = overdue(shared, &mut failed_since);
+        let members = shared.members();
+        if (overdue.is_none() && members.missing() + members.growth() == 0) || shared.refusal().is_some() {
+            last_situation = None;
+            continue;
+        }
+
+        let situation = Some((members, overdue.clone(), shared.paths().len(), staying(shared)));
+        if situation != last_situation {
+            pause = SURVEY_PAUSE;
+        } else if surveyed.elapsed() >= pause {
+            pause = LONGEST_SURVEY_PAUSE.min(2 * pause);
+        } else {
+            continue;
+        }
+        last_situation = situation;
+        surveyed = Instant::now();
+
+        let _no_longer_leading = add_missing(shared).await;
+        let Some(old) = overdue else { continue };
+        if call::<Info>(shared, old.node, &Call::Info).await.is_ok_and(|info| info.is_loading()) {
+            failed_since.remove(&old.node);
+        } else {
+            let _no_longer_leading = replace(shared, &old).await;
+        }
+    }
+}
+
+/// The next replica to replace. While one replacement is under way, only its new replica can be that.
+fn overdue(shared: &Shared, failed_since: &mut HashMap<PeerId, Instant>) -> Option<Placement> {
+    let overview = shared.overview.lock();
+    let placements = &overview.members.placements;
+    // An operator has chosen the site of a read-only replica.
+    let failed: Vec<_> = placements.iter().filter(|it| !it.read_only && overview.has_failed(it.node)).collect();
+    let since = |node| failed_since.get(&node).copied().unwrap_or_else(Instant::now);
+    *failed_since = failed.iter().map(|it| (it.node, since(it.node))).collect();
+
+    let is_replacing = placements.iter().any(|it| it.replaces.is_some() && !it.read_only);
+    let is_due = |it: &Placement| failed_since[&it.node].elapsed() >= shared.config.heal_after;
+    let due = failed.into_iter().filter(|it| it.node != shared.config.node && is_due(it));
+    let votes = |it: &Placement| overview.members.newest_on(it.node).is_some_and(|id| overview.members.votes(id));
+    due.filter(|it| it.replaces.is_some() == is_replacing).max_by_key(|it| votes(it)).cloned()
+}
+
+/// Does nothing unless a suitable node is free. The old replica leaves when the new one has caught up.
+async fn replace(shared: &Shared, old: &Placement) -> Result<()> {
+    let mut candidates = Candidates::find(shared).await;
+    candidates.free.retain(|candidate| candidate.is_suitable);
+    let Some(new) = candidates.choose(1).pop() else {
+        debug!(name = old.name, "no suitable node is free to replace a failed replica");
+        return Ok(());
+    };
+
+    let edit = |members: &mut Members| {
+        let is_replaced = members.placements.iter().any(|other| other.replaces == Some(old.node));
+        if members.placements.contains(old) && !is_replaced && !members.includes(new.node) {
+            // A replacement that has failed itself passes its task on.
+            members.placements.retain(|other| other != old || old.replaces.is_none());
+            let replaces = old.replaces.or(Some(old.node));
+            members.placements.push(Placement { replaces, ..Placement::new(new.node, new.name.clone()) });
+            members.placements.truncate(MAX_REPLICAS);
+        }
+        Ok(())
+    };
+    warn!(old = old.name, new = new.name, "replacing a failed replica");
+    shared.counters.replacements.inc();
+    change(shared, edit).await
 }
 
 async fn invite(shared: &Shared, node: PeerId) -> Result<()> {
@@ -75,24 +176,34 @@ async fn invite(shared: &Shared, node: PeerId) -> Result<()> {
     change(shared, admit).await
 }
 
-/// Adds placements up to the wanted number, as far as there are suitable nodes.
+/// How many other members [have stayed](has_stayed).
+fn staying(shared: &Shared) -> usize {
+    shared.paths().iter().filter(|path| has_stayed(shared, path.since)).count()
+}
+
+/// Adds placements up to the wanted number or the default one, as far as there are nodes for them.
 pub(super) async fn add_missing(shared: &Shared) -> Result<()> {
-    let members = shared.members();
-    let mut peers = shared.peers();
-    peers.retain(|peer| peer.up);
-    if members.missing() == 0 || peers.iter().all(|peer| members.includes(peer.node)) {
+    let before = shared.members();
+    let grows = before.missing() == 0;
+    let count = if grows { before.growth() } else { before.missing() };
+    let may_grow = || shared.config.offer == Offer::Auto && staying(shared) >= count;
+    if count == 0 || (grows && !may_grow()) || shared.refusal().is_some() {
         return Ok(());
     }
-    let (mut used, mut candidates) = (vec![Info::of(shared)], Vec::new());
-    for (peer, info) in survey(shared, peers).await {
-        match info {
-            Some(info) if members.includes(peer.node) => used.push(info),
-            Some(info) if info.obstacle(shared).is_none() => candidates.push((peer, info)),
-            _ => {}
-        }
+
+    let mut candidates = Candidates::find(shared).await;
+    // Two visitors with a vote each would take the majority with them.
+    candidates.free.retain(|it| !before.automatic || (it.is_suitable && (it.has_stayed || !grows)));
+    let chosen = candidates.choose(count);
+    if chosen.is_empty() || (grows && chosen.len() < count) {
+        debug!(count, found = chosen.len(), "too few nodes can take a replica");
+        return Ok(());
     }
-    let chosen = choose(used, candidates, members.missing());
+
     let add = |members: &mut Members| {
+        if grows && members.growth() > 0 {
+            members.wanted = DEFAULT_REPLICAS;
+        }
         for peer in &chosen {
             if members.missing() > 0 && !members.includes(peer.node) {
                 members.placements.push(Placement::new(peer.node, peer.name.clone()));
@@ -100,35 +211,6 @@ pub(super) async fn add_missing(shared: &Shared) -> Result<()> {
         }
         Ok(())
     };
+    info!(nodes = names(chosen.iter()), "adding replicas");
     change(shared, add).await
-}
-
-/// Prefers the regions with the fewest replicas, then such hosts, then the most free space.
-fn choose(mut used: Vec<Info>, mut candidates: Vec<(Peer, Info)>, count: usize) -> Vec<Peer> {
-    let next = || {
-        candidates.sort_by_cached_key(|(_, info)| {
-            let other_regions = used.iter().filter(|other| other.region != info.region).count();
-            (other_regions, used.iter().filter(|other| other.host != info.host).count(), info.free_bytes)
-        });
-        let (peer, info) = candidates.pop()?;
-        used.push(info);
-        Some(peer)
-    };
-    std::iter::from_fn(next).take(count).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn replicas_spread_over_regions_then_hosts_then_by_free_space() {
-        let node = |(name, region, host, free): (&str, &str, &str, u64)| {
-            let info = Info { region: region.into(), host: host.into(), free_bytes: Some(free), ..Info::default() };
-            (Peer { node: PeerId::from_public_key([0; 32]), name: name.into(), up: true }, info)
-        };
-        let others = [("same host", "a", "1", 9), ("small", "a", "2", 2), ("far", "b", "3", 1), ("large", "a", "4", 3)];
-        let chosen = choose(vec![node(("leader", "a", "1", 5)).1], others.map(node).into(), 3);
-        assert_eq!(chosen.iter().map(|peer| &peer.name).collect::<Vec<_>>(), ["far", "large", "small"]);
-    }
 }

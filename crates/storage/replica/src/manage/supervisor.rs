@@ -25,7 +25,6 @@ use crate::consensus::files;
 use crate::consensus::members::{Members, Placement};
 use crate::error::{LogError, Result};
 use crate::machine::Application;
-use crate::metrics;
 use crate::network::LogId;
 use crate::shared::{Command, Phase, Shared, blocking, store_directory};
 use crate::status::{Recovery, RecoveryMode};
@@ -113,8 +112,10 @@ impl Supervisor {
 
     async fn execute(&mut self, command: Command) {
         match command {
-            Command::Create { format, reply } => drop(reply.send(self.create(format).await)),
             Command::Recover { mode, reply } => drop(reply.send(self.recover(mode).await)),
+            Command::Create { log, format, automatic, reply } => {
+                drop(reply.send(self.create(log, format, automatic).await))
+            }
             Command::Join { source, id } => {
                 let is_free = matches!(self.shared.phase(), Phase::Absent | Phase::Stopped(LogError::Damaged(_)));
                 if is_free && self.shared.log_id().is_none_or(|own| own == id) {
@@ -219,16 +220,14 @@ impl Supervisor {
         self.set_phase(Phase::Stopped(cause));
     }
 
-    async fn create(&mut self, format: u8) -> Result<()> {
+    async fn create(&mut self, log: u64, format: u8, automatic: bool) -> Result<()> {
         if self.shared.has_replica() {
             return Ok(());
         }
         self.set_phase(Phase::Starting);
-        let (vote, own) = (
-            self.fresh_vote(LogId { log: rand::random_range(1..u64::MAX), generation: FIRST_GENERATION }),
-            self.placement(),
-        );
-        let created = self.with_files(move |directory, _| files::create(directory, vote, own, format)).await;
+        let vote = self.fresh_vote(LogId { log, generation: FIRST_GENERATION });
+        let members = Members { format, automatic, ..Members::single(vote.replica, self.placement()) };
+        let created = self.with_files(move |directory, _| files::create(directory, vote, members)).await;
         self.start().await;
         created
     }
@@ -335,12 +334,10 @@ impl Supervisor {
 
     /// A missing majority does not fail the check: the node still serves topics and calls, and must stay reachable.
     fn report_health(&mut self) {
-        let status = self.shared.status();
-        if status.is_some() || self.check.is_some() {
+        if self.shared.has_replica() || self.check.is_some() {
             let progress = self.progress();
             let check = self.check.get_or_insert_with(|| self.health.check("store", Scope::Ready));
             check.report(self.shared.fault().map_or_else(|| self.catch_up.check(progress), Err));
-            self.health.state_fact("store", status.map(|status| metrics::health_fact(&self.shared, &status)));
         }
     }
 }

@@ -172,6 +172,7 @@ impl Task {
 
     fn tick(&mut self) {
         if self.ticks.is_multiple_of(REFRESH_TICKS) {
+            self.core.report.stalled = self.core.is_disk_stalled();
             self.check_space();
             self.seal_by_age();
             self.first_complete = self.running.store.first_complete();
@@ -281,7 +282,7 @@ impl Task {
     fn publish(&mut self, members_changed: bool) {
         let (core, voters) = (&self.core, self.core.members().voters.len() as u8);
         let follows = core.leader().is_some_and(|leader| leader != self.shared.config.node);
-        let paused = core.report.full && follows && !core.disks_full();
+        let paused = follows && (core.report.stalled || (core.report.full && !core.disks_full()));
         let view = View {
             replica: true,
             paused,

@@ -37,6 +37,11 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
     }
 }
 
+/// The number of a `Prepare` that counts. Anyone may ask for one replica, but only an operator keeps the realm at one.
+pub(super) fn allowed_replicas(permit: &Permit, asked: u8) -> u8 {
+    if asked == 1 && !permit.may(Verb::Manage, STORE) { 0 } else { asked }
+}
+
 pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejection> {
     match operation {
         Operation::Append(append) | Operation::Put(append, _) if append.topic.starts_with(DEAD_PREFIX) => {

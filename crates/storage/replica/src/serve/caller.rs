@@ -16,7 +16,7 @@ use sinew_wire::stream::{Append, ConsumerRef, Operation, Pull, Rejection, Reques
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::authorize::{check_operation, check_request, filter_answer};
+use super::authorize::{allowed_replicas, check_operation, check_request, filter_answer};
 use super::consumer_change::ConsumerChange;
 use super::errand::{Answer, Errand, accepted};
 use super::jetstream_denies;
@@ -66,6 +66,7 @@ impl Caller {
         let generation = self.permit.generation();
         let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
+                let replicas = allowed_replicas(&self.permit, replicas);
                 Response::Replicas(self.context.local.log.ensure(replicas, &without).await?).into()
             }
             Request::Pull(pull) => match wait_ms {

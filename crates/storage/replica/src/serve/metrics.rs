@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use sinew_observe::{Counter, Histogram, Readings};
 use sinew_pubsub::{Loss, Losses};
 use sinew_stream::State;
-use sinew_wire::stream::{Rejection, Response, StreamLimit};
+use sinew_wire::stream::{Rejection, Response, StreamInfo, StreamKind, StreamLimit, WhenFull};
 
 use super::failures::Failures;
 
@@ -16,6 +16,9 @@ const RECENT: Duration = Duration::from_secs(60);
 
 /// Consumers with a series of their own. Only those with the most pending messages get one.
 const MAX_SERIES: usize = 1_000;
+
+/// Streams with a series of their own in each metric. Only those with the highest values get one.
+const MAX_STREAM_SERIES: usize = 250;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct StreamMetrics {
@@ -77,6 +80,35 @@ pub(super) fn consumer_lag(state: &State) -> Vec<([String; 2], u64)> {
     }
     rows.sort_by_key(|(_, pending)| std::cmp::Reverse(*pending));
     rows.truncate(MAX_SERIES);
+    rows
+}
+
+/// Whether a stream would refuse another message of its average size.
+pub fn is_full(stream: &StreamInfo) -> bool {
+    let StreamInfo { config, messages, bytes, .. } = stream;
+    // A bucket's messages include the markers of deleted keys, which its limit does not count.
+    let by_count = config.kind != StreamKind::Bucket && config.keep_count.is_some_and(|most| *messages >= most);
+    let by_size = config.keep_bytes.is_some_and(|most| bytes + bytes.checked_div(*messages).unwrap_or(0) > most);
+    config.full == WhenFull::Refuse && (by_count || by_size)
+}
+
+type StreamGauge = fn(&State, &StreamInfo) -> u64;
+
+/// The name, the help and the value of each metric with the label `stream`.
+pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 4] = [
+    ("stream_bytes", "Size of a stream's messages", |_, stream| stream.bytes),
+    ("stream_messages", "Messages in a stream", |_, stream| stream.messages),
+    ("stream_full", "1 if a stream refuses messages, because it is at its limit", |_, stream| is_full(stream).into()),
+    ("stream_dead_letters", "Messages that a stream's consumers have given up", |state, stream| {
+        state.consumers(&stream.config.name).map(|consumer| consumer.dead).sum()
+    }),
+];
+
+pub(super) fn by_stream(state: &State, value: StreamGauge) -> Vec<([String; 1], u64)> {
+    let mut rows: Vec<_> =
+        state.streams().map(|stream| ([stream.config.name.clone()], value(state, &stream))).collect();
+    rows.sort_by_key(|(_, value)| std::cmp::Reverse(*value));
+    rows.truncate(MAX_STREAM_SERIES);
     rows
 }
 

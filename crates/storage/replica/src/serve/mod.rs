@@ -41,6 +41,7 @@ pub use archive::Archive;
 pub use caller::Caller;
 pub use capture::Settle;
 pub use client::{AppendError, Cursor, Found, Incarnation, StoreClient, StoredMessage, of_kind};
+pub use metrics::is_full;
 pub use session::StreamSession;
 pub use sinew_stream::{ANY_WORKER, CopyStep, CopyTarget, parse_patterns};
 pub use streams::Streams;

@@ -201,6 +201,7 @@ impl Forwarder {
             biased;
             _ = receive => {}
             () = replaced(&self.local, peer) => {}
+            () = self.local.log.superseded() => {}
             () = replaced_while_overdue(&self.local, peer, &prompt) => {}
             _ = send => {}
         }

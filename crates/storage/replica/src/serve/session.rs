@@ -16,7 +16,7 @@ use sinew_wire::{DecodeError, Refusal};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::authorize::{check_request, filter_answer};
+use super::authorize::{allowed_replicas, check_request, filter_answer};
 use super::consumer_change::ConsumerChange;
 use super::errand::{Answer, Errand, Reply};
 use super::jetstream_denies;
@@ -252,6 +252,7 @@ impl Task {
                 Errand::Propose(Item::Pull(pull))
             }
             Request::Prepare { replicas, without, .. } => {
+                let replicas = allowed_replicas(&self.permit, replicas);
                 let log = log();
                 return reply
                     .spawn(async move { Ok(Response::Replicas(log.ensure(replicas, &without).await?).into()) });

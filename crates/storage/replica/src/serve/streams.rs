@@ -24,7 +24,7 @@ use super::capture::Settle;
 use super::errand::Errand;
 use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
-use super::metrics::{consumer_lag, table_limits, table_sizes};
+use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, is_full, table_limits, table_sizes};
 use super::route::Router;
 use super::session::{Context, StreamSession};
 use super::topics::TopicTracker;
@@ -175,6 +175,14 @@ impl Streams {
         readings.gauge("store_waiting_bytes", "Memory of the plain publishes that wait to be stored", move || {
             context.upgrade().map_or(0, |context| context.pubsub.intake().bytes() as u64)
         });
+        for (name, help, value) in STREAM_GAUGES {
+            readings.gauges_by(
+                name,
+                help,
+                ["stream"],
+                self.reading(move |local| by_stream(&local.state.read(), value)),
+            );
+        }
         let help = "Messages that a consumer has not acknowledged yet";
         readings.gauges_by(
             "consumer_lag",
@@ -196,7 +204,10 @@ impl Streams {
         );
     }
 
-    fn reading<T: 'static>(&self, read: fn(&Local) -> Vec<T>) -> impl Fn() -> Vec<T> + Send + Sync + use<T> {
+    fn reading<T, R>(&self, read: R) -> impl Fn() -> Vec<T> + Send + Sync + use<T, R>
+    where
+        R: Fn(&Local) -> Vec<T> + Send + Sync,
+    {
         let local = Arc::downgrade(self.local());
         move || local.upgrade().map(|local| read(&local)).unwrap_or_default()
     }
@@ -281,6 +292,10 @@ impl Application for Applier {
 
     fn check(&self) -> Result<(), LogError> {
         self.local().map_or(Ok(()), |local| local.failure.check())
+    }
+
+    fn full_streams(&self) -> usize {
+        self.local().map_or(0, |local| local.state.read().streams().filter(is_full).count())
     }
 
     fn next_due(&self) -> Option<u64> {

@@ -14,7 +14,7 @@ use crate::consensus::bugs::Bug;
 use crate::consensus::checkpoint::{compaction, for_each_record};
 use crate::consensus::core::{Core, Limits, Stop, TICK_MS};
 use crate::consensus::files;
-use crate::consensus::members::FORMAT;
+use crate::consensus::members::{FORMAT, Members};
 use crate::consensus::message::Envelope;
 use crate::error::LogError;
 
@@ -83,7 +83,8 @@ impl World {
             random,
         };
         let (vote, format) = (world.fresh_vote(), if world.random.random() { FORMAT } else { 0 });
-        files::create(&world.nodes[0].directory, vote, world.nodes[0].placement(), format).unwrap();
+        let members = Members { format, ..Members::single(vote.replica, world.nodes[0].placement()) };
+        files::create(&world.nodes[0].directory, vote, members).unwrap();
         world.start(0);
         world
     }

@@ -13,7 +13,7 @@ use crate::channel::Channel;
 use crate::consensus::applied::flush_bytes;
 use crate::consensus::checkpoint::compaction;
 use crate::consensus::files::{self, Files};
-use crate::consensus::members::Placement;
+use crate::consensus::members::{Members, Placement};
 use crate::machine::{Application, Batch};
 
 const PEER: PeerId = PeerId::from_public_key([1; 32]);
@@ -105,7 +105,8 @@ impl Replica {
     fn new(salt: u32) -> Self {
         let disk = Arc::new(MemoryDisk::default());
         let directory = Directory::new(disk.clone(), salt);
-        files::create(&directory, VOTE, Placement::new(PEER, String::new()), RULES_FORMAT).unwrap();
+        let members = Members::single(VOTE.replica, Placement::new(PEER, String::new()));
+        files::create(&directory, VOTE, Members { format: RULES_FORMAT, ..members }).unwrap();
         let mut replica = Self::start(disk, &directory);
         replica.execute(Operation::Create(StreamConfig::new("s", ["s"])), &[]);
         replica

@@ -43,6 +43,11 @@ impl StoreClient {
         Self::new(self.caller.clone(), deadline)
     }
 
+    /// How many nodes have a replica or might take one, including those that are down.
+    pub fn known_nodes(&self) -> usize {
+        self.caller.context.local.log.known_nodes()
+    }
+
     /// A client that acts as the node itself, with all permissions.
     pub fn as_node(&self) -> Self {
         let mut client = self.clone();

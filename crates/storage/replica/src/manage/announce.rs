@@ -1,0 +1,113 @@
+//! Keeps this node's notice, its health report and its memory of the store up to date, with or without a replica.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::OptionFuture;
+use sinew_observe::Health;
+use tokio::time::sleep;
+
+use crate::health::{StoreHealth, own_disk};
+use crate::machine::Application;
+use crate::notice::{Counts, Notice};
+use crate::seen;
+use crate::shared::Shared;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two rounds, however fast the members change.
+const PAUSE: Duration = Duration::from_millis(20);
+/// Counting the full streams visits all streams.
+const STREAMS_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a guest's log must be unbeaten among its inviters to become the realm's. Their tags arrive long before.
+const PROBATION: Duration = Duration::from_secs(5);
+/// Keeps a notice within the size of a tag.
+const NAME_CHARS: usize = 32;
+
+/// Never returns. It does not wait for the disk, which may hang.
+pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, health: Health) {
+    let mut members = shared.network.as_ref().map(|network| network.changes());
+    let mut view = shared.view.subscribe();
+    let mut seen = shared.seen.subscribe();
+    let mut unbeaten_since = None;
+    let mut counted_at = Instant::now();
+    let mut full_streams = 0;
+    let mut was_reported = false;
+    loop {
+        review_standing(&shared, &mut unbeaten_since);
+        shared.renew_claim();
+
+        if counted_at.elapsed() >= STREAMS_INTERVAL {
+            counted_at = Instant::now();
+            full_streams = application.full_streams().try_into().unwrap_or(u16::MAX);
+        }
+        let mut state = StoreHealth::of(&shared);
+        if let Some(state) = state.as_mut().filter(|_| shared.has_replica()) {
+            state.counts.full = full_streams;
+        }
+
+        update_notice(&shared, state.as_ref().map(|state| state.counts));
+        was_reported |= state.is_some();
+        if was_reported {
+            health.state_fact("store", state.map(|state| state.fact()));
+        }
+
+        sleep(PAUSE).await;
+        tokio::select! {
+            Some(Ok(())) = OptionFuture::from(members.as_mut().map(|members| members.changed())) => {}
+            _ = view.changed() => {}
+            _ = seen.changed() => {}
+            () = sleep(INTERVAL), if shared.has_replica() => {}
+        }
+    }
+}
+
+/// A log belongs to the inviting side once its node could as well have created it there.
+fn review_standing(shared: &Shared, unbeaten_since: &mut Option<Instant>) {
+    let Some((network, id)) =
+        shared.network.as_ref().zip(shared.log_id()).filter(|(_, id)| !shared.is_accepted(id.log))
+    else {
+        *unbeaten_since = None;
+        return;
+    };
+
+    let has_joined = !network.is_joining() && network.silent_bootstrap().is_empty();
+    let is_unbeaten = has_joined && shared.verdict().beaten_by.is_none();
+    *unbeaten_since = is_unbeaten.then(|| unbeaten_since.unwrap_or_else(Instant::now));
+    if network.is_inviter() || unbeaten_since.is_some_and(|since| since.elapsed() >= PROBATION) {
+        shared.accept(id.log);
+    }
+}
+
+fn update_notice(shared: &Shared, counts: Option<Counts>) {
+    let disk = shared.has_replica().then(|| own_disk(shared)).flatten();
+    let counts = counts.filter(|_| shared.is_leading());
+
+    let last_on = shared.verdict().last_on.map(|nodes| nodes.chars().take(NAME_CHARS).collect::<String>());
+    let awaited = shared.seen.borrow().winner.filter(|_| last_on.is_some());
+    shared.edit_notice(|notice| match notice {
+        Some(own) if own.last_on.is_none() => Some(Notice { disk, counts, ..own }),
+        _ => awaited.map(|claim| Notice { last_on, ..Notice::new(claim) }),
+    });
+}
+
+/// Saves what this node knows of the realm's store whenever that changes.
+pub(crate) fn keep_saved(shared: &Shared) -> impl Future<Output = ()> + use<> {
+    let data_dir = shared.config.data_dir.clone().filter(|_| shared.network.is_some());
+    let realm = shared.config.realm.clone();
+    let mut changes = shared.seen.subscribe();
+    if *changes.borrow() != seen::Seen::default() {
+        changes.mark_changed();
+    }
+
+    async move {
+        while let Some(data_dir) = data_dir.clone()
+            && changes.changed().await.is_ok()
+        {
+            let realm = realm.clone();
+            let seen = changes.borrow_and_update().clone();
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::save(&data_dir, realm, seen)).await {
+                tracing::warn!(%error, "cannot save the list of replicas in the data directory");
+            }
+        }
+    }
+}

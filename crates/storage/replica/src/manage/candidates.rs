@@ -1,0 +1,116 @@
+//! Finds the nodes that could take a replica, and chooses among them.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+
+use super::calls::{Call, Info, PARALLEL, call_on};
+use crate::network::{Peer, Purpose};
+use crate::shared::{Offer, Shared};
+
+/// Each write waits for a round trip, so nobody gets a longer one without asking for it.
+const SHORT_PATH: Duration = Duration::from_millis(50);
+/// A busy node is slow to answer, so the best of several round trips counts.
+const PROBES: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct Candidate {
+    pub(super) peer: Peer,
+    info: Info,
+    /// Whether it may get a replica that nobody has asked for.
+    pub(super) is_suitable: bool,
+    /// See [`has_stayed`].
+    pub(super) has_stayed: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Candidates {
+    /// The nodes that have a replica.
+    used: Vec<Info>,
+    pub(super) free: Vec<Candidate>,
+}
+
+impl Candidates {
+    /// Asks all members that are up.
+    pub(super) async fn find(shared: &Shared) -> Self {
+        let members = shared.members();
+        let own = Info::of(shared);
+        let mut found = Self { used: vec![own.clone()], free: Vec::new() };
+        let mut peers = shared.peers();
+        peers.retain(|peer| peer.up);
+        if peers.iter().all(|peer| members.includes(peer.node)) {
+            return found;
+        }
+
+        let probes = futures::stream::iter(peers).map(|peer| probe(shared, peer));
+        let answers: Vec<_> = probes.buffer_unordered(PARALLEL).collect().await;
+        let paths = shared.paths();
+        for (peer, info, is_near) in answers.into_iter().flatten() {
+            if members.includes(peer.node) {
+                found.used.push(info);
+            } else if info.obstacle(shared).is_none()
+                && let Some(path) = paths.iter().find(|path| path.node == peer.node)
+            {
+                // Where the log is in a passing directory already, more such copies are better than one.
+                let lasts = !info.ephemeral || own.ephemeral;
+                let is_suitable = info.offer == Offer::Auto && lasts && is_near && !path.is_relayed;
+                found.free.push(Candidate { peer, info, is_suitable, has_stayed: has_stayed(shared, path.since) });
+            }
+        }
+        found
+    }
+
+    /// Prefers volunteers, then the regions and hosts with the fewest replicas, then nodes that have stayed, then free
+    /// space. Among equals the first name wins, so that numbered nodes can be scaled down from the end.
+    pub(super) fn choose(self, count: usize) -> Vec<Peer> {
+        let Self { mut used, mut free } = self;
+        let next = || {
+            free.sort_by_cached_key(|Candidate { peer, info, has_stayed, .. }| {
+                let other_regions = used.iter().filter(|other| other.region != info.region).count();
+                let other_hosts = used.iter().filter(|other| other.host != info.host).count();
+                let gibibytes = info.free_bytes.map(|bytes| bytes >> 30);
+                (info.fitness(), other_regions, other_hosts, *has_stayed, gibibytes, Reverse(peer.name.clone()))
+            });
+            let Candidate { peer, info, .. } = free.pop()?;
+            used.push(info);
+            Some(peer)
+        };
+        std::iter::from_fn(next).take(count).collect()
+    }
+}
+
+/// Whether a member was there when the log was created, or has been up for long.
+pub(super) fn has_stayed(shared: &Shared, since: Instant) -> bool {
+    since.elapsed() >= shared.config.heal_after || shared.created.lock().is_some_and(|created| since <= created)
+}
+
+/// Also returns whether the path is short.
+async fn probe(shared: &Shared, peer: Peer) -> Option<(Peer, Info, bool)> {
+    let mut channel = shared.open(peer.node, Purpose::Calls).await.ok()?;
+    let mut probes = 0;
+    loop {
+        let sent = Instant::now();
+        let info = call_on(&mut channel, &Call::Info).await.ok()?;
+        let is_near = sent.elapsed() <= SHORT_PATH;
+
+        probes += 1;
+        if is_near || probes == PROBES {
+            return Some((peer, info, is_near));
+        }
+    }
+}
+
+#[test]
+fn replicas_spread_over_regions_then_hosts_then_by_free_space() {
+    let node = |(name, region, host, free): (&str, &str, &str, u64)| Candidate {
+        peer: Peer { node: sinew_wire::PeerId::from_public_key([0; 32]), name: name.into(), up: true },
+        info: Info { region: region.into(), host: host.into(), free_bytes: Some(free << 30), ..Info::default() },
+        is_suitable: true,
+        has_stayed: true,
+    };
+    let others = [("same host", "a", "1", 9), ("small", "a", "2", 2), ("far", "b", "3", 1), ("large", "a", "4", 3)];
+
+    let chosen = Candidates { used: vec![node(("leader", "a", "1", 5)).info], free: others.map(node).into() }.choose(3);
+    assert_eq!(chosen.iter().map(|peer| &peer.name).collect::<Vec<_>>(), ["far", "large", "small"]);
+}

@@ -1,0 +1,44 @@
+//! The state of the realm's store, which every node knows.
+
+use serde_json::Value;
+
+use super::report::{Figure, Finding, State};
+use super::samples::Samples;
+use crate::commands::store_health::{copies, warnings};
+
+/// The most streams that a finding names.
+const NAMED: usize = 5;
+
+/// `None` in a realm without a store.
+pub(super) fn state(store: &Value) -> Option<Finding> {
+    let mut problems = warnings(store);
+    if !store["writable"].as_bool()? || store["replicas_differing"].as_u64() > Some(0) {
+        let problem = store["problem"].as_str().unwrap_or("the log has no leader");
+        problems.insert(0, problem.trim_end_matches("; see `sinew store`").to_owned());
+        return Some(Finding::new("store", State::Critical, format!("{}: see `sinew store`", problems.join("; "))));
+    }
+
+    let figures = vec![Figure::at_most("replicas_behind", store["replicas_behind"].as_f64()?, "", 0.0, None)];
+    let finding = if problems.is_empty() {
+        Finding::new("store", State::Ok, copies(store))
+    } else {
+        Finding::new("store", State::Warning, problems.join(", "))
+    };
+    Some(Finding { figures, ..finding })
+}
+
+/// A node without a replica knows only their number.
+pub(super) fn full_streams(store: &Value, samples: &Samples<'_>) -> Option<Finding> {
+    let rows: Vec<_> = samples.rows("sinew_stream_full", "stream").collect();
+    let names: Vec<_> = rows.iter().filter(|(_, full)| *full > 0.0).map(|(name, _)| *name).collect();
+    let count = if rows.is_empty() { store["full_streams"].as_u64()? as usize } else { names.len() };
+
+    let subject = match (count, names.len()) {
+        (0, _) => return None,
+        (1, 0) => "1 stream is".to_owned(),
+        (_, 1) => format!("the stream {} is", names.concat()),
+        (_, 2..=NAMED) => format!("the streams {} are", names.join(", ")),
+        _ => format!("{count} streams are"),
+    };
+    Some(Finding::new("streams", State::Warning, format!("{subject} full: see `sinew stream ls`")))
+}
