@@ -74,6 +74,7 @@ fn unanswered(name: &str, row: &Value, symmetric: bool) -> Line {
         "overlay direct" | "none, overlay direct" if is_behind_nat(row) => through("the mesh port"),
         "quic" | "tls" => through("an open link"),
         "wss" => through("a WebSocket"),
+        "none, overlay direct" if row["connected_at"].as_str().is_some_and(is_websocket) => through("a WebSocket"),
         path => Line::failed(
             "peer",
             format!("{name} (path: {path}) answers on none of its advertised addresses"),
@@ -88,6 +89,10 @@ fn is_behind_nat(row: &Value) -> bool {
 
     texts(&row["mesh"]).any(|address| address.contains("/p2p-circuit"))
         || row["connected_at"].as_str().is_some_and(|at| !is_advertised(at))
+}
+
+fn is_websocket(multiaddress: &str) -> bool {
+    multiaddress.split('/').any(|part| matches!(part, "wss" | "x-parity-wss"))
 }
 
 pub(super) fn texts(list: &Value) -> impl Iterator<Item = &str> {
