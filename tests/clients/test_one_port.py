@@ -110,7 +110,7 @@ def test_a_realm_forms_through_nginx_and_nobody_there_is_local(nodes: Nodes) -> 
     with nginx(hub):
         sinew(nodes.home, "role", "local", "--everything", "--yes")
         hub.sinew("pub", "a", "b", "--realm=plant")
-        assert "access list" in refusal(nodes, URL, "--realm=plant")
+        assert "does not know this key" in refusal(nodes, URL, "--realm=plant")
 
         identity = nodes.home / "anna.id"
         sinew(nodes.home, "grant", "anna", "--everything", "--yes", "--out", identity)
@@ -118,7 +118,7 @@ def test_a_realm_forms_through_nginx_and_nobody_there_is_local(nodes: Nodes) -> 
         wait_until(lambda: other.metric("sinew_peers") == 1, "the node has joined")
 
         with other.running("serve", "echo", "--realm=plant"):
-            wait_until(lambda: b"echo" in hub.sinew("services", "--realm=plant").stdout, "the service is known")
+            wait_until(lambda: b"hi" in hub.sinew("call", "echo", "hi", "--realm=plant", check=False).stdout, "the service is known")
             payload = os.urandom(2 << 20).hex().encode()
             assert sinew(nodes.home, "call", "echo", "-", "--identity", identity, input=payload).stdout.strip() == payload
         wait_until(lambda: json.loads(other.sinew("peers", "--json", "--realm=plant").stdout)["path"] == "tls", "the path is direct")
@@ -130,7 +130,7 @@ def test_a_leaf_and_a_node_pass_a_proxy(nodes: Nodes, variables: dict[str, str],
     sinew(nodes.home, "key", "new", "--identity", nodes.home / "leaf.id")
 
     with nginx(hub), hub.running("serve", "echo"):
-        leaf = nodes.node("--uplink", nodes.home / "leaf.id", "--hub", FAR_URL, listen=())
+        leaf = nodes.node("--uplink", nodes.home / "leaf.id", "--hub", FAR_URL, "--send=echo", listen=())
         member = nodes.node("--bootstrap", FAR_URL, listen=())
         wait_until(lambda: all(b"hi" in node.sinew("call", "echo", "hi", check=False).stdout for node in (leaf, member)), "both call")
 

@@ -81,5 +81,6 @@ pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;
 pub use web::dial::{Plane, REFUSAL_HEADER, open_websocket};
+pub use web::frame::websocket_accept;
 pub use web::stream::WebSocketStream;
 pub use writer::LinkWriter;

@@ -7,10 +7,9 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::TryFutureExt;
 use hyper_util::rt::TokioIo;
-use sinew_link::{ByteStream, Plane, REFUSAL_HEADER, WebSocketStream};
+use sinew_link::{ByteStream, Plane, REFUSAL_HEADER, WebSocketStream, websocket_accept};
 use sinew_peers::WebRefusal;
 use tracing::info;
-use tungstenite::handshake::derive_accept_key;
 
 use super::client::HttpClient;
 use super::error::HttpError;
@@ -68,7 +67,7 @@ pub(super) fn accept(
     let response = (
         StatusCode::SWITCHING_PROTOCOLS,
         [(header::CONNECTION, "upgrade"), (header::UPGRADE, "websocket")],
-        [(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes()))],
+        [(header::SEC_WEBSOCKET_ACCEPT, websocket_accept(key.as_bytes()))],
         subprotocol.map(|name| [(header::SEC_WEBSOCKET_PROTOCOL, name)]),
         (),
     );

@@ -11,10 +11,9 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, TlsStream};
-use tungstenite::handshake::client::generate_key;
-use tungstenite::handshake::derive_accept_key;
 
 use super::forward_proxy::ForwardProxy;
+use super::frame::{random_key, websocket_accept};
 use super::http::{Response, exchange};
 use super::stream::WebSocketStream;
 use super::trust;
@@ -124,7 +123,7 @@ async fn secure(stream: Carrier, host: &str) -> io::Result<Carrier> {
 }
 
 async fn upgrade(stream: &mut Carrier, target: WebAddress<'_>, plane: Plane) -> io::Result<()> {
-    let key = generate_key();
+    let key = random_key();
     let request = format!(
         "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: sinew/{}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nSec-WebSocket-Protocol: {}\r\n\r\n",
@@ -136,7 +135,7 @@ async fn upgrade(stream: &mut Carrier, target: WebAddress<'_>, plane: Plane) -> 
 
     let response = exchange(stream, &request).await?;
     let is_accepted = response.status == 101
-        && response.header("sec-websocket-accept") == Some(derive_accept_key(key.as_bytes()).as_str())
+        && response.header("sec-websocket-accept") == Some(websocket_accept(key.as_bytes()).as_str())
         && response.header("sec-websocket-protocol") == Some(plane.subprotocol());
     if is_accepted { Ok(()) } else { Err(io::Error::other(explain(&response))) }
 }

@@ -6,6 +6,7 @@
 
 pub(crate) mod dial;
 mod forward_proxy;
+pub(crate) mod frame;
 mod http;
 pub(crate) mod stream;
 mod trust;

@@ -1,19 +1,17 @@
 //! A WebSocket as a byte stream. Frame boundaries mean nothing to NATS, MQTT and Sinew.
 //!
-//! The library's socket collects each frame in memory, and nats.go sends up to 8 MiB in one. So only the frame headers
-//! come from the library, and payloads are passed on as they arrive.
+//! Payloads are passed on as they arrive, because nats.go sends up to 8 MiB in one frame.
 
-use std::io::{self, Cursor};
+use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
-use tungstenite::protocol::frame::FrameHeader;
-use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
+use super::frame::{Header, OpCode};
 use crate::carrier::ByteStream;
 
 /// Proxies close connections that are silent for a minute.
@@ -24,6 +22,9 @@ const MAX_FRAME: usize = 64 << 10;
 
 /// The largest payload of a ping, a pong or a close frame.
 const MAX_CONTROL: u64 = 125;
+
+/// The status of a normal close.
+const NORMAL: u16 = 1000;
 
 /// Bytes per read between two frames, and the largest output buffer that an idle connection keeps.
 const BUFFER: usize = 4 << 10;
@@ -74,29 +75,28 @@ impl WebSocketStream {
         }
     }
 
-    fn queue(&mut self, opcode: OpCode, payload: &[u8]) -> io::Result<()> {
-        let header = FrameHeader { opcode, mask: self.is_client.then(rand::random), ..FrameHeader::default() };
-        header.format(payload.len() as u64, &mut (&mut self.output).writer()).map_err(io::Error::other)?;
+    fn queue(&mut self, opcode: OpCode, payload: &[u8]) {
+        let header =
+            Header { is_final: true, opcode, mask: self.is_client.then(rand::random), len: payload.len() as u64 };
+        header.write(&mut self.output);
 
         let start = self.output.len();
         self.output.extend_from_slice(payload);
         if let Some(mut mask) = header.mask {
             apply_mask(&mut self.output[start..], &mut mask);
         }
-        Ok(())
     }
 
     /// Sends a ping or a pong, unless the peer is far behind with reading.
-    fn signal(&mut self, control: Control, payload: &[u8], cx: &mut Context<'_>) -> io::Result<()> {
+    fn signal(&mut self, control: OpCode, payload: &[u8], cx: &mut Context<'_>) {
         if !self.has_sent_close && self.output.len() < 2 * MAX_FRAME {
-            self.queue(OpCode::Control(control), payload)?;
+            self.queue(control, payload);
             // The stream wakes only the task that has tried to write last, which must remain a waiting writer.
             if !self.is_writer_waiting {
                 // The next read reports a broken connection, and the next write sends what is left.
                 let _ = self.poll_all_output(cx);
             }
         }
-        Ok(())
     }
 
     fn poll_all_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -119,32 +119,31 @@ impl WebSocketStream {
 
     /// Handles a control frame or the header of a data frame. Returns `false` if `input` holds neither.
     fn next_frame(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        let mut cursor = Cursor::new(&self.input);
-        let Some((header, len)) = FrameHeader::parse(&mut cursor).map_err(io::Error::other)? else { return Ok(false) };
-        let start = cursor.position() as usize;
-        if header.mask.is_some() == self.is_client || header.rsv1 || header.rsv2 || header.rsv3 {
-            return Err(io::Error::other("a WebSocket frame is masked wrongly, or uses an extension"));
+        let Some((header, start)) = Header::parse(&self.input)? else { return Ok(false) };
+        let len = header.len;
+        if header.mask.is_some() == self.is_client {
+            return Err(io::Error::other("a WebSocket frame is masked wrongly"));
         }
         self.mask = header.mask.unwrap_or_default();
 
         match header.opcode {
-            OpCode::Data(Data::Text) if !self.allows_text => {
+            OpCode::Text if !self.allows_text => {
                 return Err(io::Error::other("this protocol needs binary frames"));
             }
-            OpCode::Data(_) => {
+            OpCode::Continuation | OpCode::Text | OpCode::Binary => {
                 self.input.advance(start);
                 self.unread = len;
             }
-            OpCode::Control(_) if len > MAX_CONTROL || !header.is_final => {
+            _ if len > MAX_CONTROL || !header.is_final => {
                 return Err(io::Error::other("a WebSocket control frame is too long"));
             }
-            OpCode::Control(_) if self.input.len() < start + len as usize => return Ok(false),
-            OpCode::Control(control) => {
+            _ if self.input.len() < start + len as usize => return Ok(false),
+            control => {
                 let mut payload = self.input.split_to(start + len as usize).split_off(start);
                 apply_mask(&mut payload, &mut self.mask);
-                self.has_read_close = control == Control::Close;
-                if control == Control::Ping {
-                    self.signal(Control::Pong, &payload, cx)?;
+                self.has_read_close = control == OpCode::Close;
+                if control == OpCode::Ping {
+                    self.signal(OpCode::Pong, &payload, cx);
                 }
             }
         }
@@ -184,7 +183,7 @@ impl AsyncRead for WebSocketStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         while !this.is_client && this.pings.poll_tick(cx).is_ready() {
-            this.signal(Control::Ping, &[], cx)?;
+            this.signal(OpCode::Ping, &[], cx);
         }
         while this.unread == 0 {
             if this.has_read_close {
@@ -208,7 +207,8 @@ impl AsyncWrite for WebSocketStream {
         ready!(written)?;
 
         let frame = &bytes[..bytes.len().min(MAX_FRAME)];
-        Poll::Ready(self.queue(OpCode::Data(Data::Binary), frame).map(|()| frame.len()))
+        self.queue(OpCode::Binary, frame);
+        Poll::Ready(Ok(frame.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -219,52 +219,8 @@ impl AsyncWrite for WebSocketStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !std::mem::replace(&mut self.has_sent_close, true) {
-            self.queue(OpCode::Control(Control::Close), &u16::from(CloseCode::Normal).to_be_bytes())?;
+            self.queue(OpCode::Close, &NORMAL.to_be_bytes());
         }
         self.poll_flush(cx)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncWriteExt, duplex};
-
-    use super::*;
-
-    fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
-        let masked = payload.iter().zip([1, 2, 3, 4].iter().cycle()).map(|(byte, mask)| byte ^ mask);
-        [first, 0x80 | payload.len() as u8, 1, 2, 3, 4].into_iter().chain(masked).collect()
-    }
-
-    /// What the node reads if `input` arrives in pieces, and what it answers.
-    async fn exchange(input: &[u8], piece: usize) -> (io::Result<Vec<u8>>, Vec<u8>) {
-        let (client, server) = duplex(piece);
-        let ((mut answers, mut requests), mut answered) = (tokio::io::split(client), Vec::new());
-        let serve = async move {
-            let (mut socket, mut read) = (WebSocketStream::server(Box::new(server), false), Vec::new());
-            socket.read_to_end(&mut read).await?;
-            socket.shutdown().await.map(|()| read)
-        };
-        let (read, ..) = tokio::join!(serve, requests.write_all(input), answers.read_to_end(&mut answered));
-        (read, answered)
-    }
-
-    #[tokio::test]
-    async fn payloads_form_one_stream_however_the_frames_are_split() {
-        let frames = [(0x02, "seven b"), (0x89, "hi"), (0x00, ""), (0x80, "ytes and more"), (0x88, "")];
-        let input = frames.map(|(first, payload)| frame(first, payload.as_bytes())).concat();
-        for piece in 1..=input.len() {
-            let (read, answered) = exchange(&input, piece).await;
-            assert_eq!(read.expect("the frames are valid"), b"seven bytes and more");
-            assert_eq!(answered, b"\x8a\x02hi\x88\x02\x03\xe8");
-        }
-    }
-
-    #[tokio::test]
-    async fn an_invalid_frame_ends_the_connection() {
-        let long_ping = b"\x89\xfe\x01\0\0\0\0\0".to_vec();
-        for input in [b"\x82\x01a".to_vec(), frame(0x81, b"text"), frame(0xc2, b"a"), frame(0x83, b""), long_ping] {
-            assert!(exchange(&input, 64).await.0.is_err(), "{input:02x?}");
-        }
     }
 }

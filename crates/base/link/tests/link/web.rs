@@ -1,11 +1,12 @@
 //! What proxies and ingresses rely on. `tests/clients/test_one_port.py` has real ones.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
 use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig, WebSocketStream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::net::TcpListener;
 
 #[test]
@@ -43,7 +44,7 @@ impl Wake for Woken {
 
 #[tokio::test]
 async fn a_blocked_writer_is_woken_although_the_reader_has_answered_a_ping() {
-    let (mut client, server) = tokio::io::duplex(64);
+    let (mut client, server) = duplex(64);
     let mut socket = WebSocketStream::server(Box::new(server), false);
     let woken = Arc::<Woken>::default();
     let writer = Waker::from(Arc::clone(&woken));
@@ -57,4 +58,66 @@ async fn a_blocked_writer_is_woken_although_the_reader_has_answered_a_ping() {
 
     client.read_u8().await.unwrap();
     assert!(woken.0.load(Ordering::Relaxed));
+}
+
+fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
+    let masked = payload.iter().zip([1, 2, 3, 4].iter().cycle()).map(|(byte, mask)| byte ^ mask);
+    [first, 0x80 | payload.len() as u8, 1, 2, 3, 4].into_iter().chain(masked).collect()
+}
+
+/// What the node reads if `input` arrives in pieces, and what it answers.
+async fn exchange(input: &[u8], piece: usize) -> (io::Result<Vec<u8>>, Vec<u8>) {
+    let (client, server) = duplex(piece);
+    let ((mut answers, mut requests), mut answered) = (tokio::io::split(client), Vec::new());
+    let serve = async move {
+        let (mut socket, mut read) = (WebSocketStream::server(Box::new(server), false), Vec::new());
+        socket.read_to_end(&mut read).await?;
+        socket.shutdown().await.map(|()| read)
+    };
+    let (read, ..) = tokio::join!(serve, requests.write_all(input), answers.read_to_end(&mut answered));
+    (read, answered)
+}
+
+#[tokio::test]
+async fn payloads_form_one_stream_however_the_frames_are_split() {
+    let frames = [(0x02, "seven b"), (0x89, "hi"), (0x00, ""), (0x80, "ytes and more"), (0x88, "")];
+    let input = frames.map(|(first, payload)| frame(first, payload.as_bytes())).concat();
+    for piece in 1..=input.len() {
+        let (read, answered) = exchange(&input, piece).await;
+        assert_eq!(read.expect("the frames are valid"), b"seven bytes and more");
+        assert_eq!(answered, b"\x8a\x02hi\x88\x02\x03\xe8");
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_frame_ends_the_connection() {
+    let long_ping = b"\x89\xfe\x01\0\0\0\0\0".to_vec();
+    for input in [b"\x82\x01a".to_vec(), frame(0x81, b"text"), frame(0xc2, b"a"), frame(0x83, b""), long_ping] {
+        assert!(exchange(&input, 64).await.0.is_err(), "{input:02x?}");
+    }
+}
+
+#[tokio::test]
+async fn lengths_take_the_shortest_of_three_forms() {
+    let forms: [(usize, &[u8]); 4] = [
+        (125, b"\x82\x7d"),
+        (126, b"\x82\x7e\0\x7e"),
+        (65_535, b"\x82\x7e\xff\xff"),
+        (65_536, b"\x82\x7f\0\0\0\0\0\x01\0\0"),
+    ];
+    for (len, header) in forms {
+        let payload = vec![7; len];
+        let (mut client, server) = duplex(1 << 17);
+        let mut socket = WebSocketStream::server(Box::new(server), false);
+        socket.write_all(&payload).await.unwrap();
+        socket.flush().await.unwrap();
+
+        let mut written = vec![0; header.len()];
+        client.read_exact(&mut written).await.unwrap();
+        assert_eq!(written, header);
+
+        let mut masked = [header, &[0; 4], &payload, &frame(0x88, b"")].concat();
+        masked[1] |= 0x80;
+        assert_eq!(exchange(&masked, 3).await.0.unwrap(), payload);
+    }
 }
