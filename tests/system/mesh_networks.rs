@@ -132,6 +132,7 @@ async fn every_pair_of_networks_works_and_is_direct_where_it_can_be() -> Result<
     hub.user.ok("sinew kv put hosts/hub hub --timeout 15s").await?;
 
     let mut hosts: Vec<(Kind, Host)> = Vec::new();
+    let mut slowest = Duration::ZERO;
     for kind in Kind::ALL.into_iter().chain(Kind::ALL) {
         let site = kind.site(&mut network, &proxy)?;
         let name = format!("{kind:?}-{}", hosts.len()).to_lowercase();
@@ -152,7 +153,7 @@ async fn every_pair_of_networks_works_and_is_direct_where_it_can_be() -> Result<
         }
 
         println!("{name} works with {} others after {:.1?}", hosts.len(), begun.elapsed());
-        ensure!(begun.elapsed() < JOIN_TIME, "{name} took {:?}", begun.elapsed());
+        slowest = slowest.max(begun.elapsed());
         hosts.push((kind, new));
     }
 
@@ -170,6 +171,8 @@ async fn every_pair_of_networks_works_and_is_direct_where_it_can_be() -> Result<
     ensure!(said.contains("this node's NAT takes a new port") && said.contains("/udp/4500/quic-v1: "), "{said}");
     let said = host.user.run("sinew check --window 10ms --json").await?.stdout;
     ensure!(said.contains("behind a symmetric NAT"), "{said}");
+
+    ensure!(slowest < JOIN_TIME, "a node took {slowest:?} to work with all others");
     Ok(())
 }
 

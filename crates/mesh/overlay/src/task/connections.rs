@@ -269,7 +269,7 @@ impl Task {
         }
         self.dirty = true;
         self.set_routes(&libp2p_id, routes);
-        self.learn_addresses(peer, connection, &info.observed_addr);
+        self.learn_addresses(peer, connection, &info.observed_addr, now);
         if !former.is_empty() {
             tracing::debug!(%peer, connections = former.len(), "the peer has restarted");
             self.close_previous_incarnation(peer, &former);

@@ -69,12 +69,14 @@ impl Task {
         self.detours.searches = searches;
     }
 
-    /// Some directly connected members, the best last: relays, which are meant for this, and then any.
+    /// Some directly connected members, the best last: relays, which are meant for this, and then any. The oldest
+    /// peer is ahead of its equals, because this node probably joined through it, and others may reach nobody else.
     fn carriers(&self) -> Vec<PeerId> {
         let is_near = |peer: &&Peer| peer.is_member() && peer.answers() && peer.is_direct();
         let mut near: Vec<&Peer> = self.peers.values().filter(is_near).collect();
         near.shuffle(&mut rand::rng());
-        near.sort_by_key(|peer| !peer.relays);
+        let oldest = near.iter().map(|peer| peer.since).min();
+        near.sort_by_key(|peer| (!peer.relays, Some(peer.since) != oldest));
         near.iter().take(CANDIDATES).rev().map(|peer| peer.id).collect()
     }
 
@@ -115,6 +117,10 @@ impl Task {
             return;
         }
         if let Some(search) = self.detours.searches.get_mut(&to) {
+            // Several slow carriers may agree, and their connections would leave no room for a direct one.
+            if search.paused_until.is_some_and(|until| now < until) {
+                return;
+            }
             search.paused_until = Some(now + DIRECT_FIRST);
         }
         tracing::debug!(peer = %to, %carrier, "taking a detour");

@@ -143,6 +143,8 @@ pub(crate) struct Task {
     /// The configuration declares this node reachable.
     is_public: bool,
     own_addresses: OwnAddresses,
+    /// When this node last learned of a new address at which a hole to it may open.
+    holes_changed: Instant,
     reach: Reachability,
     nat: Nat,
     /// Peers that have a reservation with us.
@@ -216,6 +218,7 @@ impl Task {
             external: HashSet::new(),
             is_public: false,
             own_addresses: OwnAddresses::default(),
+            holes_changed: now,
             reach: Reachability::default(),
             nat: Nat::Unknown,
             reserved: HashSet::new(),

@@ -1,5 +1,7 @@
 //! Learns from each direct connection where its two ends can be reached.
 
+use std::time::Instant;
+
 use libp2p::Multiaddr;
 use libp2p::swarm::{ConnectionId, FromSwarm, NetworkBehaviour, NewExternalAddrCandidate};
 use sinew_wire::PeerId;
@@ -13,7 +15,8 @@ pub(super) const HOLES: usize = 4;
 
 impl Task {
     /// A member has identified itself on a connection, and sees this node at `observed`.
-    pub(super) fn learn_addresses(&mut self, peer: PeerId, id: ConnectionId, observed: &Multiaddr) {
+    pub(super) fn learn_addresses(&mut self, peer: PeerId, id: ConnectionId, observed: &Multiaddr, now: Instant) {
+        let known = self.holes();
         let connection = self.peers.get_mut(&peer).and_then(|peer| peer.connection(id));
         let Some(connection) = connection.filter(|connection| !connection.relayed) else { return };
 
@@ -38,6 +41,9 @@ impl Task {
 
         // libp2p-identify puts our own port in place of one that a router has changed, and no hole opens there.
         if self.holes().contains(&observed) {
+            if !known.contains(&observed) {
+                self.holes_changed = now;
+            }
             let candidate = NewExternalAddrCandidate { addr: &observed };
             self.swarm.behaviour_mut().dcutr.on_swarm_event(FromSwarm::NewExternalAddrCandidate(candidate));
         }

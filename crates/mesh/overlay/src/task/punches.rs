@@ -14,6 +14,7 @@ use sinew_wire::PeerId;
 use tokio::time::timeout;
 
 use super::observed::HOLES;
+use super::peer::Peer;
 use super::{Opening, Task, TaskResult, count};
 use crate::address;
 use crate::streams::Kind;
@@ -31,16 +32,12 @@ const MAX_BYTES: u64 = 512;
 impl Task {
     /// Starts the attempt that has been due longest.
     pub(super) fn punch_again(&mut self, now: Instant) {
+        let moved = self.holes_changed;
         let due = self.peers.values_mut().filter_map(|peer| {
-            if peer.is_direct() || !peer.is_member() || peer.links() == 0 {
+            if peer.is_direct() || peer.links() == 0 {
                 peer.relayed_since = now;
-                return None;
             }
-
-            let last = peer.relayed_since.max(peer.punch_asked).max(peer.punch_answered);
-            let pause = last.saturating_duration_since(peer.relayed_since) / 4;
-            let due = last + pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-            (due <= now).then_some((due, peer))
+            Some((next_attempt(peer, moved).filter(|due| *due <= now)?, peer))
         });
         let Some((_, peer)) = due.min_by_key(|(due, _)| *due) else { return };
 
@@ -88,6 +85,23 @@ impl Task {
             }
             Err(error) => tracing::debug!(peer = %id, %error, "got no addresses to punch a hole at"),
         }
+    }
+}
+
+/// `moved` is when our own addresses last changed. Only that is worth another attempt for a peer without links.
+fn next_attempt(peer: &Peer, moved: Instant) -> Option<Instant> {
+    if peer.is_direct() || !peer.is_member() {
+        return None;
+    }
+
+    let opened = peer.connections.iter().map(|connection| connection.opened).min()?;
+    let last = opened.max(peer.punch_asked).max(peer.punch_answered);
+    let pause = last.saturating_duration_since(peer.relayed_since) / 4;
+
+    if last < moved {
+        Some(last + SHORTEST_PAUSE)
+    } else {
+        (peer.links() > 0).then(|| last + pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
     }
 }
 

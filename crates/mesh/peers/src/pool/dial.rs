@@ -81,7 +81,12 @@ pub(crate) async fn connect(context: &Context, member: &Member, goal: Goal) -> R
         Goal::BetterThan(Path::Wss) => context.overlay_path(&member.peer) == Some(Path::Overlay),
         Goal::BetterThan(_) => false,
     };
-    let wait = if addresses.is_empty() { std::time::Duration::ZERO } else { config.direct_first };
+    let wait = match context.overlay_path(&member.peer) {
+        _ if addresses.is_empty() => std::time::Duration::ZERO,
+        // What blocks its mesh port probably blocks these too.
+        Some(Path::Relayed | Path::Wss) => config.direct_first / 4,
+        _ => config.direct_first,
+    };
     let direct = context.dialer.dial_first(&addresses, member.peer, config.stagger);
     let overlay = context.overlay.open_link(member.peer, config.dial_timeout);
     tokio::pin!(direct, overlay);
