@@ -4,6 +4,7 @@ use anyhow::Result;
 use sinew_client::streams::{DEAD_LETTERS, Rejection, Start, StreamConfig, StreamError};
 use sinew_client::{Client, Identity};
 use sinew_tests::{PATIENCE, Place, Site, User, soon};
+use sinew_wire::stream::{Import, Operation};
 
 use super::support::{read, take};
 
@@ -51,6 +52,10 @@ async fn stored_messages_need_the_permissions_of_live_ones() -> Result<()> {
     assert_eq!(clerk.streams().await?.iter().map(|info| &info.config.name).collect::<Vec<_>>(), ["orders"]);
     let is_denied = |error| matches!(error, Some(StreamError::Rejected(Rejection::Denied(_))));
     assert!(is_denied(clerk.manage_store(Vec::new()).await.err()));
+
+    // Managing a stream is not enough to import into it.
+    let import = Import { stream: "notes".to_owned(), stream_id: 0, source: (1, 1), after: 0, seq: 1, message: None };
+    assert!(is_denied(clerk.send_operation(Operation::Import(Box::new(import)), None).await?.await.err()));
 
     // A denied write does not hold up the one behind it.
     let (denied, allowed) =

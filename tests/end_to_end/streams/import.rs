@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use sinew_client::Client;
 use sinew_client::streams::{ReadEvent, Start, StreamConfig};
-use sinew_tests::{Finished, Node, sinew};
+use sinew_tests::{Finished, Launch, Node, sinew};
 
-use super::support::{orders, store, take};
+use super::support::{connect, orders, store, take};
 
 async fn run(node: &Node, from: &Path, words: &[&str]) -> Result<Finished> {
     let url = node.url("tls");
@@ -166,7 +166,29 @@ async fn an_import_stops_before_it_pushes_messages_out_and_continues_later() -> 
     let winner = winner.kill_and_restart(&[]).await?;
     assert_eq!(import(&winner, loser.data.path(), &[], 0).await?[0]["messages"], 3);
 
-    let here = super::support::connect(&winner).await?;
+    let here = connect(&winner).await?;
     assert_eq!(payloads(&here, "orders").await?, ["own", "a", "between", "a", "b"]);
+    Ok(())
+}
+
+/// `tests/store-imports` is the backup of a log that has imported `store-format-1.1` and `store-format-1`. It is never
+/// regenerated.
+#[tokio::test]
+async fn stored_imports_and_their_positions_are_read() -> Result<()> {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests");
+    let launch = Launch::new(&["--mesh", "off"])?;
+    let files = launch.data.path().join("store/0");
+    std::fs::create_dir_all(&files)?;
+    for file in samples.join("store-imports").read_dir()? {
+        let file = file?;
+        std::fs::copy(file.path(), files.join(file.file_name()))?;
+    }
+
+    let node = launch.start().await?;
+    sinew(&["store", "recover", "--force", "--json", "--server", &node.url("tls")]).await?.ok()?;
+    for source in ["store-format-1.1", "store-format-1", "store-imports"] {
+        assert_eq!(import(&node, &samples.join(source), &[], 0).await?[0]["copied"], 0);
+    }
+    assert_eq!(payloads(&connect(&node).await?, "orders").await?, ["first", "second", "compacted", "sealed", "active"]);
     Ok(())
 }

@@ -134,7 +134,7 @@ pub(super) async fn compare(
                 Fate::Void => {}
                 Fate::Expired => compared.expired += 1,
                 Fate::Kept(role) if stored.take(&hashes, role) => compared.messages += 1,
-                Fate::Kept(ImportRole::History) => compared.history += 1,
+                Fate::Kept(ImportRole::History) if target.config.kind == StreamKind::Bucket => compared.history += 1,
                 Fate::Kept(ImportRole::Value) if stored.values.contains_key(&hashes.topic) => {
                     compared.conflicts += 1;
                     conflict(key_of(&label.topic))?;

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Result, ensure};
 use sinew_client::Client;
 use sinew_client::streams::{Rejection, StreamError};
-use sinew_wire::stream::{ImportRole, Operation, StreamDefinition, StreamDetails};
+use sinew_wire::stream::{CopyInfo, ImportRole, Operation, StreamDefinition, StreamDetails};
 
 use super::objects::{Here, Objects};
 use super::source::{Message, Source};
@@ -36,7 +36,7 @@ impl<'a> Plan<'a> {
         let kind = source.stream.config.kind;
         ensure!(target.config.kind == kind, "it is a {kind} there, but a {} here", target.config.kind);
 
-        let shared = if is_same_log { shared_through(client, &source.stream, &target).await? } else { 0 };
+        let shared = if is_same_log { shared_through(client, source, &target).await? } else { 0 };
         let objects = Objects::read(client, source).await?;
         Ok(Self { client, source, target, objects, shared })
     }
@@ -94,11 +94,18 @@ async fn create(client: &Client, original: &StreamDetails) -> Result<StreamDetai
     client.stream_details(&original.config.name).await
 }
 
-async fn shared_through(client: &Client, original: &StreamDetails, target: &StreamDetails) -> Result<u64> {
-    if target.id == original.id {
-        return Ok(target.last.0);
-    }
+/// A recovery gives a stream a new id. The two have parted where the first of them gave up their last common one.
+async fn shared_through(client: &Client, source: &Source<'_>, target: &StreamDetails) -> Result<u64> {
+    let here = ids_of(target, client.copy_info(source.name()).await?);
+    let there = ids_of(&source.stream, source.copy_info()?);
 
-    let restores = client.copy_info(&target.config.name).await?.map(|info| info.lineage.restores).unwrap_or_default();
-    Ok(restores.iter().find(|(id, _)| *id == original.id).map_or(0, |(_, last)| *last))
+    let parting = |(id, last): &(u64, u64)| there.iter().find(|other| other.0 == *id).map(|other| other.1.min(*last));
+    Ok(here.iter().rev().find_map(parting).unwrap_or(0))
+}
+
+/// The ids that a stream has had, oldest first, each with its last number.
+fn ids_of(stream: &StreamDetails, info: Option<CopyInfo>) -> Vec<(u64, u64)> {
+    // The id 0 only says that an earlier stream had this name.
+    let earlier = info.into_iter().flat_map(|info| info.lineage.restores).filter(|(id, _)| *id != 0);
+    earlier.chain([(stream.id, stream.last.0)]).collect()
 }

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use sinew_replica::serve::Archive;
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::stream::{ConsumerDetails, Fetch, Label, Response, StreamDetails};
+use sinew_wire::stream::{ConsumerDetails, CopyInfo, Fetch, Label, List, Response, StreamDetails};
 
 pub(super) struct Source<'a> {
     pub(super) archive: &'a Archive,
@@ -42,6 +42,15 @@ impl<'a> Source<'a> {
     /// Also by its name for NATS clients.
     pub(super) fn is_named(&self, name: &str) -> bool {
         self.name() == name || self.stream.rules.as_ref().is_some_and(|rules| rules.alias == name)
+    }
+
+    /// `None` before format 5 of the log.
+    pub(super) fn copy_info(&self) -> Result<Option<CopyInfo>> {
+        let list = List { name: Some(self.name().to_owned()), ..List::default() };
+        let Ok(Response::Copies(mut rows, _)) = self.archive.state(|state| state.copies(&list))? else {
+            return Ok(None);
+        };
+        Ok(rows.pop())
     }
 
     /// The messages from this number on, of all topics or of one pattern.
