@@ -1,5 +1,5 @@
 # A mesh of five nodes on this host: docker compose up --build (or docker-compose, from version 1.29 on).
-# See docs/operating/containers.md.
+# Three of them hold the streams, so any one may stop. See docs/operating/containers.md.
 #
 # Clients on the host connect to quic://127.0.0.1:4401 ... 4405 (or tls://), admin servers are on 127.0.0.1:4601 ... 4605.
 # The service `demo` prints the console's address and a login, which also works for NATS (4222), MQTT (1883) and HTTP (4700).
@@ -28,7 +28,7 @@ x-node: &node
   depends_on:
     operator:
       condition: service_completed_successfully
-  environment:
+  environment: &environment
     # The admin servers need a token because requests from the host do not arrive on the container's loopback address.
     # Choose a secret one before you publish the ports on other addresses.
     SINEW_ADMIN_TOKEN: ${SINEW_ADMIN_TOKEN:-sinew-on-this-host}
@@ -140,6 +140,10 @@ services:
   more:
     <<: *node
     profiles: ["more"]
+    environment:
+      <<: *environment
+      # Scaling down removes several at once, with their data.
+      SINEW_STORE_REPLICA: on-request
     volumes:
       - secrets:/secrets:ro
 

@@ -55,6 +55,43 @@ async fn messages_go_everywhere(identity: &str, from: &[usize], to: &[usize], to
     Ok(())
 }
 
+/// Without asking for replicas. Each stop must also end well, and be known to the others.
+async fn keys_work_without_any_one_node(compose: &Compose, identity: &str) -> Result<()> {
+    let ask = async |number: usize, line: &str| {
+        let server = Compose::server(number);
+        let flags = ["--json", "--timeout=40s", "--server", &server, "--identity", identity];
+        let words: Vec<_> = line.split(' ').chain(flags).collect();
+        sinew(&words).await?.ok()?.pop().context("a result")
+    };
+    ask(1, "kv put config/stopped 0").await?;
+
+    for stopped in 1..=NODES {
+        let service = format!("node{stopped}");
+        let container = compose.container(&service)?;
+        compose.run(&["stop", &service])?;
+        ensure!(compose.inspect(&container, "{{.State.ExitCode}}")? == "0");
+
+        let others: Vec<usize> = (1..=NODES).filter(|number| *number != stopped).collect();
+        for &number in &others {
+            Compose::sees(number, |peers| up(peers) == NODES - 2).await?;
+            let entry = ask(number, "kv get config/stopped").await?;
+            ensure!(entry["value"].as_str() == Some(&(stopped - 1).to_string()), "without {service}: {entry}");
+        }
+        for &number in &others {
+            ask(number, &format!("kv put config/stopped {stopped}")).await?;
+        }
+        messages_go_everywhere(identity, &others, &others, &format!("without.{service}")).await?;
+
+        compose.run(&["start", &service])?;
+        Compose::sees(stopped, |peers| up(peers) == NODES - 1).await?;
+        compose.becomes(&container, "{{.State.Health.Status}}", |status| status == "healthy").await?;
+    }
+
+    let status = ask(1, "store").await?;
+    ensure!(status["replicas"].as_array().map(Vec::len) == Some(3), "{status}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> {
     let all: Vec<usize> = (1..=NODES).collect();
@@ -105,14 +142,7 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     let same = |view: &Value| view["node"].clone();
     ensure!(same(&Compose::api(2, "/api/v1/node").await?) == same(&identity), "it came back as somebody else");
 
-    // A stop: the others know at once, and the container ends well.
-    compose.run(&["stop", "node4"])?;
-    for number in [1, 2, 3, 5] {
-        Compose::sees(number, |peers| up(peers) == NODES - 2).await?;
-    }
-    ensure!(compose.inspect(&containers[3], "{{.State.ExitCode}}")? == "0");
-    messages_go_everywhere(identity_file, &[1, 2, 3, 5], &[1, 2, 3, 5], "without").await?;
-    compose.run(&["start", "node4"])?;
+    keys_work_without_any_one_node(&compose, identity_file).await?;
 
     // Three more.
     compose.run(&["up", "--detach", "--no-build", "--scale", "more=3", "--scale=demo=0"])?;

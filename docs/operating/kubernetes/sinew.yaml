@@ -51,6 +51,14 @@ spec:
       # Nodes need nothing of Kubernetes, and its variables are named like settings of a node.
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # Each pod holds a replica of the store, and a host with two of them would take the majority with it.
+      # To try this on fewer than three hosts, remove `affinity`.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: sinew }
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

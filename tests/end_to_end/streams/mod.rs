@@ -5,6 +5,7 @@ mod checkers;
 mod commands;
 mod erase;
 mod failures;
+mod healing;
 mod import;
 mod index;
 mod sdk;
