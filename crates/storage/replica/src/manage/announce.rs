@@ -28,12 +28,12 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
     let mut members = shared.network.as_ref().map(|network| network.changes());
     let mut view = shared.view.subscribe();
     let mut seen = shared.seen.subscribe();
-    let mut unbeaten_since = None;
+    let mut probation_end = None;
     let mut counted_at = Instant::now();
     let mut full_streams = 0;
     let mut was_reported = false;
     loop {
-        review_standing(&shared, &mut unbeaten_since);
+        review_standing(&shared, &mut probation_end);
         shared.renew_claim();
 
         if counted_at.elapsed() >= STREAMS_INTERVAL {
@@ -62,18 +62,23 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
 }
 
 /// A log belongs to the inviting side once its node could as well have created it there.
-fn review_standing(shared: &Shared, unbeaten_since: &mut Option<Instant>) {
+fn review_standing(shared: &Shared, probation_end: &mut Option<Instant>) {
     let Some((network, id)) =
         shared.network.as_ref().zip(shared.log_id()).filter(|(_, id)| !shared.is_accepted(id.log))
     else {
-        *unbeaten_since = None;
+        *probation_end = None;
         return;
     };
 
-    let has_joined = !network.is_joining() && network.silent_bootstrap().is_empty();
+    // An inviter may be gone for good. Then a long time among the other members has to do.
+    let all_answer = network.silent_bootstrap().is_empty();
+    let probation = if all_answer { PROBATION } else { shared.config.heal_after.max(PROBATION) };
+    let has_joined = !network.is_joining() && (all_answer || !network.paths().is_empty());
+
+    let now = Instant::now();
     let is_unbeaten = has_joined && shared.verdict().beaten_by.is_none();
-    *unbeaten_since = is_unbeaten.then(|| unbeaten_since.unwrap_or_else(Instant::now));
-    if network.is_inviter() || unbeaten_since.is_some_and(|since| since.elapsed() >= PROBATION) {
+    *probation_end = is_unbeaten.then(|| probation_end.iter().copied().fold(now + probation, Instant::min));
+    if network.is_inviter() || probation_end.is_some_and(|end| end <= now) {
         shared.accept(id.log);
     }
 }

@@ -54,7 +54,9 @@ impl Candidates {
             {
                 // Where the log is in a passing directory already, more such copies are better than one.
                 let lasts = !info.ephemeral || own.ephemeral;
-                let is_suitable = info.offer == Offer::Auto && lasts && is_near && !path.is_relayed;
+                // A node whose disk hangs cannot even give up the replica that was replaced.
+                let is_willing = info.offer == Offer::Auto && !info.has_replica;
+                let is_suitable = is_willing && lasts && is_near && !path.is_relayed;
                 found.free.push(Candidate { peer, info, is_suitable, has_stayed: has_stayed(shared, path.since) });
             }
         }
