@@ -7,6 +7,7 @@ import socket
 import pytest
 
 from nodes import Nodes, sinew, wait_until
+from store_support import wait_for_finding
 
 
 @pytest.mark.parametrize("lost", [".", "store"])
@@ -19,6 +20,7 @@ def test_an_emptied_node_starts_no_log_while_a_member_remembers_one(nodes: Nodes
     holder.stop()
     shutil.rmtree(holder.directory / lost)
     holder.start()
+    wait_for_finding(holder, "critical", "no node with a replica is up")
     wait_until(lambda: b"--without" in holder.sinew(*lock, check=False).stderr, "the lock is refused")
 
     holder.sinew("stream", "create", "fresh", "--without=all", "--timeout=20s")
@@ -57,3 +59,59 @@ def test_a_node_that_is_cut_off_from_its_invite_says_so_and_starts_no_log(nodes:
         for command in ("check", "doctor"):
             done = sinew(nodes.home, command, "--admin", node.ready["admin"].removeprefix("http://"), check=False)
             assert done.returncode == 1 and host in done.stdout.decode(), done
+
+
+def test_one_host_of_an_invite_starts_no_log_while_another_is_silent(nodes: Nodes) -> None:
+    own = "tls://127.0.0.1:4531"
+    silent = "tls://127.0.0.1:4532"
+    sinew(nodes.home, "realm", "new", "default", "--at", f"{own},{silent}", "--dir", nodes.home / "realm")
+    node = nodes.node(f"--set=join_file={nodes.home}/realm/join", listen=(own,))
+    node.sinew("grant", "app", "--everything", cwd=nodes.home)
+
+    put = node.sinew("kv", "put", "config/a", "1", "--identity", nodes.home / "app.id", "--timeout=20s", check=False)
+    assert f"no answer from {silent}," in put.stderr.decode(), put
+
+
+def test_the_store_of_a_node_that_joins_gives_way_until_the_other_is_declared_lost(nodes: Nodes) -> None:
+    server, laptop = (nodes.node("--name", name, listen=()) for name in ("server", "laptop"))
+    for node in (server, laptop):
+        node.sinew("kv", "put", "config/owner", node.ready["node"])
+    lock = ("kv", "put", "config/lock", "mine", "--if-revision=0")
+
+    laptop.stop()
+    laptop.start("--bootstrap", server.ready["mesh"][0])
+    wait_for_finding(laptop, "critical", "gives way to the one on server")
+    wait_for_finding(server, "warning", "a second log is on laptop")
+    wait_for_finding(server, "ok", "ready")
+    server.sinew(*lock)
+    assert b"two logs" in laptop.sinew(*lock, check=False).stderr
+    assert laptop.ready["node"] in laptop.sinew("kv", "get", "config/owner").stdout.decode()
+
+    server.stop()
+    laptop.stop()
+    laptop.start()
+    assert b"two logs" in laptop.sinew(*lock, check=False).stderr
+    laptop.sinew("stream", "create", "fresh", "--without=server")
+    laptop.sinew(*lock)
+
+
+def test_a_store_that_was_declared_lost_gives_way_when_it_returns(nodes: Nodes) -> None:
+    holder, other, witness = nodes.mesh(3, "--set=store.replica=on-request", listen=())
+    holder.sinew("kv", "put", "config/a", "old")
+    wait_for_finding(witness, "ok", "a single copy")
+    holder.stop()
+    for node in (other, witness):
+        wait_for_finding(node, "critical", "no node with a replica is up")
+
+    other.sinew("kv", "create", "config", "--without=all", "--timeout=20s")
+    holder.start()
+    # It joins nobody, so only the declaration speaks against its log.
+    witness.stop()
+    witness.start("--bootstrap", holder.ready["mesh"][0], "--bootstrap", other.ready["mesh"][0])
+    wait_for_finding(holder, "critical", "gives way")
+    witness.sinew("kv", "put", "config/a", "new")
+
+    holder.stop()
+    (holder.directory / "store/0").rename(nodes.home / "lost")
+    holder.start("--bootstrap", other.ready["mesh"][0])
+    assert holder.sinew("kv", "get", "config/a", "--timeout=20s").stdout.strip() == b"new"
