@@ -333,6 +333,56 @@ groups:
           summary: "{{ $labels.instance }}: the disk of its replica has {{ $value | humanize1024 }}B left"
           runbook: docs/operating/runbooks/store.md
 
+      - alert: SinewStoreUnreachable
+        expr: |
+          max by (job, instance) (sinew_store_health{count="unavailable"}) == 1
+            and max by (job, instance) (sinew_store_now{count="running"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reaches no store that can take messages"
+          runbook: docs/operating/runbooks/store.md
+
+      - alert: SinewReplicasMissing
+        expr: max by (job) (sinew_store_health{count="replicas_missing"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "the store lacks {{ $value }} of its wanted replicas"
+          runbook: docs/operating/runbooks/store.md
+
+      - alert: SinewSecondLog
+        expr: max by (job) (sinew_store_health{count="second_log"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the realm has a second log, whose nodes refuse writes"
+          runbook: docs/operating/runbooks/store.md
+
+      - alert: SinewStoreDiskHangs
+        expr: max by (job) (sinew_store_health{count="stalled_disks"}) > 0
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "the disk of a replica does not finish its writes"
+          runbook: docs/operating/runbooks/store.md
+
+      - alert: SinewStreamFull
+        expr: max by (job, stream) (sinew_stream_full) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the stream {{ $labels.stream }} is full, and refuses messages"
+          runbook: docs/operating/runbooks/store.md
+
+      - alert: SinewDeadLetters
+        expr: max by (job, stream) (delta(sinew_stream_dead_letters[10m])) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "consumers of {{ $labels.stream }} have given up messages"
+          runbook: docs/operating/runbooks/store.md
+
       - alert: SinewStreamTableFilling
         expr: sinew_stream_table_entries / sinew_stream_table_limit >= 0.8
         for: 1m

@@ -433,7 +433,56 @@ tests:
       - { series: 'sinew_stream_table_entries{job="sinew", instance="a", table="ids"}', values: '750000+0x60' }
       - { series: 'sinew_stream_table_limit{job="sinew", instance="a", table="keys"}', values: '1000000+0x60' }
       - { series: 'sinew_stream_table_limit{job="sinew", instance="a", table="ids"}', values: '1000000+0x60' }
+      - { series: 'sinew_store_health{job="sinew", instance="a", count="unavailable"}', values: '1+0x60' }
+      - { series: 'sinew_store_health{job="sinew", instance="c", count="unavailable"}', values: '1+0x60' }
+      - { series: 'sinew_store_health{job="sinew", instance="c", count="replicas_missing"}', values: '1+0x60' }
+      - { series: 'sinew_store_health{job="sinew", instance="c", count="second_log"}', values: '1+0x60' }
+      - { series: 'sinew_store_health{job="sinew", instance="c", count="stalled_disks"}', values: '1+0x60' }
+      - { series: 'sinew_stream_full{job="sinew", instance="b", stream="log"}', values: '1+0x60' }
+      - { series: 'sinew_stream_dead_letters{job="sinew", instance="b", stream="log"}', values: '0+1x60' }
     alert_rule_test:
+      - alertname: SinewStoreUnreachable
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: sinew, instance: c }
+            exp_annotations:
+              summary: "c reaches no store that can take messages"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewReplicasMissing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew }
+            exp_annotations:
+              summary: "the store lacks 1 of its wanted replicas"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewSecondLog
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew }
+            exp_annotations:
+              summary: "the realm has a second log, whose nodes refuse writes"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewStoreDiskHangs
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew }
+            exp_annotations:
+              summary: "the disk of a replica does not finish its writes"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewStreamFull
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, stream: log }
+            exp_annotations:
+              summary: "the stream log is full, and refuses messages"
+              runbook: docs/operating/runbooks/store.md
+      - alertname: SinewDeadLetters
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, stream: log }
+            exp_annotations:
+              summary: "consumers of log have given up messages"
+              runbook: docs/operating/runbooks/store.md
       - alertname: SinewStreamTableFilling
         eval_time: 3m
         exp_alerts:
