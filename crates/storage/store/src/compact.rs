@@ -19,6 +19,8 @@ use crate::store::Store;
 const OVERHEAD: u32 = (record::data_offset(1) + SLOT_LEN) as u32;
 /// This many small files are merged even if that frees nothing.
 const MERGE: usize = 8;
+/// Live bytes for which no disk has room.
+const TOO_LARGE: u64 = u64::MAX / 2;
 
 /// Visits the extents in a range of batches that the state file refers to, in ascending order.
 pub type Live = Box<dyn Fn(RangeInclusive<u64>, &mut dyn FnMut(Extent)) -> Result<()> + Send>;
@@ -93,10 +95,15 @@ impl Compaction {
     /// the bytes written, and may sleep.
     pub fn rewrite_next(&mut self, through: u64, pace: &mut dyn FnMut(usize)) -> Result<bool> {
         let segments = self.segments(through);
-        let sizes: Vec<_> = segments.iter().map(|segment| self.sizes(segment)).collect();
         let directory = &self.store.directory;
         let room = directory.space()?.free / 2;
-        let tolerated = directory.lasting_space()?.tolerated_waste();
+        let space = directory.lasting_space()?;
+        let tolerated = space.tolerated_waste();
+
+        // While a backup or an export holds on to a file, rewriting it takes space and frees none.
+        let is_held = |segment: &Arc<Segment>| Arc::strong_count(segment) > 2 || segment.file.handle.file.is_linked();
+        let sizes = |segment| if space.is_tight() && is_held(segment) { (TOO_LARGE, 0) } else { self.sizes(segment) };
+        let sizes: Vec<_> = segments.iter().map(sizes).collect();
 
         // The emptiest files go first, because the space that they free may spare the others.
         let mut wastes =
@@ -131,7 +138,7 @@ impl Compaction {
     /// The size of a file's records after and before a rewrite. A file that was not measured counts as too large.
     fn sizes(&self, segment: &Segment) -> (u64, u64) {
         let stored = segment.content_bytes();
-        (self.measures.get(&segment.file.first).map_or(u64::MAX / 2, |measure| measure.rewritten), stored)
+        (self.measures.get(&segment.file.first).map_or(TOO_LARGE, |measure| measure.rewritten), stored)
     }
 
     /// The extents of a file that a rewrite keeps, sorted and disjoint. They span no gap with a hole.

@@ -42,6 +42,10 @@ pub trait DiskFile: Debug + Send + Sync {
     fn sync(&self) -> io::Result<()>;
     /// Tries to extend the file with zeros to `size`.
     fn allocate(&self, _size: u64) {}
+    /// Whether it has another name, as in a backup.
+    fn is_linked(&self) -> bool {
+        false
+    }
     /// Announces a read.
     fn prefetch(&self, _offset: u64, _len: u64) {}
 }
@@ -202,6 +206,11 @@ impl DiskFile for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+
+    #[cfg(unix)]
+    fn is_linked(&self) -> bool {
+        self.metadata().is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) > 1)
     }
 
     #[cfg(target_os = "linux")]

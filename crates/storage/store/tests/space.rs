@@ -252,6 +252,10 @@ fn log_files_that_are_mostly_in_use_are_rewritten_once_and_only_on_a_tight_disk(
     assert_eq!(rewrites(), 0);
 
     replica.leave_free(100_000);
+    let export = store.export().unwrap();
+    assert_eq!(rewrites(), 0);
+
+    drop(export);
     assert_eq!(rewrites(), 25);
     assert!(store.bytes() < 920_000);
     assert_eq!(store.read(&(1..=100).map(kept).collect::<Vec<_>>()).unwrap().concat(), vec![7; 900_000]);
