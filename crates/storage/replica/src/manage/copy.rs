@@ -102,9 +102,11 @@ pub(super) async fn fetch(
 }
 
 fn check_may_go_on(shared: &Shared, directory: &Directory) -> Result<()> {
+    // The files that the copy replaces stay until it is complete. So, like a rewrite, it may use half of the reserve.
+    let space = directory.space()?;
     if shared.stop.is_cancelled() {
         Err(LogError::not_running())
-    } else if directory.space()?.is_low() {
+    } else if space.free < space.reserve() / 2 {
         Err(LogError::unavailable("the disk is too full to copy the log"))
     } else {
         Ok(())
