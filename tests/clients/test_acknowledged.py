@@ -8,6 +8,7 @@ import socket
 import struct
 
 import pytest
+from nats.js.errors import NoStreamResponseError
 
 from mqtt_client import V3, V5
 from nodes import HERE, PATIENCE, wait_until
@@ -72,6 +73,21 @@ def test_a_node_that_starts_without_a_leader_delivers_at_once_and_acknowledges_l
     assert device.answer()[1].value == 0
     assert post(edge, "meters.1", "three") == 200
     assert payloads(edge) == ["one", "two", "three"]
+
+
+async def test_a_node_that_starts_without_a_leader_stores_no_jetstream_publish_without_its_id(nodes, jetstream):
+    store, edge = store_and_edge(nodes)
+    edge.stop()
+    store.process.send_signal(signal.SIGSTOP)
+    edge.start()
+
+    js = await jetstream(edge)
+    with pytest.raises(NoStreamResponseError):
+        await js.publish("meters.1", b"one", headers={"Nats-Msg-Id": "1"})
+
+    store.process.send_signal(signal.SIGCONT)
+    assert post(edge, "meters.1?timeout=30s", "two") == 200
+    assert payloads(edge) == ["two"]
 
 
 def check(node):

@@ -89,7 +89,7 @@ impl Connection {
                 Claim::Yes
             }
             _ => match self.port.log.catalog.generation() {
-                0 => Claim::No,
+                0 if message.headers.is_empty() => Claim::No,
                 generation => self.claim_for_stream(message, generation),
             },
         }
@@ -104,7 +104,7 @@ impl Connection {
             (*known, *stream) =
                 (generation, catalog.storing(name).filter(|_| sinew_topic::validate_topic(name).is_ok()).cloned());
         }
-        let Some(row) = stream.as_ref().map(|stream| &stream.row) else { return Claim::No };
+        let Some(row) = stream.as_ref().map(|stream| &stream.row) else { return self.claim_unlisted(message) };
         match (message.reply, &row.alias) {
             (None, _) if self.closing_since.is_some() => Claim::No,
             (None, None) => Claim::No,
@@ -117,6 +117,15 @@ impl Connection {
             }
             _ => Claim::IfUnanswered,
         }
+    }
+
+    /// A node that has reached no replica yet has no catalog, but remembers the stored topics. As an ordinary message,
+    /// a publish would be stored without its id and its conditions.
+    fn claim_unlisted(&self, message: &Publish<'_>) -> Claim {
+        let is_ours = message.reply.is_some()
+            && is_for_a_stream(Headers::decode(message.headers).unwrap_or_default())
+            && std::str::from_utf8(message.topic).is_ok_and(|topic| self.shared.pubsub.intake().acknowledges(topic));
+        if is_ours { Claim::Yes } else { Claim::No }
     }
 
     /// Handles the message that was just claimed. Errors go to its reply address, if it has one.
@@ -176,7 +185,12 @@ impl Connection {
     }
 
     fn store(&mut self, topic: &str, message: &Publish<'_>, inbox: Option<Inbox>) -> Result<(), Refusal> {
-        let Some(stream) = self.last.2.clone() else { return Ok(()) };
+        let Some(stream) = self.last.2.clone() else {
+            // "No responders", after which clients try again.
+            self.shared.errors.inc();
+            inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
+            return Ok(());
+        };
         if inbox.is_none() {
             self.port
                 .log

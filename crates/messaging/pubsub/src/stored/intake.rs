@@ -159,7 +159,12 @@ impl Intake {
     pub fn waits_for_room(&self, messages: &Unstored) -> bool {
         messages.patience == Some(Patience::Room)
             && !messages.account.is_closed.load(Relaxed)
-            && !self.topics.lock().has_opted_out(&messages.slice.run().topic)
+            && self.topics.lock().waits(messages.slice.run().topic.as_str()) != Some(false)
+    }
+
+    /// Whether a stream stores the topic, and has not opted out of acknowledging.
+    pub fn acknowledges(&self, topic: &str) -> bool {
+        self.topics.lock().waits(topic) == Some(true)
     }
 
     /// Whether more messages may wait for room. They get half of the queue, so that a full stream stops no other.

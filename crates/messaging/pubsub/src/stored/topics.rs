@@ -38,11 +38,11 @@ impl StoredTopics {
         Self { patterns: trie, leader }
     }
 
-    /// Whether the topic's stream has opted out of making publishers wait.
-    pub(crate) fn has_opted_out(&self, topic: &Topic) -> bool {
+    /// Whether the topic's stream makes publishers wait. `None` if it has no stream.
+    pub(crate) fn waits(&self, topic: &str) -> Option<bool> {
         let mut any_waits = None;
-        self.patterns.for_each_match(topic.as_str(), |waits| any_waits = any_waits.max(Some(waits)));
-        any_waits == Some(false)
+        self.patterns.for_each_match(topic, |waits| any_waits = any_waits.max(Some(waits)));
+        any_waits
     }
 
     /// Replaces the captures among a topic's subscribers with [`Matched::stored`].
