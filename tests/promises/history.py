@@ -98,6 +98,28 @@ class KeyOperation:
     condition: int | None = None
 
 
+@dataclass
+class Grant:
+    """Of the one lock. Its holder may rely on it from `granted` until it `expires` or is `released`."""
+
+    holder: str
+    revision: int
+    asked: float
+    granted: float
+    expires: float
+    released: float = math.inf
+
+
+class Call(NamedTuple):
+    """A call to all: the names of the nodes whose providers have `answered`, and the ids of those with a `failed` answer."""
+
+    node: str
+    began: float
+    ended: float
+    answered: list[str]
+    failed: list[str]
+
+
 class Health(NamedTuple):
     """One `sinew check`."""
 
@@ -122,6 +144,11 @@ class Life:
     began: float
     ended: float = math.inf
     crashed: bool = False
+    # With its identity, so that its next life has another id.
+    destroyed: bool = False
+    id: str = ""
+    # Until then a new node that was cut off from its start knew no streams, and took all topics for live ones.
+    stranger_until: float = 0
 
 
 @dataclass
@@ -142,9 +169,13 @@ class History:
     lives: list[Life] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
+    # On topics that no stream keeps.
+    live_writes: list[Write] = field(default_factory=list)
     subscriptions: dict[str, Subscription] = field(default_factory=dict)
     readings: dict[str, Reading] = field(default_factory=dict)
     key_operations: list[KeyOperation] = field(default_factory=list)
+    grants: list[Grant] = field(default_factory=list)
+    calls: list[Call] = field(default_factory=list)
     health: list[Health] = field(default_factory=list)
     errors: list[Error] = field(default_factory=list)
     # By client: how often it got what it asked for.
@@ -163,8 +194,14 @@ class History:
         return collections.Counter((message.publisher, message.number) for message in self.stream)
 
     def missing(self, outcome: Outcome) -> list[Write]:
+        """Without the messages that the manual lets a stranger take for live ones."""
         copies = self.copies()
-        return [write for write in self.writes if write.outcome == outcome and not copies[write.key]]
+        unstored = [write for write in self.writes if write.outcome == outcome and not copies[write.key]]
+        return [write for write in unstored if not self.went_to_stranger(write)]
+
+    def went_to_stranger(self, write: Write) -> bool:
+        lives = [life for life in self.lives if life.node == write.node]
+        return write.seq is None and any(life.began < write.answered and write.sent < life.stranger_until for life in lives)
 
     def event_at(self, at: float) -> Event | None:
         """An event also hits the messages that are on their way when it begins."""

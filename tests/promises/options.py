@@ -22,6 +22,11 @@ def some_of(folder: str) -> Callable[[str], list[str]]:
     return names
 
 
+def is_possible(name: str, options: argparse.Namespace) -> bool:
+    event = parts.load("events", name)
+    return options.nodes >= getattr(event, "LEAST_NODES", 1) and not (options.old and getattr(event, "NEEDS_NEW_NODES", False))
+
+
 def parse() -> argparse.Namespace:
     events = parts.names("events")
     clients = parts.names("clients")
@@ -41,9 +46,9 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--keep", action="store_true", help="keep the logs, files and history of a run that passes, too")
     options = parser.parse_args()
 
-    possible = [name for name in events if options.nodes >= getattr(parts.load("events", name), "LEAST_NODES", 1)]
+    possible = [name for name in events if is_possible(name, options)]
     if impossible := set(options.events or []) - set(possible):
-        parser.error(f"the event {min(impossible)} needs more nodes")
+        parser.error(f"the event {min(impossible)} needs more nodes, or only new ones")
     if options.rate <= 0:
         parser.error("--rate must be above 0")
     if options.extension and not options.extension.is_file():

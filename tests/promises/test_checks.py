@@ -3,7 +3,7 @@
 import unittest
 
 from .checks import judge
-from .history import Error, Event, Health, History, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
+from .history import Call, Error, Event, Grant, Health, History, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
 
 
 def history_with(*stored: int) -> History:
@@ -35,6 +35,14 @@ class Checks(unittest.TestCase):
         self.expect(history, "acknowledged, but not stored")
 
         history.events = [Event("kill", 10, 12, 13)]
+        self.expect(history)
+
+    def test_a_new_node_may_lose_only_until_it_has_met_the_others(self) -> None:
+        history = history_with(0, 2)
+        history.lives[0].stranger_until = 10.5
+        self.expect(history, "acknowledged, but not stored")
+
+        history.lives[0].stranger_until = 11.5
         self.expect(history)
 
     def test_disorder(self) -> None:
@@ -69,6 +77,33 @@ class Checks(unittest.TestCase):
         self.expect(told(Notice("missed", 2, 12)), "received + missed is more than was sent")
         self.expect(told(Notice("missed", 1, 12)))
         self.expect(told(Notice("gap", 0, 12)))
+
+    def test_a_crash_does_not_excuse_what_is_published_after_it(self) -> None:
+        history = History(lives=[Life("n1", 0, 10.5, crashed=True), Life("n1", 10.6)], live_writes=history_with().writes)
+        history.subscriptions["s"] = Subscription("p", [Notice("message", 0, 10), Notice("message", 2, 12)])
+        self.expect(history, "neither received nor reported as missed")
+
+    def test_locks(self) -> None:
+        second = Grant("b", 3, 2, 5, 10)
+        self.expect(History(grants=[Grant("a", 1, 0, 1, 8), second]), "granted a lock that was held")
+        self.expect(History(grants=[Grant("a", 1, 0, 1, 8, released=4), second]))
+        self.expect(History(grants=[Grant("a", 1, 0, 1, 4), second]))
+        self.expect(History(grants=[Grant("a", 1, 0, 6, 4), second]))
+        self.expect(History(grants=[Grant("a", 3, 0, 1, 4), second]), "a later grant has no higher revision")
+
+    def test_a_call_to_all(self) -> None:
+        def without_n2(*failed: str) -> History:
+            calls = [Call("n1", 1, 2, ["n1", "n2"], []), Call("n1", 3, 4, ["n1"], list(failed)), Call("n2", 7, 8, ["n1", "n2"], [])]
+            return History(lives=[Life("n1", 0, id="one"), Life("n2", 0, id="two")], calls=calls)
+
+        self.expect(without_n2(), "a call to all has left out a provider silently")
+        self.expect(without_n2("another"), "a call to all has left out a provider silently")
+        self.expect(without_n2("two"))
+        self.expect(without_n2("one"))
+
+        drained = without_n2()
+        drained.lives[1:] = [Life("n2", 0, 5), Life("n2", 6)]
+        self.expect(drained)
 
     def test_a_stale_read_of_a_key(self) -> None:
         history = History(keys={"a": [(1, 7)]})

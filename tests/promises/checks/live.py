@@ -22,13 +22,18 @@ def unreceived(history: History, writes: dict[int, Write], numbers: list[int]) -
             yield write
 
 
+def is_after_start(history: History, write: Write) -> bool:
+    event = history.event_at(write.sent)
+    return event is not None and any(event.began <= life.began <= event.recovered for life in history.lives)
+
+
 def missed(notices: list[Notice]) -> int:
     return sum(notice.value for notice in notices if notice.kind == "missed")
 
 
 def check(history: History) -> Iterator[Violation]:
     for name, subscription in history.subscriptions.items():
-        writes = {write.number: write for write in history.writes if write.publisher == subscription.publisher}
+        writes = {write.number: write for write in history.writes + history.live_writes if write.publisher == subscription.publisher}
         messages = [notice for notice in subscription.notices if notice.kind == "message"]
         for before, message in itertools.pairwise(messages):
             if message.value <= before.value:
@@ -49,4 +54,6 @@ def check(history: History) -> Iterator[Violation]:
                     del lost[max(0, end - notice.value) : end]
 
             for write in lost:
-                yield Violation(name, "neither received nor reported as missed", write.sent, write.payload)
+                # A gap after a restart is reported only between new nodes.
+                if not (history.old_nodes and is_after_start(history, write)):
+                    yield Violation(name, "neither received nor reported as missed", write.sent, write.payload)

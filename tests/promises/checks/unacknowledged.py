@@ -6,7 +6,7 @@ from ..history import History, Violation
 from ._dropped import dropped
 
 # In these a majority stays up, and has room.
-MILD_EVENTS = {"kill", "pause", "drain", "rolling-restart", "crash-at-fsync", "slow-disk", "rest"}
+MILD_EVENTS = {"kill", "pause", "drain", "rolling-restart", "crash-at-fsync", "slow-disk", "hanging-disk", "lost-for-good", "returns-empty", "rest"}
 
 
 def check(history: History) -> Iterator[Violation]:

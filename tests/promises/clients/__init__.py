@@ -20,6 +20,8 @@ RETRY_SECS = 0.3
 class Client(abc.ABC):
     # The kind of publisher whose messages it reads.
     source = ""
+    # Whether a stream keeps the messages that it publishes or subscribes to.
+    is_stored = True
     # Whether it moves to another node when its own fails.
     roams = False
     # The most clients of this kind.
@@ -63,6 +65,9 @@ class Client(abc.ABC):
                 self.history.failures.append(Violation(self.name, "the client has failed", now(), traceback.format_exc()))
                 return
 
+    def topic_of(self, publisher: str) -> str:
+        return f"{STREAM if self.is_stored else 'live'}.{publisher}"
+
     def pause(self) -> float:
         """Uneven, so that the clients together leave no moment untried."""
         return random.uniform(0, 2 / self.rate)
@@ -77,15 +82,16 @@ class Client(abc.ABC):
 
 
 class Publisher(Client):
-    """Publishes numbered messages on a stored topic of its own."""
+    """Publishes numbered messages on a topic of its own."""
 
     def prepare(self) -> None:
-        self.topic = f"{STREAM}.{self.name}"
+        self.topic = self.topic_of(self.name)
         self.numbers = itertools.count()
 
     def begin(self) -> Write:
         write = Write(self.name, next(self.numbers), now(), None if self.roams else self.host.name)
-        self.history.writes.append(write)
+        writes = self.history.writes if self.is_stored else self.history.live_writes
+        writes.append(write)
         return write
 
     def writes(self) -> Iterator[Write]:
@@ -117,7 +123,7 @@ class Subscriber(Client):
         neighbour = [*self.cluster.without(self.host), self.host][0]
         self.subscription = Subscription(f"{self.source}.{neighbour.name}")
         self.history.subscriptions[self.name] = self.subscription
-        self.topic = f"{STREAM}.{self.subscription.publisher}"
+        self.topic = self.topic_of(self.subscription.publisher)
         self.last = -1
 
     def notice(self, kind: Literal["message", "missed", "gap"], value: int = 0) -> None:

@@ -2,7 +2,7 @@
 
 import re
 
-from ..history import Write
+from ..history import Write, now
 from ._mqtt import Device
 
 
@@ -28,7 +28,12 @@ class ExactlyOnce(Device):
             write.sends += 1
 
     def repeat_looks_new(self, write: Write) -> bool:
-        """The manual lets a session forget its packet ids only in a crash."""
+        """The manual lets a session forget its packet ids only in a crash, or if its node stops while the store cannot answer."""
+        stopped = self.history.life_at(write.node, write.sent).ended
+        event = self.history.event_at(stopped) if stopped < now() else None
+        if event and event.name == "early-start":
+            return True
+
         return any(life.crashed and life.ended > write.sent for life in self.history.lives)
 
 

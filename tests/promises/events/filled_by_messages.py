@@ -4,7 +4,7 @@ import random
 
 from ..rig.cluster import Cluster
 from ..rig.host import PATIENCE_SECS
-from . import until
+from . import expect
 
 LEAST_NODES = 3
 
@@ -17,7 +17,9 @@ def happen(cluster: Cluster, chance: random.Random) -> None:
     payload = cluster.run.scratch / "payload"
     payload.write_bytes(chance.randbytes(512 << 10))
     leader.must("stream", "create", "bulk", "--topics=bulk")
-    until("full disks", lambda: "disk" in leader.sinew("pub", "bulk", "--file", payload, "--count=20", "--level=durable").stderr)
+    # Bounded by bytes, four times a disk, because the time depends on the machine.
+    attempts = (leader.sinew("pub", "bulk", "--file", payload, "--count=20", "--level=durable") for _ in range(100))
+    expect(any("disk" in done.stderr and "full" in done.stderr for done in attempts), "the disks have not become full")
 
     leader.must("stream", "rm", "bulk")
     leader.wait_until_it_stores()

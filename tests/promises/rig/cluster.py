@@ -1,4 +1,4 @@
-"""Nodes that all have a replica. The clients write to `STREAM` and `BUCKET`, and the events to the stream `probe`."""
+"""Nodes that all have a replica. The clients write to `STREAM`, `BUCKET` and `LOCKS`, and the events to the stream `probe`."""
 
 import argparse
 import re
@@ -13,12 +13,20 @@ from .network import make_bridge
 
 STREAM = "load"
 BUCKET = "keys"
+LOCKS = "locks"
+# The default of ten minutes would leave no time for other events.
+HEAL_SOON = "--set=store.heal_after=10s"
 # The topic and payload of the messages in `STREAM` that are no client's.
 FILLER = (f"{STREAM}.filler", "x")
 
 
 def is_well(replica: dict[str, Any]) -> bool:
-    return bool(replica["up"] and not replica["full"] and replica["behind"] < 64 and replica["role"] in ("leader", "follower"))
+    can_write = replica["up"] and not replica["full"] and not replica.get("stalled")
+    return bool(can_write and replica["behind"] < 64 and replica["role"] in ("leader", "follower"))
+
+
+def are_on(replicas: list[dict[str, Any]], hosts: list[Host]) -> bool:
+    return all(map(is_well, replicas)) and sorted(replica["node"] for replica in replicas) == sorted(host.life.id for host in hosts)
 
 
 class Cluster:
@@ -32,8 +40,13 @@ class Cluster:
         self.hosts = [Host(run, history, binary, number, options.transport, on_images) for number, binary in enumerate(binaries, 1)]
         history.old_nodes = [host.name for host in self.hosts[:old]]
 
-        for host in self.hosts:
-            host.flags += [f"--bootstrap={other.mesh}" for other in self.without(host)]
+        # It has no clients, and runs only within an event.
+        self.spare = Host(run, history, options.sinew, options.nodes + 1, options.transport, on_images)
+
+        for host in [*self.hosts, self.spare]:
+            host.flags += [f"--bootstrap={other.mesh}" for other in self.hosts if other is not host]
+            if host.name not in history.old_nodes:
+                host.flags.append(HEAL_SOON)
 
     def create(self) -> None:
         self.start(self.hosts)
@@ -45,6 +58,7 @@ class Cluster:
         # A client may repeat an id for as long as a fault lasts.
         first.must("stream", "create", STREAM, "--dedup=10m")
         first.must("kv", "create", BUCKET, "--history", 10**9)
+        first.must("kv", "create", LOCKS)
         self.settle()
 
     def without(self, host: Host) -> list[Host]:
@@ -59,21 +73,22 @@ class Cluster:
         for host in hosts:
             host.wait_until_ready()
 
-    def settle(self) -> Host:
-        """Waits until all replicas follow one leader, have caught up and name no problem. Returns that leader."""
+    def settle(self, hosts: list[Host] | None = None) -> Host:
+        """Waits until just these have replicas, which follow one leader, have caught up and name no problem. Returns that leader."""
+        hosts = hosts or self.hosts
         end = now() + PATIENCE_SECS
         while True:
             leaders = set()
-            for host in self.hosts:
+            for host in hosts:
                 if not host.is_running():
                     raise Failed(f"{host.name} has ended by itself: {host.process.complaint()}")
 
                 status = host.status()
                 leaders.add(status.get("leader"))
-                if None in leaders or len(leaders) > 1 or status["problem"] or sum(map(is_well, status["replicas"])) != len(self.hosts):
+                if None in leaders or len(leaders) > 1 or status["problem"] or not are_on(status["replicas"], hosts):
                     break
             else:
-                if found := [host for host in self.hosts if host.name in leaders]:
+                if found := [host for host in hosts if host.name in leaders]:
                     return found[0]
 
             if now() > end:

@@ -1,6 +1,7 @@
-"""A node with a network and a disk of its own. It has the default settings, apart from its name and listeners."""
+"""A node with a network and a disk of its own. It has the default settings, apart from its name, listeners and time to heal."""
 
 import json
+import shutil
 import subprocess
 import time
 from typing import Any
@@ -8,7 +9,7 @@ from typing import Any
 from suite.launcher import Node
 from suite.process import Failed, Run, say, wait_until
 
-from ..history import History, Life, now
+from ..history import Health, History, Life, now
 from .disk import Disk
 from .network import Network
 
@@ -45,6 +46,10 @@ class Host(Node):
         self.history.lives.append(self.life)
         super().launch()
 
+    def wait_until_ready(self, secs: float = PATIENCE_SECS) -> None:
+        super().wait_until_ready(secs)
+        self.life.id = self.ready["node"]
+
     def drain(self, secs: float = PATIENCE_SECS) -> None:
         self.tell("drains")
         super().drain(secs)
@@ -55,6 +60,15 @@ class Host(Node):
         self.life.crashed = True
         super().kill()
         self.life.ended = now()
+
+    def erase(self) -> None:
+        self.tell("loses its identity and all its files")
+        shutil.rmtree(self.directory)
+
+    def destroy(self) -> None:
+        self.kill()
+        self.life.destroyed = True
+        self.erase()
 
     def pause(self, secs: float) -> None:
         self.tell(f"is frozen for {secs:.1f} s")
@@ -76,6 +90,17 @@ class Host(Node):
     def admin(self, *words: object) -> subprocess.CompletedProcess[str]:
         """Runs a command on the node's own host, where it needs no token."""
         return self.execute(*self.network.inside, self.binary, *words, "--admin=127.0.0.1:4600")
+
+    def check(self) -> Health:
+        began = now()
+        # On a busy machine this warning would never end, and would hide the lack of any other.
+        flags = ["--cpu-wait-warning=1000000"]
+        # So would this one: the others cannot know that a node is destroyed, and count drops for its subscribers.
+        if any(life.destroyed for life in self.history.lives):
+            flags.append("--away-warning=1000000")
+
+        done = self.admin("check", *flags)
+        return Health(self.name, began, now(), done.returncode == 0, done.stdout.partition("|")[0].strip())
 
     def sinew(self, *words: object) -> subprocess.CompletedProcess[str]:
         return self.execute(self.binary, *words, "--server", self.server, "--json")

@@ -1,0 +1,10 @@
+"""`POST /pub` on a topic that no stream keeps, so that it also succeeds on a node that is cut off."""
+
+from .http import Post
+
+
+class LivePost(Post):
+    is_stored = False
+
+
+CLIENT = LivePost

@@ -1,0 +1,33 @@
+"""A new node with clients reaches none of the others. It must neither start a store nor deny that there is one."""
+
+import random
+import time
+
+from ..history import now
+from ..rig.cluster import LOCKS, Cluster
+from . import expect
+
+LEAST_NODES = 3
+NEEDS_NEW_NODES = True
+# Longer than a node waits for others before it is ready alone.
+ALONE_SECS = 12
+# A node asks the leader for the stored topics at least this often.
+LEARNS_SECS = 2
+NOT_FOUND = 4
+
+
+def happen(cluster: Cluster, chance: random.Random) -> None:
+    host = chance.choice(cluster.hosts)
+    host.destroy()
+    cluster.cut_off(host)
+    host.start()
+    time.sleep(ALONE_SECS)
+
+    key = f"{LOCKS}/probe"
+    expect(host.sinew("kv", "get", key, "--timeout=2s").returncode != NOT_FOUND, "a node that has met nobody denies a key")
+    expect(host.sinew("kv", "put", key, "x", "--timeout=2s").returncode != 0, "a node that has met nobody has started a store")
+
+    cluster.repair()
+    host.wait_until_it_stores()
+    host.life.stranger_until = now() + LEARNS_SECS
+    cluster.settle()

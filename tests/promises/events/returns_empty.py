@@ -1,0 +1,16 @@
+"""A node returns with an empty disk, and so as a stranger. It must start no store, and get a replica without a command."""
+
+import random
+
+from ..rig.cluster import Cluster
+
+LEAST_NODES = 3
+NEEDS_NEW_NODES = True
+
+
+def happen(cluster: Cluster, chance: random.Random) -> None:
+    host = chance.choice([cluster.settle(), chance.choice(cluster.hosts)])
+    host.destroy()
+
+    host.start()
+    cluster.settle()
