@@ -98,12 +98,14 @@ impl Kind {
         }
     }
 
-    /// The best paths that two such networks allow.
+    /// The best paths that two such networks allow. A link that a busy machine has broken opens again only on demand.
     fn paths(self, other: Self) -> &'static [&'static str] {
         match (self.min(other), self.max(other)) {
-            (_, Self::Only443 | Self::OnlyProxy) | (Self::Home | Self::Symmetric, Self::Symmetric) => &["relayed"],
-            (Self::Home, Self::Home) => &["overlay direct"],
-            _ => &["quic", "tls", "overlay direct"],
+            (_, Self::Only443 | Self::OnlyProxy) | (Self::Home | Self::Symmetric, Self::Symmetric) => {
+                &["relayed", "none, overlay relayed"]
+            }
+            (Self::Home, Self::Home) => &["overlay direct", "none, overlay direct"],
+            _ => &["quic", "tls", "overlay direct", "none, overlay direct"],
         }
     }
 }

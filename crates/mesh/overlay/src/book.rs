@@ -101,7 +101,10 @@ impl AddressBook {
     }
 
     pub(crate) fn failed(&mut self, peer: &PeerId, at: Multiaddr, problem: String) {
-        if let Some(Entry { failures, .. }) = self.entries.peek_mut(peer) {
+        // libp2p also dials the loopback addresses of a peer on another host, which explains nothing.
+        if let Some(Entry { failures, listed, .. }) = self.entries.peek_mut(peer)
+            && (!address::is_loopback(&at) || listed.contains(&at))
+        {
             failures.retain(|(one, _)| *one != at);
             failures.insert(0, (at, problem));
             failures.truncate(FAILURES);
