@@ -112,9 +112,8 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     let (identity_file, granted) = (file.path().to_str().context("a plain path")?, Instant::now());
     messages_go_everywhere(identity_file, &all, &all, "fresh").await?;
     // Without the time that Compose takes to run the operator's container.
-    let took = joined + granted.elapsed();
-    println!("a message went from any node to any other {:.2} s after the last ready line", took.as_secs_f64());
-    ensure!(took <= JOINED, "it took {took:?}, allowed are {JOINED:?}");
+    let first_took = joined + granted.elapsed();
+    println!("a message went from any node to any other {:.2} s after the last ready line", first_took.as_secs_f64());
     compose.started()?;
     let containers =
         all.iter().map(|number| compose.container(&format!("node{number}"))).collect::<Result<Vec<_>>>()?;
@@ -138,7 +137,6 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     messages_go_everywhere(identity_file, &all, &all, "back").await?;
     let took = restarted.elapsed();
     println!("a killed container works again {:.2} s after its restart", took.as_secs_f64());
-    ensure!(took <= BACK, "it took {took:?}, allowed are {BACK:?}");
     let same = |view: &Value| view["node"].clone();
     ensure!(same(&Compose::api(2, "/api/v1/node").await?) == same(&identity), "it came back as somebody else");
 
@@ -150,5 +148,10 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     for &number in &all {
         Compose::sees(number, |peers| up(peers) == NODES - 1 + 3).await?;
     }
-    messages_go_everywhere(identity_file, &all, &all, "grown").await
+    messages_go_everywhere(identity_file, &all, &all, "grown").await?;
+
+    // Last, so that a slow machine does not hide the other results.
+    ensure!(first_took <= JOINED, "the first messages took {first_took:?}, allowed are {JOINED:?}");
+    ensure!(took <= BACK, "the restart took {took:?}, allowed are {BACK:?}");
+    Ok(())
 }
