@@ -160,7 +160,9 @@ async fn recover(force: bool, skip_ahead: bool, common: &Common, output: Output)
     }));
     lines.extend(recovery.index.iter().flat_map(describe_index));
     lines.extend(recovery.ahead.iter().map(|(other, last)| format!("{other} has more: up to batch {last}")));
-    lines.extend(recovery.silent.iter().map(|other| format!("{other} does not answer; make sure that it is stopped")));
+    lines.extend(recovery.silent.iter().map(|other| {
+        format!("{other} has lost its replica or does not answer; if it still has one, make sure that it is stopped")
+    }));
     output.result(&recovery, lines.join("\n"))?;
     if recovery.done {
         output.say(format_args!("{node} has taken over; `sinew store` shows the replicas"));

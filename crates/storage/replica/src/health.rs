@@ -14,6 +14,8 @@ pub(crate) struct StoreHealth {
     pub(crate) counts: Counts,
     has_leader: bool,
     problem: Option<String>,
+    /// What is damaged in this node's replica, while that still runs.
+    damage: Option<String>,
     disks: Vec<(String, DiskFault)>,
     /// The nodes of a second log.
     losers: Option<String>,
@@ -57,8 +59,10 @@ impl StoreHealth {
         // A replica of an earlier release sends no notice of its disk.
         let full = status.replicas.iter().filter(|replica| replica.up && replica.full);
         let own = shared.notice().and_then(|notice| notice.disk).map(|fault| (shared.config.name.clone(), fault));
+        let damage = shared.damage.lock().clone();
         Self {
             counts,
+            damage: damage.filter(|_| shared.running().is_ok()),
             has_leader: status.leader.is_some(),
             disks: full.map(|replica| (replica.name.clone(), DiskFault::Full)).chain(own).collect(),
             losers: None,
@@ -97,6 +101,7 @@ impl StoreHealth {
             "has_leader": self.has_leader,
             "writable": self.is_writable(),
             "problem": self.problem,
+            "damage": self.damage,
             "may_fail": self.counts.may_fail,
             "format": self.counts.format,
             "replicas": self.counts.copies,

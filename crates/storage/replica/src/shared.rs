@@ -210,6 +210,8 @@ pub(crate) struct Shared {
     pub(crate) finished: AtomicBool,
     /// The messages that were deleted by number up to this batch have left the files.
     pub(crate) erased_through: AtomicU64,
+    /// Damage in the log files that the replica has found since it last started.
+    pub(crate) damage: Mutex<Option<String>>,
     pub(crate) stop: CancellationToken,
     pub(crate) counters: Counters,
 }
@@ -240,6 +242,7 @@ impl Shared {
             draining: AtomicBool::new(false),
             finished: AtomicBool::new(false),
             erased_through: AtomicU64::new(0),
+            damage: Mutex::default(),
             stop: CancellationToken::new(),
             counters: Counters::default(),
         }
@@ -450,8 +453,9 @@ impl Shared {
         let name = &self.config.name;
         match self.phase() {
             Phase::Stopped(LogError::Damaged(cause)) => Some(format!(
-                "the replica on {name} is stopped: {cause}. Start the other replicas, and their leader will repair it. \
-                 Only if there are none, or they are lost for good, run `sinew store recover`"
+                "the replica on {name} is stopped: {cause}. A leader can repair it only while a majority of the replicas \
+                 is intact and up. If too many are damaged or lost for good, run `sinew store recover`, on an intact one \
+                 if there is any"
             )),
             Phase::Stopped(cause) => Some(format!("the replica on {name} is stopped: {cause}")),
             Phase::Running(_) => self.refusal().or_else(|| self.overview.lock().isolation(self.config.node)),

@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 
 use crate::directory::Directory;
 use crate::error::{Result, StoreError, if_intact};
-use crate::header::Label;
+use crate::header::{self, Label};
 use crate::record::{BLOCK, Extent, Record};
 use crate::segment::{self, CHUNK, LogFile, Segment, Slot};
 use crate::state::State;
 use crate::tables::{TableInfo, Tables};
+use crate::window::Window;
 
 /// The most sealed files whose slots stay in memory. The file loaded first is dropped first.
 const CACHED_INDEXES: usize = 1_024;
@@ -186,6 +187,36 @@ impl Store {
     pub fn verify(&self, index: u64) -> Result<u64> {
         let Some(segment) = covering(&self.sealed_through(self.state_index()), index).cloned() else { return Ok(1) };
         segment.verify().map(|()| segment.trailer.last + 1)
+    }
+
+    /// Checks every checksum of the newest file, up to its last synced batch.
+    pub fn verify_active(&self) -> Result<()> {
+        // A truncation meanwhile looks like damage. The lock excludes one, but also holds up readers.
+        self.read_active().or_else(|_| {
+            let _no_truncation = self.indexes.lock();
+            self.read_active()
+        })
+    }
+
+    fn read_active(&self) -> Result<()> {
+        let files = self.files.lock();
+        let file = files.active.clone();
+        let last = files.slots.last().map_or(0, |slot| slot.position);
+        drop(files);
+
+        let head = file.handle.read(0, header::LEN)?;
+        header::decode(segment::MAGIC, &head, &file.handle)?;
+
+        // Not by the slots, because a start also needs the marks between them.
+        let mut window = Window::new(&file)?;
+        let mut position = header::LEN as u64;
+        while position <= last {
+            let Some(found) = window.record(position)? else {
+                return Err(file.handle.damaged(format!("checksum mismatch in the record at byte {position}")));
+            };
+            position = found.end;
+        }
+        Ok(())
     }
 
     /// The last batch that the state file includes.

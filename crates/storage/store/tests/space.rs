@@ -260,3 +260,28 @@ fn log_files_that_are_mostly_in_use_are_rewritten_once_and_only_on_a_tight_disk(
     assert!(store.bytes() < 920_000);
     assert_eq!(store.read(&(1..=100).map(kept).collect::<Vec<_>>()).unwrap().concat(), vec![7; 900_000]);
 }
+
+#[test]
+fn a_flipped_bit_in_any_record_of_the_newest_file_is_found_while_it_is_open() {
+    const NAME: &str = "0000000000000001.log";
+
+    let mut replica = Replica::new(0, TABLE_BYTES);
+    replica.opened.store.verify_active().unwrap();
+    let start = replica.disk.copy()[NAME].len() as u64;
+
+    // Each follows a mark, and the last one replaces two others.
+    for index in [1, 2, 3, 2] {
+        let record = Record { kind: Kind::Data, index, term: 1, time: 1, base: 0, data: vec![7; 20].into() };
+        replica.opened.writer.write(&Write::default()).unwrap();
+        replica.opened.writer.write(&Write { records: vec![record], ..Write::default() }).unwrap();
+    }
+
+    let store = &replica.opened.store;
+    assert!(start < store.bytes());
+    for offset in start..store.bytes() {
+        store.verify_active().unwrap();
+        replica.disk.flip_bit(NAME, offset).unwrap();
+        assert!(store.verify_active().unwrap_err().to_string().contains("is damaged"));
+        replica.disk.flip_bit(NAME, offset).unwrap();
+    }
+}

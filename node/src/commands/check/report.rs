@@ -127,7 +127,15 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = self.findings.iter().filter(|finding| self.state == State::Ok || finding.state != State::Ok);
         // In the plugin format, `|` starts the figures and a newline ends the status.
-        let words = shown.map(|finding| finding.detail.replace(['|', '\n'], " ")).collect::<Vec<_>>();
+        let mut words: Vec<String> = Vec::new();
+        for finding in shown {
+            let detail = finding.detail.replace(['|', '\n'], " ");
+            // A fault of the store may already be there, as the reason why the node is not ready.
+            let fault = detail.strip_suffix(": see `sinew store`");
+            let is_said = fault.is_some_and(|fault| words.iter().any(|earlier| earlier.contains(fault)));
+            words.push(if is_said { "see `sinew store`".to_owned() } else { detail });
+        }
+
         write!(f, "SINEW {}: {}", self.state.as_str(), words.join("; "))?;
         if let Some(name) = &self.name {
             write!(f, " (node {})", name.replace('|', " "))?;

@@ -12,6 +12,10 @@ const NAMED: usize = 5;
 /// `None` in a realm without a store.
 pub(super) fn state(store: &Value) -> Option<Finding> {
     let mut problems = warnings(store);
+    if let Some(damage) = store["damage"].as_str() {
+        problems.push(format!("{damage} (a repair needs a majority of other replicas)"));
+    }
+
     if !store["writable"].as_bool()? || store["replicas_differing"].as_u64() > Some(0) {
         let problem = store["problem"].as_str().unwrap_or("the log has no leader");
         problems.insert(0, problem.trim_end_matches("; see `sinew store`").to_owned());

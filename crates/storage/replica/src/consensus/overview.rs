@@ -148,7 +148,8 @@ impl Overview {
             Some("no majority of the replicas can write, because a disk hangs")
         } else if self.spare_voters.is_none() && self.leader.is_none() {
             Some(
-                "no majority of the replicas is up; start them, or run `sinew store recover` if they are lost for good",
+                "no majority of the replicas is up; start their nodes, or run `sinew store recover` if their files are \
+                 damaged or lost for good",
             )
         } else {
             self.leader.is_none().then_some("the replicas are electing a leader")

@@ -1,4 +1,4 @@
-//! The thread that writes state files, erases, frees space and checks old files. Publishers never wait for it.
+//! The thread that writes state files, erases, frees space and checks the files. Publishers never wait for it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,11 +6,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_store::{Compaction, Space};
+use sinew_observe::wall_clock_ms;
+use sinew_store::{Compaction, Space, StoreError};
+use tracing::error;
 
 use super::erase::{Eraser, Step};
 use crate::consensus::checkpoint::{Checkpoint, compaction};
-use crate::error::Result;
+use crate::error::{LogError, Result};
 use crate::machine::Application;
 use crate::shared::{Event, Running, Shared};
 
@@ -24,9 +26,12 @@ const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
 const MEASURE_TIME: Duration = Duration::from_millis(50);
 const REWRITE_TIME: Duration = Duration::from_secs(1);
 const REWRITE_BYTES_PER_SECOND: f64 = 50e6;
-/// One log file is checked per interval, and these parts of the tables, which have 4 MiB each.
+/// The newest log file and an old one are checked per interval, and these parts of the tables, which have 4 MiB each.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 const SCRUBBED_TABLE_PARTS: usize = 8;
+/// A damaged replica stops only at the start of its turn. In the rest of it, the others notice that it is gone.
+const TURN_MS: u64 = 10_000;
+const TURN_START_MS: u64 = 2_000;
 /// At most this much of the log stays complete for replicas that are behind, and no more than the disk can spare.
 const KEPT_BYTES: u64 = 1 << 30;
 const KEPT_FILES: usize = 64;
@@ -57,6 +62,7 @@ impl Maintenance {
         eraser: Eraser,
     ) -> Self {
         shared.erased_through.store(0, Ordering::Relaxed);
+        *shared.damage.lock() = None;
         let now = Instant::now();
         Self {
             shared,
@@ -85,6 +91,7 @@ impl Maintenance {
             if self.scrubbed_at.elapsed() >= SCRUB_INTERVAL {
                 self.scrub()?;
             }
+            self.stop_for_repair()?;
         }
         Ok(())
     }
@@ -174,11 +181,42 @@ impl Maintenance {
                 break;
             }
         }
-        if has_help {
+
+        match self.scrub_log(has_help) {
+            Err(cause @ StoreError::Damaged(..)) => {
+                error!(%cause, "the replica needs a repair, which begins when the others have a majority without it");
+                *self.shared.damage.lock() = Some(cause.to_string());
+                Ok(())
+            }
+            Err(cause) if has_help => Err(cause.into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn scrub_log(&mut self, has_help: bool) -> sinew_store::Result<()> {
+        if self.shared.damage.lock().is_some() {
+            return Ok(());
+        } else if has_help {
             self.scrub_from = self.running.store.verify(self.scrub_from)?;
         }
-        Ok(())
+        self.running.store.verify_active()
     }
+
+    /// Replicas that have started together also find damage together. If they all stopped, no leader would be left to
+    /// repair them. So they take turns, by the wall clock, which they have in common.
+    fn stop_for_repair(&self) -> Result<()> {
+        let Some(cause) = self.shared.damage.lock().clone() else { return Ok(()) };
+
+        let overview = self.shared.overview.lock();
+        let placements = &overview.members.placements;
+        let place = placements.iter().position(|placement| placement.node == self.shared.config.node);
+        let has_turn = place.is_some_and(|place| is_turn_of(place, placements.len(), wall_clock_ms()));
+        if has_turn && overview.tolerates_failure() { Err(LogError::Damaged(cause)) } else { Ok(()) }
+    }
+}
+
+const fn is_turn_of(place: usize, places: usize, now_ms: u64) -> bool {
+    (now_ms / TURN_MS) % (places as u64) == (place as u64) && now_ms % TURN_MS < TURN_START_MS
 }
 
 /// Counts the bytes of rewrites, and limits their rate.
@@ -214,6 +252,14 @@ fn compaction_limit(files: &[(u64, u64)], applied_by_all: u64, spare: u64) -> u6
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn damaged_replicas_stop_one_after_the_other() {
+        for (place, expected) in [(0, [0_u64, 1, 30, 31]), (1, [10, 11, 40, 41]), (2, [20, 21, 50, 51])] {
+            let seconds: Vec<u64> = (0..60_u64).filter(|second| is_turn_of(place, 3, *second * 1_000)).collect();
+            assert_eq!(seconds, expected);
+        }
+    }
 
     #[test]
     fn files_are_kept_for_a_lagging_replica_up_to_a_limit() {
