@@ -192,3 +192,74 @@ async fn stored_imports_and_their_positions_are_read() -> Result<()> {
     assert_eq!(payloads(&connect(&node).await?, "orders").await?, ["first", "second", "compacted", "sealed", "active"]);
     Ok(())
 }
+
+async fn back_up(node: &Node, to: &Path) -> Result<()> {
+    sinew(&["store", "backup", &to.to_string_lossy(), "--json", "--data-dir", &node.data_dir().to_string_lossy()])
+        .await?
+        .ok()?;
+    Ok(())
+}
+
+/// A node that has recovered from a backup of `node`.
+async fn restored(node: &Node) -> Result<Node> {
+    let launch = Launch::new(&["--mesh", "off"])?;
+    back_up(node, launch.data.path()).await?;
+
+    let node = launch.start().await?;
+    sinew(&["store", "recover", "--force", "--json", "--server", &node.url("tls")]).await?.ok()?;
+    Ok(node)
+}
+
+#[tokio::test]
+async fn backups_from_before_and_after_a_recovery_bring_each_message_once_in_either_order() -> Result<()> {
+    let (old, client) = orders().await?;
+    store(&client, "orders.new", "both").await?;
+    let new = restored(&old).await?;
+    store(&client, "orders.new", "lost").await?;
+    store(&connect(&new).await?, "orders.new", "later").await?;
+
+    let before = tempfile::tempdir()?;
+    let after = tempfile::tempdir()?;
+    back_up(&old, before.path()).await?;
+    back_up(&new, after.path()).await?;
+
+    for backups in [[&before, &after, &before], [&after, &before, &after]] {
+        let (node, here) = orders().await?;
+        for backup in backups {
+            import(&node, backup.path(), &[], 0).await?;
+        }
+
+        let mut stored = payloads(&here, "orders").await?;
+        stored.sort();
+        assert_eq!(stored, ["both", "later", "lost"]);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_key_that_is_deleted_there_and_alive_here_is_a_conflict() -> Result<()> {
+    let (old, client) = orders().await?;
+    let bucket = client.bucket("config").await?;
+    for key in ["a", "b", "c"] {
+        bucket.put(key, "1").await?;
+    }
+    let node = restored(&old).await?;
+
+    bucket.delete("a").await?;
+    bucket.purge("b").await?;
+    bucket.put("never-here", "1").await?;
+    bucket.delete("never-here").await?;
+    let backup = tempfile::tempdir()?;
+    back_up(&old, backup.path()).await?;
+
+    let rows = import(&node, backup.path(), &["config"], 1).await?;
+    let conflicts: Vec<_> = rows.iter().filter_map(|row| row["key"].as_str()).collect();
+    assert_eq!(conflicts, ["a", "b"]);
+
+    let here = connect(&node).await?;
+    for key in conflicts {
+        here.bucket("config").await?.delete(key).await?;
+    }
+    import(&node, backup.path(), &["config"], 0).await?;
+    Ok(())
+}

@@ -126,19 +126,22 @@ pub(super) async fn compare(
             progress(message.seq);
             let label = &message.label;
             let hashes = Hashes::of(plan, &label.topic, label.publisher, label.deleted, &message.entry());
-            if label.deleted || !is_due(&hashes) {
+            if !is_due(&hashes) {
                 continue;
             }
 
+            let differs = stored.values.get(&hashes.topic).is_some_and(|value| *value != hashes.value);
             match plan.fate(&message, now)? {
+                Fate::Kept(ImportRole::Value) if differs => {
+                    compared.conflicts += 1;
+                    conflict(key_of(&label.topic))?;
+                }
+                // A key that is gone here needs no marker.
+                _ if label.deleted => {}
                 Fate::Void => {}
                 Fate::Expired => compared.expired += 1,
                 Fate::Kept(role) if stored.take(&hashes, role) => compared.messages += 1,
                 Fate::Kept(ImportRole::History) if target.config.kind == StreamKind::Bucket => compared.history += 1,
-                Fate::Kept(ImportRole::Value) if stored.values.contains_key(&hashes.topic) => {
-                    compared.conflicts += 1;
-                    conflict(key_of(&label.topic))?;
-                }
                 Fate::Kept(_) if has_jobs => compared.finished += 1,
                 Fate::Kept(_) => compared.missing += 1,
             }

@@ -8,7 +8,7 @@ use sinew_wire::stream::{
     ConsumerConfig, ConsumerDefinition, ConsumerDetails, ConsumerRef, Import, ImportRole, Imported, Operation,
 };
 
-use super::plan::{Fate, Plan, now_ms};
+use super::plan::{Fate, Plan, ids_of, now_ms};
 use super::source::Message;
 
 /// Messages that may wait for their receipt.
@@ -22,12 +22,22 @@ pub(super) struct Copied {
 }
 
 pub(super) async fn copy(plan: &Plan<'_>, progress: impl Fn(u64)) -> Result<Copied> {
-    let mut writer = Writer { plan, position: 0, receipts: VecDeque::new(), copied: Copied::default() };
-    writer.find_position().await?;
+    let mut writer = Writer::open(plan, plan.source.stream.id).await?;
 
-    let done = writer.position.max(plan.shared);
+    // A recovery gives a stream a new id. The messages from before it may have come under an earlier one.
+    let mut imported = writer.position;
+    let mut earlier = Vec::new();
+    let mut ids = ids_of(&plan.source.stream, plan.source.copy_info()?);
+    ids.pop();
+    for (id, last) in ids {
+        let ancestor = Writer::open(plan, id).await?;
+        imported = imported.max(ancestor.position.min(last));
+        earlier.push((ancestor, last));
+    }
+
+    let done = imported.max(plan.shared);
     let mut consumers = plan.source.consumers.iter().filter(|(first, _)| done == 0 || *first > done).peekable();
-    let mut messages = plan.source.messages(writer.position + 1, None);
+    let mut messages = plan.source.messages(imported + 1, None);
     let began = now_ms();
     while let Some(message) = messages.next().await? {
         // A consumer starts at the end, just before its first message. That is right whatever number this gets.
@@ -50,18 +60,34 @@ pub(super) async fn copy(plan: &Plan<'_>, progress: impl Fn(u64)) -> Result<Copi
     // So that the numbers of messages that the source has removed are not given again.
     writer.send(plan.source.stream.last.0.max(writer.position), None).await?;
     writer.wait_until_open(0).await?;
+
+    // So that a backup from before a recovery does not bring them again.
+    for (mut ancestor, last) in earlier {
+        if ancestor.position < last {
+            ancestor.send(last, None).await?;
+            ancestor.wait_until_open(0).await?;
+        }
+    }
     Ok(writer.copied)
 }
 
 struct Writer<'a> {
     plan: &'a Plan<'a>,
+    /// The id of the source's stream under which the log keeps the position.
+    source_id: u64,
     /// The source's number of the last step.
     position: u64,
     receipts: VecDeque<(u64, Receipt)>,
     copied: Copied,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    async fn open(plan: &'a Plan<'a>, source_id: u64) -> Result<Self, StreamError> {
+        let mut writer = Self { plan, source_id, position: 0, receipts: VecDeque::new(), copied: Copied::default() };
+        writer.find_position().await?;
+        Ok(writer)
+    }
+
     async fn find_position(&mut self) -> Result<(), StreamError> {
         if let Err(error) = self.step(0, None).await?.await {
             self.position = error.current_revision().ok_or(error)?;
@@ -74,7 +100,7 @@ impl Writer<'_> {
         let import = Import {
             stream: target.config.name.clone(),
             stream_id: target.id,
-            source: (source.archive.log(), source.stream.id),
+            source: (source.archive.log(), self.source_id),
             after: self.position,
             seq,
             message: message.map(|(message, role)| Imported {

@@ -73,7 +73,8 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
 
         ensure!(
             partial.is_empty(),
-            "not all of {} is here, so keep the directory. The command can be repeated",
+            "not all of {} is here, so keep the directory. Repeating the command continues a stream that has \
+             stopped, but neither settles conflicts nor brings back what was removed here",
             partial.join(", ")
         );
         Ok(())
@@ -161,7 +162,10 @@ async fn import(client: &Client, source: &Source<'_>, is_same_log: bool, output:
     bar.set_message(format!("{name}: comparing"));
     let conflict = |key: &str| {
         let json = json!({ "event": "conflict", "name": name, "key": key });
-        let words = format!("{name}: conflict: {} is different or deleted here, and stays so", human::clean(key));
+        let words = format!(
+            "{name}: conflict: {} is different, or deleted on one side, and stays as it is here",
+            human::clean(key)
+        );
         Ok(bar.suspend(|| output.result(&json, words))?)
     };
     let compared = compare(&plan, conflict, |seq| bar.set_position(seq)).await?;

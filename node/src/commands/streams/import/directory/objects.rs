@@ -37,15 +37,15 @@ impl Objects {
         let mut descriptions = source.messages(1, Some(pattern));
         while let Some(message) = descriptions.next().await? {
             let object: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
-            if object["deleted"] == true {
-                continue;
-            }
+            let is_deleted = is_deletion(&object);
 
             let topic = message.label.topic;
             let here = match client.stream(source.name()).filter(&topic).last().await? {
+                None if is_deleted => continue,
+                Some(found) if is_deleted && is_deletion(&found.json().unwrap_or_default()) => continue,
                 None => Here::Nothing,
                 Some(found) if *found.payload() == message.payload => Here::Same,
-                Some(found) if has_same_content(&object, &found.json().unwrap_or_default()) => continue,
+                Some(found) if !is_deleted && has_same_content(&object, &found.json().unwrap_or_default()) => continue,
                 Some(_) => {
                     objects.conflicts.push(object["name"].as_str().unwrap_or(&topic).to_owned());
                     continue;
@@ -57,6 +57,10 @@ impl Objects {
         }
         Ok(Some(objects))
     }
+}
+
+fn is_deletion(object: &Value) -> bool {
+    object["deleted"] == true
 }
 
 fn has_same_content(object: &Value, other: &Value) -> bool {

@@ -104,7 +104,7 @@ async fn shared_through(client: &Client, source: &Source<'_>, target: &StreamDet
 }
 
 /// The ids that a stream has had, oldest first, each with its last number.
-fn ids_of(stream: &StreamDetails, info: Option<CopyInfo>) -> Vec<(u64, u64)> {
+pub(super) fn ids_of(stream: &StreamDetails, info: Option<CopyInfo>) -> Vec<(u64, u64)> {
     // The id 0 only says that an earlier stream had this name.
     let earlier = info.into_iter().flat_map(|info| info.lineage.restores).filter(|(id, _)| *id != 0);
     earlier.chain([(stream.id, stream.last.0)]).collect()
