@@ -104,6 +104,7 @@ impl AddressBook {
         // libp2p also dials the loopback addresses of a peer on another host, which explains nothing.
         if let Some(Entry { failures, listed, .. }) = self.entries.peek_mut(peer)
             && (!address::is_loopback(&at) || listed.contains(&at))
+            && (!address::is_web(&at) || address::check(&at).is_ok())
         {
             failures.retain(|(one, _)| *one != at);
             failures.insert(0, (at, problem));

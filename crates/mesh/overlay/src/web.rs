@@ -69,12 +69,17 @@ impl Transport for WebTransport {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
         let Poll::Ready(Some((stream, remote))) = self.arrivals.poll_recv(cx) else { return Poll::Pending };
 
-        // `remote` is often a proxy. With `/wss` in front, no protocol takes it for an address of the peer.
+        // `remote` is often a proxy. The peer is told this address and offers it for hole punching, and libp2p dials
+        // whatever ends in a TCP port. With `/wss` at both ends, no transport takes it.
         let web = Multiaddr::from(Protocol::Wss("/".into()));
         Poll::Ready(TransportEvent::Incoming {
             listener_id: self.listener,
             upgrade: ready(Ok(stream.compat())),
-            send_back_addr: web.clone().with(remote.ip().into()).with(Protocol::Tcp(remote.port())),
+            send_back_addr: web
+                .clone()
+                .with(remote.ip().into())
+                .with(Protocol::Tcp(remote.port()))
+                .with(Protocol::Wss("/".into())),
             local_addr: web,
         })
     }
