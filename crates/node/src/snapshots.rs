@@ -85,6 +85,8 @@ fn overlay(others: &Others) -> Value {
         "nat": status.nat.as_str(),
         "symmetric_nat": status.symmetric,
         "peers": status.peers,
+        "lost": others.mesh.lost_peers().len(),
+        "not_joined": others.joining().problem(),
         "connections": status.connections,
         "dht_nodes": status.table,
         "relays": status.relays.iter().map(ToString::to_string).collect::<Vec<_>>(),

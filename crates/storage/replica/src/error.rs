@@ -46,8 +46,8 @@ impl LogError {
 
     pub(crate) fn all_down(nodes: &str) -> Self {
         Self::Unavailable(format!(
-            "no node with a replica is up; last seen: {nodes}. If that data is lost for good, restore a backup, or pass \
-             `--without all` to `sinew stream create`"
+            "no node with a replica is up; last seen: {nodes}. Start them, or reconnect this node if it is cut off. \
+             Only if that data is lost for good, restore a backup, or pass `--without all` to `sinew stream create`"
         ))
     }
 

@@ -60,6 +60,7 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
         queues(check, &after),
         drops(check, (&before, &after), seconds),
     ];
+    findings.extend(isolated(&readiness, &members));
     findings.extend(store::state(&readiness["store"]));
     findings.extend(store::full_streams(&readiness["store"], &after));
     findings.extend(writes::failing(&after));
@@ -83,7 +84,7 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
 /// Adds the names of the members that a problem is about.
 fn name_members(finding: &mut Finding, members: &Value) {
     let (label, concerns): (_, fn(&Value) -> bool) = match finding.check {
-        "peers" | "away" => ("down", |member| member["state"] == "down"),
+        "peers" | "away" | "isolated" => ("down", |member| member["state"] == "down"),
         "blocked" => ("no link", |member| member["blocked"].is_string()),
         _ => return,
     };
@@ -135,6 +136,15 @@ fn ready(status: u16, readiness: &Value) -> Finding {
         }
         _ => Finding::new("ready", State::Unknown, format!("/readyz answers {status} without a readiness state")),
     }
+}
+
+/// Warns as soon as the members are lost. A node calls itself alone only later, and the first of a realm never does.
+fn isolated(readiness: &Value, members: &Value) -> Option<Finding> {
+    let members = members.as_array()?;
+    let has = |state: &str| members.iter().any(|member| member["state"] == state);
+    let detail = "this node is cut off, or all others have failed: see `sinew doctor`";
+
+    (has("down") && !has("up") && readiness["alone"] != true).then(|| Finding::new("isolated", State::Warning, detail))
 }
 
 /// The fullest table of the streams, once it is worth a warning. A full one makes all streams refuse what needs it.

@@ -3,6 +3,7 @@
 use serde_json::Value;
 use sinew_node::{Config, Mesh};
 
+use super::peer::texts;
 use super::report::Line;
 
 /// Whether other nodes can dial this one; `None` without a mesh.
@@ -11,6 +12,10 @@ pub(super) fn nat(mesh: &Value) -> Option<Line> {
     let relays = mesh["relays"].as_array().map_or(0, Vec::len);
     Some(match (kind, relays) {
         ("public", _) => Line::passed("nat", "public: others can dial this node"),
+        // Any member can carry a detour, without a reservation. The lines of the peers judge each path.
+        ("private", 0) if mesh["peers"].as_u64() > Some(0) => {
+            Line::passed("nat", "private: others reach this node through the nodes that it has connected to")
+        }
         ("private", 0) => Line::failed(
             "nat",
             "private: others can't dial this node, and no relay keeps an address for it",
@@ -28,7 +33,9 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
     if listeners.is_empty() {
         return vec![Line::passed("discovery", "the node stays alone: mesh.listen is empty")];
     }
-    let beyond_loopback = listeners.iter().any(|text| !Mesh::is_loopback(text));
+    // A node that has joined a realm listens on more than the configuration says.
+    let actual = mesh.into_iter().flat_map(|mesh| texts(&mesh["addresses"]));
+    let beyond_loopback = listeners.iter().map(String::as_str).chain(actual).any(|text| !Mesh::is_loopback(text));
     let mdns = config.mesh.mdns && beyond_loopback;
     let bootstrap = mesh.and_then(|mesh| mesh["bootstrap"].as_array()).map(Vec::as_slice).unwrap_or_default();
     // The node may have been given addresses by flags, which the configuration here lacks.
@@ -46,8 +53,10 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
         )];
     };
     let peers = mesh["peers"].as_u64().unwrap_or(0);
+    let lost = (mesh["lost"].as_u64() > Some(0)).then_some("this node is cut off, or all others have failed");
+    let why = mesh["not_joined"].as_str().or(lost).unwrap_or("fine for the first of a realm");
     let found = match (peers, named) {
-        (0, 0) => Line::unknown("discovery", format!("no other node yet, by {methods}: fine for the first of a realm")),
+        (0, 0) => Line::unknown("discovery", format!("no other node yet, by {methods}: {why}")),
         (0, _) => Line::failed(
             "discovery",
             format!("no other node is found by {methods}"),
@@ -61,9 +70,15 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
 
 /// `None` unless the node is cut off from the realm that has invited it.
 pub(super) fn invite(readiness: &Value) -> Option<Line> {
-    let mend = "start that node, and open its client port (4400) and its mesh port (4500) to this host. \
-                Where only HTTPS gets out, join with an invite that has a wss:// address";
-    Some(Line::failed("invite", readiness["not_joined"].as_str()?, mend))
+    let problem = readiness["not_joined"].as_str()?;
+    let mend = if problem.contains("wss://") {
+        "start that node, and make one of these addresses reachable. \
+         For wss://, check HTTPS_PROXY in this node's environment, the certificate and the reverse proxy"
+    } else {
+        "start that node, and open its client port (4400) and its mesh port (4500) to this host. \
+         Where only HTTPS gets out, join with an invite that has a wss:// address"
+    };
+    Some(Line::failed("invite", problem, mend))
 }
 
 /// A failing bootstrap address is harmless while nodes are connected: it may be a second address of one of them.
@@ -108,6 +123,7 @@ mod tests {
         assert_eq!(verdict("private", &[]), Failed);
         assert_eq!(verdict("private", &["a"]), Passed);
         assert_eq!(verdict("unknown", &[]), Unknown);
+        assert_eq!(nat_of(&json!({ "nat": "private", "peers": 1 })), Passed);
         assert!(nat(&Value::Null).is_none());
     }
 

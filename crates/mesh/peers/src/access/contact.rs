@@ -103,11 +103,13 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
 
         // Whoever listens at that address has chosen the text.
         let problem: Option<String> = problem.map(|text| text.chars().filter(|c| !c.is_control()).take(512).collect());
-        if let Some(problem) = problem.as_ref().filter(|_| !refused) {
-            note_failure(state, problem, is_refusal);
+        targets.record(&target, node, problem.clone());
+        if let Some(problem) = problem.filter(|_| !refused) {
+            // The host that fails last need not be the one that this node could reach.
+            let all = if is_refusal || target.key.is_some() { problem } else { targets.problems().join("; ") };
+            note_failure(state, &all, is_refusal);
         }
         refused |= is_refusal;
-        targets.record(&target, node, problem);
         note_hosts(state, targets);
 
         if answers >= ENOUGH_ANSWERS {
