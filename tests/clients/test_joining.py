@@ -41,3 +41,19 @@ async def test_a_node_that_joins_late_says_what_was_missed(nodes: Nodes, mqtt: C
     assert not (await quiet.next_msg(PATIENCE)).headers
     assert ("Sinew-Gap", "unknown") in device.next().properties.UserProperty
     await connection.close()
+
+
+def test_a_node_that_restarts_during_a_partition_reports_a_gap(nodes: Nodes) -> None:
+    seed, publisher = nodes.mesh(2)
+    with urllib.request.urlopen(seed.url("http") + "/sub/news", timeout=PATIENCE) as events:
+        seed.settle()
+        seed.process.send_signal(signal.SIGSTOP)
+        wait_until(lambda: publisher.metric("sinew_peers") == 0, "the seed is lost")
+        checked = publisher.sinew("check", "--admin", publisher.ready["admin"], "--window=10ms", check=False)
+        assert b"cut off" in checked.stdout or b"but alone" in checked.stdout, checked
+
+        publisher.sinew("pub", "news", "lost", check=False)
+        publisher.stop()
+        publisher.start()
+        seed.process.send_signal(signal.SIGCONT)
+        assert json.loads(wait_until(lambda: events.readline().strip(), "an event comes")) == {"event": "lagged"}

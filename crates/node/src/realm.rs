@@ -13,6 +13,7 @@ use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::{Features, PeerId};
+use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::remembered::Remembered;
@@ -20,6 +21,9 @@ use crate::{MESH_PORT, Settings, advertise, component_config};
 
 /// How often a drain checks for open calls.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long a drain waits for the remembered members to be written.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The components that work across the realm. A standalone node has no overlay or mesh, and discovers only its own
 /// clients' services.
@@ -40,6 +44,7 @@ pub(crate) struct Others {
     pub(crate) expected: usize,
     /// The task that remembers members in the data directory.
     remembering: Option<Arc<AbortOnDropHandle<()>>>,
+    remembered: Option<Arc<Mutex<Remembered>>>,
 }
 
 impl Others {
@@ -78,7 +83,7 @@ impl Realm {
         let mesh_config = MeshConfig {
             access: access.clone(),
             has_seeds: !config.mesh.bootstrap.is_empty(),
-            remembered: members.iter().map(|(peer, _)| *peer).collect(),
+            remembered: remembered.as_ref().map(Remembered::former).unwrap_or_default(),
             ..component_config::mesh(config)
         };
         let Started { overlay, events, asks } = start_overlay(config, identity, access, members).await?;
@@ -111,12 +116,13 @@ impl Realm {
             dialer: Dialer::new(identity.clone(), component_config::link(config)),
             metrics: metrics.clone(),
         });
-        let remembering =
-            remembered.map(|file| Arc::new(AbortOnDropHandle::new(tokio::spawn(file.follow(mesh.clone())))));
+        let remembered = remembered.map(|file| Arc::new(Mutex::new(file)));
+        let following = remembered.clone().map(|file| tokio::spawn(Remembered::follow(file, mesh.clone())));
+        let remembering = following.map(|task| Arc::new(AbortOnDropHandle::new(task)));
         Ok(Self {
             discovery,
             calls,
-            others: Some(Others { overlay, mesh, access: access.clone(), expected, remembering }),
+            others: Some(Others { overlay, mesh, access: access.clone(), expected, remembering, remembered }),
         })
     }
 
@@ -140,7 +146,13 @@ impl Realm {
 
     /// Announces the node's departure, flushes the queues to other nodes and closes all links.
     pub(crate) async fn leave(&self, timeout: Duration) {
-        if let Some(Others { overlay, mesh, remembering, .. }) = &self.others {
+        if let Some(Others { overlay, mesh, remembering, remembered, .. }) = &self.others {
+            // The counts of what lost members have missed end here, so the next run must know whom to tell.
+            if let Some(file) = remembered.as_ref().filter(|_| !mesh.lost_peers().is_empty()) {
+                let update = async { file.lock().await.update(mesh).await };
+                let _disk_hangs = tokio::time::timeout(LAST_WRITE_TIMEOUT, update).await;
+            }
+
             if let Some(task) = remembering {
                 task.abort();
             }

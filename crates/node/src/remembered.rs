@@ -2,12 +2,14 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sinew_peers::Mesh;
+use sinew_peers::{FormerMember, Mesh, NodeInfo};
 use sinew_store::atomic_file;
 use sinew_wire::PeerId;
+use tokio::sync::Mutex;
 use tracing::warn;
 
 /// The file's name in the data directory.
@@ -30,10 +32,21 @@ struct Content {
     members: Vec<Member>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Member {
     node: String,
     mesh: Vec<String>,
+    /// See [`FormerMember`]. Releases before 0.1.3 skip this field and the next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lost_epoch: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    gone: bool,
+}
+
+impl Member {
+    fn new(info: NodeInfo, is_lost: bool) -> Self {
+        Self { node: info.peer.to_string(), mesh: info.mesh, lost_epoch: is_lost.then_some(info.epoch), gone: false }
+    }
 }
 
 /// The members that the file holds.
@@ -41,6 +54,8 @@ struct Member {
 pub(crate) struct Remembered {
     path: PathBuf,
     content: Content,
+    /// Whether there has been a member in this run.
+    had_members: bool,
 }
 
 impl Remembered {
@@ -56,7 +71,7 @@ impl Remembered {
             }
             _ => Vec::new(),
         };
-        Self { path, content: Content { version: VERSION, realm, members } }
+        Self { path, content: Content { version: VERSION, realm, members }, had_members: false }
     }
 
     /// The members with their multiaddresses.
@@ -65,19 +80,39 @@ impl Remembered {
         members.filter_map(|member| Some((member.node.parse().ok()?, member.mesh.clone()))).collect()
     }
 
+    /// What had become of the members.
+    pub(crate) fn former(&self) -> Vec<FormerMember> {
+        let former = |member: &Member| {
+            Some(FormerMember { peer: member.node.parse().ok()?, lost_epoch: member.lost_epoch, gone: member.gone })
+        };
+        self.content.members.iter().take(MEMBERS).filter_map(former).collect()
+    }
+
     /// Keeps the file up to date. Never returns.
-    pub(crate) async fn follow(mut self, mesh: Mesh) {
+    pub(crate) async fn follow(file: Arc<Mutex<Self>>, mesh: Mesh) {
         let mut changes = mesh.members_changed();
         loop {
             tokio::time::sleep(DELAY).await;
             changes.mark_unchanged();
-            let (up, lost) = (mesh.peers(), mesh.lost_peers());
-            let known = up.into_iter().map(|peer| peer.info).chain(lost.into_iter().map(|peer| peer.info));
-            let members = known.take(MEMBERS).map(|info| Member { node: info.peer.to_string(), mesh: info.mesh });
-            if let Err(error) = self.save(members.collect()).await {
-                warn!(path = %self.path.display(), %error, "the members could not be remembered");
-            }
+            file.lock().await.update(&mesh).await;
             let _the_mesh_is_held_here = changes.changed().await;
+        }
+    }
+
+    /// Writes the present members. Up to half of the places are kept for the lost ones.
+    pub(crate) async fn update(&mut self, mesh: &Mesh) {
+        let up = mesh.peers().into_iter().map(|peer| Member::new(peer.info, false));
+        let lost = mesh.lost_peers().into_iter().map(|peer| Member::new(peer.info, true));
+        let room = MEMBERS - lost.len().min(MEMBERS / 2);
+        let mut members: Vec<_> = up.take(room).chain(lost).take(MEMBERS).collect();
+
+        self.had_members |= !members.is_empty();
+        if self.had_members && members.is_empty() {
+            members = self.content.members.iter().map(|member| Member { gone: true, ..member.clone() }).collect();
+        }
+
+        if let Err(error) = self.save(members).await {
+            warn!(path = %self.path.display(), %error, "the members could not be remembered");
         }
     }
 
@@ -139,7 +174,10 @@ mod tests {
     async fn being_alone_erases_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let mut remembered = Remembered::load(dir.path(), "plant").await;
-        remembered.save(vec![Member { node: NODE.to_owned(), mesh: vec![ADDRESS.to_owned()] }]).await.unwrap();
+        remembered
+            .save(vec![Member { node: NODE.to_owned(), mesh: vec![ADDRESS.to_owned()], ..Member::default() }])
+            .await
+            .unwrap();
         remembered.save(Vec::new()).await.unwrap();
         assert_eq!(std::fs::read_to_string(dir.path().join(NAME)).unwrap(), VERSION_1);
     }

@@ -50,7 +50,7 @@ pub use client::table::{ClientInfo, SlowSubscription, dismissal};
 pub use gateway::Gateway;
 pub use mesh::{Mesh, MeshParts};
 pub use node::channel::ChannelError;
-pub use realm::config::MeshConfig;
+pub use realm::config::{FormerMember, MeshConfig};
 pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, Path, PeerInfo, PoolInfo, Settled};
 pub use realm::join::JOIN_TIMEOUT;

@@ -26,6 +26,8 @@ struct Candidate {
     known: u64,
     /// Subscriptions made after this were learned of in time.
     made_before: Instant,
+    /// It may also have missed messages of this node's last run, whose topics are unknown.
+    last_run: bool,
 }
 
 impl Overlooked {
@@ -43,7 +45,14 @@ impl Overlooked {
         let before = pubsub.0.interest_of(remote, pattern).unwrap_or_default();
 
         for listener in listeners(pattern, interest).filter(|listener| !before.has(listener.group.as_ref())) {
-            self.0.push(Candidate { remote: Arc::clone(remote), listener, known: 0, made_before });
+            self.0.push(Candidate { remote: Arc::clone(remote), listener, known: 0, made_before, last_run: false });
+        }
+    }
+
+    /// For the subscribers of `remote` that were added, assumes a message just before this node started.
+    pub fn include_last_run(&mut self, remote: &Arc<Remote>) {
+        for candidate in &mut self.0 {
+            candidate.last_run |= Arc::ptr_eq(&candidate.remote, remote);
         }
     }
 
@@ -57,7 +66,13 @@ impl Overlooked {
         for pattern in &patterns {
             let interest = hub.interest_of(remote, pattern).unwrap_or_default();
             for listener in listeners(pattern, &interest) {
-                candidates.push(Candidate { remote: Arc::clone(remote), listener, known, made_before });
+                candidates.push(Candidate {
+                    remote: Arc::clone(remote),
+                    listener,
+                    known,
+                    made_before,
+                    last_run: false,
+                });
             }
         }
         Self(candidates)
@@ -70,12 +85,12 @@ impl Overlooked {
         }
 
         let hub = &*pubsub.0;
-        let mut last = vec![None; self.0.len()];
+        let mut last: Vec<_> = self.0.iter().map(|candidate| candidate.last_run.then_some(hub.started)).collect();
         for shard in &hub.shards {
             self.find_last_messages(hub, shard, &mut last);
         }
 
-        for (Candidate { remote, listener, known, made_before }, last) in self.0.into_iter().zip(last) {
+        for (Candidate { remote, listener, known, made_before, .. }, last) in self.0.into_iter().zip(last) {
             if let Some(last) = last.filter(|last| !hub.had_other_member(&remote, &listener, *last)) {
                 remote.overlooked(listener, known, last.min(made_before));
             }

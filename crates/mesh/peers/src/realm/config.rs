@@ -12,6 +12,20 @@ pub(crate) const LEAVE_TIME: Duration = Duration::from_millis(200);
 /// For how long an unreachable node whose services are unknown counts as a possible provider of all.
 pub(crate) const UNKNOWN_TIME: Duration = Duration::from_secs(60);
 
+/// How long the providers of a node that has crashed may take to return to it. The SDK retries about every 5 s.
+pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(10);
+
+/// A member from this node's last run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FormerMember {
+    /// Its identity.
+    pub peer: PeerId,
+    /// Its epoch, if it was unreachable when that run ended. The counts of what it has missed are lost.
+    pub lost_epoch: Option<u64>,
+    /// It had left or been given up, and is remembered only for its addresses.
+    pub gone: bool,
+}
+
 /// Limits and timeouts of the mesh. The defaults suit up to several hundred nodes.
 ///
 /// A greeting and a ping get at least six round trips, whatever their timeouts are.
@@ -26,7 +40,7 @@ pub struct MeshConfig {
     /// Whether the overlay has bootstrap addresses.
     pub has_seeds: bool,
     /// The members that this node knew in its last run.
-    pub remembered: Vec<PeerId>,
+    pub remembered: Vec<FormerMember>,
     /// Limits and times of the membership.
     pub membership: MembershipConfig,
     /// How many links there may be, and how long an idle one stays.

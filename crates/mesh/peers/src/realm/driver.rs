@@ -22,7 +22,7 @@ use tracing::{debug, info, warn};
 
 use crate::access::message::OVERLAY_PREFIX;
 use crate::node::accept;
-use crate::realm::config::UNKNOWN_TIME;
+use crate::realm::config::{RECONNECT_TIME, UNKNOWN_TIME};
 use crate::realm::context::Context;
 use crate::realm::freshness::Freshness;
 use crate::realm::info::Settled;
@@ -69,6 +69,8 @@ pub(crate) struct Driver {
     mesh: Vec<String>,
     /// Failed members, which may only be unreachable. Bounded by the number that the membership remembers.
     away: HashMap<PeerId, Arc<Member>>,
+    /// The epochs of the members that were away when the last run ended, until they are told of their gap.
+    untold: HashMap<PeerId, u64>,
     freshness: Freshness,
     /// Gathered from one batch of the membership's events.
     overlooked: Overlooked,
@@ -87,6 +89,7 @@ impl Driver {
     ) -> Self {
         Self {
             mesh: context.overlay.listen_addresses(),
+            untold: context.config.remembered.iter().filter_map(|one| Some((one.peer, one.lost_epoch?))).collect(),
             context,
             membership,
             pubsub,
@@ -300,10 +303,16 @@ impl Driver {
             }
         }
 
+        for (peer, epoch) in &self.untold {
+            if let Some(member) = self.context.members.get(peer).filter(|member| member.epoch == *epoch) {
+                self.overlooked.include_last_run(&member.remote);
+            }
+        }
         std::mem::take(&mut self.overlooked).report(&self.pubsub);
 
         let held = |peer: &PeerId| self.membership.member(peer).map_or(0, sinew_membership::Member::version);
         for peer in self.freshness.applied(held) {
+            self.untold.remove(&peer);
             self.discovery.set_unseen(peer, None);
         }
     }
@@ -366,6 +375,9 @@ impl Driver {
     /// Gives up on a failed member.
     fn forget(&mut self, peer: PeerId) {
         if let Some(member) = self.away.remove(&peer) {
+            if self.membership.member(&peer).is_some_and(|now| now.record().info.epoch != member.epoch) {
+                self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
+            }
             self.end(member);
         }
     }
@@ -410,6 +422,8 @@ impl Driver {
             let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
             let unknown_until = (!is_known).then(|| Instant::now() + UNKNOWN_TIME);
             self.discovery.set_unseen(peer, Some(Unseen::Away { services, unknown_until }));
+        } else if reason == Some(DownReason::Restarted) {
+            self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
         }
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);

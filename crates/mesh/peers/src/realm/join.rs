@@ -31,9 +31,11 @@ impl Join {
     /// Call it before the membership starts.
     pub(crate) fn start(context: &Arc<Context>, discovery: Discovery, commands: mpsc::Sender<Command>) -> Self {
         discovery.set_unseen(context.peer, Some(Unseen::Joining));
-        let unknown_until = Some(Instant::now() + UNKNOWN_TIME);
-        for peer in context.config.remembered.iter().filter(|peer| **peer != context.peer) {
-            discovery.set_unseen(*peer, Some(Unseen::Away { services: BTreeSet::new(), unknown_until }));
+        for former in context.config.remembered.iter().filter(|former| former.peer != context.peer) {
+            // A restart must not make this node give up on a member sooner than the others do.
+            let patience = if former.gone { UNKNOWN_TIME } else { context.config.membership.forget_down };
+            let unknown_until = Some(Instant::now() + patience);
+            discovery.set_unseen(former.peer, Some(Unseen::Away { services: BTreeSet::new(), unknown_until }));
         }
 
         let (progress, receiver) = watch::channel(None);

@@ -376,6 +376,18 @@ impl Discovery {
         self.shared().view.send_modify(|view| view.set(node, why));
     }
 
+    /// A node has restarted without a drain. It counts as [unseen](Self::unseen) for its former services until then.
+    /// Call it before these are dropped.
+    pub fn remote_restarted(&self, node: PeerId, until: Instant) {
+        let shared = self.shared();
+        let state = shared.state.lock();
+        let own = state.directory.by_node().filter(|(other, _)| **other == node);
+        let services = own.flat_map(|(_, names)| names).map(|name| name.to_string()).collect();
+        drop(state);
+
+        shared.view.send_modify(|view| view.restart(node, services, until, Instant::now()));
+    }
+
     /// The nodes that may have instances of this service which the directory lacks.
     pub fn unseen(&self, name: &str) -> Vec<PeerId> {
         self.shared().view.borrow().unseen(Some(name), Instant::now())

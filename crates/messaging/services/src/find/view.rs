@@ -23,18 +23,32 @@ pub enum Unseen {
 
 /// Bounded by the members that the mesh knows.
 #[derive(Debug, Default)]
-pub(crate) struct View(BTreeMap<PeerId, Unseen>);
+pub(crate) struct View {
+    nodes: BTreeMap<PeerId, Unseen>,
+    /// The services that a node had before it crashed, and until when their providers are expected back.
+    restarted: BTreeMap<PeerId, (BTreeSet<String>, Instant)>,
+}
 
 impl View {
     pub(crate) fn set(&mut self, node: PeerId, why: Option<Unseen>) {
         match why {
-            Some(why) => self.0.insert(node, why),
-            None => self.0.remove(&node),
+            Some(why) => self.nodes.insert(node, why),
+            None => self.nodes.remove(&node),
         };
     }
 
+    /// Expects `services` back, and those that the node had when it was lost.
+    pub(crate) fn restart(&mut self, node: PeerId, mut services: BTreeSet<String>, until: Instant, now: Instant) {
+        if let Some(Unseen::Away { services: former, .. }) = self.nodes.get(&node) {
+            services.extend(former.iter().cloned());
+        }
+
+        self.restarted.retain(|_, (_, until)| now < *until);
+        self.restarted.insert(node, (services, until));
+    }
+
     pub(crate) fn has(&self, why: &Unseen) -> bool {
-        self.0.values().any(|other| other == why)
+        self.nodes.values().any(|other| other == why)
     }
 
     /// The nodes that may have this service, or with `None` any service.
@@ -44,6 +58,13 @@ impl View {
             Unseen::Away { unknown_until: Some(until), .. } if now < *until => true,
             Unseen::Away { services, .. } => name.map_or(!services.is_empty(), |name| services.contains(name)),
         };
-        self.0.iter().filter(|(_, why)| may_have(why)).map(|(node, _)| *node).collect()
+        let mut unseen: Vec<_> = self.nodes.iter().filter(|(_, why)| may_have(why)).map(|(node, _)| *node).collect();
+
+        for (node, (services, until)) in &self.restarted {
+            if now < *until && name.is_some_and(|name| services.contains(name)) && !unseen.contains(node) {
+                unseen.push(*node);
+            }
+        }
+        unseen
     }
 }

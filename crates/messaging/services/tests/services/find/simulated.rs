@@ -105,3 +105,20 @@ async fn a_node_that_is_away_counts_for_the_services_that_it_may_have() {
     assert_eq!(node.unseen(NAME), [id(1), id(2)]);
     assert_eq!(node.unseen("other"), [id(2)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_crashed_counts_while_its_providers_may_reconnect() {
+    let node = realm(1, &[]);
+    node.remote_changed(id(1), NAME, Some(1));
+    for lost in [id(2), id(3)] {
+        node.set_unseen(lost, Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
+    }
+
+    for (other, seconds) in [(id(1), 3_600), (id(2), 3_600), (id(3), 0)] {
+        node.remote_restarted(other, Instant::now() + Duration::from_secs(seconds));
+        node.set_unseen(other, None);
+    }
+
+    assert_eq!(node.unseen(NAME), [id(1), id(2)]);
+    assert!(node.unseen("other").is_empty());
+}
