@@ -21,7 +21,8 @@ def happen(cluster: Cluster, chance: random.Random) -> None:
     host = chance.choice([cluster.settle(), chance.choice(cluster.hosts)])
     other = cluster.without(host)[0]
 
-    with fsync_fault(host, "delay_enter=1000s"):
+    # In a quiet log, the third fsync has no batch: it confirms the publish and its goodbye.
+    with fsync_fault(host, f"delay_enter=1000s:when={chance.choice([1, 3])}+"):
         other.wait_until_it_stores()
         until("each `sinew check` to name the hanging disk", lambda: all(map(blames_a_disk, cluster.hosts)))
         time.sleep(chance.uniform(1, 15))

@@ -161,9 +161,10 @@ impl Core {
         };
         let is_slow = self.writes.is_writing() && self.now - self.writes.started >= SLOW_WRITE_MS;
         let has_room = |id| self.report_of(id).is_some_and(|report| !report.full);
-        let is_better = |id| {
-            !stays(own) || (has_room(id) && (self.report.full || (is_slow && self.matched(id) > self.matched(own))))
-        };
+        // A write that hangs may hold no batch, and then no follower ever gets ahead.
+        let cannot_write = self.report.full || self.report.stalled;
+        let is_better =
+            |id| !stays(own) || (has_room(id) && (cannot_write || (is_slow && self.matched(id) > self.matched(own))));
         let candidates = members.voters.iter().copied().filter(|id| *id != own && self.now >= self.next_handover);
         candidates
             .filter(|id| is_better(*id) && stays(*id) && self.has_caught_up(*id))
