@@ -19,6 +19,9 @@ pub const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The SDK gives up on a node after 5 s, of which the wait for the access list may take 2 s.
 pub(crate) const SDK_JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A node whose invite stays unanswered may be the first of its realm, and NATS clients give up on it after 2 s.
+const SILENT_INVITE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The pause between checks while clients wait, and afterwards.
 const SHORT_PAUSE: Duration = Duration::from_millis(5);
 const LONG_PAUSE: Duration = Duration::from_millis(500);
@@ -76,8 +79,9 @@ async fn run(
         let _stopped = commands.send(Command::Settle { answer }).await;
         let _stopped = settled.await;
     };
-    if timeout(JOIN_TIMEOUT, meet).await.is_err() {
-        info!(found = context.members.len(), "clients no longer wait for the other nodes");
+    tokio::select! {
+        () = meet => {}
+        () = give_up(&context) => info!(found = context.members.len(), "clients no longer wait for the other nodes"),
     }
     drop(progress);
 
@@ -86,6 +90,16 @@ async fn run(
         let _unchanged = timeout(LONG_PAUSE, members.changed()).await;
     }
     discovery.set_unseen(context.peer, None);
+}
+
+async fn give_up(context: &Context) {
+    sleep(SILENT_INVITE_TIMEOUT).await;
+
+    let config = &context.config;
+    let expects_others = config.has_seeds || !config.remembered.is_empty();
+    if expects_others || context.members.len() > 0 || config.access.joining().answering.is_some() {
+        sleep(JOIN_TIMEOUT.saturating_sub(SILENT_INVITE_TIMEOUT)).await;
+    }
 }
 
 /// Whether the node has no member, although its seeds or its invite name another node.
