@@ -163,6 +163,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_fields_of_0_1_3_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = VERSION_1.replace("]}]}", r#"],"lost_epoch":7,"gone":true}]}"#);
+        std::fs::write(dir.path().join(NAME), text).unwrap();
+
+        let former = Remembered::load(dir.path(), "plant").await.former();
+        assert_eq!(former[0].lost_epoch, Some(7));
+        assert!(former[0].gone);
+    }
+
+    #[tokio::test]
     async fn a_file_that_is_damaged_newer_or_of_another_realm_counts_as_empty() {
         assert_eq!(members_in(VERSION_1, "office").await, []);
         for text in ["", &VERSION_1[..60], &VERSION_1.replace(":1,", ":2,")] {
