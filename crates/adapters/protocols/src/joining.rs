@@ -24,9 +24,9 @@ pub(crate) fn join(Services { mesh, streams, .. }: Services, expected: usize) ->
         };
         let _alone = timeout(JOIN_TIMEOUT, meet).await;
 
-        if let Some(streams) = streams.filter(|_| expected > 0) {
+        if let Some(streams) = streams {
             streams.opened().await;
-            if mesh.peer_count() == 0 {
+            if expected == 0 || mesh.peer_count() == 0 {
                 return;
             }
             let elect = async {

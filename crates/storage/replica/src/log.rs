@@ -121,6 +121,11 @@ impl Log {
         !self.shared.other_replicas().is_empty()
     }
 
+    /// The other nodes that have a replica and are up.
+    pub(crate) fn other_replicas_up(&self) -> Vec<PeerId> {
+        self.shared.other_replicas().into_iter().filter(|(peer, _)| peer.up).map(|(peer, _)| peer.node).collect()
+    }
+
     /// Waits until [`Log::has_other_replicas`]. Cancel safe.
     pub(crate) async fn other_replica_found(&self) {
         let Some(network) = &self.shared.network else { return std::future::pending().await };

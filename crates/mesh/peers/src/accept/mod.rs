@@ -175,6 +175,9 @@ async fn enter(
     // Without the handshake's permit, which the other nodes need in order to reach this one.
     if let Some(mesh) = &context.mesh {
         context.draining.run_until_cancelled(mesh.joined(SDK_JOIN_TIMEOUT)).await.ok_or(Refusal::Draining)?;
+
+        // The nodes that it has met may hold a store.
+        context.draining.run_until_cancelled(context.streams_opened()).await.ok_or(Refusal::Draining)?;
     }
 
     context

@@ -72,9 +72,11 @@ impl Streams {
         tokio::spawn(self.context.stopped.clone().run_until_cancelled_owned(Arc::clone(&self.tracker).run()));
     }
 
-    /// Waits until [`Streams::open`] has returned. What a client published before that would miss its stream. Cancel safe.
+    /// Waits until [`Streams::open`] has returned, and a new node has asked the replicas that it sees for their topics.
+    /// What a client published before that would miss its stream. Cancel safe.
     pub async fn opened(&self) {
         self.opened.cancelled().await;
+        self.tracker.introduced().await;
     }
 
     /// Waits until the log has a leader, unless the realm has no log. Cancel safe.

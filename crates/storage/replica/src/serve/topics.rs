@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use sinew_pubsub::{Leader, PubSub, StoredTopics};
 use sinew_topic::Pattern;
 use sinew_wire::stream::{self, DEAD_LETTERS, List, Request, Response, StreamConfig};
 use sinew_wire::{Features, PeerId};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::errand::Errand;
 use super::execute::channel_message;
@@ -24,12 +27,15 @@ use crate::shared::LogConfig;
 /// The least pause between two requests to the leader. Each pattern adds a millisecond, because all are sent each time.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(2);
+/// How long the clients of a new node wait for replicas that are up and do not answer.
+const FIRST_ANSWER: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(super) struct TopicTracker {
     local: Arc<Local>,
     pubsub: PubSub,
     known: watch::Sender<Known>,
+    introduced: CancellationToken,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -44,7 +50,7 @@ impl TopicTracker {
         let LogConfig { data_dir, realm, .. } = local.log.config();
         let saved = data_dir.as_ref().map(|path| topics_file::load(path, realm)).unwrap_or_default();
 
-        let tracker = Self { local, pubsub, known: watch::Sender::default() };
+        let tracker = Self { local, pubsub, known: watch::Sender::default(), introduced: CancellationToken::new() };
         tracker.replace(saved, None);
         tracker
     }
@@ -54,7 +60,47 @@ impl TopicTracker {
         let saved = self.known.borrow().patterns.clone();
         self.read_replica();
         async move {
-            tokio::join!(self.follow(), self.keep_saved(saved));
+            tokio::join!(self.introduce(), self.follow(), self.keep_saved(saved));
+        }
+    }
+
+    /// Waits while this node sees a log of whose streams it has never heard. Cancel safe.
+    pub(super) async fn introduced(&self) {
+        if !self.introduced.is_cancelled() && self.local.log.has_other_replicas() {
+            self.introduced.cancelled().await;
+        }
+    }
+
+    /// Gets a new node's first patterns from any replica, because there may be no leader now.
+    async fn introduce(&self) {
+        let _done = self.introduced.clone().drop_guard();
+        if self.local.has_replica() {
+            return;
+        }
+
+        let ask = async {
+            let log = &self.local.log;
+            log.other_replica_found().await;
+
+            let answers: FuturesUnordered<_> =
+                log.other_replicas_up().into_iter().map(|node| self.ask(node, true)).collect();
+            let take = answers.for_each(|answer| {
+                let knows_none = self.known.borrow().patterns.is_empty();
+                if knows_none && let Ok(patterns) = answer {
+                    let leader = self.known.borrow().leader;
+                    self.replace(patterns, leader);
+                }
+                std::future::ready(())
+            });
+            if timeout(FIRST_ANSWER, take).await.is_err() {
+                tracing::warn!("clients no longer wait for the replicas to name the stored topics");
+            }
+        };
+
+        let mut known = self.known.subscribe();
+        tokio::select! {
+            () = ask => {}
+            _ = async { known.wait_for(|known| !known.patterns.is_empty()).await.is_ok() } => {}
         }
     }
 
