@@ -18,7 +18,8 @@ def check(history: History) -> Iterator[Violation]:
         latest_drop = (event.recovered if event else write.answered) + SLACK_SECS
 
         # The moment of the drop is not known, so any minute without an OK will do that begins early enough.
-        oks = [(one.began, one.ended) for one in history.health if one.ok and one.node == write.node and write.sent < one.began < life.ended]
+        answers = [one for one in history.health if one.node == write.node and write.sent < one.began and one.ended < life.ended]
+        oks = [(one.began, one.ended) for one in answers if one.ok]
         pairs = itertools.pairwise([(write.sent, write.sent), *oks, (math.inf, math.inf)])
         if not any(since <= latest_drop and until - since >= WARNS_SECS - SLACK_SECS for (since, _), (_, until) in pairs):
             yield write.violation(f"dropped, but `sinew check` was OK within {WARNS_SECS} s")
