@@ -179,6 +179,18 @@ def test_a_repeated_message_of_qos_2_waits_for_the_first_and_is_stored_once(node
     assert payloads(edge) == ["once", "later", "last"]
 
 
+def test_a_new_node_acknowledges_nothing_while_the_store_has_no_leader(nodes):
+    first, *others = nodes.mesh(3)
+    first.sinew("stream", "create", "meters", "--replicas", 3)
+    for node in others:
+        node.process.kill()
+    wait_until(lambda: first.metric("sinew_peers") == 0, "the others count as lost")
+
+    new = nodes.node("--bootstrap", first.ready["mesh"][0])
+    published = new.sinew("pub", "meters.1", "x", "--level", "acked", check=False)
+    assert published.returncode != 0 and new.metric("sinew_store_waiting_bytes") > 0
+
+
 def test_a_stream_can_opt_out_and_in_again(nodes, mqtt):
     store, edge = store_and_edge(nodes, "--keep-count", 1, "--full", "refuse", "--no-ack")
     wait_until(lambda: "true" in (edge.directory / "stored-topics.json").read_text(), "the node knows the setting")
