@@ -9,6 +9,7 @@ from collections.abc import Callable
 import nats
 
 from mqtt_client import Client
+from nats_support import flush
 from nodes import PATIENCE, Nodes, wait_until
 
 
@@ -20,7 +21,7 @@ async def test_a_node_that_joins_late_says_what_was_missed(nodes: Nodes, mqtt: C
     connection = await nats.connect(seed.url("nats"))
     news = await connection.subscribe("news")
     quiet = await connection.subscribe("quiet")
-    await connection.flush()
+    await flush(connection)
 
     seed.process.send_signal(signal.SIGSTOP)
     joiner = nodes.node("--bootstrap", seed.ready["mesh"][0])
