@@ -333,10 +333,10 @@ async fn another_node_takes_over_and_subscribers_learn_of_the_gap() -> Result<()
     let mut heard = hub.subscribe("up").await?;
     hub.settle(PATIENCE).await?;
     ship.publish("up", "before").await?;
-    ensure!(next(&mut heard).await? == "up before");
+    ensure!(next(&mut heard).await.context("before the takeover")? == "up before");
 
     holder.terminate().await?;
-    ensure!(next(&mut heard).await? == "Resumed");
+    ensure!(next(&mut heard).await.context("the report of the gap")? == "Resumed");
     is_up(&ships.nodes[0]).await?;
     hub.settle(PATIENCE).await?;
     ship.publish("up", "after").await?;

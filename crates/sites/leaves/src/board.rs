@@ -12,7 +12,7 @@ use sinew_topic::{Pattern, Topic};
 use sinew_uplink::{Filters, Wanted, origin};
 use sinew_wire::PeerId;
 use sinew_wire::retained::Record;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
@@ -121,17 +121,23 @@ pub(crate) struct Board {
     watch: tokio::sync::Mutex<Option<Watch>>,
     wants_watch: Notify,
     started: Once,
+    announced: OnceCell<()>,
 }
 
 impl Board {
     pub(crate) fn new(context: Arc<Context>) -> Self {
         let (state, watch, wants_watch) = Default::default();
-        Self { context, state, watch, wants_watch, started: Once::new() }
+        Self { context, state, watch, wants_watch, started: Once::new(), announced: OnceCell::new() }
+    }
+
+    /// Call it before a link comes up. A client's `settle` waits only for the boards that its node knows of.
+    pub(crate) async fn open(self: &Arc<Self>) {
+        self.started.call_once(|| self.start());
+        self.announced.get_or_init(|| self.context.settle()).await;
     }
 
     /// Adds a link that wants what `permitted` lets in. Call [`Board::leave`] when it ends.
-    pub(crate) fn join(self: &Arc<Self>, far_side: u64, terms: Terms, permitted: &Filters) -> Arc<Mailbox> {
-        self.started.call_once(|| self.start());
+    pub(crate) fn join(&self, far_side: u64, terms: Terms, permitted: &Filters) -> Arc<Mailbox> {
         self.read_listeners();
         let news = News {
             wanted: Wanted::new(permitted),

@@ -68,6 +68,8 @@ impl Hub {
                 visit = ended;
             }
         }
+        Box::pin(self.board.open()).await;
+
         let own = Claimant { session: rand::random(), process: visit.hello.process };
         let Some(claim) = Box::pin(Claim::new(&self.board.context, key, own)).await else {
             let problem =

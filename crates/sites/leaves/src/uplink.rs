@@ -148,8 +148,10 @@ impl Uplink {
         let resume = self.session.as_ref().and_then(|session| Some((session.id, session.resumable()?)));
         let (hub, server, stopped) = (Arc::clone(&self.hub), self.server, self.board.context.stopped.clone());
         let copies = Arc::clone(&self.copies);
+        let board = Arc::clone(&self.board);
         async move {
             sleep(pause).await;
+            board.open().await;
             if resume.is_none() {
                 let _last_list_stays = copies.load(true).await;
             }
