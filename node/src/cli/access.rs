@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use sinew_access::{Credential, Name, Verb};
+use sinew_access::{Credential, Name, Operation, Quota, Rules, Verb};
 use sinew_client::PeerId;
-use sinew_node::parse_duration;
+use sinew_node::{parse_duration, parse_size};
 
 use super::values::parse_pattern;
 
@@ -65,7 +65,7 @@ pub(crate) enum AccessCommand {
         /// Name of the role
         name: Name,
         #[command(flatten)]
-        rules: RuleFlags,
+        rules: Box<RuleFlags>,
         /// For the role `anonymous`: also admit clients without TLS
         #[arg(long)]
         plain: bool,
@@ -254,12 +254,27 @@ pub(crate) struct RuleFlags {
     /// Allow serving and announcing these services
     #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
     pub(crate) serve: Vec<String>,
-    /// Allow creating, changing and deleting these streams
-    #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
+    /// Allow creating, changing and deleting these streams: a name, or a prefix such as 'billing-*'
+    #[arg(long, value_name = "PATTERN", value_parser = parse_streams)]
     pub(crate) manage: Vec<String>,
     /// Allow all of the above for every name
     #[arg(long)]
     pub(crate) everything: bool,
+    /// Allow reading only these stored topics [default: those of --subscribe]
+    #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
+    pub(crate) read: Vec<String>,
+    /// Allow reading no stored messages
+    #[arg(long, conflicts_with = "read")]
+    pub(crate) no_read: bool,
+    /// Allow using only these consumers [default: all whose topics it may read]
+    #[arg(long, value_name = "STREAM.CONSUMER", value_parser = parse_pattern)]
+    pub(crate) consume: Vec<String>,
+    /// Allow using no consumer or queue
+    #[arg(long, conflicts_with = "consume")]
+    pub(crate) no_consume: bool,
+    /// Limit each login's connections, sessions, retained, rate, streams, consumers or stored, such as rate=1MiB
+    #[arg(long, value_name = "QUOTA=VALUE", value_delimiter = ',', value_parser = parse_quota)]
+    pub(crate) quota: Vec<(Quota, u64)>,
     /// Make an exception, such as subscribe=hr.salaries
     #[arg(long, value_name = "VERB=PATTERN", value_parser = parse_deny)]
     pub(crate) deny: Vec<(Verb, String)>,
@@ -270,15 +285,7 @@ pub(crate) enum AclCommand {
     /// Print the access list (the default)
     Show,
     /// Ask whether a client may do something: exit code 0 or 6
-    Check {
-        /// Name of a client, login or certificate, or local or anonymous
-        name: String,
-        /// publish, subscribe, call, serve or manage
-        verb: Verb,
-        /// The topic or service; for subscribe, a pattern
-        #[arg(value_parser = parse_pattern)]
-        subject: String,
-    },
+    Check(AclCheck),
     /// List what the nodes have refused, and the lines that would allow it
     Denied,
     /// Change the list in $EDITOR
@@ -310,6 +317,23 @@ pub(crate) enum AclCommand {
     },
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct AclCheck {
+    /// Name of a client, login or certificate, or local or anonymous
+    pub(crate) name: String,
+    /// publish, subscribe, call, serve, manage, read, consume, or another row of the manual's table of permissions
+    pub(crate) operation: Operation,
+    /// The topic, pattern or service; or STREAM, or STREAM.CONSUMER
+    #[arg(value_parser = parse_pattern)]
+    pub(crate) subject: Option<String>,
+    /// The topics of that stream or consumer; for requeue, the dead letter's own topic
+    #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
+    pub(crate) topic: Vec<String>,
+    /// The stream that stores the topic, if JetStream's subjects are denied for some streams
+    #[arg(long, value_name = "NAME")]
+    pub(crate) stream: Option<String>,
+}
+
 /// One of the two lists in a merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Side {
@@ -319,5 +343,29 @@ pub(crate) enum Side {
 
 fn parse_deny(text: &str) -> Result<(Verb, String), String> {
     let (verb, pattern) = text.split_once('=').ok_or("is not VERB=PATTERN, such as subscribe=hr.salaries")?;
-    Ok((verb.parse::<Verb>().map_err(|error| error.to_string())?, parse_pattern(pattern)?))
+    let verb = verb.parse::<Verb>().map_err(|error| error.to_string())?;
+    Ok((verb, if verb == Verb::Manage { parse_streams(pattern) } else { parse_pattern(pattern) }?))
+}
+
+fn parse_streams(text: &str) -> Result<String, String> {
+    match Rules::default().allow(Verb::Manage, text) {
+        Ok(_) => Ok(text.to_owned()),
+        Err(error) if text.ends_with('*') => Err(error.to_string()),
+        Err(_) => parse_pattern(text),
+    }
+}
+
+fn parse_quota(text: &str) -> Result<(Quota, u64), String> {
+    let (name, value) = text.split_once('=').ok_or("is not QUOTA=VALUE, such as connections=10")?;
+    let quota = Quota::named(name.trim()).ok_or_else(|| {
+        let names: Vec<_> = Quota::ALL.iter().map(|quota| quota.as_str()).collect();
+        format!("{name:?} is not one of {}", names.join(", "))
+    })?;
+
+    let allowed = match quota {
+        Quota::Rate => parse_size(value.trim_end_matches("/s"))?,
+        Quota::Stored => parse_size(value)?,
+        _ => value.trim().replace('_', "").parse().map_err(|_| format!("{quota} takes a whole number"))?,
+    };
+    Ok((quota, allowed))
 }

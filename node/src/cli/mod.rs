@@ -22,8 +22,8 @@ use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, S
 use clap_complete::Shell;
 
 pub(crate) use self::access::{
-    AccessCommand, AclCommand, Grant, HostFlags, NewInvite, NewRealm, OperatorFlags, RealmCommand, Recover, RuleFlags,
-    Side,
+    AccessCommand, AclCheck, AclCommand, Grant, HostFlags, NewInvite, NewRealm, OperatorFlags, RealmCommand, Recover,
+    RuleFlags, Side,
 };
 pub(crate) use self::bench::{
     Bench, BenchCall, BenchFill, BenchPublish, BenchRead, BenchServe, BenchSubscribe, Filling, Reading,

@@ -232,9 +232,7 @@ impl Operator {
         for node in staying {
             for field in sinew_access::FIELDS.iter().filter(|field| !node.fields.iter().any(|known| known == *field)) {
                 // An older node may have joined since. That must not block other changes, such as a revocation.
-                let uses = |signed: &SignedList| {
-                    signed.list().to_string().replace(' ', "").matches(&format!("{field}=")).count()
-                };
+                let uses = |signed: &SignedList| signed.list().lines_with(field);
                 let is_added = next.access().signed().map_or(0, uses) > uses(self.session.signed());
                 ensure!(!is_added, "node {} does not know the field {field}: upgrade it first", node.name);
             }

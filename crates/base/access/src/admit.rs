@@ -12,7 +12,9 @@ use crate::entry::{ANONYMOUS_ROLE, Entry, InviteScope, Revoked};
 use crate::grant::{Holder, grant};
 use crate::list::{LOCAL_ROLE, List};
 use crate::login::{Credential, Login, Origin, TOKEN_USER};
-use crate::permissions::{Decision, Grant, Permissions, Reason};
+use crate::needs::Target;
+use crate::operation::Operation;
+use crate::permissions::{Decision, Extent, Grant, Permissions, Reason};
 use crate::placeholder::ClientId;
 use crate::refusal::Refusal;
 use crate::rules::Verb;
@@ -366,12 +368,30 @@ impl List {
         (decision.allowed, reasons.join("; "))
     }
 
+    /// Like [`explain`](Self::explain), for all that an operation needs.
+    pub fn explain_operation(&self, client: &str, operation: Operation, target: Target<'_>) -> (bool, String) {
+        let mut reasons = Vec::new();
+        let checked =
+            self.permissions_of(client, ClientId::Any).walk(operation, target, &mut |verb, subject, decision| {
+                let reason = format!("{verb} {subject}: {}", decision.reason);
+                if !decision.allowed {
+                    return Err(reason);
+                }
+
+                if decision.reason != Reason::Inbox && !reasons.contains(&reason) {
+                    reasons.push(reason);
+                }
+                Ok(())
+            });
+        checked.map_or_else(|refusal| (false, refusal), |()| (true, reasons.join("; ")))
+    }
+
     /// Whether a deny rule applies to the action, or to some topics of a subscription. An additional allow rule would
     /// not override it. The arguments are those of [`explain`](Self::explain).
     pub fn denies(&self, client: &str, verb: Verb, subject: &Pattern) -> bool {
         let permissions = self.permissions_of(client, ClientId::Any);
         match decide(&permissions, verb, subject).reason {
-            Reason::Denied(..) => true,
+            Reason::Denied(..) | Reason::DeniedPrefix(..) => true,
             Reason::Allowed(..) => verb == Verb::Subscribe && permissions.needs_filter(subject),
             _ => false,
         }
@@ -394,7 +414,7 @@ fn decide<'a>(permissions: &'a Permissions, verb: Verb, subject: &Pattern) -> De
     match verb {
         Verb::Subscribe if is_inbox => permissions.check_inbox(subject),
         Verb::Publish if is_inbox => permissions.check_reply(verb, subject.as_str()),
-        Verb::Subscribe => permissions.check_subscription(subject, false),
+        Verb::Subscribe | Verb::Read => permissions.check_pattern(verb, subject, Extent::Covered),
         _ => permissions.check(verb, subject.as_str()),
     }
 }

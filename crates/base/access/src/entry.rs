@@ -5,13 +5,13 @@
 use std::fmt;
 use std::str::FromStr;
 
-use sinew_wire::PeerId;
+use sinew_wire::{PeerId, Quota};
 use toml::{Table, Value};
 
 use crate::MAX_LINE_BYTES;
 use crate::error::{Error, ensure, invalid, within};
 use crate::login::Credential;
-use crate::rules::{Effect, Rule, Rules, Verb};
+use crate::rules::{Effect, MANAGE_PREFIX, Replies, Rule, Rules, Verb};
 use crate::text::{Name, Timestamp, is_hidden};
 
 /// The role of NATS, MQTT and HTTP clients that send no login.
@@ -102,6 +102,14 @@ pub enum Entry {
 }
 
 impl Entry {
+    /// The rules that stand on the line itself.
+    pub(crate) fn rules(&self) -> Option<&Rules> {
+        match self {
+            Self::Role(_, rules, _) | Self::Client(_, Client { rules, .. }) => Some(rules),
+            _ => None,
+        }
+    }
+
     /// The key or login id that the line is for.
     pub fn key(&self) -> Option<PeerId> {
         match self {
@@ -146,6 +154,17 @@ impl Line {
         let mut starts = self.text.match_indices('#').filter_map(|(at, _)| self.text.get(..at));
         let entry = starts.find(|start| start.parse::<Table>().is_ok());
         entry.and_then(|entry| self.text.strip_prefix(entry.trim_end())).unwrap_or_default()
+    }
+
+    /// Whether it is in a section of this name, or has such a field at any depth.
+    pub(crate) fn uses(&self, field: &str) -> bool {
+        fn has(value: &Value, field: &str) -> bool {
+            value.as_table().is_some_and(|table| table.iter().any(|(key, inner)| key == field || has(inner, field)))
+        }
+
+        let table = self.text.contains(field).then(|| self.text.parse::<Table>().ok()).flatten().unwrap_or_default();
+        let mut entries = table.values().filter_map(Value::as_table).flat_map(Table::values);
+        table.contains_key(field) || entries.any(|fields| has(fields, field))
     }
 
     pub(crate) fn section(&self) -> Option<&str> {
@@ -245,6 +264,14 @@ impl Fields {
         self.take(field, "a string in quotes", owned_string)?.as_deref().map(parse).transpose()
     }
 
+    fn strings(&mut self, field: &str) -> Result<Option<Vec<String>>, Error> {
+        self.take(field, "a list, like [\"a.>\"]", |value| value.as_array()?.iter().map(owned_string).collect())
+    }
+
+    fn number(&mut self, field: &str) -> Result<Option<u64>, Error> {
+        self.take(field, "a whole number without a unit, like 1_000", |value| value.as_integer()?.try_into().ok())
+    }
+
     fn flag(&mut self, field: &str) -> Result<bool, Error> {
         Ok(self.take(field, "true or false", Value::as_bool)?.unwrap_or(false))
     }
@@ -278,7 +305,7 @@ impl Fields {
 
     fn rules(&mut self) -> Result<Rules, Error> {
         let common = self.add_rules(Rules::default())?;
-        if let Some(Rule { verb, pattern, effect, .. }) = common.0.iter().find(|rule| rule.needs_own_field()) {
+        if let Some(Rule { verb, pattern, effect, .. }) = common.patterns.iter().find(|rule| rule.needs_own_field()) {
             let deny = if *effect == Effect::Deny { "deny." } else { "" };
             return Err(invalid!(
                 "patterns with {{user}} or {{client}} have their own field: write personal.{deny}{verb} = [\"{pattern}\"]"
@@ -287,6 +314,39 @@ impl Fields {
         let mut personal = self.table("personal")?;
         let rules = personal.add_rules(common)?;
         self.restore("personal", personal);
+        self.add_terms(rules)
+    }
+
+    fn add_terms(&mut self, mut rules: Rules) -> Result<Rules, Error> {
+        for role in self.strings("include")?.unwrap_or_default() {
+            rules = rules.include(role.parse()?);
+        }
+
+        if self.flag("explicit")? {
+            rules = rules.explicit();
+        }
+
+        if let Some(listeners) = self.strings("via")? {
+            ensure!(!listeners.is_empty(), "via needs at least one listener");
+            rules = listeners.iter().try_fold(rules, |rules, listener| rules.via(listener))?;
+        }
+
+        if let Some(mut replies) = self.take("replies", "a table, like { max = 1, seconds = 120 }", inner_fields)? {
+            let max = replies.number("max")?.unwrap_or(1);
+            let seconds = replies.number("seconds")?.unwrap_or(120);
+            rules = rules.with_replies(Replies { max, seconds });
+            self.restore("replies", replies);
+        }
+
+        if let Some(mut quotas) = self.take("quota", "a table, like { connections = 10 }", inner_fields)? {
+            for &quota in Quota::ALL {
+                if let Some(allowed) = quotas.number(quota.as_str())? {
+                    rules = rules.with_quota(quota, allowed)?;
+                }
+            }
+            self.restore("quota", quotas);
+        }
+
         Ok(rules)
     }
 
@@ -294,15 +354,24 @@ impl Fields {
         let mut deny = self.table("deny")?;
         for (fields, effect) in [(&mut *self, Effect::Allow), (&mut deny, Effect::Deny)] {
             for verb in Verb::ALL {
-                let strings = |value: &Value| value.as_array()?.iter().map(owned_string).collect::<Option<Vec<_>>>();
-                for pattern in fields.take(verb.as_str(), "a list, like [\"a.>\"]", strings)?.unwrap_or_default() {
-                    rules = rules.with(effect, verb, &pattern)?;
+                let Some(patterns) = fields.strings(verb.as_str())? else { continue };
+                if effect == Effect::Allow {
+                    rules = rules.only_listed(verb);
                 }
+                rules = patterns.iter().try_fold(rules, |rules, pattern| rules.with(effect, verb, pattern))?;
+            }
+
+            for prefix in fields.strings(MANAGE_PREFIX)?.unwrap_or_default() {
+                rules = rules.with_prefix(effect, &prefix)?;
             }
         }
         self.restore("deny", deny);
         Ok(rules)
     }
+}
+
+fn inner_fields(value: &Value) -> Option<Fields> {
+    value.as_table().cloned().map(Fields)
 }
 
 fn owned_string(value: &Value) -> Option<String> {

@@ -54,6 +54,9 @@ mod lint;
 mod list;
 mod login;
 mod merge;
+mod meter;
+mod needs;
+mod operation;
 mod operator;
 mod passwd;
 mod password;
@@ -85,21 +88,28 @@ pub use key_file::RealmKeyFile;
 pub use list::List;
 pub use login::{Credential, Login, Origin, TOKEN_USER};
 pub use merge::Change;
+pub use meter::Meter;
+pub use needs::Target;
+pub use operation::{Need, Operation};
 pub use operator::Preview;
 pub use passwd::{ImportedUser, PasswordFile, names_for};
 pub use password::PasswordHash;
-pub use permissions::{Decision, Permissions, Reason};
+pub use permissions::{Decision, Extent, Permissions, Reason};
 pub use permit::{DenialSink, Denied, Permit, SharedAccess};
 pub use realm::{Realm, RealmKey, RecoveryCode};
 pub use refusal::Refusal;
-pub use rules::{Rules, Verb};
+pub use rules::{Replies, Rules, Verb};
 pub use signed::{LineProof, SignedList};
 pub use sinew_topic::{covers, overlaps};
+pub use sinew_wire::{OverQuota, Quota};
 pub use spread::Spread;
 pub use text::{Name, Timestamp};
 pub use verifier::NodeVerifier;
 
-/// The field names that this release of Sinew understands in a line of the list.
+/// The fields and sections of the list that this release of Sinew understands.
+///
+/// The format grows only by new names here. A node grants nothing for a line with a name that it lacks, so a restriction
+/// must stand on the line that it restricts. A new syntax in an old field would make that node refuse the whole list.
 pub const FIELDS: &[&str] = &[
     "key",
     "secret",
@@ -118,6 +128,14 @@ pub const FIELDS: &[&str] = &[
     "manage",
     "personal",
     "bcrypt",
+    "read",
+    "consume",
+    "manage_prefix",
+    "include",
+    "replies",
+    "quota",
+    "explicit",
+    "via",
 ];
 
 /// Maximum size of a list in bytes, with LF line endings. Revocations have a separate allowance of the same size.

@@ -15,7 +15,7 @@ impl Rules {
         let warning = |Rule { verb, pattern, .. }: &Rule| {
             Some(format!("{verb} pattern {pattern} is taken literally: {}", advice(pattern.as_str())?))
         };
-        self.0.iter().filter_map(warning).collect()
+        self.patterns.iter().filter_map(warning).collect()
     }
 }
 

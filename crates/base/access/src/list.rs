@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use sinew_wire::PeerId;
+use sinew_wire::{PeerId, Quota};
 
 use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked};
 use crate::error::{Error, ensure, invalid, within};
@@ -105,15 +105,38 @@ impl List {
             let is_free = user == name.as_str() || self.get(&format!("clients.{user}")).is_none();
             ensure!(is_free, "user {user:?} is the name of another client");
         }
-        if let Entry::Role(name, rules, _) = entry
+        self.check_rules(entry)
+    }
+
+    fn check_rules(&self, entry: &Entry) -> Result<(), Error> {
+        let Some(own) = entry.rules() else { return Ok(()) };
+        let mut all = vec![own];
+        for role in &own.included {
+            let (_, included) =
+                self.get(&format!("roles.{role}")).ok_or_else(|| invalid!("there is no role \"{role}\""))?;
+            let is_flat = included.rules().is_none_or(|rules| rules.included.is_empty());
+            ensure!(is_flat, "role {role} includes others, so it cannot be included");
+            all.extend(included.rules());
+        }
+
+        if let Entry::Role(name, ..) = entry
             && matches!(name.as_str(), LOCAL_ROLE | ANONYMOUS_ROLE)
         {
             ensure!(
-                rules.0.iter().all(|rule| !rule.has(NAME) && !rule.has(USER)),
+                all.iter().flat_map(|rules| &rules.patterns).all(|rule| !rule.has(NAME) && !rule.has(USER)),
                 "role {name} cannot use {NAME} or {USER}: its clients have none"
+            );
+            ensure!(
+                all.iter().all(|rules| matches!(rules.terms.quotas.get(&Quota::Retained), None | Some(0))),
+                "quota retained of role {name} can only be 0: its values belong to no login"
             );
         }
         Ok(())
+    }
+
+    /// The number of lines that a node cannot read unless it knows one of the [`FIELDS`](crate::FIELDS).
+    pub fn lines_with(&self, field: &str) -> usize {
+        self.lines.iter().filter(|line| line.uses(field)).count()
     }
 
     /// Fails at the first unknown field. Signing checks this too.

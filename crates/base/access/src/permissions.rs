@@ -3,12 +3,12 @@
 use std::fmt;
 
 use sinew_topic::{Pattern, covers, overlaps, validate_topic};
-use sinew_wire::PeerId;
+use sinew_wire::{PeerId, Quota};
 
 use crate::claim::Claim;
 use crate::login::{ORIGINS, Origin};
 use crate::refusal::Refusal;
-use crate::rules::{Effect, Rule, Verb};
+use crate::rules::{Effect, Replies, Rule, Terms, Verb};
 use crate::text::{Name, Timestamp};
 
 /// What one client may do under one version of the list. Only [`Access::admit`](crate::Access::admit) creates it, so a
@@ -34,9 +34,21 @@ pub(crate) enum Grant {
         name: Name,
         line: usize,
         rules: Vec<(usize, Rule)>,
+        terms: Terms,
     },
     /// The client is refused, or admitted only because the list is open.
     Nothing(Refusal),
+}
+
+/// How much of a pattern a client must be allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// An allow overlaps it. The caller hides the rest.
+    Part,
+    /// An allow covers it. The caller hides what is denied.
+    Covered,
+    /// An allow covers it, and no deny overlaps it.
+    Whole,
 }
 
 /// The result of a check.
@@ -56,7 +68,11 @@ pub enum Reason<'a> {
     Unrestricted,
     /// This line allows it with this pattern.
     Allowed(usize, &'a Pattern),
-    /// An inbox or a subject of JetStream needs no allow, and no line denies it.
+    /// This line allows the names that start like this.
+    AllowedPrefix(usize, &'a str),
+    /// This line denies the names that start like this.
+    DeniedPrefix(usize, &'a str),
+    /// Like an inbox, it needs no allow, and no line denies it.
     Inbox,
     /// This line denies it with this pattern.
     Denied(usize, &'a Pattern),
@@ -69,7 +85,7 @@ pub enum Reason<'a> {
 impl Reason<'_> {
     /// Whether a closed list refuses the action. Count these refusals while the list is open, too.
     pub fn is_refusal(&self) -> bool {
-        !matches!(self, Self::Unrestricted | Self::Allowed(..) | Self::Inbox)
+        !matches!(self, Self::Unrestricted | Self::Allowed(..) | Self::AllowedPrefix(..) | Self::Inbox)
     }
 }
 
@@ -78,6 +94,8 @@ impl fmt::Display for Reason<'_> {
         match self {
             Self::Unrestricted => f.write_str("no rules apply to this client"),
             Self::Allowed(line, pattern) => write!(f, "line {line} allows {pattern}"),
+            Self::AllowedPrefix(line, prefix) => write!(f, "line {line} allows {prefix}*"),
+            Self::DeniedPrefix(line, prefix) => write!(f, "line {line} denies {prefix}*"),
             Self::Inbox => f.write_str("an inbox needs no permission"),
             Self::Denied(line, pattern) => write!(f, "line {line} denies {pattern}"),
             Self::NotAllowed(line) => write!(f, "line {line} does not allow it"),
@@ -96,7 +114,10 @@ impl Permissions {
     /// Like [`may`](Self::may), with the reason. No rule allows a `name` with wildcards: for those, use
     /// [`check_subscription`](Self::check_subscription).
     pub fn check(&self, verb: Verb, name: &str) -> Decision<'_> {
-        self.decide(verb, |deny| deny.matches(name), |allow| allow.matches(name) && validate_topic(name).is_ok())
+        let matches = |rule: &Rule| {
+            if rule.is_prefix { name.starts_with(rule.pattern.as_str()) } else { rule.pattern.matches(name) }
+        };
+        self.decide(verb, matches, |allow| matches(allow) && self.reaches(allow, name) && validate_topic(name).is_ok())
     }
 
     /// Checks a subscription: one allow must cover `pattern`, and no deny may cover it. In a queue group no deny may
@@ -104,8 +125,18 @@ impl Permissions {
     ///
     /// An allowed subscription may still [need a filter](Self::needs_filter).
     pub fn check_subscription(&self, pattern: &Pattern, queue_group: bool) -> Decision<'_> {
-        let conflicts = if queue_group { overlaps } else { covers };
-        self.decide(Verb::Subscribe, |deny| conflicts(deny, pattern), |allow| covers(allow, pattern))
+        self.check_pattern(Verb::Subscribe, pattern, if queue_group { Extent::Whole } else { Extent::Covered })
+    }
+
+    /// Checks one verb for the names that a pattern matches.
+    pub fn check_pattern(&self, verb: Verb, pattern: &Pattern, extent: Extent) -> Decision<'_> {
+        let conflicts = if extent == Extent::Whole { overlaps } else { covers };
+        let suffices = if extent == Extent::Part { overlaps } else { covers };
+        self.decide(
+            verb,
+            |deny| conflicts(&deny.pattern, pattern),
+            |allow| suffices(&allow.pattern, pattern) && self.reaches(allow, pattern.as_str()),
+        )
     }
 
     /// Checks sending or receiving one reply. An inbox needs no allow, but a deny applies to it.
@@ -120,10 +151,19 @@ impl Permissions {
 
     /// Checks an action that needs no allow, and stands for all of `pattern`. No deny may overlap that.
     pub fn check_denies(&self, verb: Verb, pattern: &Pattern) -> Decision<'_> {
-        self.unless_denied(self.decide(verb, |deny| overlaps(deny, pattern), |_| false))
+        self.unless_denied(self.check_pattern(verb, pattern, Extent::Whole))
     }
 
     fn unless_denied<'a>(&self, decision: Decision<'a>) -> Decision<'a> {
+        if self.is_explicit() { decision } else { self.waive_allow(decision) }
+    }
+
+    /// In MQTT, `#` does not match a topic that starts with `$`, which is `/24` in a name.
+    fn reaches(&self, allow: &Rule, name: &str) -> bool {
+        !(name.starts_with("/24") && self.is_explicit() && allow.pattern.first_token().is_none())
+    }
+
+    pub(crate) fn waive_allow<'a>(&self, decision: Decision<'a>) -> Decision<'a> {
         match decision.reason {
             Reason::NotAdmitted(_) if !self.open => decision,
             Reason::NotAllowed(_) | Reason::NotAdmitted(_) => Decision { allowed: true, reason: Reason::Inbox },
@@ -149,12 +189,50 @@ impl Permissions {
 
     /// The allowed patterns with their line numbers, for error messages.
     pub fn allowed(&self, verb: Verb) -> impl Iterator<Item = (usize, &Pattern)> {
-        self.rules(Effect::Allow, verb).map(|(line, rule)| (*line, &rule.pattern))
+        self.rules(Effect::Allow, verb).filter(|(_, rule)| !rule.is_prefix).map(|(line, rule)| (*line, &rule.pattern))
+    }
+
+    /// The allowed patterns and prefixes, as an operator types them.
+    pub fn allowed_texts(&self, verb: Verb) -> Vec<String> {
+        let text = |rule: &Rule| format!("{}{}", rule.pattern, if rule.is_prefix { "*" } else { "" });
+        self.rules(Effect::Allow, verb).map(|(_, rule)| text(rule)).collect()
+    }
+
+    /// Whether the verb needs an allow of its own. `read` and `consume` do only if a line of the client has them.
+    pub fn lists(&self, verb: Verb) -> bool {
+        !verb.is_optional() || self.terms().is_some_and(|terms| terms.listed.contains(&verb))
+    }
+
+    /// The value of a quota. `None` without one, and while the list is open.
+    pub fn quota(&self, quota: Quota) -> Option<u64> {
+        self.terms().filter(|_| !self.open)?.quotas.get(&quota).copied()
+    }
+
+    /// The field `replies` of the client's line or role.
+    pub fn replies(&self) -> Option<Replies> {
+        self.terms()?.replies
+    }
+
+    /// Whether inboxes and JetStream's subjects need an allow like any other name.
+    pub fn is_explicit(&self) -> bool {
+        self.terms().is_some_and(|terms| terms.is_explicit)
+    }
+
+    /// Whether the client may connect to a listener.
+    pub fn may_enter(&self, protocol: &str, port: u16) -> bool {
+        let matches = |listener: &String| listener == protocol || *listener == format!("{protocol}:{port}");
+        self.open || self.terms().is_none_or(|terms| terms.via.iter().all(|line| line.iter().any(matches)))
+    }
+
+    fn terms(&self) -> Option<&Terms> {
+        if let Grant::Rules { terms, .. } = &self.grant { Some(terms) } else { None }
     }
 
     /// The patterns that the client is kept from.
     pub fn denied(&self, verb: Verb) -> impl Iterator<Item = &Pattern> {
-        self.rules(Effect::Deny, verb).filter(|_| self.is_enforced()).map(|(_, rule)| &rule.pattern)
+        self.rules(Effect::Deny, verb)
+            .filter(|(_, rule)| self.is_enforced() && !rule.is_prefix)
+            .map(|(_, rule)| &rule.pattern)
     }
 
     /// The name of the client's line or certificate, or `local`.
@@ -211,10 +289,13 @@ impl Permissions {
     /// Whether they are the same client's, and allow all that `earlier` allowed.
     pub fn includes(&self, earlier: &Self) -> bool {
         let keeps = |verb| {
-            earlier.allowed(verb).all(|(_, old)| self.allowed(verb).any(|(_, new)| covers(new, old)))
+            self.lists(verb) == earlier.lists(verb)
+                && earlier.allowed(verb).all(|(_, old)| self.allowed(verb).any(|(_, new)| covers(new, old)))
                 && self.denied(verb).all(|new| earlier.denied(verb).any(|old| covers(old, new)))
         };
-        let is_same_client = (self.id, self.name()) == (earlier.id, earlier.name()) && self.refusal().is_none();
+        let is_same_client = (self.id, self.name()) == (earlier.id, earlier.name())
+            && (earlier.is_explicit() || !self.is_explicit())
+            && self.refusal().is_none();
         is_same_client && (!self.is_enforced() || (earlier.is_enforced() && Verb::ALL.into_iter().all(keeps)))
     }
 
@@ -223,15 +304,23 @@ impl Permissions {
         rules.iter().filter(move |(_, rule)| rule.effect == effect && rule.verb == verb)
     }
 
-    fn decide(&self, verb: Verb, denies: impl Fn(&Pattern) -> bool, allows: impl Fn(&Pattern) -> bool) -> Decision<'_> {
+    fn decide(&self, verb: Verb, denies: impl Fn(&Rule) -> bool, allows: impl Fn(&Rule) -> bool) -> Decision<'_> {
         let reason = match self.grant {
             Grant::Everything => Reason::Unrestricted,
             Grant::Nothing(refusal) => Reason::NotAdmitted(refusal),
             Grant::Rules { line, .. } => {
-                if let Some((line, rule)) = self.rules(Effect::Deny, verb).find(|(_, rule)| denies(&rule.pattern)) {
-                    Reason::Denied(*line, &rule.pattern)
-                } else if let Some((line, pattern)) = self.allowed(verb).find(|(_, pattern)| allows(pattern)) {
-                    Reason::Allowed(line, pattern)
+                if let Some((line, rule)) = self.rules(Effect::Deny, verb).find(|(_, rule)| denies(rule)) {
+                    match rule.is_prefix {
+                        true => Reason::DeniedPrefix(*line, rule.pattern.as_str()),
+                        false => Reason::Denied(*line, &rule.pattern),
+                    }
+                } else if let Some((line, rule)) = self.rules(Effect::Allow, verb).find(|(_, rule)| allows(rule)) {
+                    match rule.is_prefix {
+                        true => Reason::AllowedPrefix(*line, rule.pattern.as_str()),
+                        false => Reason::Allowed(*line, &rule.pattern),
+                    }
+                } else if !self.lists(verb) {
+                    Reason::Inbox
                 } else {
                     Reason::NotAllowed(line)
                 }

@@ -1,15 +1,20 @@
 //! Handles through which the parts of a node see the current list.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use sinew_topic::Pattern;
-use sinew_wire::PeerId;
+use sinew_wire::stream::Rejection;
+use sinew_wire::{OverQuota, PeerId, Quota};
 
 use crate::admit::Access;
 use crate::login::{Login, Origin};
+use crate::meter::Meter;
+use crate::needs::Target;
+use crate::operation::Operation;
 use crate::permissions::{Decision, Permissions, Reason};
 use crate::rules::Verb;
 use crate::text::Timestamp;
@@ -28,10 +33,19 @@ impl From<Denied> for sinew_wire::Refusal {
     }
 }
 
+impl From<Denied> for Rejection {
+    fn from(denied: Denied) -> Self {
+        Self::Denied(denied.0)
+    }
+}
+
 /// Records the refusals of one client, including those that an open list does not enforce. Must not block.
 pub trait DenialSink: fmt::Debug + Send + Sync {
     /// `subject` is a topic, a pattern or the name of a service.
     fn record(&self, permissions: &Arc<Permissions>, verb: Verb, subject: &str, decision: Decision<'_>);
+
+    /// The client was refused or slowed at a quota.
+    fn record_quota(&self, _permissions: &Arc<Permissions>, _over: OverQuota) {}
 }
 
 /// One client's current [`Permissions`]. Clones share them, so a change of the list reaches every holder.
@@ -46,13 +60,24 @@ struct PermitState {
     unrestricted: AtomicBool,
     permissions: ArcSwap<Permissions>,
     sink: Option<Box<dyn DenialSink>>,
+    /// A copy of the quota `rate`, or 0, because every message asks for it.
+    rate: AtomicU64,
+    meter: OnceLock<Arc<Meter>>,
 }
 
 impl Permit {
     /// A permit that reports its refusals to `sink`.
     pub fn new(permissions: Arc<Permissions>, sink: Option<Box<dyn DenialSink>>) -> Self {
         let unrestricted = permissions.is_unrestricted().into();
-        Self(Arc::new(PermitState { generation: 1.into(), unrestricted, permissions: permissions.into(), sink }))
+        let rate = permissions.quota(Quota::Rate).unwrap_or(0).into();
+        Self(Arc::new(PermitState {
+            generation: 1.into(),
+            unrestricted,
+            permissions: permissions.into(),
+            sink,
+            rate,
+            meter: OnceLock::new(),
+        }))
     }
 
     /// Allows everything. For the node's own publishers and subscribers, never for a client.
@@ -64,6 +89,7 @@ impl Permit {
     /// Installs the result of a new admission. Calls must not overlap.
     pub fn replace(&self, permissions: Arc<Permissions>) {
         let unrestricted = permissions.is_unrestricted();
+        self.0.rate.store(permissions.quota(Quota::Rate).unwrap_or(0), Ordering::Relaxed);
         self.0.permissions.store(permissions);
         self.0.unrestricted.store(unrestricted, Ordering::Release);
         self.0.generation.fetch_add(1, Ordering::Release);
@@ -90,6 +116,64 @@ impl Permit {
     #[inline]
     pub fn may(&self, verb: Verb, name: &str) -> bool {
         self.is_unrestricted() || self.0.permissions.load().may(verb, name)
+    }
+
+    /// Checks all that an operation [needs](Operation::needs), and records a refusal.
+    pub fn authorize(&self, operation: Operation, target: Target<'_>) -> Result<(), Denied> {
+        if self.is_unrestricted() {
+            return Ok(());
+        }
+
+        let permissions = self.0.permissions.load();
+        permissions
+            .walk(operation, target, &mut |verb, subject, decision| self.enforce(&permissions, verb, subject, decision))
+    }
+
+    /// Fails if the login would hold a `total` beyond its quota, and records that.
+    pub fn check_quota(&self, quota: Quota, total: impl FnOnce() -> u64) -> Result<(), OverQuota> {
+        let allowed = self.0.permissions.load().quota(quota);
+        quota.admit(allowed, total).inspect_err(|over| self.record_quota(*over))
+    }
+
+    /// Records that the client has met a quota.
+    pub fn record_quota(&self, over: OverQuota) {
+        if let Some(sink) = &self.0.sink {
+            sink.record_quota(&self.0.permissions.load(), over);
+        }
+    }
+
+    /// Counts the client's bytes together with those of its login's other connections. Call it before the first byte.
+    pub fn share_meter(&self, meter: Arc<Meter>) {
+        self.0.meter.get_or_init(|| meter);
+    }
+
+    /// The quota `rate`, in bytes a second.
+    #[inline]
+    pub fn rate(&self) -> Option<u64> {
+        Some(self.0.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    }
+
+    /// Counts bytes that the client has sent. Returns how long it has to wait before it may send more.
+    pub fn charge(&self, bytes: usize, now: Instant) -> Duration {
+        let Some(rate) = self.rate() else { return Duration::ZERO };
+
+        let meter = self.0.meter.get_or_init(|| Arc::new(Meter::new(now)));
+        meter.charge(bytes, rate, now);
+        meter.debt(now)
+    }
+
+    /// Counts bytes, unless the client still has to wait. Records a refusal.
+    #[inline]
+    pub fn spend(&self, bytes: usize, now: Instant) -> Result<(), OverQuota> {
+        let Some(allowed) = self.rate() else { return Ok(()) };
+        if !self.charge(0, now).is_zero() {
+            let over = OverQuota { quota: Quota::Rate, allowed };
+            self.record_quota(over);
+            return Err(over);
+        }
+
+        self.charge(bytes, now);
+        Ok(())
     }
 
     /// Checks an action on one topic or service, and records a refusal.
@@ -138,11 +222,20 @@ impl Permit {
     #[inline(never)]
     fn decide(&self, verb: Verb, subject: &str, check: impl Fn(&Permissions) -> Decision<'_>) -> Result<(), Denied> {
         let permissions = self.0.permissions.load();
-        let decision = check(&permissions);
+        self.enforce(&permissions, verb, subject, check(&permissions))
+    }
+
+    fn enforce(
+        &self,
+        permissions: &Arc<Permissions>,
+        verb: Verb,
+        subject: &str,
+        decision: Decision<'_>,
+    ) -> Result<(), Denied> {
         if let Some(sink) = self.0.sink.as_ref().filter(|_| decision.reason.is_refusal()) {
-            sink.record(&permissions, verb, subject, decision);
+            sink.record(permissions, verb, subject, decision);
         }
-        if decision.allowed { Ok(()) } else { Err(explain(&permissions, verb, subject, decision.reason)) }
+        if decision.allowed { Ok(()) } else { Err(explain(permissions, verb, subject, decision.reason)) }
     }
 }
 
@@ -150,11 +243,11 @@ fn explain(permissions: &Permissions, verb: Verb, subject: &str, reason: Reason<
     let client = permissions.name().map_or("this client", |name| name.as_str());
     let to = if matches!(verb, Verb::Publish | Verb::Subscribe) { " to" } else { "" };
     let mut text = format!("{client} may not {verb}{to} {subject}: {reason}");
-    let allowed: Vec<_> = permissions.allowed(verb).map(|(_, pattern)| pattern.as_str()).collect();
+    let allowed = permissions.allowed_texts(verb);
     if matches!(reason, Reason::NotAllowed(_)) && (1..=SHOWN_PATTERNS).contains(&allowed.len()) {
         text += &format!(" (allowed: {})", allowed.join(", "));
     }
-    if matches!(reason, Reason::NotAllowed(_)) && subject.starts_with('$') && allowed.contains(&">") {
+    if matches!(reason, Reason::NotAllowed(_)) && subject.starts_with('$') && allowed.iter().any(|text| text == ">") {
         text += "; > does not match names that start with $";
     }
     Denied(text)

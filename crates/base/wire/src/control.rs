@@ -389,6 +389,10 @@ impl Features {
     /// A node that knows [`crate::MeshControl::Behind`].
     pub const BEHIND: Self = Self(1 << 24);
 
+    /// A node that requeues dead letters itself. A client that knows [`RefusedRun::RetainedQuota`] and
+    /// [`RefusedRun::RateQuota`].
+    pub const RIGHTS: Self = Self(1 << 26);
+
     /// A node that knows [`crate::MeshControl::Overlooked`].
     pub const OVERLOOKED: Self = Self(1 << 27);
 
@@ -402,6 +406,7 @@ impl Features {
         .with(Self::TAKEN)
         .with(Self::RESUMES)
         .with(Self::ACCESS)
+        .with(Self::RIGHTS)
         .with(Self::EVERY)
         .with(Self::FIND)
         .with(Self::STREAMS)
@@ -591,4 +596,8 @@ pub enum RefusedRun {
     StoreFull,
     /// The messages were delivered, but their stream can never take them. Only for MQTT and HTTP clients.
     StoreRefused,
+    /// The login has as many retained values as its quota allows. An MQTT or HTTP client's messages were still delivered.
+    RetainedQuota,
+    /// The login has sent more bytes a second than its quota allows.
+    RateQuota,
 }

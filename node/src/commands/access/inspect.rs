@@ -2,9 +2,12 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use sinew_access::Verb;
+use sinew_access::{List, Need, Operation, Target, Verb};
 use sinew_topic::{Pattern, validate_topic};
+use sinew_wire::stream::{DEAD_LETTERS, QUEUE_CONSUMER};
 
+use super::role::own_name;
+use crate::cli::AclCheck;
 use crate::exit::{Code, usage};
 use crate::operator::clock;
 use crate::operator::session::Session;
@@ -18,17 +21,67 @@ pub(super) fn show(session: &Session, output: Output) -> Result<Code> {
     Ok(Code::Ok)
 }
 
-pub(super) fn check(name: &str, verb: Verb, subject: &str, session: &Session, output: Output) -> Result<Code> {
-    if verb != Verb::Subscribe && validate_topic(subject).is_err() {
-        return Err(usage(format!("to check {verb}, give one name without wildcards")));
-    }
-    let (allowed, reason) = session.access().draft()?.explain(name, verb, &Pattern::parse(subject)?);
+pub(super) fn check(asked: &AclCheck, session: &Session, output: Output) -> Result<Code> {
+    let (allowed, reason) = explain(&session.access().draft()?, asked)?;
     let (answer, code) = if allowed { ("yes", Code::Ok) } else { ("no", Code::Denied) };
     output.result(&json!({ "allowed": allowed, "reason": reason }), format_args!("{answer}: {reason}"))?;
     if !allowed && session.access().is_open(clock::now()) {
         output.say("the list is open, so this is not enforced until: sinew realm close");
     }
     Ok(code)
+}
+
+fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
+    let operation = asked.operation;
+    let needs = operation.needs();
+    if matches!(needs, [Need::Store | Need::Admin]) {
+        return Ok(list.explain_operation(&asked.name, operation, Target::REALM));
+    }
+
+    let has_consumer = needs.contains(&Need::Consume) || operation == Operation::RemoveConsumer;
+    let has_stream = has_consumer || needs.contains(&Need::Manage);
+    let subject = asked.subject.as_deref().ok_or_else(|| usage(format!("to check {operation}, give its subject")))?;
+    let subject = if has_stream { own_name(subject).to_owned() } else { own_topic(subject) };
+    if !matches!(needs, [Need::Subscribe | Need::Read(_)]) && validate_topic(&subject).is_err() {
+        return Err(usage(format!("to check {operation}, give one name without wildcards")));
+    }
+
+    // For a single verb there is more to say: inboxes, client identifiers, and what is allowed instead.
+    if let Some(verb) = operation.as_str().parse().ok().filter(|verb| !matches!(verb, Verb::Read | Verb::Consume)) {
+        return Ok(list.explain(&asked.name, verb, &Pattern::parse(&subject)?));
+    }
+
+    let mut target = match subject.split_once('.') {
+        Some((stream, consumer)) if has_consumer => Target { consumer, ..Target::stream(stream) },
+        None if has_consumer => return Err(usage(format!("to check {operation}, give STREAM.CONSUMER"))),
+        _ if has_stream => Target::stream(&subject),
+        _ if operation == Operation::Requeue => Target { stream: DEAD_LETTERS, ..Target::name(&subject) },
+        _ => Target::name(&subject),
+    };
+
+    let mut topics: Vec<_> = asked.topic.iter().map(|topic| own_topic(topic)).collect();
+    if topics.is_empty() && target.consumer == QUEUE_CONSUMER {
+        topics.push(format!("$queue.{}.>", target.stream));
+    }
+    if topics.is_empty() && (needs.contains(&Need::Consume) || operation == Operation::Requeue) {
+        return Err(usage(format!("{operation} depends on the topics of the consumer or letter: add --topic PATTERN")));
+    }
+    if !has_stream {
+        topics.push(subject.clone());
+        target.stream = asked.stream.as_deref().map_or(target.stream, own_name);
+    }
+
+    let topics = topics.iter().map(|topic| Pattern::parse(topic)).collect::<Result<Vec<_>, _>>()?;
+    let (allowed, mut reason) = list.explain_operation(&asked.name, operation, Target { topics: &topics, ..target });
+    if allowed && topics.is_empty() && matches!(operation, Operation::Create | Operation::Update) {
+        reason += "; that is enough for a bucket or queue. For a stream, add --topic PATTERN";
+    }
+    Ok((allowed, reason))
+}
+
+/// NATS clients say `$KV.` for `$kv.`.
+fn own_topic(topic: &str) -> String {
+    topic.strip_prefix("$KV.").map_or_else(|| topic.to_owned(), |key| format!("$kv.{key}"))
 }
 
 pub(super) async fn log(mut session: Session, output: Output) -> Result<Code> {

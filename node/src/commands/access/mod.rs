@@ -54,9 +54,7 @@ async fn acl(command: AclCommand, invocation: &Invocation) -> Result<Code> {
     let output = invocation.output;
     match command {
         AclCommand::Show => inspect::show(&invocation.reader().await?, output),
-        AclCommand::Check { name, verb, subject } => {
-            inspect::check(&name, verb, &subject, &invocation.reader().await?, output)
-        }
+        AclCommand::Check(asked) => inspect::check(&asked, &invocation.reader().await?, output),
         AclCommand::Log => inspect::log(invocation.reader().await?, output).await,
         AclCommand::Denied => denied::run(invocation.reader().await?, output).await,
         AclCommand::Edit => edit::in_editor(invocation.operator().await?).await,

@@ -18,15 +18,13 @@ use crate::session::ClientSession;
 
 pub(super) fn who_am_i(session: &ClientSession, remote: Remote) -> Response {
     let (permissions, context) = (session.permit().permissions(), session.context());
-    let allowed = |verb: Verb| {
-        let patterns = permissions.allowed(verb).map(|(_, pattern)| pattern.as_str());
-        (verb.as_str().to_owned(), patterns.collect::<Value>())
-    };
+    let allowed = |verb: Verb| (verb.as_str().to_owned(), Value::from(permissions.allowed_texts(verb)));
+    let verbs = Verb::ALL.into_iter().filter(|verb| permissions.lists(*verb));
     ok(&json!({
         "name": permissions.name().map(ToString::to_string),
         "access_list": context.gateway.has_access_list(),
         "admin": admin::is_admin(session.permit(), remote),
-        "allowed": permissions.is_enforced().then(|| Verb::ALL.map(allowed).into_iter().collect::<Map<_, _>>()),
+        "allowed": permissions.is_enforced().then(|| verbs.map(allowed).collect::<Map<_, _>>()),
     }))
 }
 
