@@ -96,6 +96,11 @@ def test_head_is_answered_wherever_get_is(mesh: list[Node], name: str) -> None:
         ("", "as=done", 204, 0),
         ("", "{}", 204, 0),
         ("?as=done", "any result", 204, 0),
+        ("?as=done", "as=retry", 400, 1),
+        ("?as=retry&as=done", "", 400, 1),
+        ("?as=", "", 400, 1),
+        ("?as=retry", "dealy=1s", 400, 1),
+        ("?error=broken", "", 400, 1),
     ],
 )
 def test_an_outcome_in_the_body_is_honoured_or_refused(mesh: list[Node], name: str, query: str, body: str, status: int, left: int) -> None:
@@ -103,3 +108,30 @@ def test_an_outcome_in_the_body_is_honoured_or_refused(mesh: list[Node], name: s
     receipt = json.loads(ask(mesh[0], "POST", f"/take/{name}").text)["receipt"]
     assert ask(mesh[0], "POST", f"/ack/{receipt}{query}", body).status == status
     assert json.loads(ask(mesh[0], "GET", f"/streams/{name}").text)["messages"] == left
+
+
+def test_no_path_ignores_a_parameter_in_its_body(mesh: list[Node], name: str) -> None:
+    assert json.loads(ask(mesh[0], "PUT", f"/streams/{name}", '{"kind": "queue", "keep_count": 7}').text)["keep_count"] == 7
+    for method, path in [("POST", f"/take/{name}"), ("DELETE", f"/streams/{name}"), ("GET", "/dead")]:
+        answer = ask(mesh[0], method, path, '{"dry-run": true}')
+        assert (answer.status, "dry-run" in answer.text) == (400, True)
+
+
+def test_a_failing_job_holds_up_its_key_and_says_why(mesh: list[Node], name: str) -> None:
+    def take(seq: int) -> str:
+        job = json.loads(ask(mesh[seq % 3], "POST", f"/take/{name}?order-by=key&ack-wait=1h").text)
+        assert job["seq"] == seq
+        return f"/ack/{job['receipt']}"
+
+    for key in "aab":
+        ask(mesh[0], "POST", f"/push/{name}?key={key}", "job")
+    first = take(1)
+    ask(mesh[1], "POST", first, 'as=retry&delay=1h&error=no "such" user')
+    take(3)
+    jobs = json.loads(ask(mesh[2], "GET", f"/jobs/{name}").text)["jobs"]
+    assert [(job["state"], job["error"]) for job in jobs] == [("retrying", 'no "such" user'), ("blocked", None), ("running", None)]
+
+    ask(mesh[2], "POST", first, json.dumps({"as": "dead", "error": "two\nlines"}))
+    take(2)
+    [letter] = json.loads(ask(mesh[0], "GET", f"/dead?stream={name}").text)["messages"]
+    assert (letter["attempts"], letter["error"]) == (1, "two\nlines")

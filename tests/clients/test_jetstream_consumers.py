@@ -128,6 +128,20 @@ async def test_a_terminated_message_raises_an_advisory_and_is_a_dead_letter(js: 
     assert await dead_letters(mesh, name) == [("1", f"{name}.a", 1)]
 
 
+async def test_a_consumer_keeps_an_order_per_subject_and_the_reason_of_a_term(js: JetStream, mesh: Mesh, connect: Connect, name: str) -> None:
+    await fill(js, name, "aab")
+    pull = await puller(js, name)
+    await cli(mesh[1], "queue", "order", name, "topic", "--consumer", "worker")
+    held = await take(pull, 2)
+    assert numbers(held) == [1, 3]
+
+    client = await connect(mesh[0])
+    assert await has_nothing(client, name)
+    await client.request(held[0].reply, b"+TERM no such user", timeout=PATIENCE)
+    assert numbers(await take(pull, 1)) == [2]
+    assert [letter["error"] for letter in await cli(mesh[2], "queue", "dead", name)] == ["no such user"]
+
+
 async def test_an_exhausted_message_raises_an_advisory_and_stays_in_its_stream(js: JetStream, mesh: Mesh, connect: Connect, name: str) -> None:
     await fill(js, name, "a", retention="workqueue")
     pull, events = await puller(js, name, max_deliver=2), await advisories(mesh, connect, "MAX_DELIVERIES", name)

@@ -39,8 +39,8 @@ pub(crate) use self::objects::{ObjectCommand, ObjectPath};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
 pub(crate) use self::store::{Store, StoreCommand};
 pub(crate) use self::streams::{
-    Full, KeyChange, KeyPath, KvCommand, Letters, Matching, Push, QueueCommand, Redelivery, StreamCommand, StreamGet,
-    StreamImport, StreamPurge, StreamSettings, Work,
+    ConsumerName, Full, KeyChange, KeyPath, KvCommand, Letters, Matching, Push, QueueCommand, Redelivery,
+    StreamCommand, StreamGet, StreamImport, StreamPurge, StreamSettings, Work,
 };
 
 /// What `sinew --help` prints. clap's own layout does not fit on 80 x 24.
@@ -261,6 +261,7 @@ mod tests {
                     ("new", "open") => "open-list",
                     ("pub", "lines") => "pub-lines",
                     ("push", "lines") => "push-lines",
+                    ("push", "key") => "push-key",
                     ("rm", "consumer") => "rm-consumer",
                     ("import", "format") => "import-format",
                     ("import", "user") => "broker-user",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use sinew_client::streams::Start;
+use sinew_client::streams::{JobState, OrderBy, Start};
 use sinew_node::{parse_duration, parse_size};
 use sinew_protocols::parse_start;
 
@@ -283,7 +283,8 @@ Examples:
   sinew queue push jobs a.png --delay 5m
   ls *.png | sinew queue push jobs --lines
   sinew queue work jobs --exec 'gzip \"$(cat)\"' --parallel 4
-  sinew sub '$dead.jobs.>' --from first              the jobs that failed too often
+  sinew queue jobs jobs                              which wait, run or retry
+  sinew queue dead jobs                              which failed too often, and why
   sinew queue requeue jobs                           try them again
   sinew stream rm jobs                               remove the queue";
 
@@ -299,10 +300,45 @@ pub(crate) enum QueueCommand {
     Ls,
     /// Create a queue with other settings than the defaults
     Create(Create),
+    /// List the jobs that wait, run or retry, with their attempts and last errors
+    Jobs {
+        #[command(flatten)]
+        of: ConsumerName,
+        /// Only those that are waiting, blocked, delayed, running or retrying
+        #[arg(long)]
+        state: Option<JobState>,
+        /// List the oldest N
+        #[arg(long, value_name = "N", default_value = "100", value_parser = parse_count)]
+        limit: u64,
+    },
+    /// Show or set which jobs run one after the other
+    Order {
+        #[command(flatten)]
+        of: ConsumerName,
+        /// What they have in common: key, topic, positions of the topic's tokens such as 2,3, or none
+        by: Option<OrderBy>,
+    },
+    /// List the dead letters, with their attempts and last errors
+    Dead {
+        /// Name of the queue or stream that they came from
+        queue: String,
+        /// List the oldest N
+        #[arg(long, value_name = "N", default_value = "100", value_parser = parse_count)]
+        limit: u64,
+    },
     /// Put dead letters back into their queue or stream
     Requeue(Letters),
     /// Remove dead letters
     DropDead(Letters),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ConsumerName {
+    /// Name of the queue, or of a stream with --consumer
+    pub(crate) queue: String,
+    /// A consumer of that stream
+    #[arg(long, value_name = "NAME", default_value = sinew_wire::stream::QUEUE_CONSUMER)]
+    pub(crate) consumer: String,
 }
 
 #[derive(Debug, Args)]
@@ -327,6 +363,9 @@ pub(crate) struct Push {
     /// Add each non-empty line of standard input, or of --file, as a job
     #[arg(long, env = "SINEW_PUSH_LINES", hide_env = true)]
     pub(crate) lines: bool,
+    /// With `work --order-by key`, the jobs with one key run one after the other
+    #[arg(long, env = "SINEW_PUSH_KEY", hide_env = true, value_parser = parse_topic)]
+    pub(crate) key: Option<String>,
     /// Workers get the job only after this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) delay: Option<Duration>,
@@ -361,6 +400,9 @@ pub(crate) struct Redelivery {
     /// Make a message a dead letter after N failed deliveries; stored for all workers [default: 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max_deliveries: Option<u32>,
+    /// One message at a time per key, per topic, or per tokens of the topic such as 2,3; stored for all workers [default: none]
+    #[arg(long, value_name = "key|topic|TOKENS")]
+    pub(crate) order_by: Option<OrderBy>,
 }
 
 /// The flags of `sub` that apply only to live messages.

@@ -123,6 +123,33 @@ async fn messages_keys_and_dead_letters_are_found_and_removed() -> Result<()> {
 }
 
 #[tokio::test]
+async fn an_order_and_the_causes_of_failures_survive_a_kill() -> Result<()> {
+    let user = User::at(&Place::Host)?;
+    let node = Node::start(&[]).await?;
+    let before = [
+        ("queue push jobs a --key ann", 0, ""),
+        ("queue push jobs b --key ann", 0, ""),
+        ("queue order jobs 0", 2, "such as 2,3"),
+        ("queue order jobs key --consumer typo", 4, "typo"),
+        ("queue dead jobs", 0, "no dead letters"),
+        ("queue dead typo", 4, "typo"),
+        ("queue work jobs --order-by key --exec false --max-deliveries 2 --count 1", 0, ""),
+    ];
+    script(&user, &node, &before).await?;
+
+    let after = [
+        ("queue order jobs", 0, "order by topic"),
+        ("queue order jobs none", 1, "begun or blocked"),
+        ("queue jobs jobs", 0, "1    retrying  1"),
+        ("queue jobs jobs --state blocked --json", 0, r#""seq":2"#),
+        ("queue work jobs --exec false --count 1", 0, ""),
+        ("queue dead jobs", 0, "LAST ERROR"),
+        ("queue dead jobs --json", 0, r#""attempts":2"#),
+    ];
+    script(&user, &node.kill_and_restart(&[]).await?, &after).await
+}
+
+#[tokio::test]
 async fn the_benchmark_reads_what_it_has_filled_in() -> Result<()> {
     let steps = [
         ("stream create big", 0, ""),

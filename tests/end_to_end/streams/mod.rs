@@ -8,5 +8,6 @@ mod failures;
 mod healing;
 mod import;
 mod index;
+mod leases;
 mod sdk;
 mod support;

@@ -17,7 +17,7 @@ use crate::api;
 use crate::catalog;
 use crate::deliver::{Binding, Pulls, move_reader};
 use crate::format::publish::{Options, check_api_level, is_for_a_stream};
-use crate::format::subject::{ConsumerName, Endpoint, parse_ack};
+use crate::format::subject::{ConsumerName, Endpoint, parse_ack, parse_reason};
 use crate::port::{Inbox, Outgoing, Port};
 use crate::shared::Shared;
 use crate::writes::{Next, Request, Writes, refuse};
@@ -233,7 +233,7 @@ impl Connection {
         if port.recall(&name) == Some(None) {
             inbox.iter().for_each(|inbox| port.reply_status(inbox, "503"));
         } else {
-            active.writes.acknowledge(port, name, seq, verdict, inbox);
+            active.writes.acknowledge(port, name, seq, verdict, parse_reason(payload), inbox);
         }
         pull.into_iter().for_each(|request| self.request(request));
     }

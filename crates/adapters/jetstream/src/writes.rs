@@ -34,13 +34,19 @@ pub(crate) struct Acks {
     pub(crate) name: ConsumerName,
     verdict: Verdict,
     ranges: Vec<(u64, u64)>,
+    /// An acknowledgement with a reason is alone.
+    reason: Option<String>,
     /// Those who wait to know that they are stored.
     pub(crate) inboxes: Vec<Inbox>,
 }
 
 impl Acks {
     pub(crate) fn operation(&self, consumer: ConsumerRef) -> Operation {
-        Operation::Ack { consumer, worker: ANY_WORKER, verdict: self.verdict, ranges: self.ranges.clone() }
+        let verdict = self.verdict;
+        match (self.reason.clone(), &self.ranges[..]) {
+            (Some(error), &[(seq, _)]) => Operation::Fail { consumer, worker: ANY_WORKER, seq, verdict, error },
+            _ => Operation::Ack { consumer, worker: ANY_WORKER, verdict, ranges: self.ranges.clone() },
+        }
     }
 }
 
@@ -191,14 +197,19 @@ impl Writes {
         name: ConsumerName,
         seq: u64,
         verdict: Verdict,
+        reason: Option<String>,
         inbox: Option<Inbox>,
     ) {
         if !self.acks.as_ref().is_some_and(|acks| {
-            (&acks.name, acks.verdict) == (&name, verdict) && acks.ranges.len() + acks.inboxes.len() < MAX_RANGES
+            (&acks.name, acks.verdict) == (&name, verdict)
+                && reason.is_none()
+                && acks.reason.is_none()
+                && acks.ranges.len() + acks.inboxes.len() < MAX_RANGES
         }) {
             self.flush(port);
         }
-        let acks = self.acks.get_or_insert_with(|| Acks { name, verdict, ranges: Vec::new(), inboxes: Vec::new() });
+        let acks =
+            self.acks.get_or_insert_with(|| Acks { name, verdict, ranges: Vec::new(), reason, inboxes: Vec::new() });
         match acks.ranges.last_mut() {
             Some((_, last)) if last.checked_add(1) == Some(seq) => *last = seq,
             _ => acks.ranges.push((seq, seq)),

@@ -1,11 +1,14 @@
-//! A message as JSON, for `GET /sub` and `sinew sub --json`.
+//! Messages and jobs as JSON, for HTTP and the command line.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;
+use serde_json::{Value, json};
+use sinew_wire::stream::JobInfo;
 
 /// One message.
 #[derive(Debug, Serialize)]
@@ -72,4 +75,24 @@ pub fn headers<'a>(headers: impl Iterator<Item = (&'a str, Cow<'a, str>)>) -> BT
         map.insert(key, values);
     }
     map
+}
+
+/// An unfinished message of a consumer.
+pub fn job(job: &JobInfo) -> Value {
+    json!({
+        "seq": job.seq,
+        "topic": job.topic,
+        "key": job.key(),
+        "state": job.state.to_string(),
+        "attempts": job.attempts,
+        "due": job.due_ms.map(time),
+        "error": job.error,
+    })
+}
+
+/// RFC 3339.
+pub(crate) fn time(unix_ms: u64) -> String {
+    const END_OF_9999_MS: u64 = 253_402_300_799_999;
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms.min(END_OF_9999_MS));
+    humantime::format_rfc3339_millis(time).to_string()
 }

@@ -1,7 +1,5 @@
 //! Messages in the JSON of the HTTP API.
 
-use std::time::{Duration, SystemTime};
-
 use serde::Serialize;
 use serde_json::Value;
 use sinew_nats::header_text;
@@ -10,6 +8,7 @@ use sinew_wire::Headers;
 use sinew_wire::entry::{Entries, Entry};
 
 use crate::json;
+pub(crate) use crate::json::time;
 
 pub(crate) fn message<'a>(topic: &'a str, entry: Entry<'a>, publisher: &'a str, seq: u64) -> json::Message<'a> {
     let headers = Headers::decode(entry.headers).unwrap_or_default().iter();
@@ -41,11 +40,4 @@ pub(crate) fn last(topic: &str, last: &LastMessage, retained: bool, preview: Opt
     let ((_, entry), publisher) = (Entries::new(&last.entry).next()?, last.publisher.to_string());
     let message = message(topic, Entry { payload: start_of(entry.payload, preview), ..entry }, &publisher, last.seq);
     serde_json::to_value(Last { message: json::Message { retained, ..message }, size: entry.payload.len() }).ok()
-}
-
-/// RFC 3339.
-pub(crate) fn time(unix_ms: u64) -> String {
-    const END_OF_9999_MS: u64 = 253_402_300_799_999;
-    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms.min(END_OF_9999_MS));
-    humantime::format_rfc3339_millis(time).to_string()
 }

@@ -371,6 +371,9 @@ impl Features {
     /// Supports [`crate::stream::Request::FetchPages`].
     pub const STREAM_PAGES: Self = Self(1 << 15);
 
+    /// Supports order per key, the errors of failed messages, and listing a consumer's messages.
+    pub const STREAM_JOBS: Self = Self(1 << 29);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
@@ -414,6 +417,7 @@ impl Features {
         .with(Self::STREAM_RULES)
         .with(Self::STREAM_COPIES)
         .with(Self::STREAM_PAGES)
+        .with(Self::STREAM_JOBS)
         .with(Self::UNCOUNTED_GAPS)
         .with(Self::OVERLOOKED)
         .with(Self::LARGE_HEADERS)

@@ -3,7 +3,9 @@
 use std::ops::RangeInclusive;
 
 use futures::future::try_join_all;
-use sinew_wire::stream::{DEAD_LETTERS, DEAD_PREFIX, Rejection, Scope, Start, StreamInfo, check_name, requeue_id};
+use sinew_wire::stream::{
+    DEAD_LETTERS, DEAD_PREFIX, Rejection, Scope, Start, StreamInfo, check_name, is_cause_header, requeue_id,
+};
 
 use super::error::StreamError;
 use super::message::StoredMessage;
@@ -87,7 +89,8 @@ impl DeadLetters {
     async fn store_again(&self, letter: &StoredMessage, stream_id: u64) -> Result<Receipt, StreamError> {
         let (topic, _) = letter.source().ok_or(StreamError::Protocol)?;
         let draft = self.client.message(topic).payload(letter.payload()).id(requeue_id(stream_id, letter.seq()));
-        letter.headers().iter().fold(draft, |draft, (key, value)| draft.header(key, value)).send_durable().await
+        let headers = letter.headers().iter().filter(|(key, _)| !is_cause_header(key));
+        headers.fold(draft, |draft, (key, value)| draft.header(key, value)).send_durable().await
     }
 
     /// Removes exactly the letters that were stored again. Between them may be some that the client cannot see.

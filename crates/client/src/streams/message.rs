@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use sinew_topic::Topic;
 use sinew_wire::entry::{self, EntryLimits};
-use sinew_wire::stream::{Page, Response, StoredRun};
+use sinew_wire::stream::{ATTEMPTS_HEADER, ERROR_HEADER, Page, Response, StoredRun, job_key};
 
 use super::error::StreamError;
 use crate::received::{Message, Run, RunData};
@@ -29,6 +29,26 @@ impl StoredMessage {
     /// The original topic and sequence number of a dead letter.
     pub fn source(&self) -> Option<(&str, u64)> {
         self.run.label.source.as_deref().map(|(topic, seq)| (topic.as_str(), *seq))
+    }
+
+    /// The key that a job was pushed with, also if it has become a dead letter.
+    pub fn key(&self) -> Option<&str> {
+        job_key(self.source().map_or_else(|| self.topic(), |(topic, _)| topic))
+    }
+
+    /// How often a dead letter was delivered. `None` for other messages, and for letters from before 0.1.3.
+    pub fn attempts(&self) -> Option<u32> {
+        self.cause(ATTEMPTS_HEADER)?.parse().ok()
+    }
+
+    /// Why the last delivery of a dead letter failed. `None` for other messages, and for letters from before 0.1.3.
+    pub fn error(&self) -> Option<&str> {
+        self.cause(ERROR_HEADER)
+    }
+
+    fn cause(&self, header: &str) -> Option<&str> {
+        self.source()?;
+        str::from_utf8(self.header(header)?).ok()
     }
 
     /// Whether it marks a key of a bucket as deleted or expired.

@@ -20,6 +20,7 @@
 mod bucket;
 mod dead;
 pub(crate) mod error;
+mod lease;
 mod manage;
 mod message;
 mod objects;
@@ -48,8 +49,8 @@ pub use queue::{Push, Queue};
 pub use reader::{ReadEvent, Reader};
 pub use receipt::{Confirmation, Receipt, Stored};
 pub use sinew_wire::stream::{
-    ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, Rejection, Start, StreamConfig, StreamInfo, StreamKind,
-    StreamLimit, TopicInfo, WhenFull,
+    ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, JobInfo, JobState, OrderBy, Rejection, Start,
+    StreamConfig, StreamInfo, StreamKind, StreamLimit, TopicInfo, WhenFull,
 };
 pub use stream::Stream;
 pub use worker::{Consumer, Delivery, Worker};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use sinew_wire::stream::{QUEUE_CONSUMER, StreamConfig};
+use sinew_wire::stream::{QUEUE_CONSUMER, StreamConfig, job_topic};
 
 use super::error::StreamError;
 use super::publish::{StoreOptions, long_millis};
@@ -33,8 +33,7 @@ impl Client {
 impl Queue {
     /// Adds a job when the result is awaited. The errors are those of [`Draft::durable`].
     pub fn push(&self, payload: impl AsRef<[u8]>) -> Push {
-        // The last token is reserved for priorities.
-        let draft = self.client.message(format!("$queue.{}.5", self.name)).payload(payload.as_ref().to_vec());
+        let draft = self.client.message(job_topic(&self.name, None)).payload(payload.as_ref().to_vec());
         Push { draft, delay_ms: 0 }
     }
 
@@ -61,6 +60,15 @@ impl Push {
     /// Workers get the job only after this time.
     pub fn delay(self, delay: Duration) -> Self {
         Self { delay_ms: long_millis(delay), ..self }
+    }
+
+    /// Jobs with the same key run one after the other, once the queue has [`Consumer::order_by`].
+    ///
+    /// The key ends the job's topic, so it may have dots, but no spaces or wildcards.
+    pub fn key(mut self, key: impl AsRef<str>) -> Self {
+        let queue = self.draft.topic.split('.').nth(1).unwrap_or_default();
+        self.draft.topic = job_topic(queue, Some(key.as_ref())).into();
+        self
     }
 
     /// A second job with this id is not stored, within the queue's `dedup` time.

@@ -56,7 +56,7 @@ impl Shared {
         })
     }
 
-    async fn repeat(&self, request: &Request, problem: &mut String) -> Answer {
+    pub(super) async fn repeat(&self, request: &Request, problem: &mut String) -> Answer {
         let mut failures = 0_u32;
         loop {
             match self.ask_once(request, &[]).await {

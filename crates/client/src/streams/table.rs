@@ -43,6 +43,8 @@ pub(crate) struct StreamTable {
     pub(super) last_read: u64,
     /// The number of workers. A node redelivers their messages when the link ends.
     pub(super) workers: usize,
+    /// Counts the links that have ended.
+    pub(super) lost_links: u64,
     /// The log has answered before.
     log_exists: bool,
 }
@@ -56,6 +58,7 @@ impl StreamTable {
 
     pub(crate) fn detach(&mut self) {
         (self.supported, self.due) = (None, false);
+        self.lost_links += 1;
         self.reads.clear();
         self.writes.on_disconnect(Instant::now());
     }

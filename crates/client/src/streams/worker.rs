@@ -4,37 +4,53 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_wire::stream::{ConsumerConfig, ConsumerRef, Operation, Pull, Rejection, Request, Start, Verdict};
-use tokio_util::task::AbortOnDropHandle;
+use sinew_wire::stream::{
+    ConsumerConfig, ConsumerRef, JobInfo, JobPage, JobQuery, JobState, Operation, OrderBy, Rejection, Request,
+    Response, Start, Verdict, bounded_error,
+};
 
 use super::error::StreamError;
-use super::message::{StoredMessage, Unread};
+use super::lease::{Lease, Pulling};
+use super::message::StoredMessage;
 use super::publish::long_millis;
-use super::receipt::Confirmation;
-use super::requests::Answer;
+use super::receipt::{Confirmation, Receipt};
 use crate::client::Client;
 
-/// A worker fetches about as many messages as it processes in this time. More could time out in its buffer, while
+/// A worker fetches about as many messages as it processes in this time. More would wait in its buffer, while
 /// other workers are idle.
 const PREFETCH_TIME: Duration = Duration::from_millis(50);
+
+/// So many sequence numbers fit into the request that returns them.
+const MAX_PREFETCH: u32 = 4_096;
 
 /// Names a consumer, with settings for it. Created by [`Stream::consumer`](crate::streams::Stream::consumer).
 #[must_use = "does nothing until `messages` is called"]
 #[derive(Clone)]
 pub struct Consumer {
-    client: Client,
+    pub(super) client: Client,
     stream: String,
     name: String,
     filter: Vec<String>,
     start: Start,
     ack_wait: Option<Duration>,
     max_deliveries: Option<u32>,
+    order: Option<OrderBy>,
     prefetch: u32,
 }
 
 impl Consumer {
     pub(super) const fn new(client: Client, stream: String, name: String, filter: Vec<String>) -> Self {
-        Self { client, stream, name, filter, start: Start::First, ack_wait: None, max_deliveries: None, prefetch: 500 }
+        Self {
+            client,
+            stream,
+            name,
+            filter,
+            start: Start::First,
+            ack_wait: None,
+            max_deliveries: None,
+            order: None,
+            prefetch: 500,
+        }
     }
 
     /// Where the consumer starts if it is new. Default [`Start::First`].
@@ -54,16 +70,26 @@ impl Consumer {
         Self { max_deliveries: Some(deliveries), ..self }
     }
 
+    /// Has at most one message per key in progress, oldest first. Applies to all workers, of any protocol.
+    ///
+    /// A failing message holds up its key until it is done or dead. Once set, the order can change only while no message
+    /// is begun or blocked.
+    pub fn order_by(self, key: OrderBy) -> Self {
+        Self { order: Some(key), ..self }
+    }
+
     /// The most messages that this worker fetches at once. Default 500. It starts with one, and fetches more only while
-    /// it processes them quickly. Messages on their last delivery are fetched one by one.
+    /// it processes them quickly. Those that it has not handed out after 250 ms go back, and use no delivery.
+    /// Messages on their last delivery are fetched one by one.
     pub fn prefetch(self, messages: u32) -> Self {
-        Self { prefetch: messages.max(1), ..self }
+        Self { prefetch: messages.clamp(1, MAX_PREFETCH), ..self }
     }
 
     /// Starts a worker. Creates the consumer if it does not exist.
     ///
     /// # Errors
     /// The stream does not exist, the consumer has another filter, or the client may not subscribe to all its topics.
+    /// Or its order cannot change now, or needs `sinew store upgrade`.
     pub async fn messages(self) -> Result<Worker, StreamError> {
         if self.start == Start::Last {
             return Err(Rejection::consumer_from_last().into());
@@ -72,6 +98,10 @@ impl Consumer {
         let Self { start, ack_wait, max_deliveries, .. } = self;
         let create = Operation::Consume { consumer: consumer.clone(), filtered, start, ack_wait, max_deliveries };
         self.client.shared().execute(create).await?;
+        if let Some(order) = self.order.clone() {
+            self.client.shared().execute(Operation::Order(consumer.clone(), order)).await?;
+        }
+
         Ok(Worker {
             lease: Lease::new(&self.client, consumer),
             consumer: Self { filter: Vec::new(), ..self },
@@ -79,11 +109,43 @@ impl Consumer {
             max_deliveries: max_deliveries.unwrap_or(stored_max),
             single_pulls: 0,
             request: None,
-            unread: Unread::default(),
-            last_page: (Instant::now(), 0),
+            returned: None,
+            page_at: Instant::now(),
+            handed_out: 0,
+            lateness: Duration::ZERO,
             ack_wait: Duration::ZERO,
             ended: None,
         })
+    }
+
+    /// Lists up to `limit` unfinished messages, oldest first: all, or those in one state. Cancel safe.
+    ///
+    /// # Errors
+    /// The consumer does not exist, the client may not use it, or the node is older than 0.1.3.
+    pub async fn jobs(&self, state: Option<JobState>, limit: usize) -> Result<Vec<JobInfo>, StreamError> {
+        Ok(self.list(state, limit).await?.jobs)
+    }
+
+    /// The stored setting of [`Consumer::order_by`]. The errors are those of [`Consumer::jobs`].
+    pub async fn order(&self) -> Result<OrderBy, StreamError> {
+        Ok(self.list(Some(JobState::Running), 0).await?.order)
+    }
+
+    async fn list(&self, state: Option<JobState>, limit: usize) -> Result<JobPage, StreamError> {
+        let mut query = JobQuery { consumer: self.resolve().await?.consumer, state, from: 0, max: 0 };
+        let mut jobs = Vec::new();
+        loop {
+            query.max = u32::try_from(limit - jobs.len()).unwrap_or(u32::MAX);
+            let (Response::Jobs(mut page), _) = self.client.shared().ask(&Request::Jobs(query.clone())).await? else {
+                return Err(StreamError::Protocol);
+            };
+
+            jobs.append(&mut page.jobs);
+            match page.next {
+                Some(next) if jobs.len() < limit => query.from = next,
+                _ => return Ok(JobPage { jobs, ..page }),
+            }
+        }
     }
 
     async fn resolve(&self) -> Result<Resolved, StreamError> {
@@ -115,43 +177,23 @@ struct Resolved {
     max_deliveries: u32,
 }
 
-/// A worker's identity. Its deliveries share it, so it ends only after the last of them.
-struct Lease {
-    client: Client,
-    consumer: ConsumerRef,
-    worker: u64,
-}
-
-impl Lease {
-    fn new(client: &Client, consumer: ConsumerRef) -> Arc<Self> {
-        client.shared().state.lock().streams.workers += 1;
-        Arc::new(Self { client: client.clone(), consumer, worker: rand::random() })
-    }
-}
-
-impl Drop for Lease {
-    /// Returns the messages that the application never saw.
-    fn drop(&mut self) {
-        let release = Operation::Release { consumer: self.consumer.clone(), worker: self.worker, failed: false };
-        let shared = self.client.shared();
-        shared.state.lock().streams.workers -= 1;
-        drop(shared.with(|state| shared.write(state, |writes| writes.push(release, None, false, Instant::now()))));
-    }
-}
-
 /// Receives a share of a consumer's messages, each at least once. Dropping it returns the unread ones.
 pub struct Worker {
     consumer: Consumer,
-    request: Option<AbortOnDropHandle<Answer>>,
+    request: Option<Pulling>,
     lease: Arc<Lease>,
     pulls: u64,
     /// The consumer's setting when this worker started.
     max_deliveries: u32,
     /// How many of the next pulls ask for one message, because last deliveries are due.
     single_pulls: usize,
-    unread: Unread,
-    /// When the last page arrived, and its number of messages.
-    last_page: (Instant, usize),
+    /// The next pull must not overtake the messages that have gone back.
+    returned: Option<Receipt>,
+    /// When the last page was noticed, and how many of its messages the application has got.
+    page_at: Instant,
+    handed_out: u32,
+    /// How long that page went unnoticed.
+    lateness: Duration,
     ack_wait: Duration,
     ended: Option<StreamError>,
 }
@@ -161,7 +203,10 @@ impl Worker {
     /// `None` if the worker cannot continue: see [`Worker::end_reason`]. Cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
         while self.ended.is_none() {
-            if let Some(message) = self.unread.pop() {
+            if self.request.is_none()
+                && let Some(message) = self.lease.pop()
+            {
+                self.handed_out += 1;
                 return Some(Delivery {
                     message,
                     lease: Arc::clone(&self.lease),
@@ -180,40 +225,69 @@ impl Worker {
     }
 
     async fn pull(&mut self) -> Result<(), StreamError> {
-        let request = self.request.get_or_insert_with(|| {
-            let (arrived, messages) = self.last_page;
-            let growth = PREFETCH_TIME.div_duration_f64(arrived.elapsed()).min(4.0);
-            let is_single = self.max_deliveries == 1 || self.single_pulls > 0;
-            let limit = if is_single { 1 } else { self.consumer.prefetch };
-            let max = ((messages as f64 * growth) as u32).clamp(1, limit);
-            self.single_pulls = self.single_pulls.saturating_sub(1);
-            self.pulls += 1;
-            let pull =
-                Pull { consumer: self.lease.consumer.clone(), worker: self.lease.worker, number: self.pulls, max };
-            self.lease.client.shared().poll(Request::Pull(pull), false)
-        });
-        let answer = request.await.unwrap_or(Err(StreamError::Closed));
+        let request = match self.request.take() {
+            Some(request) => request,
+            None => self.start_pull().await,
+        };
+        let answer = self.request.insert(request).await.unwrap_or(Err(StreamError::Closed));
         self.request = None;
         if let Err(StreamError::Rejected(Rejection::Conflict(_))) = answer {
             // Topics were added to the stream, and the permissions have to be checked for them.
             self.lease = Lease::new(&self.consumer.client, self.consumer.resolve().await?.consumer);
             return Ok(());
         }
-        let (unread, page) = Unread::decode(answer?)?;
 
-        // A crash fails all that a worker holds, so a message must not wait here on its last delivery.
-        if unread.most_deliveries_waiting() >= self.max_deliveries {
-            self.single_pulls = unread.len();
-            // Ending the lease returns the page at no cost. It cannot end while the application holds a delivery.
-            if Arc::strong_count(&self.lease) == 1 {
-                self.lease = Lease::new(&self.consumer.client, self.lease.consumer.clone());
-                return Ok(());
-            }
+        let arrival = answer?;
+        self.page_at = Instant::now();
+        self.handed_out = 0;
+        self.lateness = arrival.at.elapsed();
+        self.ack_wait = arrival.ack_wait;
+
+        // A crash fails all that a worker holds, so a message must not wait here on its last delivery. The log sees to
+        // that, unless it has an older format or JetStream has created the consumer.
+        if arrival.most_deliveries_waiting >= self.max_deliveries {
+            self.single_pulls = arrival.messages;
+            self.lease.give_back();
         }
-
-        self.last_page = (Instant::now(), unread.len());
-        (self.unread, self.ack_wait) = (unread, Duration::from_millis(page.ack_wait_ms));
         Ok(())
+    }
+
+    async fn start_pull(&mut self) -> Pulling {
+        self.returned = self.returned.take().or_else(|| self.lease.take_returned());
+        let mut after = None;
+        if let Some(returned) = &mut self.returned
+            && returned.await.is_err()
+        {
+            // A log of 0.1.1 takes messages back only from a worker that ends. An empty write tells when it has.
+            let consumer = self.lease.consumer.clone();
+            self.lease = Lease::new(&self.consumer.client, consumer.clone());
+            let worker = self.lease.worker;
+            after = Some(self.lease.write(Operation::Ack {
+                consumer,
+                worker,
+                verdict: Verdict::Progress,
+                ranges: Vec::new(),
+            }));
+        }
+        self.returned = None;
+
+        let growth = PREFETCH_TIME.div_duration_f64(self.page_at.elapsed()).min(4.0);
+        let is_single = self.max_deliveries == 1 || self.single_pulls > 0;
+        let limit = if is_single { 1 } else { self.consumer.prefetch };
+        let max = ((f64::from(self.handed_out) * growth) as u32).clamp(1, limit);
+
+        self.single_pulls = self.single_pulls.saturating_sub(1);
+        self.pulls += 1;
+        self.lease.pull(self.pulls, max, self.lateness, after)
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        // Otherwise the lease ends now, which returns them too.
+        if Arc::strong_count(&self.lease) > 1 {
+            self.lease.give_back();
+        }
     }
 }
 
@@ -251,9 +325,46 @@ impl Delivery {
         self.settle(Verdict::Dead)
     }
 
+    /// Reports a failure with its reason, and has the message delivered again after `delay` or the consumer's backoff.
+    ///
+    /// [`Consumer::jobs`] and the dead letter show the first 1,024 bytes of the reason. A log of 0.1.2 drops it.
+    pub fn fail(self, reason: &str, delay: Option<Duration>) -> Confirmation {
+        self.explain(Verdict::Retry(delay.map(long_millis)), reason)
+    }
+
+    /// Makes the message a dead letter now, with a reason as for [`Delivery::fail`].
+    pub fn reject(self, reason: &str) -> Confirmation {
+        self.explain(Verdict::Dead, reason)
+    }
+
+    /// Gives back a message that was not begun. This delivery does not count.
+    pub fn release(mut self) -> Confirmation {
+        self.settled = true;
+        Confirmation(self.lease.undo(vec![self.seq()]))
+    }
+
     /// Restarts the message's timeout.
     pub fn progress(&self) -> Confirmation {
         self.report(Verdict::Progress)
+    }
+
+    /// Drops it without a verdict.
+    #[allow(dead_code)]
+    pub(super) fn forget(mut self) {
+        self.settled = true;
+    }
+
+    fn explain(mut self, verdict: Verdict, reason: &str) -> Confirmation {
+        self.settled = true;
+        let consumer = self.lease.consumer.clone();
+        let error = bounded_error(reason).to_owned();
+        Confirmation(self.lease.write(Operation::Fail {
+            consumer,
+            worker: self.lease.worker,
+            seq: self.seq(),
+            verdict,
+            error,
+        }))
     }
 
     fn settle(mut self, verdict: Verdict) -> Confirmation {
@@ -262,7 +373,7 @@ impl Delivery {
     }
 
     fn report(&self, verdict: Verdict) -> Confirmation {
-        let Lease { client, consumer, worker } = &*self.lease;
+        let Lease { client, consumer, worker, .. } = &*self.lease;
         let shared = client.shared();
         Confirmation(
             shared.with(|state| shared.write(state, |writes| writes.ack(consumer, *worker, verdict, self.seq()))),

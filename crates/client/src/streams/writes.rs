@@ -182,6 +182,9 @@ impl Writes {
         while let Some(sequence) = self.sendable()
             && let Some(write) = self.open.get_mut(&sequence.number)
         {
+            if !features.contains(Features::STREAM_JOBS) {
+                write.operation.drop_error();
+            }
             if !features.contains(write.operation.needs()) {
                 let refusal = Rejection::lacks("the node", write.operation.needs());
                 self.abandon(sequence.number, refusal.into());

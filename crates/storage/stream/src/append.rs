@@ -116,6 +116,7 @@ impl State {
             let expires = time.saturating_add(millis(stream.config.dedup));
             let position = [expires, stream.index.owner, first_seq];
             self.ids.insert(position, id, &mut *self.common.tables);
+            self.finish_requeued(stream_id, &label.topic, id);
         }
         Ok(Appended { first_seq, messages: span.messages, ..Appended::default() })
     }

@@ -143,7 +143,12 @@ impl State {
                 .add_consumer(&consumer, filtered, start)
                 .and_then(|()| self.tune_consumer(&consumer, ack_wait, max_deliveries)),
             Operation::RemoveConsumer { stream, name } => self.remove_consumer(&stream, &name),
-            Operation::Ack { consumer, worker, verdict, ranges } => self.ack(&consumer, worker, verdict, ranges),
+            Operation::Ack { consumer, worker, verdict, ranges } => self.ack(&consumer, worker, verdict, ranges, ""),
+            Operation::Fail { .. } | Operation::Order(..) if !self.has_jobs() => Err(Breach::Format.into()),
+            Operation::Fail { consumer, worker, seq, verdict, error } => {
+                self.ack(&consumer, worker, verdict, vec![(seq, seq)], &error)
+            }
+            Operation::Order(consumer, by) => self.set_order(&consumer, by),
             Operation::Release { consumer, worker, failed } => self.release(&consumer, worker, failed),
         };
         result.map_or_else(Response::Rejected, |()| Response::Done)

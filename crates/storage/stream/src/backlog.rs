@@ -11,6 +11,9 @@ use crate::open::{Open, Phase};
 use crate::run::{Piece, Run};
 use crate::tables::Tables;
 
+/// Setting a message aside takes as long as reading this many runs.
+const ASIDE_STEPS: usize = 8;
+
 /// The messages of one pull.
 struct Taken<'a> {
     pull: &'a Pull,
@@ -21,6 +24,10 @@ struct Taken<'a> {
     pieces: Vec<Piece>,
     bytes: usize,
     room: usize,
+    /// The work that the pull may still do on messages that it does not deliver.
+    steps: usize,
+    /// From this delivery on a message is leased alone. A crash fails all that a worker holds, begun or not.
+    alone_from: Option<u32>,
 }
 
 impl Consumer {
@@ -31,12 +38,18 @@ impl Consumer {
         let is_repeat = !again.is_empty();
         let room = if is_repeat { again.len() } else { self.room_of(pull.worker).min(pull.max as usize) };
         if !is_repeat {
-            again.extend(self.open.ready.take(u64::MAX, room, &*common.tables).into_iter().map(|(seq, _)| seq));
+            again.extend(self.ready(room, &*common.tables));
         }
-        let mut taken = Taken { pull, index, again, is_repeat, pieces: Vec::new(), bytes: 0, room };
+
+        // JetStream's applications choose the size of their batches, and see all of them.
+        let alone_from = (common.has_jobs && self.tally.is_none() && !is_repeat).then_some(self.config.max_deliveries);
+        let steps = common.steps(MAX_SCAN);
+        let mut taken = Taken { pull, index, again, is_repeat, pieces: Vec::new(), bytes: 0, room, steps, alone_from };
         let _is_full = self
             .take_open(self.progress.next, &mut taken, common)
             .and_then(|()| self.take_backlog(&mut taken, common))
+            // A delayed job that is due must not get into its line before the rest of the backlog.
+            .filter(|()| self.lines.is_none() || self.has_no_backlog())
             .and_then(|()| self.take_open(u64::MAX, &mut taken, common));
         self.open.ready.first(&*common.tables);
         taken.pieces
@@ -52,8 +65,28 @@ impl Consumer {
             if open.deliveries == 0 && self.tally.as_ref().is_some_and(|tally| tally.room() == 0) {
                 return None;
             }
+
+            let Some(run) = taken.index.get(seq, tables) else {
+                // Only an ordered consumer keeps a removed message open, until its worker is done with it.
+                self.lines.as_ref()?;
+                if taken.is_repeat {
+                    continue;
+                }
+                self.close(seq, open, tables);
+                self.progress.missed += 1;
+                return None;
+            };
+            if !taken.is_repeat && self.lines.as_mut().is_some_and(|lines| !lines.join(seq, &run.label.topic, tables)) {
+                self.open.change(seq, open, Open { phase: Phase::Blocked, ..open }, tables);
+                // The next ready message takes its place, so that the backlog overtakes none.
+                let last = taken.again.back().copied().unwrap_or(seq);
+                taken.again.extend(self.open.ready.after(last, tables).map(|(next, _)| next));
+                taken.steps = taken.steps.checked_sub(ASIDE_STEPS)?;
+                continue;
+            }
+
             let deliveries = open.deliveries.saturating_add(u32::from(!taken.is_repeat));
-            taken.add(&taken.index.get(seq, tables)?, seq, deliveries)?;
+            taken.add(&run, seq, deliveries)?;
             self.tally.iter_mut().filter(|_| !taken.is_repeat).for_each(|tally| tally.deliver(seq));
             self.open.change(
                 seq,
@@ -67,8 +100,8 @@ impl Consumer {
 
     /// Returns `None` if the response is full.
     fn take_backlog(&mut self, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {
-        let (mut steps, mut limit) = (common.steps(MAX_SCAN), taken.room + 1);
-        while steps > 0 && self.picking().is_none() && !(common.is_unbounded && self.has_no_backlog()) {
+        let mut limit = taken.room + 1;
+        while taken.steps > 0 && self.picking().is_none() && !(common.is_unbounded && self.has_no_backlog()) {
             let runs = taken.index.chunk(self.progress.next, limit, &*common.tables);
             if runs.is_empty() {
                 break;
@@ -76,16 +109,16 @@ impl Consumer {
             limit = limit.saturating_mul(2);
             // Each replica may get chunks of another size, so they must not decide where this ends.
             for run in runs {
-                if steps == 0 || (common.is_unbounded && self.has_no_backlog()) {
+                if taken.steps == 0 || (common.is_unbounded && self.has_no_backlog()) {
                     break;
                 } else if run.last < self.progress.next {
                     continue;
                 }
-                steps -= 1;
+                taken.steps -= 1;
                 if self.is_aside(&run) {
                     self.progress.next = self.end_of_gap(run.last, &mut *common.tables);
                 } else if self.wants(&run) {
-                    self.take_run(&run, taken, &mut steps, common)?;
+                    self.take_run(&run, taken, common)?;
                 } else {
                     self.progress.next = run.last + 1;
                 }
@@ -94,22 +127,32 @@ impl Consumer {
         Some(())
     }
 
-    fn take_run(&mut self, run: &Run, taken: &mut Taken<'_>, steps: &mut usize, common: &mut Common) -> Option<()> {
+    fn take_run(&mut self, run: &Run, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {
         let until = run.time.saturating_add(run.label.delay_ms);
         for seq in run.first().max(self.progress.next)..=run.last {
             self.take_open(seq, taken, common)?;
+            // A delayed message joins its line when it is due.
+            let lines = self.lines.as_ref().filter(|_| until <= common.now);
+            let place = lines.map(|lines| lines.end_for(&run.label.topic, &*common.tables));
+
             let open = if self.is_full(common) {
-                *steps = 0;
+                taken.steps = 0;
                 break;
             } else if until > common.now {
-                // Setting a message aside takes as long as reading eight runs.
-                *steps = steps.saturating_sub(8);
+                taken.steps = taken.steps.saturating_sub(ASIDE_STEPS);
                 Open { deliveries: 0, phase: Phase::Delayed { until } }
+            } else if taken.room > 0 && place.as_ref().is_some_and(|place| !place.is_first()) {
+                taken.steps = taken.steps.checked_sub(ASIDE_STEPS)?;
+                Open { deliveries: 0, phase: Phase::Blocked }
             } else {
                 taken.add(run, seq, 1)?;
                 self.tally.iter_mut().for_each(|tally| tally.deliver(seq));
                 self.lease(1, taken.pull.worker, taken.pull.number, common.now)
             };
+
+            if let Some((lines, place)) = self.lines.as_mut().zip(place) {
+                lines.append(seq, &place, &mut *common.tables);
+            }
             self.open.insert(seq, open, &mut *common.tables);
             self.progress.next = seq + 1;
             self.progress.backlog = self.progress.backlog.saturating_sub(self.is_counted(run).into());
@@ -133,8 +176,10 @@ impl Consumer {
 impl Taken<'_> {
     /// Returns `None` if the response is full.
     fn add(&mut self, run: &Run, seq: u64, deliveries: u32) -> Option<()> {
+        let is_alone = self.alone_from.is_some_and(|last| deliveries >= last);
         match self.pieces.last_mut() {
             _ if self.room == 0 => return None,
+            Some(_) if is_alone => return None,
             Some(piece) if piece.run.last + 1 == seq && seq > run.first() && piece.deliveries == deliveries => {
                 piece.run.last = seq;
                 piece.run.span.messages += 1;
@@ -145,7 +190,7 @@ impl Taken<'_> {
                 self.pieces.push(Piece { run: run.part(seq, seq), deliveries });
             }
         }
-        self.room -= 1;
+        self.room = if is_alone { 0 } else { self.room - 1 };
         Some(())
     }
 }

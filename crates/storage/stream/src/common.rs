@@ -17,6 +17,10 @@ pub const COPIES_FORMAT: u8 = 5;
 /// The format of the log from which it knows that a stream was created again.
 pub const INCARNATIONS_FORMAT: u8 = 6;
 
+/// The format of the log from which consumers keep an order per key and the causes of failures, and lease a last
+/// attempt alone.
+pub const JOBS_FORMAT: u8 = 6;
+
 /// The format of the log from which one write of a node can hold the messages of many publishers.
 pub const PLAIN_WRITES_FORMAT: u8 = 6;
 
@@ -40,6 +44,8 @@ pub(crate) struct Common {
     pub(crate) has_rules: bool,
     /// Whether the log has switched to [`COPIES_FORMAT`].
     pub(crate) has_copies: bool,
+    /// Whether the log has switched to [`JOBS_FORMAT`].
+    pub(crate) has_jobs: bool,
     /// Whether the log has switched to [`INCARNATIONS_FORMAT`].
     pub(crate) has_incarnations: bool,
     /// Whether the log has switched to [`PLAIN_WRITES_FORMAT`].
@@ -67,6 +73,7 @@ impl Common {
             is_unbounded: false,
             has_rules: false,
             has_copies: false,
+            has_jobs: false,
             has_incarnations: false,
             has_plain_writes: false,
             now: 0,

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sinew_topic::Pattern;
-use sinew_wire::stream::{ConsumerConfig, ConsumerInfo};
+use sinew_wire::stream::{ConsumerConfig, ConsumerInfo, OrderBy};
 
 use crate::common::Common;
 use crate::index::Index;
 use crate::key::Section;
+use crate::lines::Lines;
 use crate::open::{MAX_OPEN, Open, OpenMessages, Phase};
 use crate::pairs::Pairs;
 use crate::run::Run;
@@ -23,6 +24,8 @@ const BACKOFF_MS: [u64; 5] = [0, 1_000, 5_000, 30_000, 120_000];
 
 /// A pull jumps over this many delayed jobs in a row, and walks through fewer.
 const MIN_GAP: u64 = 64;
+
+const TIMED_OUT: &str = "the worker did not answer within ack-wait";
 
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
@@ -59,11 +62,22 @@ pub(crate) struct Consumer {
     pub(crate) aside: Option<SetAside>,
     /// Only a consumer with rules has one.
     pub(crate) tally: Option<Box<Tally>>,
+    /// Only a consumer with an order per key has them.
+    pub(crate) lines: Option<Lines>,
 }
 
 impl Consumer {
     pub(crate) fn new(config: ConsumerConfig, filter: Vec<Pattern>, progress: Progress, owner: u64) -> Self {
-        Self { config, filter, progress, open: OpenMessages::new(owner), uncounted: None, aside: None, tally: None }
+        Self {
+            config,
+            filter,
+            progress,
+            open: OpenMessages::new(owner),
+            uncounted: None,
+            aside: None,
+            tally: None,
+            lines: None,
+        }
     }
 
     pub(crate) fn set_delayed_aside(&mut self, from: u64) {
@@ -73,9 +87,14 @@ impl Consumer {
     pub(crate) fn info(&self) -> ConsumerInfo {
         let mut info = ConsumerInfo::new(self.config.clone());
         info.pending = self.progress.backlog + self.open.len();
-        (info.in_progress, info.retrying) = (self.open.leased.len() as u64, self.open.waiting());
+        info.in_progress = self.open.leased.len() as u64;
+        info.retrying = self.open.waiting() - self.open.blocked;
         (info.dead, info.missed) = (self.progress.dead, self.progress.missed);
         info
+    }
+
+    pub(crate) fn order(&self) -> OrderBy {
+        self.lines.as_ref().map(|lines| lines.by.clone()).unwrap_or_default()
     }
 
     pub(crate) fn wants(&self, run: &Run) -> bool {
@@ -121,16 +140,28 @@ impl Consumer {
         if self.is_counted(run) {
             self.progress.backlog = self.progress.backlog.saturating_sub(unseen);
         }
-        let open = if unseen < run.messages() { self.open.between(run.first(), run.last, tables) } else { Vec::new() };
+        let mut open =
+            if unseen < run.messages() { self.open.between(run.first(), run.last, tables) } else { Vec::new() };
+        // Its worker is still busy with it, so it goes on holding up its key.
+        open.retain(|(_, open)| self.lines.is_none() || !open.is_leased());
         self.progress.missed += unseen + open.len() as u64;
         open.into_iter().for_each(|(seq, open)| self.close(seq, open, tables));
     }
 
     /// Ends an open message for good.
     pub(crate) fn close(&mut self, seq: u64, open: Open, tables: &mut dyn Tables) {
+        // The caller may have listed it before it closed the message in front of it.
+        let open = if open.phase == Phase::Blocked { self.open.get(seq, tables).unwrap_or(open) } else { open };
         self.open.remove(seq, open, tables);
+        self.open.forget_error(seq, open, tables);
         if let Some(tally) = &mut self.tally {
             tally.unacknowledged.remove(&seq);
+        }
+
+        if let Some(next) = self.lines.as_mut().and_then(|lines| lines.leave(seq, tables))
+            && let Some(blocked @ Open { phase: Phase::Blocked, .. }) = self.open.get(next, tables)
+        {
+            self.open.change(next, blocked, Open { phase: Phase::Ready, ..blocked }, tables);
         }
     }
 
@@ -142,8 +173,25 @@ impl Consumer {
 
     /// The messages that it has never delivered.
     pub(crate) fn undelivered(&self) -> u64 {
-        let held = self.tally.as_ref().map_or_else(|| self.open.len(), |tally| tally.unacknowledged.len() as u64);
-        self.progress.backlog + self.open.len().saturating_sub(held)
+        self.progress.backlog + self.open.len().saturating_sub(self.unacknowledged())
+    }
+
+    pub(crate) fn unacknowledged(&self) -> u64 {
+        self.tally
+            .as_ref()
+            .map_or_else(|| self.open.len() - self.open.blocked, |tally| tally.unacknowledged.len() as u64)
+    }
+
+    /// The first `limit` open messages that a pull considers.
+    pub(crate) fn ready(&self, limit: usize, tables: &dyn Tables) -> Vec<u64> {
+        let is_ready = |seq: &u64| self.open.get(*seq, tables).is_some_and(|open| open.phase == Phase::Ready);
+        match &self.tally {
+            // Only a redelivery can make room, and with an order it may be behind messages that were never delivered.
+            Some(tally) if self.lines.is_some() && tally.room() == 0 && self.open.ready.len > 0 => {
+                tally.unacknowledged.keys().copied().filter(is_ready).take(limit).collect()
+            }
+            _ => self.open.ready.take(u64::MAX, limit, tables).into_iter().map(|(seq, _)| seq).collect(),
+        }
     }
 
     pub(crate) fn picking(&self) -> Option<(u64, u64)> {
@@ -212,8 +260,8 @@ impl Consumer {
             return self.open.ready.len + if self.is_full(common) { 0 } else { self.progress.backlog };
         };
         let new = if tally.picking.is_some() { 0 } else { self.progress.backlog };
-        let oldest = self.open.ready.take(u64::MAX, 1, &*common.tables).pop();
-        if oldest.is_some_and(|(seq, _)| tally.unacknowledged.contains_key(&seq)) {
+        let oldest = self.ready(1, &*common.tables).pop();
+        if oldest.is_some_and(|seq| tally.unacknowledged.contains_key(&seq)) {
             self.open.ready.len + new.min(tally.room())
         } else {
             (self.open.ready.len + new).min(tally.room())
@@ -245,12 +293,17 @@ impl Consumer {
         seq: u64,
         open: Open,
         delay: Option<u64>,
+        error: &str,
         common: &mut Common,
         dead: &mut Vec<Failure>,
     ) {
         if open.deliveries >= self.config.max_deliveries {
-            return dead.push(self.give_up(seq, open, false, &mut *common.tables));
+            return dead.push(self.give_up(seq, open, false, error, &mut *common.tables));
         }
+        if common.has_jobs {
+            self.open.set_error(seq, error, &mut *common.tables);
+        }
+
         let backoff = BACKOFF_MS[(open.deliveries as usize).clamp(1, BACKOFF_MS.len()) - 1];
         let phase = match delay.unwrap_or_else(|| if self.tally.is_some() { 0 } else { backoff }) {
             0 => Phase::Ready,
@@ -259,19 +312,28 @@ impl Consumer {
         self.open.change(seq, open, Open { phase, ..open }, &mut *common.tables);
     }
 
-    pub(crate) fn give_up(&mut self, seq: u64, open: Open, was_refused: bool, tables: &mut dyn Tables) -> Failure {
+    pub(crate) fn give_up(
+        &mut self,
+        seq: u64,
+        open: Open,
+        was_refused: bool,
+        error: &str,
+        tables: &mut dyn Tables,
+    ) -> Failure {
         let delivery =
             self.tally.as_ref().and_then(|tally| tally.unacknowledged.get(&seq)).map_or(0, |(_, last)| *last);
         self.close(seq, open, tables);
         self.progress.dead += 1;
-        Failure { seq, delivery, deliveries: open.deliveries, was_refused }
+        Failure { seq, delivery, deliveries: open.deliveries, was_refused, error: error.to_owned() }
     }
 
     /// Ends the leases and delays that are over. Returns the new dead letters.
     pub(crate) fn expire(&mut self, steps: usize, common: &mut Common) -> Vec<Failure> {
         let mut dead = Vec::new();
         let ended: Vec<_> = self.open.deadlines.range(..=(common.now, u64::MAX)).take(steps).copied().collect();
-        ended.into_iter().for_each(|(_, seq)| self.fail(seq, self.open.leased[&seq], None, common, &mut dead));
+        ended
+            .into_iter()
+            .for_each(|(_, seq)| self.fail(seq, self.open.leased[&seq], None, TIMED_OUT, common, &mut dead));
         let tables = &mut *common.tables;
         for (_, seq) in self.open.delays.take(common.now, steps, tables) {
             if let Some(open) = self.open.get(seq, tables) {

@@ -110,7 +110,15 @@ impl Consumer {
     /// Forgets the open messages that a new filter excludes, and counts again what follows the last delivery.
     fn apply_filter(&mut self, index: &Index, last_seq: u64, common: &mut Common) {
         let mut next = self.tally.as_ref().map_or(self.progress.next, |tally| tally.delivered.seq + 1);
-        for (seq, open) in self.open.between(0, u64::MAX, &*common.tables) {
+        let mut all = self.open.between(0, u64::MAX, &*common.tables);
+        // More messages may be blocked than that lists.
+        if self.lines.is_some() {
+            all.retain(|(_, open)| open.is_leased());
+            all.extend(self.open.waiting_between(0, u64::MAX, usize::MAX, &*common.tables));
+            all.sort_unstable_by_key(|(seq, _)| *seq);
+        }
+
+        for (seq, open) in all {
             if seq >= next && open.deliveries > 0 {
                 next = seq + 1;
             }

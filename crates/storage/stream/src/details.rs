@@ -42,7 +42,7 @@ impl State {
     pub fn consumer_details(&self, stream: &str, name: Option<&str>, last: &str) -> Result<Response, Rejection> {
         let stream = self.named(stream)?;
         let names = name.map_or_else(|| after(last), |name| (Bound::Included(name), Bound::Included(name)));
-        let consumers = stream.consumers.range::<str, _>(names).map(|(_, consumer)| consumer.details());
+        let consumers = stream.consumers.range::<str, _>(names).map(|(_, consumer)| consumer.details(self.tables()));
         let (consumers, more) = page_of(consumers, |details| {
             (&details.config.name, codec::encode(&details.rules).len() + size_of_texts(&details.config.filter))
         });
@@ -127,18 +127,27 @@ impl Stream {
 }
 
 impl Consumer {
-    fn details(&self) -> ConsumerDetails {
+    fn details(&self, tables: &dyn Tables) -> ConsumerDetails {
         // Without rules, a delivery has the number of its message.
         let mark = |next: u64| Mark { delivery: next - 1, seq: next - 1 };
         let oldest = self.open.leased.keys().next().map_or(self.progress.next, |seq| *seq);
         let tally = self.tally.as_deref();
+
+        // With an order, a message may still wait for its first delivery when later ones are finished.
+        let mut acknowledged = tally.map_or_else(|| mark(oldest), |tally| tally.acknowledged());
+        if self.lines.is_some()
+            && let Some((seq, _)) = self.open.waiting_between(0, acknowledged.seq, 1, tables).pop()
+        {
+            acknowledged.seq = seq - 1;
+        }
+
         ConsumerDetails {
             config: self.config.clone(),
             rules: tally.map(|tally| tally.rules.clone()),
             created_ms: tally.map_or(0, |tally| tally.created),
             delivered: tally.map_or_else(|| mark(self.progress.next), |tally| tally.delivered),
-            acknowledged: tally.map_or_else(|| mark(oldest), |tally| tally.acknowledged()),
-            unacknowledged: tally.map_or_else(|| self.open.len(), |tally| tally.unacknowledged.len() as u64),
+            acknowledged,
+            unacknowledged: self.unacknowledged(),
             redelivered: tally
                 .map_or(0, |tally| tally.unacknowledged.values().filter(|(first, last)| first != last).count() as u64),
             undelivered: self.undelivered(),

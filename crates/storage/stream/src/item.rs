@@ -87,6 +87,13 @@ impl Item {
         }
     }
 
+    /// See [`Operation::drop_error`].
+    pub fn drop_error(&mut self) {
+        if let Self::Write { operation, .. } | Self::Unnumbered(_, operation) = self {
+            operation.drop_error();
+        }
+    }
+
     /// What a replica must support in order to read it, beyond streams.
     pub fn needs(&self) -> Features {
         match self {

@@ -31,11 +31,18 @@ pub(crate) enum Section {
     /// An id, with its message's number and its expiry as the value.
     Ids = 0x81,
     /// The number of a ready or delayed message, with its deliveries and the end of its delay or 0 as the value.
+    /// That of a blocked message goes on with 1.
     Waiting = 0x82,
     /// No other fields, with the batch that added the last erasure as the value.
     LastErasure = 0x83,
     /// Without an owner: a leaf and its stream, with the birth, id and last copied number of that stream as the value.
     Positions = 0x84,
+    /// The number of an open message, with the text of its last error as the value.
+    Errors = 0x85,
+    /// The number of a message in a line, with the numbers before and after it or 0, and its key, as the value.
+    Places = 0x86,
+    /// A key, with the number of the last message in its line as the value.
+    LineEnds = 0x87,
 }
 
 /// Fields that sort as their values do.

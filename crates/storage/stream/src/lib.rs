@@ -14,11 +14,13 @@
 mod append;
 mod apply;
 mod backlog;
+mod cause;
 mod clients;
 mod common;
 mod consumer;
 mod copy;
 mod copy_step;
+mod dead;
 mod define;
 mod details;
 pub mod erasures;
@@ -29,10 +31,13 @@ mod import;
 mod incarnation;
 mod index;
 mod item;
+mod jobs;
 mod key;
+mod lines;
 mod manage;
 mod objects;
 mod open;
+mod order;
 mod pairs;
 mod plain;
 mod purge;
@@ -55,7 +60,9 @@ mod whole_snapshot;
 mod work;
 
 pub use apply::{Effects, Outcome};
-pub use common::{COPIES_FORMAT, INCARNATIONS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT};
+pub use common::{
+    COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
+};
 pub use copy_step::{CopyStep, CopyTarget};
 pub use incarnation::incarnation;
 pub use item::{ClientId, FormatError, Item, PlainRun};

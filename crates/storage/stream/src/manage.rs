@@ -79,7 +79,8 @@ impl State {
         self.common.keys -= stream.counted_keys();
         self.common.runs -= stream.index.runs;
         self.trash.add(stream.index.owner, &[Section::Runs, Section::Topics, Section::Expiries, Section::Keys]);
-        stream.consumers.values().for_each(|consumer| self.trash.add(consumer.open.owner, &open::SECTIONS));
+        let sections = open::sections(self.has_jobs());
+        stream.consumers.values().for_each(|consumer| self.trash.add(consumer.open.owner, sections));
         Ok(())
     }
 

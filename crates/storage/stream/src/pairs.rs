@@ -56,6 +56,11 @@ impl Pairs {
         pairs
     }
 
+    /// The first pair whose first number is above `number`.
+    pub(crate) fn after(&self, number: u64, tables: &dyn Tables) -> Option<Pair> {
+        Self { floor: (number + 1, 0), ..self.clone() }.take(u64::MAX, 1, tables).pop()
+    }
+
     pub(crate) fn first(&mut self, tables: &dyn Tables) -> Option<Pair> {
         if !self.is_exact {
             self.floor = *self.take(u64::MAX, 1, tables).first()?;

@@ -222,6 +222,7 @@ impl Stream {
             consumer.progress.next = self.last_seq + 1;
             consumer.progress.backlog = 0;
             consumer.uncounted = None;
+            consumer.lines.iter_mut().for_each(|lines| lines.len = 0);
             if consumer.aside.is_some() {
                 consumer.set_delayed_aside(self.last_seq + 1);
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sinew_wire::stream::{CopyDirection, Label, Retention, StreamKind, WhenFull};
 
+use crate::cause::Cause;
 use crate::common::Common;
 use crate::consumer::millis;
 use crate::run::{Location, Run, Span};
@@ -30,10 +31,21 @@ impl Stream {
     }
 
     pub(crate) fn store_at(&mut self, time: u64, span: Span, label: &Arc<Label>, common: &mut Common) -> u64 {
+        self.store_with(None, time, span, label, common)
+    }
+
+    pub(crate) fn store_with(
+        &mut self,
+        cause: Option<Arc<Cause>>,
+        time: u64,
+        span: Span,
+        label: &Arc<Label>,
+        common: &mut Common,
+    ) -> u64 {
         let first = self.last_seq + 1;
         self.last_seq += u64::from(span.messages);
         common.stored = (common.stored.0 + u64::from(span.messages), common.stored.1 + 1);
-        let run = Run { last: self.last_seq, time, span, label: Arc::clone(label) };
+        let run = Run { last: self.last_seq, time, span, label: Arc::clone(label), cause };
         self.consumers.values_mut().for_each(|consumer| consumer.on_stored(&run, &mut *common.tables));
         if self.retention() == Retention::Interest && !self.is_needed(&run, first, &*common.tables) {
             common.remember(self.id, run, self.last_seq);

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{Label, StoredRun};
 use sinew_wire::{PeerId, entry};
 
+use crate::cause::Cause;
 use crate::key::{Fields, Reader};
 
 /// A range of bytes in the content of a batch.
@@ -51,6 +52,8 @@ pub(crate) struct Run {
     pub(crate) time: u64,
     pub(crate) span: Span,
     pub(crate) label: Arc<Label>,
+    /// Dead letters have one from format 6 of the log on.
+    pub(crate) cause: Option<Arc<Cause>>,
 }
 
 impl Run {
@@ -80,21 +83,26 @@ impl Run {
     /// An upper bound of what the run adds to a response, in bytes.
     pub(crate) fn response_bytes(&self) -> usize {
         let source = self.label.source.as_ref().map_or(0, |source| source.0.len());
-        self.span.block.len as usize + self.label.topic.len() + source + 112
+        let cause = self.cause.as_deref().map_or(0, Cause::header_bytes);
+        self.span.block.len as usize + self.label.topic.len() + source + cause + 112
     }
 
     /// Its value in the tables. The fields that seldom change come first, which compresses better.
     pub(crate) fn encode(&self) -> Fields {
         let (Span { block, entries, skip, messages }, label) = (self.span, &*self.label);
         let (source, source_seq) = label.source.as_deref().map_or(("", 0), |(topic, seq)| (topic, *seq));
-        Fields::default()
+        let fields = Fields::default()
             .numbers([entries, skip, messages, block.len].map(u64::from))
             .bytes(&label.publisher.public_key()[..])
             .numbers([label.ttl_ms, label.delay_ms, label.deleted.into(), source_seq])
             .text(source)
             .numbers([self.time, block.batch])
             .text(&label.topic)
-            .number(block.offset.into())
+            .number(block.offset.into());
+        match &self.cause {
+            Some(cause) => fields.number(cause.attempts.into()).bytes(cause.error.as_bytes()),
+            None => fields,
+        }
     }
 
     pub(crate) fn decode(last: u64, value: &[u8]) -> Self {
@@ -105,7 +113,16 @@ impl Run {
         let ([time, batch], topic, offset) = (fields.numbers(), fields.text().to_owned(), fields.number() as u32);
         let source = (source_seq > 0).then(|| Box::new((source.to_owned(), source_seq)));
         let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: deleted > 0, source });
-        Self { last, time, span: Span { block: Location { batch, offset, len }, entries, skip, messages }, label }
+        let attempts = fields.number() as u32;
+        let cause =
+            (attempts > 0).then(|| Arc::new(Cause { attempts, error: String::from_utf8_lossy(fields.0).into_owned() }));
+        Self {
+            last,
+            time,
+            span: Span { block: Location { batch, offset, len }, entries, skip, messages },
+            label,
+            cause,
+        }
     }
 }
 
@@ -143,13 +160,15 @@ impl Piece {
         let block = if block.is_empty() { &[0; entry::FIXED_LEN] } else { block };
         let rest = &block[entry::prefix_len(block, skip as usize)..];
         let len = if skip + messages == entries { rest.len() } else { entry::prefix_len(rest, messages as usize) };
-        out.extend_from_slice(&rest[..len]);
+        let explained = self.run.cause.as_ref().map(|cause| cause.added_to(&rest[..len]));
+        let extracted = explained.as_deref().unwrap_or_else(|| &rest[..len]);
+        out.extend_from_slice(extracted);
         StoredRun {
             label: Label::clone(&self.run.label),
             first_seq: self.run.first(),
             time_ms: self.run.time,
             deliveries: self.deliveries,
-            bytes: len as u32,
+            bytes: extracted.len() as u32,
         }
     }
 }

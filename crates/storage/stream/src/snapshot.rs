@@ -34,8 +34,9 @@ const TALLY: u8 = 8;
 const UNACKNOWLEDGED: u8 = 9;
 /// This occurs from format 5 on.
 const LINEAGE: u8 = 10;
-/// This occurs from format 6 on.
+/// These occur from format 6 on.
 const REMOVED: u8 = 11;
+const LINES: u8 = 12;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -84,9 +85,12 @@ impl State {
                 put(out, STREAM_RULES, ruled);
                 ruled.chores.iter().for_each(|chore| put(out, CHORE, chore));
             }
-            for Consumer { config, progress, open, uncounted, aside, tally, .. } in stream.consumers.values() {
+            for Consumer { config, progress, open, uncounted, aside, tally, lines, .. } in stream.consumers.values() {
                 put(out, CONSUMER, &(config, progress, open, uncounted, aside));
                 open.leased.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|leases| put(out, LEASES, &leases));
+                if let Some(lines) = lines {
+                    put(out, LINES, &(lines, open.blocked));
+                }
                 if let Some(tally) = tally {
                     put(out, TALLY, tally);
                     let unacknowledged: Vec<_> = tally.unacknowledged.iter().collect();
@@ -163,7 +167,7 @@ impl State {
                 let filter = if config.filter.is_empty() { Vec::new() } else { parse_patterns(&config.filter).ok()? };
                 stream?.consumers.insert(
                     config.name.clone(),
-                    Consumer { config, filter, progress, open, uncounted, aside, tally: None },
+                    Consumer { config, filter, progress, open, uncounted, aside, tally: None, lines: None },
                 );
             }
             LEASES => {
@@ -172,6 +176,12 @@ impl State {
                     matches!(open.phase, Phase::Leased { .. })
                         .then(|| consumer.open.insert(seq, open, &mut *self.common.tables))?;
                 }
+            }
+            LINES => {
+                let consumer = last_added(stream?)?;
+                let (lines, blocked) = decode(record)?;
+                consumer.lines = Some(lines);
+                consumer.open.blocked = blocked;
             }
             LINEAGE => {
                 let (stream, (lineage, copy)) = (stream?, decode(record)?);

@@ -6,7 +6,7 @@ use sinew_topic::{Pattern, PatternTrie};
 use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, StreamConfig, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
-use crate::common::{COPIES_FORMAT, Common, INCARNATIONS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT};
+use crate::common::{COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT};
 use crate::ids::Ids;
 use crate::incarnation::{Removed, incarnation};
 use crate::stream::Stream;
@@ -76,6 +76,7 @@ impl State {
     /// Applies all later batches in this format, from `UNBOUNDED_FORMAT` on. Every replica must do so after the same batch.
     pub fn switch_format(&mut self, format: u8) {
         (self.common.has_rules, self.common.has_copies) = (format >= RULES_FORMAT, format >= COPIES_FORMAT);
+        self.common.has_jobs = format >= JOBS_FORMAT;
         self.common.has_incarnations = format >= INCARNATIONS_FORMAT;
         self.common.has_plain_writes = format >= PLAIN_WRITES_FORMAT;
         for stream in self.streams.values_mut().filter(|_| self.common.has_copies) {
@@ -91,6 +92,11 @@ impl State {
     /// Whether the log's format has rules. If not, the leader must propose nothing that needs them.
     pub const fn has_rules(&self) -> bool {
         self.common.has_rules
+    }
+
+    /// Whether the log's format has order per key and errors. If not, the leader must propose nothing that needs them.
+    pub const fn has_jobs(&self) -> bool {
+        self.common.has_jobs
     }
 
     /// Whether the log's format has copies. If not, the leader must propose nothing that needs them.

@@ -8,7 +8,7 @@ use sinew_wire::stream::{ConsumerRules, Mark};
 use crate::open::MAX_OPEN;
 
 /// A message that a consumer has given up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// Its sequence number.
     pub seq: u64,
@@ -18,6 +18,8 @@ pub struct Failure {
     pub deliveries: u32,
     /// Whether a worker has refused it. Otherwise it has used up its deliveries.
     pub was_refused: bool,
+    /// Why its last delivery failed.
+    pub error: String,
 }
 
 /// A [`Failure`] of a consumer with rules.

@@ -1,12 +1,11 @@
 //! The operations of workers: joining a consumer, pulling and acknowledging.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_topic::{MAX_NAME_BYTES, Pattern, covers, overlaps};
+use sinew_topic::{Pattern, covers, overlaps};
 use sinew_wire::stream::{
-    Acks, ConsumerRef, Counts, DEAD_PREFIX, Label, Page, Pull, Rejection, Retention, Start, StreamKind, StreamLimit,
-    Verdict, check_name,
+    Acks, ConsumerRef, Counts, Page, Pull, Rejection, Start, StreamKind, StreamLimit, Verdict, bounded_error,
+    check_name,
 };
 
 use crate::common::{Common, STEP};
@@ -15,10 +14,12 @@ use crate::open::{self, Open, Phase};
 use crate::read::Selection;
 use crate::state::State;
 use crate::stream::parse_patterns;
-use crate::tally::{Exhausted, Failure};
 
 /// From format 4 of the log on, a verdict of this worker counts as that of the message's holder.
 pub const ANY_WORKER: u64 = u64::MAX;
+
+const NO_REASON: &str = "the worker gave no reason";
+const DISCONNECTED: &str = "the worker crashed or lost its connection";
 
 /// What a pull would get now. The leader adds a pull to the log only if it would get something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,7 +138,7 @@ impl State {
         let Some(consumer) = stream.consumers.remove(name) else { return };
         stream.drop_unneeded(common);
         self.topics_changed |= consumer.tally.is_some_and(|tally| tally.rules.push.is_some());
-        self.trash.add(consumer.open.owner, &open::SECTIONS);
+        self.trash.add(consumer.open.owner, open::sections(self.common.has_jobs));
     }
 
     pub(crate) fn pull(&mut self, pull: &Pull) -> Result<Selection, Rejection> {
@@ -152,7 +153,7 @@ impl State {
         counts.first_delivery = first.map_or(0, |(_, last)| *last);
         if tally.rules.acks == Acks::None {
             let ranges = pieces.iter().map(|piece| (piece.run.first(), piece.run.last)).collect();
-            self.ack(&pull.consumer, pull.worker, Verdict::Done, ranges)?;
+            self.ack(&pull.consumer, pull.worker, Verdict::Done, ranges, "")?;
         }
         Ok(Selection { pieces, page, counts })
     }
@@ -163,7 +164,14 @@ impl State {
         from: u64,
         verdict: Verdict,
         mut ranges: Vec<(u64, u64)>,
+        error: &str,
     ) -> Result<(), Rejection> {
+        self.consumer(named)?;
+        if matches!(verdict, Verdict::Done | Verdict::Dead) {
+            self.finish_exhausted(named, &ranges);
+        }
+
+        let error = Some(bounded_error(error)).filter(|error| !error.is_empty()).unwrap_or(NO_REASON);
         let (consumer, common) = self.consumer_mut(named)?;
         let (mut done, mut dead, is_any) = (Vec::new(), Vec::new(), from == ANY_WORKER && common.has_rules);
         if let Some(tally) = &mut consumer.tally {
@@ -187,9 +195,9 @@ impl State {
                         consumer.close(seq, open, &mut *common.tables);
                         done.push(seq);
                     }
-                    (Verdict::Dead, _) => dead.push(consumer.give_up(seq, open, true, &mut *common.tables)),
+                    (Verdict::Dead, _) => dead.push(consumer.give_up(seq, open, true, error, &mut *common.tables)),
                     (Verdict::Retry(delay), Phase::Leased { worker, .. }) if worker == from || is_any => {
-                        consumer.fail(seq, open, delay, common, &mut dead);
+                        consumer.fail(seq, open, delay, error, common, &mut dead);
                     }
                     (Verdict::Progress, Phase::Leased { worker, pull, .. }) if worker == from || is_any => {
                         let renewed = consumer.lease(open.deliveries, worker, pull, common.now);
@@ -210,7 +218,8 @@ impl State {
         if !failed {
             return self.take_back(named, worker, &held);
         }
-        held.into_iter().for_each(|seq| consumer.fail(seq, consumer.open.leased[&seq], None, common, &mut dead));
+        held.into_iter()
+            .for_each(|seq| consumer.fail(seq, consumer.open.leased[&seq], None, DISCONNECTED, common, &mut dead));
         self.move_to_dead_letters(named.stream_id, &named.name, &dead);
         Ok(())
     }
@@ -228,46 +237,6 @@ impl State {
             }
         }
         Ok(())
-    }
-
-    /// A dead letter refers to the bytes of the original, so nothing is copied.
-    pub(crate) fn move_to_dead_letters(&mut self, stream_id: u64, consumer: &str, failures: &[Failure]) {
-        for &failure @ Failure { seq, .. } in failures {
-            let stream = &self.streams[&stream_id];
-            if failure.delivery > 0 {
-                let stream = stream.rules().map_or(&stream.config.name, |rules| &rules.alias).clone();
-                self.exhausted.push(Exhausted { stream, consumer: consumer.to_owned(), failure });
-            }
-            // A dead letter that fails again stays where it is. Moving it would deliver it forever.
-            let Some(run) = stream.index.get(seq, &*self.common.tables).filter(|run| run.label.source.is_none()) else {
-                continue;
-            };
-            let span = run.part(seq, seq).span;
-            let mut topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
-            while topic.len() > MAX_NAME_BYTES {
-                topic.pop();
-            }
-            let source = Some(Box::new((run.label.topic.clone(), seq)));
-            let label = Arc::new(Label { topic, source, ttl_ms: 0, delay_ms: 0, ..*run.label });
-            let dead_letters = self.dead_letters();
-            let (dead_letters, common) = self.edit(dead_letters);
-            dead_letters.store(span, &label, common);
-        }
-        // JetStream's applications fetch a message by its number after its last delivery.
-        let is_queue = self.streams[&stream_id].config.kind == StreamKind::Queue;
-        let seqs: Vec<_> =
-            failures.iter().filter(|failure| is_queue || failure.was_refused).map(|failure| failure.seq).collect();
-        self.delete_jobs(stream_id, &seqs);
-    }
-
-    fn delete_jobs(&mut self, stream_id: u64, seqs: &[u64]) {
-        let (stream, common) = self.edit(stream_id);
-        if stream.config.kind == StreamKind::Queue {
-            // In a queue, each message is a run of its own.
-            seqs.iter().for_each(|seq| _ = stream.retire(*seq, 1, common));
-        } else if stream.retention() != Retention::Limits {
-            seqs.iter().for_each(|seq| stream.remove_if_unneeded(*seq, common));
-        }
     }
 
     /// Finds a consumer, and checks that the client's permissions were checked for all topics that it receives.

@@ -1,6 +1,7 @@
 //! `sinew stream`, `sinew kv`, `sinew object` and `sinew queue`.
 
 mod import;
+mod jobs;
 pub(super) mod kv;
 pub(super) mod manage;
 mod messages;

@@ -7,7 +7,7 @@ use sinew_client::Client;
 use sinew_client::streams::{DeadLetters, StreamConfig, StreamKind};
 
 use super::session::with_client;
-use super::{manage, receipts, work};
+use super::{jobs, manage, receipts, work};
 use crate::cli::{Common, Letters, Push, QueueCommand};
 use crate::commands::table::Listing;
 use crate::commands::{lines, payload};
@@ -21,6 +21,9 @@ pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -
         QueueCommand::Requeue(flags) => report(&flags, "requeued", letters(client, &flags).requeue().await?, output),
         QueueCommand::DropDead(flags) => report(&flags, "dropped", letters(client, &flags).discard().await?, output),
         QueueCommand::Ls => list(client, output).await,
+        QueueCommand::Jobs { of, state, limit } => jobs::list(client, &of, state, limit as usize, output).await,
+        QueueCommand::Order { of, by } => jobs::order(client, &of, by, output).await,
+        QueueCommand::Dead { queue, limit } => jobs::dead(client, &queue, limit as usize, output).await,
         QueueCommand::Create(new) => {
             manage::create(client, StreamConfig::queue(&new.name), &new.settings, output).await
         }
@@ -40,6 +43,9 @@ async fn push(client: &Client, flags: &Push, output: Output) -> Result<()> {
     let jobs = jobs.try_filter(|job: &bytes::Bytes| future::ready(!(flags.lines && job.is_empty())));
     let sent = jobs.enumerate().then(|(index, job)| async move {
         let mut push = queue.push(job?).delay(flags.delay.unwrap_or_default());
+        if let Some(key) = &flags.key {
+            push = push.key(key);
+        }
         if let Some(id) = &flags.id {
             push = if flags.lines { push.id(format!("{id}-{}", index + 1)) } else { push.id(id) };
         }

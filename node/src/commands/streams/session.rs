@@ -24,6 +24,7 @@ pub(crate) async fn with_client(
 
 pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
     let consumer = flags.ack_wait.into_iter().fold(consumer, Consumer::ack_wait);
+    let consumer = flags.order_by.clone().into_iter().fold(consumer, Consumer::order_by);
     flags.max_deliveries.into_iter().fold(consumer, Consumer::max_deliveries)
 }
 

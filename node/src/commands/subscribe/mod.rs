@@ -27,9 +27,12 @@ pub(crate) async fn run(subscribe: Subscribe, common: Common, output: Output) ->
     if common.explicit_timeout().is_some() && subscribe.count.is_none() && subscribe.duration.is_none() {
         output.hint("--timeout only limits the wait for the node; use --for to stop after a time");
     }
-    let Redelivery { ack_wait, max_deliveries } = subscribe.replay.redelivery;
+    let Redelivery { ack_wait, max_deliveries, order_by } = &subscribe.replay.redelivery;
     if subscribe.replay.consumer.is_none() && (ack_wait.is_some() || max_deliveries.is_some()) {
         return Err(failure(Code::Usage, "--ack-wait and --max-deliveries need --consumer"));
+    }
+    if subscribe.replay.consumer.is_none() && order_by.is_some() {
+        return Err(failure(Code::Usage, "--order-by needs --consumer"));
     }
     let client = connect(&common, "sinew sub", Reconnect::default()).await?;
     tokio::spawn(report_events(client.events(), output));

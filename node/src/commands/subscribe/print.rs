@@ -65,6 +65,10 @@ struct StoredFields<'a> {
     source_topic: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     source_seq: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     deleted: bool,
 }
@@ -172,7 +176,15 @@ impl Printer {
         let (source_topic, source_seq) = message.source().unzip();
         self.single(
             message,
-            Some(StoredFields { time, deliveries, source_topic, source_seq, deleted: message.is_deletion() }),
+            Some(StoredFields {
+                time,
+                deliveries,
+                source_topic,
+                source_seq,
+                attempts: message.attempts(),
+                error: message.error(),
+                deleted: message.is_deletion(),
+            }),
         )
     }
 

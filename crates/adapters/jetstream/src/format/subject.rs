@@ -142,6 +142,12 @@ pub(crate) fn parse_ack(payload: &[u8]) -> Option<(Verdict, Option<&[u8]>)> {
     })
 }
 
+/// The reason that follows `+TERM`.
+pub(crate) fn parse_reason(payload: &[u8]) -> Option<String> {
+    let reason = String::from_utf8_lossy(payload.strip_prefix(b"+TERM ")?);
+    Some(sinew_wire::stream::bounded_error(&reason).to_owned())
+}
+
 #[test]
 fn an_acknowledgement_names_its_message_and_its_verdict() {
     let name = ConsumerName::new("S", "c-1");

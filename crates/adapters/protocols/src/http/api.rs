@@ -77,8 +77,10 @@ impl Api {
         action: Action,
         client: &HttpClient,
         mut login: Box<Login>,
-        asked: Asked,
+        mut asked: Asked,
     ) -> Result<Response, HttpError> {
+        asked.read_parameters(action, &client.context).await?;
+
         let (Console { survey, viewers, history, .. }, context, remote) =
             (&*client.console, &client.context, client.remote);
         let (permit, session) = (&login.session.permit().clone(), &mut login.session);

@@ -1,9 +1,13 @@
 //! A request whose route is known.
 
+use axum::body::HttpBody;
 use axum::extract::Request;
 
 use super::error::HttpError;
+use super::message::read_body;
 use super::parameters::Parameters;
+use super::routes::Action;
+use crate::context::Context;
 
 pub(super) struct Asked {
     /// The first name in the path, if it has one.
@@ -12,6 +16,20 @@ pub(super) struct Asked {
     pub(super) second: String,
     pub(super) parameters: Parameters,
     pub(super) request: Request,
+}
+
+impl Asked {
+    /// Reads a body that is no content, so that no parameter in it is ignored.
+    pub(super) async fn read_parameters(&mut self, action: Action, context: &Context) -> Result<(), HttpError> {
+        if action.takes_content() || self.request.body().is_end_stream() {
+            return Ok(());
+        }
+
+        // A ticket allows one URL, with its parameters.
+        self.parameters.refuse(&["ticket"], "it does not go with a body")?;
+        let body = read_body(std::mem::take(self.request.body_mut()), context).await?;
+        self.parameters.add_from_body(&body)
+    }
 }
 
 /// A URL cannot contain `>`, so `**` stands for it.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::Query;
 use axum::http::Uri;
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use sinew_wire::MAX_ID;
 use sinew_wire::stream::Start;
@@ -20,45 +21,60 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1_000;
 
+/// The parameters in a body, and the characters of a name that are looked at.
+const MAX_FIELDS: usize = 2_048;
+const MAX_NAME: usize = 64;
+
+/// These may be given several times.
+const LISTS: [&str; 3] = ["header", "topic", "topics"];
+
 /// Has no `Debug`, because one may be a ticket.
 pub(super) struct Parameters {
     pairs: Vec<(String, String)>,
     known: Vec<&'static str>,
+    /// The body is neither a form nor a JSON object.
+    pub(super) has_other_body: bool,
 }
 
 impl Parameters {
     /// `known` are separated by spaces. In names, `_` may stand for `-`.
     pub(super) fn parse(uri: &Uri, known: &'static str) -> Result<Self, HttpError> {
-        let Query(mut pairs): Query<Vec<(String, String)>> =
+        let Query(pairs): Query<Vec<(String, String)>> =
             Query::try_from_uri(uri).map_err(|error| HttpError::bad_request(error.body_text()))?;
-        let known: Vec<_> = known.split_whitespace().collect();
-        // jQuery adds it to defeat caches.
-        pairs.retain(|(name, _)| name != "_");
-        for (name, _) in &mut pairs {
-            let typed = std::mem::take(name);
-            *name = typed.replace('_', "-");
-            if !known.contains(&name.as_str()) && name != "ticket" {
-                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                return Err(HttpError::bad_request(format!("unknown parameter {typed:?}: this path takes {known}")));
-            }
-        }
-        Ok(Self { pairs, known })
+        let mut parameters =
+            Self { pairs: Vec::new(), known: known.split_whitespace().collect(), has_other_body: false };
+        pairs.into_iter().try_for_each(|(name, value)| parameters.add(&name, value))?;
+        Ok(parameters)
     }
 
-    /// Adds the parameters in a form or a JSON object, unless the URL has them. Returns whether the body held nothing else.
-    pub(super) fn add_from_body(&mut self, body: &[u8]) -> bool {
-        let Some(fields) = fields_of(body.trim_ascii()) else { return false };
+    /// Adds the parameters in a form or a JSON object, under the same rules as those in the URL.
+    pub(super) fn add_from_body(&mut self, body: &[u8]) -> Result<(), HttpError> {
+        let fields = fields_of(body.trim_ascii())?;
+        self.has_other_body = fields.is_none();
+        fields.into_iter().flatten().try_for_each(|(name, value)| self.add(&name, value))
+    }
 
-        let mut is_understood = true;
-        for (name, value) in fields {
-            let name = name.replace('_', "-");
-            match self.known.iter().find(|known| **known == name && !value.is_empty()) {
-                Some(known) if self.text(known).is_none() => self.pairs.push((name, value)),
-                Some(_) => {}
-                None => is_understood = false,
-            }
+    fn add(&mut self, typed: &str, value: String) -> Result<(), HttpError> {
+        // jQuery adds it to defeat caches.
+        if typed == "_" {
+            return Ok(());
         }
-        is_understood
+
+        let name = typed.replace('_', "-");
+        if !self.known.contains(&name.as_str()) && name != "ticket" {
+            let known = if self.known.is_empty() { "none".to_owned() } else { self.known.join(", ") };
+            return Err(HttpError::bad_request(format!("unknown parameter {typed:?}: this path takes {known}")));
+        }
+
+        let earlier =
+            if LISTS.contains(&name.as_str()) { None } else { self.pairs.iter_mut().find(|pair| pair.0 == name) };
+        match earlier {
+            None => self.pairs.push((name, value)),
+            Some((_, earlier)) if earlier.is_empty() => *earlier = value,
+            Some((_, earlier)) if *earlier == value || value.is_empty() => {}
+            Some(_) => return Err(HttpError::bad_request(format!("parameter {name} is given twice, with two values"))),
+        }
+        Ok(())
     }
 
     pub(super) fn all(&self, name: &'static str) -> impl Iterator<Item = &str> {
@@ -144,22 +160,46 @@ impl Parameters {
     }
 }
 
-/// The media type is not looked at, because curl calls everything a form.
-fn fields_of(body: &[u8]) -> Option<Vec<(String, String)>> {
-    let text = |value| match value {
-        Value::String(text) => text,
-        Value::Null => String::new(),
-        other => other.to_string(),
-    };
-
+/// `None` for a body that has no fields. The media type is not looked at, because curl calls everything a form.
+fn fields_of(body: &[u8]) -> Result<Option<Vec<(String, String)>>, HttpError> {
     match serde_json::from_slice(body) {
-        Ok(Value::Object(fields)) => Some(fields.into_iter().map(|(name, value)| (name, text(value))).collect()),
-        Ok(Value::Null) => Some(Vec::new()),
-        _ => {
-            let uri = Uri::try_from([b"/?", body].concat()).ok()?;
-            Query::try_from_uri(&uri).ok().map(|Query(fields)| fields)
+        Ok(Value::Object(object)) => {
+            let short = |name: &str| name.chars().take(MAX_NAME).collect::<String>();
+            let fields =
+                object.into_iter().flat_map(|(name, value)| texts_of(value).map(move |text| (short(&name), text)));
+            bounded(fields)
         }
+        Ok(Value::Null) => Ok(Some(Vec::new())),
+        Err(error) if body.starts_with(b"{") => {
+            Err(HttpError::bad_request(format!("the body is invalid JSON: {error}")))
+        }
+        Err(_) if body.is_empty() || body.contains(&b'=') => {
+            // People type spaces and quotes after `curl -d`, which a parser of URLs would refuse.
+            let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
+            let form = String::from_utf8_lossy(body);
+            let pairs =
+                form.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+            bounded(pairs.map(|(name, value)| (decode(name), decode(value))))
+        }
+        _ => Ok(None),
     }
+}
+
+fn bounded<T>(mut fields: impl Iterator<Item = T>) -> Result<Option<Vec<T>>, HttpError> {
+    let kept = fields.by_ref().take(MAX_FIELDS).collect();
+    match fields.next() {
+        None => Ok(Some(kept)),
+        Some(_) => Err(HttpError::bad_request(format!("the body has more than {MAX_FIELDS} parameters"))),
+    }
+}
+
+/// An array repeats its parameter.
+fn texts_of(value: Value) -> impl Iterator<Item = String> {
+    let values = if let Value::Array(values) = value { values } else { vec![value] };
+    values.into_iter().filter(|value| !value.is_null()).map(|value| match value {
+        Value::String(text) => text,
+        other => other.to_string(),
+    })
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {

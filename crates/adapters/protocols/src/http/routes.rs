@@ -26,6 +26,16 @@ pub(super) enum Action {
     Watch,
 }
 
+impl Action {
+    /// Whether the body of its request is content. Any other body can only hold parameters.
+    pub(super) const fn takes_content(self) -> bool {
+        matches!(
+            self,
+            Self::Publish | Self::Request | Self::CreateTicket | Self::Store(StoreAction::PutKey | StoreAction::Push)
+        )
+    }
+}
+
 /// The actions on streams that have a single response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreAction {
@@ -44,6 +54,7 @@ pub(super) enum StoreAction {
     Push,
     Take,
     Acknowledge,
+    ListJobs,
     ListDeadLetters,
     Requeue,
     DropDeadLetter,
@@ -110,10 +121,11 @@ pub(super) static ROUTES: &[Route] = {
         DELETE "/kv/{bucket}/{key}", Store(DeleteKey), "timeout", Revision, "Delete a key";
         GET "/watch/{bucket}/{pattern}", Watch, "from count heartbeat", Messages, "Watch keys";
 
-        POST "/push/{queue}", Store(Push), "delay id header timeout", Stored, "Add a job";
-        POST "/take/{queue}", Store(Take), "wait consumer from ack-wait max-deliveries", Job,
+        POST "/push/{queue}", Store(Push), "key delay id header timeout", Stored, "Add a job";
+        POST "/take/{queue}", Store(Take), "wait consumer from ack-wait max-deliveries order-by", Job,
             "Wait for a job, or for a message of a consumer";
-        POST "/ack/{receipt}", Store(Acknowledge), "as delay", Done, "Report the outcome of a job";
+        POST "/ack/{receipt}", Store(Acknowledge), "as delay error", Done, "Report the outcome of a job";
+        GET "/jobs/{queue}", Store(ListJobs), "consumer state after limit", Jobs, "List the unfinished jobs";
         GET "/dead", Store(ListDeadLetters), "stream before limit preview", Page, "List the dead letters";
         POST "/dead/{seq}/requeue", Store(Requeue), "", Stored, "Store a dead letter again on its original topic";
         DELETE "/dead/{seq}", Store(DropDeadLetter), "", Done, "Drop a dead letter";

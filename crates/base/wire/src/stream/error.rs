@@ -75,6 +75,7 @@ impl Rejection {
         let what = match feature {
             crate::Features::STREAM_TOPICS => "to get single messages, list topics or purge",
             crate::Features::STREAM_COPIES => "to copy streams across an uplink",
+            crate::Features::STREAM_JOBS => "to order or list jobs",
             crate::Features::PLAIN_WRITES => "to import another store",
             _ => "for JetStream, objects, long names or over 16 patterns",
         };

@@ -15,6 +15,7 @@ mod details;
 mod error;
 mod import;
 mod instances;
+mod jobs;
 mod request;
 mod response;
 mod rules;
@@ -29,9 +30,13 @@ pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Count
 pub use error::{Rejection, StreamLimit};
 pub use import::{Import, ImportRole, Imported};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
+pub use jobs::{
+    ATTEMPTS_HEADER, ERROR_HEADER, JobInfo, JobPage, JobState, MAX_ERROR_BYTES, OrderBy, bounded_error,
+    is_cause_header, job_key, job_topic, without_cause,
+};
 pub use request::{
-    Append, ConsumerRef, Fetch, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, TopicQuery, Verdict,
-    Which,
+    Append, ConsumerRef, Fetch, JobQuery, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, TopicQuery,
+    Verdict, Which,
 };
 pub use response::{
     Appended, ConsumerInfo, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun, StreamInfo, TopicInfo,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::config::{ConsumerConfig, Start, StreamConfig, is_wide};
 use super::copy::CopyDirection;
 use super::import::Import;
+use super::jobs::{JobState, OrderBy};
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
 use crate::Features;
 
@@ -74,6 +75,8 @@ pub enum Request {
     /// Reads up to this many consecutive pages, each in a response with the request's id. Only the first one may wait.
     /// They end early with a page that is at the end, or with any other response.
     FetchPages(Fetch, u8),
+    /// Lists the unfinished messages of a consumer, one page at a time.
+    Jobs(JobQuery),
 }
 
 impl Request {
@@ -85,9 +88,23 @@ impl Request {
             Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
             Self::Copies(_) => Features::STREAM_COPIES,
             Self::FetchPages(..) => Features::STREAM_PAGES,
+            Self::Jobs(_) => Features::STREAM_JOBS,
             _ => Features::default(),
         }
     }
+}
+
+/// Asks for a page of a consumer's unfinished messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobQuery {
+    /// The consumer.
+    pub consumer: ConsumerRef,
+    /// Only the messages in this state.
+    pub state: Option<JobState>,
+    /// The first sequence number to return.
+    pub from: u64,
+    /// The most messages to return.
+    pub max: u32,
 }
 
 /// Asks for the next messages of a reader that has to know how many are left.
@@ -259,9 +276,31 @@ pub enum Operation {
     },
     /// Stores a message of another log. It needs format 6 of the log.
     Import(Box<Import>),
+    /// Like [`Operation::Ack`], with the cause of a failure. It needs format 6 of the log.
+    Fail {
+        /// The message's consumer.
+        consumer: ConsumerRef,
+        /// The worker that received it.
+        worker: u64,
+        /// Its sequence number.
+        seq: u64,
+        /// The outcome.
+        verdict: Verdict,
+        /// The cause, of which [`super::MAX_ERROR_BYTES`] are kept.
+        error: String,
+    },
+    /// Sets which messages a consumer delivers one after the other. It needs format 6 of the log.
+    Order(ConsumerRef, OrderBy),
 }
 
 impl Operation {
+    /// Leaves out the cause of a failure, so that an older node or log still gets the verdict.
+    pub fn drop_error(&mut self) {
+        if let Self::Fail { ref consumer, worker, seq, verdict, .. } = *self {
+            *self = Self::Ack { consumer: consumer.clone(), worker, verdict, ranges: vec![(seq, seq)] };
+        }
+    }
+
     /// The messages that it stores.
     pub const fn append(&self) -> Option<&Append> {
         match self {
@@ -275,6 +314,7 @@ impl Operation {
         match self {
             Self::SetCopy { .. } => Features::STREAM_COPIES,
             Self::Import(_) => Features::PLAIN_WRITES,
+            Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
             _ if self.needs_rules() => Features::STREAM_RULES,
             Self::Purge(_) => Features::STREAM_TOPICS,
             _ => Features::default(),
@@ -296,6 +336,8 @@ impl Operation {
             | Self::DefineConsumer(..)
             | Self::Dismiss(_)
             | Self::Return { .. }
+            | Self::Fail { .. }
+            | Self::Order(..)
             | Self::SetCopy { .. }
             | Self::Import(_) => true,
         }

@@ -6,6 +6,7 @@ use super::config::{ConsumerConfig, StreamConfig};
 use super::copy::{Copied, CopyState, Lineage, Position};
 use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
+use super::jobs::JobPage;
 use super::rules::Breach;
 use crate::PeerId;
 
@@ -53,6 +54,8 @@ pub enum Response {
     Copied(Box<Copied>),
     /// The messages of a node's write of plain publishes that were not stored, in order, and the cause of the first.
     Skipped(Vec<Skipped>, Rejection),
+    /// Unfinished messages of a consumer.
+    Jobs(JobPage),
 }
 
 /// The stored messages of one topic.

@@ -18,7 +18,7 @@ impl Advisories {
     }
 
     pub(super) fn publish(&self, Exhausted { stream, consumer, failure }: &Exhausted, time_ms: u64) {
-        let Failure { seq, delivery, deliveries, was_refused } = *failure;
+        let Failure { seq, delivery, deliveries, was_refused, .. } = *failure;
         let (event, kind) =
             if was_refused { ("MSG_TERMINATED", "terminated") } else { ("MAX_DELIVERIES", "max_deliver") };
         let mut advisory = json!({

@@ -26,6 +26,7 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
         Request::Select(scope, _) | Request::Topics(scope, _) => check_patterns(permit, &scope.topics, false),
         Request::Scan(scan) => check_patterns(permit, &scan.scope.topics, false),
         Request::Pull(pull) => check_consumer(permit, &pull.consumer),
+        Request::Jobs(query) => check_consumer(permit, &query.consumer),
         Request::Get { topic, .. } => check_topic(permit, Verb::Subscribe, topic),
         Request::List(list) | Request::StreamDetails { list, .. } | Request::Copies(list) => {
             list.name.as_deref().map_or(Ok(()), check_name)
@@ -65,6 +66,7 @@ pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<
         Operation::SetCopy { stream, .. } => {
             check_manage(permit, stream).and_then(|()| permit.check(Verb::Manage, STORE).map_err(denied))
         }
+        Operation::Fail { consumer, .. } | Operation::Order(consumer, _) => check_consumer(permit, consumer),
         Operation::Import(import) => check_import(permit, import),
         Operation::Remove(stream) => check_manage(permit, stream),
         Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),

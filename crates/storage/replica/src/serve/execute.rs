@@ -72,13 +72,17 @@ impl Executor {
 
     /// Never waits. Writes enter the log in the order of these calls.
     pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
-        let item = match errand {
+        let mut item = match errand {
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
             Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
             Errand::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
             Errand::Take(pull, wait_ms) => return reply.spawn(self.pulls.open(&self.local, pull).take(wait_ms)),
             Errand::Propose(item) => item,
         };
+        if matches!(item.operation(), Some(Operation::Fail { .. })) && !self.is_in_format(&item) {
+            item.drop_error();
+        }
+
         match item.operation() {
             // A replica of an older release would stop at it.
             _ if self.local.is_leading() && !self.is_in_format(&item) => {
@@ -110,6 +114,7 @@ impl Executor {
         match item.needs() {
             Features::PLAIN_WRITES => state.read().has_plain_writes(),
             Features::STREAM_COPIES => state.read().has_copies(),
+            Features::STREAM_JOBS => state.read().has_jobs(),
             _ => !item.operation().is_some_and(Operation::needs_rules) || state.read().has_rules(),
         }
     }

@@ -23,6 +23,7 @@ pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Re
         Request::Write(_, operation) => check_operation(permit, operation),
         Request::Fetch(fetch) | Request::FetchPages(fetch, _) => on_stream(&fetch.stream, READ),
         Request::Select(scope, _) => on_stream(&scope.stream, READ),
+        Request::Jobs(query) => on_stream(&query.consumer.stream, &["API.STREAM.INFO.S"]),
         Request::Scan(scan) => on_stream(&scan.scope.stream, READ),
         Request::Get { topic, .. } => {
             let bucket = topic.strip_prefix("$kv.").and_then(|rest| rest.split('.').next());
@@ -54,14 +55,15 @@ pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<
         Operation::SetCopy { stream, .. } => on_stream(stream, UPDATE),
         Operation::Remove(stream) => on_stream(stream, &["API.STREAM.DELETE.S"]),
         Operation::Purge(purge) | Operation::Clear(purge) => on_stream(&purge.scope.stream, PURGE),
-        Operation::Consume { consumer, .. } | Operation::DefineConsumer(consumer, _) => {
-            on_consumer(consumer, CREATE_CONSUMER)
-        }
+        Operation::Consume { consumer, .. }
+        | Operation::DefineConsumer(consumer, _)
+        | Operation::Order(consumer, _) => on_consumer(consumer, CREATE_CONSUMER),
         Operation::Dismiss(consumer) => on_consumer(consumer, DELETE_CONSUMER),
         Operation::RemoveConsumer { stream, name } => check(permit, stream, name, DELETE_CONSUMER),
-        Operation::Ack { consumer, .. } | Operation::Release { consumer, .. } | Operation::Return { consumer, .. } => {
-            on_consumer(consumer, &["ACK.S.C.>"])
-        }
+        Operation::Ack { consumer, .. }
+        | Operation::Fail { consumer, .. }
+        | Operation::Release { consumer, .. }
+        | Operation::Return { consumer, .. } => on_consumer(consumer, &["ACK.S.C.>"]),
     }
 }
 

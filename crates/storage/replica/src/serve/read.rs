@@ -47,6 +47,7 @@ impl Local {
             Request::ConsumerDetails { stream, name, after } => {
                 self.checked(|state| state.consumer_details(&stream, name.as_deref(), &after)).map(Answer::from)
             }
+            Request::Jobs(query) => self.checked(|state| state.jobs(&query)).map(|page| Response::Jobs(page).into()),
             Request::Scan(scan) => self.scan(scan).await,
             _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
         }

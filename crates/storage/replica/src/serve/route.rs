@@ -159,7 +159,15 @@ impl Forwarder {
         let prompt = Mutex::new(BTreeSet::new());
         let send = async {
             for id in 0.. {
-                let (errand, entries, reply) = if first.is_some() { first.take() } else { self.errands.recv().await }?;
+                let (mut errand, entries, reply) =
+                    if first.is_some() { first.take() } else { self.errands.recv().await }?;
+                if let Errand::Propose(item) = &mut errand
+                    && item.needs() == Features::STREAM_JOBS
+                    && self.local.log.lacks(peer, Features::STREAM_JOBS)
+                {
+                    item.drop_error();
+                }
+
                 // Release 0.1.1 would close the channel, and interrupt the requests of all clients.
                 let needed = needed_by(&errand);
                 if needed != Features::default() && self.local.log.lacks(peer, needed) {

@@ -369,6 +369,7 @@ fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
             | Request::Select(..)
             | Request::Topics(..)
             | Request::Scan(_)
+            | Request::Jobs(_)
     );
     if is_read && open.generation != permit.generation() { check(permit, &open.request) } else { Ok(()) }
 }

@@ -15,7 +15,9 @@ pub(crate) fn restarted(state: &State, has_switched: bool) -> State {
         true
     });
     let mut copy = State::restore(&state.snapshot(), Box::new(tables), &mut || {}).expect("a snapshot can be restored");
-    if state.has_rules() {
+    if state.has_jobs() {
+        copy.switch_format(sinew_stream::JOBS_FORMAT);
+    } else if state.has_rules() {
         copy.switch_format(if state.has_copies() { sinew_stream::COPIES_FORMAT } else { sinew_stream::RULES_FORMAT });
     }
     if has_switched { copy } else { restore_whole(&copy.whole_snapshot()).expect("a whole snapshot can be restored") }
@@ -26,7 +28,7 @@ pub(crate) fn exercise(input: &[u8]) {
     for has_switched in [false, true] {
         let mut state = State::default();
         if has_switched {
-            state.switch_format(sinew_stream::COPIES_FORMAT);
+            state.switch_format(sinew_stream::JOBS_FORMAT);
         }
         if state.apply(1, 1, input).is_err() {
             return;

@@ -3,8 +3,10 @@
 mod copies;
 mod decoders;
 mod formats;
+mod jobs;
 mod large;
 mod model;
+mod order;
 mod plain;
 mod ruled;
 mod rules;

@@ -23,7 +23,7 @@ fn config() -> StreamConfig {
     StreamConfig::new("s", ["s.>"])
 }
 
-fn with_rules(rules: StreamRules) -> TestLog {
+pub(crate) fn with_rules(rules: StreamRules) -> TestLog {
     let mut log = TestLog::with(config());
     assert_eq!(define(&mut log, config(), rules), Response::Done);
     log
@@ -34,13 +34,13 @@ fn name(log: &mut TestLog, name: &str, pattern: &str) {
     log.consumer = ConsumerRef { name: name.to_owned(), topics: vec![pattern.to_owned()], ..log.consumer.clone() };
 }
 
-fn consume(log: &mut TestLog, start: Start, rules: ConsumerRules, replaces: Option<&str>) -> Response {
+pub(crate) fn consume(log: &mut TestLog, start: Start, rules: ConsumerRules, replaces: Option<&str>) -> Response {
     let (ack_wait, replaces) = (Duration::from_secs(30), replaces.map(|pattern| vec![pattern.to_owned()]));
     let definition = ConsumerDefinition { filtered: true, start, ack_wait, max_deliveries: u32::MAX, rules, replaces };
     log.execute(Operation::DefineConsumer(log.consumer.clone(), Box::new(definition)), &[])
 }
 
-fn details(log: &TestLog) -> Option<ConsumerDetails> {
+pub(crate) fn details(log: &TestLog) -> Option<ConsumerDetails> {
     let Ok(Response::ConsumerDetails(_, mut found, _)) = log.state.consumer_details("s", Some(&log.consumer.name), "")
     else {
         panic!()
@@ -48,7 +48,7 @@ fn details(log: &TestLog) -> Option<ConsumerDetails> {
     found.pop()
 }
 
-fn numbers(messages: Vec<(u64, String)>) -> Vec<u64> {
+pub(crate) fn numbers(messages: Vec<(u64, String)>) -> Vec<u64> {
     messages.into_iter().map(|(seq, _)| seq).collect()
 }
 

@@ -11,6 +11,7 @@ use sinew_wire::Refusal;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
     Append, DEAD_LETTERS, DEAD_PREFIX, Operation, Purge, Rejection, Scope, Start, Which, check_name, requeue_id,
+    without_cause,
 };
 use tokio::time::Instant;
 
@@ -56,8 +57,11 @@ pub(super) async fn requeue(store: &StoreClient, asked: Asked) -> Result<Respons
     letter.purge(0).await?;
     let id = requeue_id(letter.scope.stream_id, letter.message.seq);
     let append = Append { topic: letter.source.clone(), ..Append::default() };
-    let appended =
-        store.within(WRITE_TIME).append(&append, Entry { id: id.as_bytes(), ..letter.message.entry() }, None).await?;
+    let headers = without_cause(&letter.message.headers);
+    let appended = store
+        .within(WRITE_TIME)
+        .append(&append, Entry { id: id.as_bytes(), headers: &headers, ..letter.message.entry() }, None)
+        .await?;
     letter.purge(1).await?;
     Ok(ok(&receipt("topic", &letter.source, appended)))
 }

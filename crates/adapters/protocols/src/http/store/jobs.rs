@@ -3,19 +3,21 @@
 use std::time::Duration;
 
 use axum::response::Response;
+use serde_json::{Value, json};
 use sinew_replica::serve::{StoreClient, StoredMessage};
 use sinew_wire::stream::{
-    Append, ConsumerInfo, ConsumerRef, Operation, Pull, QUEUE_CONSUMER, Rejection, Start, StreamConfig, StreamInfo,
-    StreamKind, Verdict, check_name,
+    Append, ConsumerInfo, ConsumerRef, JobQuery, JobState, Operation, OrderBy, Pull, QUEUE_CONSUMER, Rejection, Start,
+    StreamConfig, StreamInfo, StreamKind, Verdict, bounded_error, check_name, job_key, job_topic,
 };
+use tokio::time::Instant;
 use tracing::info;
 
 use super::append::{receipt, store_body};
+use super::pages::SEARCH_TIME;
 use super::stored;
 use crate::context::Context;
 use crate::http::asked::Asked;
 use crate::http::error::{HttpError, done, ok};
-use crate::http::message::read_body;
 
 /// How long a take waits. The usual proxy waits 30 s or more. Even a job that is ready needs a write to the log.
 const WAIT: Duration = Duration::from_secs(20);
@@ -24,9 +26,8 @@ const MIN_WAIT: Duration = Duration::from_secs(1);
 pub(super) async fn push(store: &StoreClient, context: &Context, asked: Asked) -> Result<Response, HttpError> {
     let queue = asked.name.clone();
     check_name(&queue)?;
-    // The last token is reserved for priorities.
-    let append =
-        Append { topic: format!("$queue.{queue}.5"), delay_ms: asked.parameters.millis("delay")?, ..Append::default() };
+    let topic = job_topic(&queue, asked.parameters.text("key"));
+    let append = Append { topic, delay_ms: asked.parameters.millis("delay")?, ..Append::default() };
     let appended = store_body(store, context, append, Some(StreamConfig::queue(&queue)), asked).await?;
     Ok(ok(&receipt("queue", &queue, appended)))
 }
@@ -40,13 +41,17 @@ fn reference(info: StreamInfo, name: &str, known: Option<&ConsumerInfo>) -> Cons
 pub(super) async fn take(
     store: &StoreClient,
     context: &Context,
-    Asked { name: stream, mut parameters, request, .. }: Asked,
+    Asked { name: stream, parameters, .. }: Asked,
 ) -> Result<Response, HttpError> {
-    parameters.add_from_body(&read_body(request.into_body(), context).await?);
+    let order = parameters.get("order-by", str::parse::<OrderBy>)?;
     let wait = parameters.get("wait", humantime::parse_duration)?.unwrap_or(WAIT);
     let (ack_wait, start) = (parameters.duration("ack-wait")?, parameters.start()?.unwrap_or(Start::First));
     let max_deliveries = parameters.positive("max-deliveries")?.map(|n| u32::try_from(n).unwrap_or(u32::MAX));
     let (named, name) = (parameters.text("consumer").is_some(), parameters.text("consumer").unwrap_or(QUEUE_CONSUMER));
+    if !named && start != Start::First {
+        parameters.refuse(&["from"], "a queue always starts with its first job")?;
+    }
+
     let (info, consumers) = match store.consumers(&stream).await {
         Err(Rejection::NoLog | Rejection::NoSuchStream(_)) if !named => {
             store.ensure(&StreamConfig::queue(&stream)).await?;
@@ -69,6 +74,14 @@ pub(super) async fn take(
         let consumer = consumer.clone();
         store.execute(Operation::Consume { consumer, filtered: false, start, ack_wait, max_deliveries }).await?;
     }
+    if let Some(order) = order {
+        // Reading the setting is cheaper than writing it with every take.
+        let query = JobQuery { consumer: consumer.clone(), state: Some(JobState::Running), from: u64::MAX, max: 0 };
+        if !store.jobs(query).await.is_ok_and(|page| page.order == order) {
+            store.execute(Operation::Order(consumer.clone(), order)).await?;
+        }
+    }
+
     let mut worker = Worker { store, consumer, id: rand::random(), is_pulling: true };
     let Ok(taken) = tokio::time::timeout(wait.min(context.limits.max_deadline).max(MIN_WAIT), worker.pull()).await
     else {
@@ -78,6 +91,9 @@ pub(super) async fn take(
     let (job, ConsumerRef { stream, stream_id, name, .. }) = (taken?, &worker.consumer);
     let mut shown = stored::as_message(&job, None);
     shown["receipt"] = format!("{stream}.{name}.{stream_id}.{}.{}", job.seq, worker.id).into();
+    if let Some(key) = job_key(&job.run.label.topic) {
+        shown["key"] = key.into();
+    }
     Ok(ok(&shown))
 }
 
@@ -111,8 +127,7 @@ impl Drop for Worker<'_> {
 
 pub(super) async fn acknowledge(
     store: &StoreClient,
-    context: &Context,
-    Asked { name: receipt, mut parameters, request, .. }: Asked,
+    Asked { name: receipt, parameters, .. }: Asked,
 ) -> Result<Response, HttpError> {
     let parts: Vec<_> = receipt.split('.').collect();
     let numbers: Option<Vec<u64>> = parts.iter().skip(2).map(|part| part.parse().ok()).collect();
@@ -121,10 +136,10 @@ pub(super) async fn acknowledge(
     };
 
     // A body that is not understood may report a failure, and the default would delete the job.
-    let is_understood = parameters.add_from_body(&read_body(request.into_body(), context).await?);
-    if !is_understood && parameters.text("as").is_none() {
-        info!(stream, consumer = name, seq, "refused an acknowledgement whose body names no outcome");
-        return Err(HttpError::bad_request("the body names no outcome: add ?as=done, retry, progress or dead"));
+    let seems_to_name_one = parameters.has_other_body || parameters.all("as").next().is_some();
+    if seems_to_name_one && parameters.text("as").is_none() {
+        info!(stream, consumer = name, seq, "refused an acknowledgement that names no outcome");
+        return Err(HttpError::bad_request("the request names no outcome: add ?as=done, retry, progress or dead"));
     }
 
     let delay = parameters.get("delay", humantime::parse_duration)?;
@@ -135,9 +150,44 @@ pub(super) async fn acknowledge(
     if verdict != retry {
         parameters.refuse(&["delay"], "it needs as=retry")?;
     }
+    let error = parameters.text("error").map(|error| bounded_error(error).to_owned());
+    if error.is_some() && matches!(verdict, Verdict::Done | Verdict::Progress) {
+        parameters.refuse(&["error"], "it needs as=retry or as=dead")?;
+    }
+
     let (info, consumers) = store.consumers(stream).await?;
     let known = consumers.iter().find(|consumer| consumer.config.name == *name);
     let consumer = ConsumerRef { stream_id, ..reference(info, name, known) };
-    store.execute(Operation::Ack { consumer, worker, verdict, ranges: vec![(seq, seq)] }).await?;
+    let operation = match error {
+        Some(error) => Operation::Fail { consumer, worker, seq, verdict, error },
+        None => Operation::Ack { consumer, worker, verdict, ranges: vec![(seq, seq)] },
+    };
+    store.execute(operation).await?;
     Ok(done())
+}
+
+pub(super) async fn list(
+    store: &StoreClient,
+    Asked { name: stream, parameters, .. }: Asked,
+) -> Result<Response, HttpError> {
+    let state = parameters.get("state", str::parse::<JobState>)?;
+    let from = parameters.get("after", str::parse::<u64>)?.unwrap_or(0).saturating_add(1);
+    let max = parameters.limit()? as u32;
+    let name = parameters.text("consumer").unwrap_or(QUEUE_CONSUMER);
+
+    let (info, consumers) = store.consumers(&stream).await?;
+    let consumer = reference(info, name, consumers.iter().find(|consumer| consumer.config.name == name));
+    let query = JobQuery { consumer, state, from, max };
+
+    let deadline = Instant::now() + SEARCH_TIME;
+    let mut page = store.jobs(query.clone()).await?;
+    while let Some(from) = page.next.filter(|_| page.jobs.is_empty() && Instant::now() < deadline) {
+        page = store.jobs(JobQuery { from, ..query.clone() }).await?;
+    }
+
+    Ok(ok(&json!({
+        "order_by": page.order.to_string(),
+        "jobs": page.jobs.iter().map(crate::json::job).collect::<Value>(),
+        "next": page.next.map(|next| next.saturating_sub(1)),
+    })))
 }

@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 use sinew_replica::serve::StoredMessage;
+use sinew_wire::Headers;
 use sinew_wire::entry::Entry;
+use sinew_wire::stream::{ATTEMPTS_HEADER, ERROR_HEADER};
 
 use crate::json::Payload;
 use crate::shown;
@@ -18,6 +20,13 @@ pub(super) fn as_message(stored: &StoredMessage, preview: Option<usize>) -> Valu
     ));
     if let Some((topic, seq)) = label.source.as_deref() {
         (message["source_topic"], message["source_seq"]) = (topic.as_str().into(), (*seq).into());
+
+        let headers = Headers::decode(&stored.headers).unwrap_or_default();
+        let text = |key: &str| headers.get(key).map(String::from_utf8_lossy);
+        if let Some(attempts) = text(ATTEMPTS_HEADER).and_then(|text| text.parse::<u32>().ok()) {
+            message["attempts"] = attempts.into();
+            message["error"] = text(ERROR_HEADER).unwrap_or_default().into();
+        }
     }
     if stored.run.deliveries > 0 {
         message["deliveries"] = stored.run.deliveries.into();

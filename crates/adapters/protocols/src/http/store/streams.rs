@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::body::HttpBody;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -65,11 +64,8 @@ pub(super) async fn remove_consumer(store: &StoreClient, asked: Asked) -> Result
 }
 
 /// Also returns the number of replicas, or 0.
-fn settings(
-    mut config: StreamConfig,
-    Asked { parameters, request, .. }: &Asked,
-) -> Result<(StreamConfig, u8), HttpError> {
-    if !request.body().is_end_stream() {
+fn settings(mut config: StreamConfig, Asked { parameters, .. }: &Asked) -> Result<(StreamConfig, u8), HttpError> {
+    if parameters.has_other_body {
         return Err(HttpError::bad_request(
             "the settings are parameters, not a body: write ?topics=orders.**&keep=30d",
         ));

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use sinew_wire::stream::{
-    ConsumerDetails, ConsumerInfo, CopyInfo, List, Rejection, Request, Response, Scope, StreamDetails, StreamInfo,
-    StreamKind, TopicInfo, TopicQuery,
+    ConsumerDetails, ConsumerInfo, CopyInfo, JobPage, JobQuery, List, Rejection, Request, Response, Scope,
+    StreamDetails, StreamInfo, StreamKind, TopicInfo, TopicQuery,
 };
 
 use super::cursor::Incarnation;
@@ -118,6 +118,14 @@ impl StoreClient {
             Request::ConsumerDetails { stream: stream.to_owned(), name: Some(name.to_owned()), after: String::new() };
         match self.ask(request).await?.0 {
             Response::ConsumerDetails(stream, mut found, _) => Ok((*stream, found.pop())),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// One page of a consumer's unfinished messages.
+    pub async fn jobs(&self, query: JobQuery) -> Result<JobPage, Rejection> {
+        match self.ask(Request::Jobs(query)).await?.0 {
+            Response::Jobs(page) => Ok(page),
             _ => Err(unexpected()),
         }
     }

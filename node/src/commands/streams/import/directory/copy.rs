@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use anyhow::{Context, Result, bail};
 use sinew_client::streams::{Receipt, Start, StreamError, StreamKind};
 use sinew_wire::stream::{
-    ConsumerConfig, ConsumerDefinition, ConsumerDetails, ConsumerRef, Import, ImportRole, Imported, Operation,
+    ConsumerConfig, ConsumerDefinition, ConsumerDetails, ConsumerRef, Import, ImportRole, Imported, Operation, OrderBy,
 };
 
 use super::plan::{Fate, Plan, ids_of, now_ms};
@@ -139,7 +139,7 @@ impl<'a> Writer<'a> {
     async fn add_consumer(&mut self, original: &ConsumerDetails) -> Result<()> {
         self.wait_until_open(0).await?;
 
-        let Plan { client, target, .. } = self.plan;
+        let Plan { client, source, target, .. } = self.plan;
         let name = &original.config.name;
         // A queue is created with its consumer.
         let is_new_queue = target.config.kind == StreamKind::Queue && target.last.0 == 0;
@@ -158,6 +158,9 @@ impl<'a> Writer<'a> {
             name: name.clone(),
             topics: if filtered { filter } else { target.config.topics.clone() },
         };
+        let order = source.archive.state(|state| state.order_of(source.name(), name))?;
+        let ordering = (order != OrderBy::None).then(|| Operation::Order(consumer.clone(), order));
+
         let start = Start::New;
         let operation = match original.rules.clone().filter(|_| !is_new_queue) {
             Some(rules) => {
@@ -174,7 +177,9 @@ impl<'a> Writer<'a> {
             },
         };
 
-        client.send_operation(operation, None).await?.await.with_context(|| format!("consumer {name}"))?;
+        for operation in std::iter::once(operation).chain(ordering) {
+            client.send_operation(operation, None).await?.await.with_context(|| format!("consumer {name}"))?;
+        }
         Ok(())
     }
 }

@@ -1,0 +1,92 @@
+//! What becomes of the messages that a consumer has finished or given up.
+
+use std::sync::Arc;
+
+use sinew_topic::MAX_NAME_BYTES;
+use sinew_wire::stream::{ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Label, Retention, StreamKind, requeue_id};
+
+use crate::cause::Cause;
+use crate::common::STEP;
+use crate::state::State;
+use crate::tally::{Exhausted, Failure};
+
+impl State {
+    /// A dead letter refers to the bytes of the original, so nothing is copied.
+    pub(crate) fn move_to_dead_letters(&mut self, stream_id: u64, consumer: &str, failures: &[Failure]) {
+        for failure in failures {
+            let seq = failure.seq;
+            let stream = &self.streams[&stream_id];
+            if failure.delivery > 0 {
+                let stream = stream.rules().map_or(&stream.config.name, |rules| &rules.alias).clone();
+                self.exhausted.push(Exhausted { stream, consumer: consumer.to_owned(), failure: failure.clone() });
+            }
+            // A dead letter that fails again stays where it is. Moving it would deliver it forever.
+            let Some(run) = stream.index.get(seq, &*self.common.tables).filter(|run| run.label.source.is_none()) else {
+                continue;
+            };
+            let span = run.part(seq, seq).span;
+            let mut topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
+            while topic.len() > MAX_NAME_BYTES {
+                topic.pop();
+            }
+            let source = Some(Box::new((run.label.topic.clone(), seq)));
+            let label = Arc::new(Label { topic, source, ttl_ms: 0, delay_ms: 0, ..*run.label });
+            let dead_letters = self.dead_letters();
+            let (dead_letters, common) = self.edit(dead_letters);
+            let cause =
+                common.has_jobs.then(|| Arc::new(Cause { attempts: failure.deliveries, error: failure.error.clone() }));
+            dead_letters.store_with(cause, common.now, span, &label, common);
+        }
+        // JetStream's applications fetch a message by its number after its last delivery.
+        let is_queue = self.streams[&stream_id].config.kind == StreamKind::Queue;
+        let seqs: Vec<_> =
+            failures.iter().filter(|failure| is_queue || failure.was_refused).map(|failure| failure.seq).collect();
+        self.delete_jobs(stream_id, &seqs);
+    }
+
+    pub(crate) fn delete_jobs(&mut self, stream_id: u64, seqs: &[u64]) {
+        let (stream, common) = self.edit(stream_id);
+        if stream.config.kind == StreamKind::Queue {
+            // In a queue, each message is a run of its own.
+            seqs.iter().for_each(|seq| _ = stream.retire(*seq, 1, common));
+        } else if stream.retention() != Retention::Limits {
+            seqs.iter().for_each(|seq| stream.remove_if_unneeded(*seq, common));
+        }
+    }
+
+    /// Removes the messages that have stayed in their stream after their last delivery, and whose worker finishes late.
+    pub(crate) fn finish_exhausted(&mut self, named: &ConsumerRef, ranges: &[(u64, u64)]) {
+        let stream = &self.streams[&named.stream_id];
+        let consumer = &stream.consumers[&named.name];
+        if !self.has_jobs() || stream.retention() == Retention::Limits || consumer.progress.dead == 0 {
+            return;
+        }
+
+        let start = consumer.tally.as_ref().map_or(0, |tally| tally.before_start) + 1;
+        let passed = |&(first, last): &(u64, u64)| first.max(start)..last.saturating_add(1).min(consumer.progress.next);
+        let late: Vec<_> = (ranges.iter().flat_map(passed).take(8 * STEP))
+            .filter(|seq| !consumer.open.leased.contains_key(seq))
+            .filter(|seq| stream.index.get(*seq, self.tables()).is_some_and(|run| consumer.wants(&run)))
+            .collect();
+        self.delete_jobs(named.stream_id, &late);
+    }
+
+    /// Removes such a message when its dead letter was stored again, which the `id` of the new message tells.
+    pub(crate) fn finish_requeued(&mut self, stream_id: u64, topic: &str, id: &[u8]) -> Option<()> {
+        let stream = &self.streams[&stream_id];
+        if !self.has_jobs() || stream.retention() == Retention::Limits {
+            return None;
+        }
+
+        let id = str::from_utf8(id).ok()?;
+        let number = id.rsplit_once('.')?.1.parse().ok()?;
+        let letters = self.named(DEAD_LETTERS).ok().filter(|letters| id == requeue_id(letters.id, number))?;
+        let letter = letters.index.get(number, self.tables())?;
+        let &(_, seq) = letter.label.source.as_deref()?;
+
+        // A stream that was created again has another message under this number.
+        let original = stream.index.get(seq, self.tables())?;
+        (original.span.block == letter.span.block && original.label.topic == topic)
+            .then(|| self.delete_jobs(stream_id, &[seq]))
+    }
+}
