@@ -38,7 +38,7 @@ export async function securedRealm(mesh) {
   await post('/pub/cameras.door?retain', Buffer.from(PIXEL, 'base64'));
   for (const job of ['a.png', 'b.png']) {
     await post('/push/thumbnails', job);
-    await post(`/ack/${(await (await post('/take/thumbnails')).json()).receipt}?as=dead`);
+    await post(`/ack/${(await (await post('/take/thumbnails')).json()).receipt}?as=dead&error=<b>no image</b>`);
   }
   await fetch(`${http(3)}/sub/alarms.**`, { headers: { authorization: `Bearer ${siren.token}` } });
   const call = (i) => fetch(`${http(i)}/req/labels.print`, { method: 'POST', headers: { authorization: `Bearer ${ops.token}` } });

@@ -79,6 +79,7 @@ export async function deadLetters({ page, realm }) {
   await click(page, '2 dead letters to requeue or drop');
   await click(page, 'Number 1');
   await page.locator('.pane pre', { hasText: 'a.png' }).waitFor();
+  await page.locator('.pane dd', { hasText: '<b>no image</b>' }).waitFor();
   await press(page, 'Requeue');
   await see(page, 'Dead letter 1 is back in thumbnails.');
   assert.match(await realm.sinew(2, 'queue', 'work', 'thumbnails', '--exec', 'cat', '--count', '1'), /a\.png/);
@@ -87,6 +88,23 @@ export async function deadLetters({ page, realm }) {
   await see(page, 'No dead letters.');
   await open(page, 'Overview');
   await page.getByRole('link', { name: /dead letters? to/ }).waitFor({ state: 'detached' });
+}
+
+export async function jobsAndObjects({ page, realm }) {
+  for (const job of ['c.png', 'd.png']) await realm.api('POST', '/push/thumbnails?key=ann', job);
+  const { receipt } = await (await realm.api('POST', '/take/thumbnails?order-by=key')).json();
+  await realm.api('POST', `/ack/${receipt}`, 'as=retry&delay=1h&error=disk full');
+  await open(page, 'Queues');
+  await click(page, 'thumbnails');
+  await page.getByRole('row', { name: /retrying ann 1 .*disk full/ }).waitFor();
+  await page.getByLabel('State', { exact: true }).selectOption('blocked');
+  await page.getByText('disk full').waitFor({ state: 'detached' });
+  await page.getByRole('row', { name: /blocked ann 0/ }).waitFor();
+
+  await realm.sinew(2, 'object', 'put', 'files/plan.txt', '--file', 'package.json');
+  await open(page, 'Streams');
+  await click(page, 'OBJ_files');
+  await page.getByRole('region', { name: 'Objects' }).getByText('plan.txt').waitFor();
 }
 
 export async function key({ page, realm }) {

@@ -17,6 +17,8 @@ export function dead(host, signal) {
       ['From', (row) => origin(row)[0]],
       ['Consumer', (row) => origin(row)[1], 'extra'],
       ['Payload', preview, 'fill'],
+      ['Attempts', (row) => String(row.attempts ?? ''), 'num extra'],
+      ['Last error', (row) => row.error, 'fill extra'],
       ['Given up', (row) => when(row.time), 'num wide'],
     ],
     (row) => row.seq,
@@ -44,13 +46,15 @@ export function dead(host, signal) {
     report(problem, async () => {
       const [letter] = (await get('/dead', { before: Number(seq) + 1, limit: 1 }, ending)).messages;
       if (letter?.seq !== Number(seq)) return 'It was requeued or dropped, or has expired.';
-      payload.show(bytesOf(letter), letter.headers);
+      const own = Object.entries(letter.headers).filter(([key]) => !['Sinew-Attempts', 'Sinew-Error'].includes(key));
+      payload.show(bytesOf(letter), Object.fromEntries(own));
       const isJob = letter.source_topic.startsWith('$queue.');
       const requeue = button('Requeue', () => close('POST', path('dead', seq, 'requeue'), `Dead letter ${seq} is back in ${name}.`), 'primary');
       const drop = () => confirm(`Drop dead letter ${seq}?`) && close('DELETE', path('dead', seq), `Dead letter ${seq} is dropped.`);
       const from = link(name, address(isJob ? 'queues' : 'streams', name));
       const figures = { From: from, Topic: !isJob && letter.source_topic, 'Number there': String(letter.source_seq), 'Given up': when(letter.time) };
-      problem.before(facts(figures), payload.element, bar(requeue, button('Drop', drop, 'danger')));
+      const cause = facts({ Attempts: String(letter.attempts ?? ''), 'Last error': letter.error });
+      problem.before(facts(figures), cause, payload.element, bar(requeue, button('Drop', drop, 'danger')));
       if (!isJob) problem.before(note('Requeuing stores it again on its topic, so every consumer and subscriber gets it once more.'));
     });
   };

@@ -3,7 +3,9 @@
 import { bytes, count, duration } from '../format.js';
 import { address } from '../pages.js';
 import { get, may, path, send } from './api.js';
+import { jobs } from './jobs.js';
 import { messages } from './messages.js';
+import { OBJECT_STORE, objects } from './objects.js';
 import { editor } from './payload.js';
 import { bar, button, card, detail, facts, field, fill, folded, form, h, link, poll, report, search, split, status, table } from './ui.js';
 
@@ -67,12 +69,12 @@ export function summary(page, name, signal, ...more) {
 }
 
 /** @param {string} page @returns {Open} */
-const stream = (page) => (pane, [name], signal) => {
+const stream = (page) => (pane, [name, consumer = page === 'queues' ? 'workers' : ''], signal) => {
   const outcome = status();
   const consumers = table(
     'Consumers',
     [
-      ['Consumer', (row) => row.name],
+      ['Consumer', (row) => link(row.name, address(page, name, row.name))],
       ['Lag', (row) => count(row.pending), 'num'],
       ['In progress', (row) => count(row.in_progress), 'num wide'],
       ['Retrying', (row) => count(row.retrying), 'num'],
@@ -83,7 +85,10 @@ const stream = (page) => (pane, [name], signal) => {
   );
   poll(signal, 2000, outcome, async () => consumers.show((await get(path('streams', name, 'consumers'), {}, signal)).consumers));
   const stored = messages(name, page === 'queues', signal);
-  pane.append(summary(page, name, signal, consumers.element, outcome), stored.element);
+  pane.append(summary(page, name, signal, consumers.element, outcome));
+  if (consumer) pane.append(jobs(name, consumer, page === 'queues', signal));
+  if (page === 'streams' && name.startsWith(OBJECT_STORE)) pane.append(objects(name, signal));
+  pane.append(stored.element);
   if (page !== 'queues' || !may('publish', `$queue.${name}.5`)) return;
   const job = editor('Job');
   const push = async () => {
