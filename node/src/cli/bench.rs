@@ -71,6 +71,8 @@ pub(crate) enum Filling {
     Keys,
     /// Jobs that are due in a day
     DelayedJobs,
+    /// Jobs that change their key each time
+    KeyedJobs,
 }
 
 #[derive(Debug, Args)]

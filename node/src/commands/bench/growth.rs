@@ -50,7 +50,8 @@ async fn fill_share(
     window: usize,
 ) -> Result<()> {
     let (name, payload, mut open) = (&bench.name, vec![b'.'; bench.size], VecDeque::<Receipt>::new());
-    let queue = if bench.with == Filling::DelayedJobs { Some(client.queue(name).await?) } else { None };
+    let is_queue = matches!(bench.with, Filling::DelayedJobs | Filling::KeyedJobs);
+    let queue = if is_queue { Some(client.queue(name).await?) } else { None };
     let draft = |topic: String| client.message(topic).payload(payload.as_slice());
     let spread = |number: u64| draft(format!("{name}.{:x}", scrambled(number % bench.spread)));
     for number in numbers {
@@ -60,6 +61,9 @@ async fn fill_share(
             oldest.await?;
         }
         open.push_back(match (&queue, bench.with) {
+            (Some(queue), Filling::KeyedJobs) => {
+                queue.push(&payload).key(format!("{:x}", scrambled(number % bench.spread))).send().await?
+            }
             (Some(queue), _) => queue.push(&payload).delay(DELAY).send().await?,
             (_, Filling::Keys) => draft(format!("$kv.{name}.{:x}", scrambled(number))).send_durable().await?,
             (_, Filling::Ids) => spread(number).id(format!("{:x}", scrambled(number))).send_durable().await?,
