@@ -10,6 +10,7 @@ use crate::certificate::Certificate;
 use crate::claim::Claim;
 use crate::entry::{ANONYMOUS_ROLE, Entry, InviteScope, Revoked};
 use crate::grant::{Holder, grant};
+use crate::issuer::tls_id;
 use crate::list::{LOCAL_ROLE, List};
 use crate::login::{Credential, Login, Origin, TOKEN_USER};
 use crate::needs::Target;
@@ -21,6 +22,7 @@ use crate::rules::Verb;
 use crate::signed::{LineProof, SignedList};
 use crate::spelling;
 use crate::text::{Name, Timestamp};
+use crate::users::User;
 
 /// An immutable snapshot of a node's list and revocations, from [`Spread::access`](crate::Spread::access).
 ///
@@ -91,13 +93,23 @@ impl Access {
     }
 
     /// The login for a token: `name.secret` if a client has that name, and otherwise the password of the user `token`.
-    /// So the clients of a NATS server can keep their token.
+    /// So the clients of a NATS server can keep their token. A JWT, which has two dots, stays whole too.
     pub fn token_login<'a>(&self, token: &'a str) -> Login<'a> {
         let is_known = |user| self.signed().is_some_and(|signed| signed.list().by_user(user).is_some());
         match token.split_once('.') {
-            Some((name, _)) if is_known(name) || !is_known(TOKEN_USER) => Login::token(token),
+            Some((name, rest)) if is_known(name) || !(is_known(TOKEN_USER) || rest.contains('.')) => {
+                Login::token(token)
+            }
             _ => Login::Secret { name: TOKEN_USER, secret: token },
         }
+    }
+
+    /// The login for the names in a verified TLS certificate: one that is revoked, or else the first that has a line,
+    /// or else the first.
+    pub fn tls_login<'a>(&self, names: &'a [String]) -> Login<'a> {
+        let revoked = names.iter().find(|name| self.is_revoked(tls_id(name)));
+        let listed = names.iter().find(|name| self.signed().is_some_and(|it| it.list().by_key(tls_id(name)).is_some()));
+        Login::Tls(revoked.or(listed).or_else(|| names.first()).map_or("", String::as_str))
     }
 
     /// The proof that `key` is revoked, if it is.
@@ -137,8 +149,8 @@ impl Access {
     /// 1. A revoked key or secret is refused. The current realm key cannot be revoked.
     /// 2. The current realm key may do everything.
     /// 3. A client with a line gets the permissions of that line.
-    /// 4. A valid certificate gets the role of its invite.
-    /// 5. Any other certificate, secret, password or nkey is refused.
+    /// 4. A valid certificate gets the role of its invite, and the user of an issuer that of the issuer.
+    /// 5. Any other certificate, token, secret, password or nkey is refused.
     /// 6. [`Origin::Owner`] may do everything.
     /// 7. [`Origin::Loopback`] gets the role `local`, if there is one.
     /// 8. [`Login::Anonymous`] gets the role `anonymous`, if there is one.
@@ -221,8 +233,27 @@ impl Access {
                 self.check_certified(signed, *key, certificate, verified, client_id, now)
             }
             Claim::Key(_) | Claim::Anonymous => check_unlisted(list, claim.key(), client_id, origin),
+            Claim::Issued(login) => self.check_user(list, &list.issued_user(login)?, client_id, origin),
+            Claim::Tls(login) => self.check_user(list, &list.tls_user(login)?, client_id, origin),
+            Claim::Rejected(refusal) => Err(*refusal),
             _ => Err(Refusal::WrongLogin),
         }
+    }
+
+    fn check_user(
+        &self,
+        list: &List,
+        user: &User<'_>,
+        client_id: ClientId<'_>,
+        origin: Origin,
+    ) -> Result<Permissions, Refusal> {
+        if self.is_revoked(user.id) {
+            return Err(Refusal::Revoked);
+        }
+        if origin == Origin::Plaintext && !user.issuer.plain {
+            return Err(Refusal::Plaintext(user.line));
+        }
+        Ok(permissions(user.grant(list, client_id)?, Some(user.id)))
     }
 
     fn check_certified(
@@ -346,7 +377,7 @@ impl List {
     }
 
     /// Tells an operator whether the rules let a client do something, and which line decides. `client` is the name of
-    /// a line, login or certificate, or `local` or `anonymous`.
+    /// a line, login or certificate, `ISSUER:USER`, `local` or `anonymous`.
     ///
     /// Ignores dates and `open`. Use it on a [draft](Access::draft), which has all revocations applied.
     pub fn explain(&self, client: &str, verb: Verb, subject: &Pattern) -> (bool, String) {
@@ -398,8 +429,10 @@ impl List {
     }
 
     fn permissions_of(&self, client: &str, client_id: ClientId<'_>) -> Permissions {
-        let grant = match self.by_user(client) {
-            Some(Entry::Client(name, _)) => self.grant_of(name, client_id),
+        let grant = match (self.by_user(client), self.user_named(client)) {
+            (Some(Entry::Client(name, _)), _) => self.grant_of(name, client_id),
+            (_, Some(user)) if self.revoked.contains(&Revoked::Key(user.id)) => Err(Refusal::Revoked),
+            (_, Some(user)) => user.grant(self, client_id),
             _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name, client_id)),
         };
         permissions(grant.unwrap_or_else(Grant::Nothing), None)

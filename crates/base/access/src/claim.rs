@@ -6,8 +6,10 @@ use sinew_wire::PeerId;
 
 use crate::certificate::Certificate;
 use crate::entry::Entry;
+use crate::issuer::tls_id;
 use crate::list::List;
-use crate::login::{Credential, Login, verify_nkey};
+use crate::login::{Credential, Login, SAVED_ISSUED, SAVED_TLS, verify_nkey};
+use crate::refusal::Refusal;
 
 /// What a client has presented. Signatures and password hashes are computed once per connection.
 #[derive(Clone)]
@@ -27,6 +29,10 @@ pub(crate) enum Claim {
     Saved(PeerId),
     /// A user and password that match no line so far.
     Unmatched(Box<str>, Box<str>),
+    /// The token's expiry ends the connection, not the admission, so that an MQTT session outlasts it.
+    Issued(Box<str>),
+    Tls(Box<str>),
+    Rejected(Refusal),
 }
 
 impl Claim {
@@ -41,6 +47,9 @@ impl Claim {
             Login::Nkey { nkey, nonce, signature } => verify_nkey(nkey, nonce, signature)
                 .map_or(Self::Invalid, |key| Self::Proven(key, Box::new(Credential::Nkey(key)))),
             Login::Proven(id) => Self::Saved(id),
+            Login::Issued(login) => Self::Issued(login.into()),
+            Login::Tls(login) => Self::Tls(login.into()),
+            Login::Rejected(refusal) => Self::Rejected(refusal),
             Login::Anonymous => Self::Anonymous,
         }
     }
@@ -60,6 +69,15 @@ impl Claim {
         }
     }
 
+    /// What a saved login needs after its id, which has no line.
+    pub(crate) fn saved_name(&self) -> Vec<u8> {
+        match self {
+            Self::Issued(login) => [&[SAVED_ISSUED], login.as_bytes()].concat(),
+            Self::Tls(login) => [&[SAVED_TLS], login.as_bytes()].concat(),
+            _ => Vec::new(),
+        }
+    }
+
     /// The key that the link has proven.
     pub(crate) fn key(&self) -> Option<PeerId> {
         if let Self::Key(key) | Self::Certified { key, .. } = self { Some(*key) } else { None }
@@ -69,6 +87,7 @@ impl Claim {
     pub(crate) fn credential(&self) -> Option<(PeerId, Credential)> {
         match self {
             Self::Proven(id, credential) => Some((*id, **credential)),
+            Self::Tls(login) => Some((tls_id(login), Credential::tls(login))),
             // Only a revocation can match it.
             Self::Saved(id) => Some((*id, Credential::Nkey(*id))),
             // A revoked secret has no line, but is still recognized by its id.

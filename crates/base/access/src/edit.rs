@@ -6,6 +6,7 @@ use sinew_wire::PeerId;
 
 use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked};
 use crate::error::{Error, ensure, invalid};
+use crate::issuer::tls_id;
 use crate::list::List;
 use crate::rules::Rules;
 use crate::text::{Name, Timestamp};
@@ -89,6 +90,11 @@ impl List {
         self.set(&format!("roles.{ANONYMOUS_ROLE}"), &format!("{{ {} }}", fields.join(", ")))
     }
 
+    /// Gives a role to every verified TLS certificate whose name has no line.
+    pub fn certificate_issuer(&self, name: &Name, role: &Name) -> Result<Self, Error> {
+        self.set(&format!("issuers.{name}"), &format!("{{ tls = true, role = \"{role}\" }}"))
+    }
+
     /// Opens the realm to every key that is not revoked, until the date or [`close`](Self::close).
     pub fn open(&self, until: Option<Timestamp>) -> Result<Self, Error> {
         self.set("open", &until.map_or_else(|| "true".to_owned(), |until| until.to_string()))
@@ -100,18 +106,27 @@ impl List {
     }
 
     /// Revokes `target` permanently and removes its line. `target` is a key, the name of a line (`hall` or
-    /// `clients.hall`) or the name of a client certificate. Fails if a name is unknown or ambiguous.
+    /// `clients.hall`), the name of a client certificate, or `ISSUER:USER`.
+    /// Fails if a name is unknown or ambiguous.
     ///
     /// A node with a line is [expelled](Self::expel). [`Access::revoke`](crate::Access::revoke) also finds nodes that
     /// have only a certificate.
     pub fn revoke(&self, target: &str, at: Timestamp) -> Result<Self, Error> {
+        if let Some(user) = self.user_named(target) {
+            let line = format!("revoked.{} = {{ was = {}, at = {at} }}", user.id, toml::Value::from(target));
+            return self.with_revocations([&Arc::new(Line::parse(&line)?)]);
+        }
+
         let subject = self.resolve(target)?;
         let Revoked::Key(key) = subject else { return self.add_revocations([subject], at) };
         match self.by_key(key) {
             Some((_, Entry::Node(..))) => self.expel(key, at),
             // The line has been blocking certificates with its name, which must not become valid now.
-            Some((_, Entry::Client(name, _))) if self.invite_for(name).is_some() => {
-                self.add_revocations([subject, Revoked::Name(name.clone())], at)
+            Some((_, Entry::Client(name, client))) => {
+                let of_invite = self.invite_for(name).map(|_| Revoked::Name(name.clone()));
+                let login = client.user.as_deref().unwrap_or_else(|| name.as_str());
+                let of_tls = self.tls_issuer().map(|_| Revoked::Key(tls_id(login)));
+                self.add_revocations([subject].into_iter().chain(of_invite).chain(of_tls), at)
             }
             _ => self.add_revocations([subject], at),
         }

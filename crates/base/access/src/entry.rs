@@ -4,12 +4,14 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use sinew_wire::{PeerId, Quota};
 use toml::{Table, Value};
 
 use crate::MAX_LINE_BYTES;
 use crate::error::{Error, ensure, invalid, within};
+use crate::issuer::{Issuer, Keys, Provider};
 use crate::login::Credential;
 use crate::rules::{Effect, MANAGE_PREFIX, Replies, Rule, Rules, Verb};
 use crate::text::{Name, Timestamp, is_hidden};
@@ -30,7 +32,7 @@ pub struct Client {
     pub rules: Rules,
     /// Whether its secret, password or nkey is accepted without TLS beyond loopback.
     pub plain: bool,
-    /// The user name for a secret or password, if it differs from the name of the line.
+    /// The user name for a secret, password or TLS certificate, if it differs from the name of the line.
     pub user: Option<String>,
 }
 
@@ -90,6 +92,8 @@ pub enum Entry {
     Client(Name, Client),
     /// `invites.NAME`: its public key, its scope and when it expires.
     Invite(Name, PeerId, InviteScope, Option<Timestamp>),
+    /// `issuers.NAME`.
+    Issuer(Name, Issuer),
     /// `revoked.KEY` or `revoked.NAME`.
     Revoked(Revoked),
     /// A line with a field of a later version, or a typo. It grants nothing.
@@ -182,7 +186,7 @@ fn parse_entry(key: &str, value: Value) -> Result<(String, Entry), Error> {
         ("open", Value::Boolean(true)) => Entry::Open(None),
         ("open", Value::Datetime(until)) => Entry::Open(Some(until.to_string().parse()?)),
         ("open", _) => return Err(invalid!("open must be true, false or a date, without quotes")),
-        ("roles" | "nodes" | "clients" | "invites" | "revoked", value) => {
+        ("roles" | "nodes" | "clients" | "invites" | "issuers" | "revoked", value) => {
             let only = value.as_table().filter(|table| table.len() == 1).and_then(|table| table.iter().next());
             let (name, value) = only.ok_or_else(|| invalid!("{ONE_PER_LINE}"))?;
             return Ok((format!("{key}.{name}"), parse_named(key, name, value)?));
@@ -215,13 +219,14 @@ fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error>
             (key, key.map(|key| Entry::Node(name, key)).ok_or("a node needs a key"))
         }
         "clients" => {
-            let (credential, rules) = (fields.credential()?, fields.rules()?);
+            let user = fields.take("user", "a string in quotes", owned_string)?;
+            let credential = fields.credential(user.as_deref().unwrap_or_else(|| name.as_str()))?;
+            let rules = fields.rules()?;
             let (role, plain) = (fields.string("role", str::parse)?, fields.flag("plain")?);
             ensure!(
                 !(plain && matches!(credential, Some(Credential::Key(_)))),
                 "plain applies only to a secret, password or nkey"
             );
-            let user = fields.take("user", "a string in quotes", owned_string)?;
             ensure!(
                 user.is_none() || !matches!(credential, Some(Credential::Key(_) | Credential::Nkey(_))),
                 "user applies only to a secret or password"
@@ -230,6 +235,10 @@ fn parse_named(section: &str, name: &str, value: &Value) -> Result<Entry, Error>
             let entry =
                 credential.map(|credential| Entry::Client(name, Client { credential, role, rules, plain, user }));
             (key, entry.ok_or("a client needs a key, secret, password or nkey"))
+        }
+        "issuers" => {
+            let entry = fields.issuer()?.map(|issuer| Entry::Issuer(name, issuer));
+            (None, entry.ok_or("an issuer needs a role, and either issuer and audience, or tls = true"))
         }
         _ => {
             let (key, until) = (fields.string("key", parse_key)?, fields.date("until")?);
@@ -281,16 +290,53 @@ impl Fields {
         self.take(field, kind, |value| value.as_datetime()?.to_string().parse().ok())
     }
 
-    fn credential(&mut self) -> Result<Option<Credential>, Error> {
+    fn credential(&mut self, login: &str) -> Result<Option<Credential>, Error> {
         let given = [
             self.string("key", parse_key)?.map(Credential::Key),
             self.string("secret", Credential::parse_secret)?,
             self.string("nkey", Credential::parse_nkey)?,
             self.string("password", Credential::parse_password)?,
             self.string("bcrypt", Credential::parse_bcrypt)?,
+            self.flag("tls")?.then(|| Credential::tls(login)),
         ];
-        ensure!(given.iter().flatten().count() <= 1, "a client has only one of key, secret, password, bcrypt and nkey");
+        ensure!(
+            given.iter().flatten().count() <= 1,
+            "a client has only one of key, secret, password, bcrypt, nkey and tls"
+        );
         Ok(given.into_iter().flatten().next())
+    }
+
+    fn issuer(&mut self) -> Result<Option<Issuer>, Error> {
+        let role = self.string("role", str::parse)?;
+        if self.flag("tls")? {
+            return Ok(role.map(|role| Issuer { role, plain: false, provider: None }));
+        }
+
+        let filled = |value: &Value| owned_string(value).filter(|text| !text.is_empty());
+        let issuer = self.take("issuer", "one string that is not empty", filled)?;
+        let audience = self.take("audience", "one string that is not empty", filled)?;
+        let claim = self.take("claim", "one string that is not empty", filled)?.unwrap_or_else(|| "sub".to_owned());
+        let keys = self.keys()?;
+        let plain = self.flag("plain")?;
+
+        // An unknown field may be another source of keys.
+        let (Some(role), Some(issuer), Some(audience), true) = (role, issuer, audience, self.0.is_empty()) else {
+            return Ok(None);
+        };
+        let keys = keys.map_or_else(|| Keys::discovered(&issuer), Ok)?;
+        Ok(Some(Issuer { role, plain, provider: Some(Arc::new(Provider { issuer, audience, claim, keys })) }))
+    }
+
+    fn keys(&mut self) -> Result<Option<Keys>, Error> {
+        Ok(match self.0.remove("keys") {
+            None => None,
+            Some(Value::String(url)) if url.contains("://") => Some(Keys::At(url.parse()?)),
+            Some(Value::Array(keys)) if !keys.is_empty() => {
+                let keys = keys.iter().map(|key| key.as_str().unwrap_or_default().parse());
+                Some(Keys::Listed(keys.collect::<Result<_, _>>()?))
+            }
+            Some(_) => return Err(invalid!("keys must be the address of a JWK Set, or a list of public keys")),
+        })
     }
 
     fn table(&mut self, field: &str) -> Result<Self, Error> {

@@ -48,6 +48,7 @@ mod grant;
 mod head;
 mod invite;
 mod invite_file;
+mod issuer;
 mod join_file;
 mod key_file;
 mod lint;
@@ -73,6 +74,7 @@ mod spelling;
 mod spread;
 mod text;
 mod tree;
+mod users;
 mod verifier;
 
 pub use admit::{Access, NodeAdmission};
@@ -83,6 +85,7 @@ pub use error::Error;
 pub use head::{Head, Note, Version};
 pub use invite::Invite;
 pub use invite_file::InviteFile;
+pub use issuer::{Issuer, Keys, Provider, PublicKey, SecureUrl, issued_login};
 pub use join_file::{JoinFile, split_signed};
 pub use key_file::RealmKeyFile;
 pub use list::List;
@@ -104,7 +107,7 @@ pub use sinew_topic::{covers, overlaps};
 pub use sinew_wire::{OverQuota, Quota};
 pub use spread::Spread;
 pub use text::{Name, Timestamp};
-pub use verifier::NodeVerifier;
+pub use verifier::{NodeVerifier, RealmPin};
 
 /// The fields and sections of the list that this release of Sinew understands.
 ///
@@ -128,6 +131,12 @@ pub const FIELDS: &[&str] = &[
     "manage",
     "personal",
     "bcrypt",
+    "issuers",
+    "issuer",
+    "audience",
+    "claim",
+    "keys",
+    "tls",
     "read",
     "consume",
     "manage_prefix",
@@ -146,6 +155,8 @@ pub const MAX_LINES: usize = 30_000;
 pub const MAX_LINE_BYTES: usize = 4 << 10;
 /// Maximum number of `nodes` lines.
 pub const MAX_NODES: usize = 2048;
+/// Maximum number of `issuers` lines.
+pub const MAX_ISSUERS: usize = 64;
 /// Maximum size of `access.sig` in bytes.
 pub const MAX_HEAD_BYTES: usize = 2 << 10;
 /// Maximum size of a [`LineProof`] in bytes.

@@ -9,10 +9,11 @@ use sinew_wire::{PeerId, Quota};
 
 use crate::entry::{ANONYMOUS_ROLE, Client, Entry, InviteScope, Line, Revoked};
 use crate::error::{Error, ensure, invalid, within};
+use crate::issuer::{Issuer, SEPARATOR};
 use crate::placeholder::{NAME, USER};
 use crate::realm::Realm;
 use crate::text::{Name, lines};
-use crate::{MAX_LINES, MAX_LIST_BYTES, MAX_NODES};
+use crate::{MAX_ISSUERS, MAX_LINES, MAX_LIST_BYTES, MAX_NODES};
 
 /// The role of loopback clients that have no line.
 pub(crate) const LOCAL_ROLE: &str = "local";
@@ -32,6 +33,7 @@ pub(crate) const LOCAL_ROLE: &str = "local";
 /// clients.clock = { nkey = "U...", serve = ["time"] }
 /// invites.web = { key = "12D3KooW...", nodes = true, until = 2026-12-19T17:40:00Z }
 /// invites.devices = { key = "12D3KooW...", role = "sensor" }
+/// issuers.acme = { issuer = "https://login.example.com", audience = "sinew", role = "device" }
 /// revoked.12D3KooW... = { was = "clients.thermostat", at = 2026-12-18T17:40:11Z }
 /// revoked.devices-4711 = { at = 2026-12-18T17:40:11Z }
 /// ```
@@ -62,6 +64,7 @@ impl List {
     pub(crate) fn from_lines(lines: Vec<Arc<Line>>) -> Result<Self, Error> {
         check_size(lines.iter().map(|line| line.text.as_str()))?;
         within("nodes", lines.iter().filter(|line| line.section() == Some("nodes")).count(), MAX_NODES)?;
+        within("issuers", lines.iter().filter(|line| line.section() == Some("issuers")).count(), MAX_ISSUERS)?;
         let (mut ids, mut keys, mut revoked) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         let (mut version, mut realm, mut users) = (None, None, BTreeMap::new());
         for (number, line) in (1..).zip(&lines).filter(|(_, line)| !line.id.is_empty()) {
@@ -91,8 +94,9 @@ impl List {
     }
 
     fn check_names(&self, entry: &Entry) -> Result<(), Error> {
-        if let Entry::Client(_, Client { role: Some(role), .. }) | Entry::Invite(_, _, InviteScope::Role(role), _) =
-            entry
+        if let Entry::Client(_, Client { role: Some(role), .. })
+        | Entry::Invite(_, _, InviteScope::Role(role), _)
+        | Entry::Issuer(_, Issuer { role, .. }) = entry
         {
             ensure!(self.get(&format!("roles.{role}")).is_some(), "there is no role \"{role}\"");
         }
@@ -104,6 +108,12 @@ impl List {
         if let Entry::Client(name, Client { user: Some(user), .. }) = entry {
             let is_free = user == name.as_str() || self.get(&format!("clients.{user}")).is_none();
             ensure!(is_free, "user {user:?} is the name of another client");
+            ensure!(self.provider_for(user).is_none(), "user {user:?} could be the login of an issuer's user");
+        }
+        if let Entry::Issuer(name, issuer) = entry
+            && let Some((_, other, _)) = self.issuers().find(|(_, other, its)| *other != name && its.is_like(issuer))
+        {
+            return Err(invalid!("issuers {name} and {other} admit the same users: remove one"));
         }
         self.check_rules(entry)
     }
@@ -179,6 +189,23 @@ impl List {
     /// Whether a revocation says that it has replaced the line with this id.
     pub fn was_revoked(&self, id: &str) -> bool {
         self.lines.iter().any(|line| line.was.as_deref() == Some(id))
+    }
+
+    /// The `issuers` lines with their numbers, by name.
+    pub fn issuers(&self) -> impl Iterator<Item = (usize, &Name, &Issuer)> {
+        let numbers = self.ids.range("issuers.".to_owned()..).take_while(|(id, _)| id.starts_with("issuers."));
+        numbers.filter_map(|(_, &number)| match &self.line(number)?.entry {
+            Entry::Issuer(name, issuer) => Some((number, name, issuer)),
+            _ => None,
+        })
+    }
+
+    /// The identity provider whose users have logins like this one.
+    pub(crate) fn provider_for(&self, login: &str) -> Option<(usize, &Issuer)> {
+        match self.get(&format!("issuers.{}", login.split_once(SEPARATOR)?.0))? {
+            (number, Entry::Issuer(_, issuer)) if issuer.provider.is_some() => Some((number, issuer)),
+            _ => None,
+        }
     }
 
     /// The client that logs in with this user name.

@@ -8,7 +8,9 @@ use sinew_wire::PeerId;
 use crate::certificate::Certificate;
 use crate::crypto::{Hash, Signature};
 use crate::error::{Error, invalid};
+use crate::issuer::tls_id;
 use crate::password::{MAX_COST, MAX_ITERATIONS, PasswordHash};
+use crate::refusal::Refusal;
 use crate::text::Name;
 
 /// The user whose password a token without a name is.
@@ -54,6 +56,12 @@ pub enum Login<'a> {
     },
     /// The id of a password, secret or nkey that a client has proven **to a node of the realm**, for a saved session.
     Proven(PeerId),
+    /// The [login](crate::issued_login) of a provider's user, **whose token a node of the realm has verified**.
+    Issued(&'a str),
+    /// A name in a TLS certificate **that a node of the realm has verified**.
+    Tls(&'a str),
+    /// A token that the node could not verify, and why.
+    Rejected(Refusal),
     /// A client of another protocol that sent no login.
     Anonymous,
 }
@@ -61,12 +69,21 @@ pub enum Login<'a> {
 /// The origins by their number in a saved login.
 pub(crate) const ORIGINS: [Origin; 4] = [Origin::Plaintext, Origin::Encrypted, Origin::Loopback, Origin::Owner];
 
+/// In a saved login, these bytes follow the id and precede a name. Releases that know neither refuse such a login.
+pub(crate) const SAVED_ISSUED: u8 = 1;
+pub(crate) const SAVED_TLS: u8 = 2;
+
 impl<'a> Login<'a> {
     /// Reads what [`Permissions::saved_login`](crate::Permissions::saved_login) wrote.
-    pub fn from_saved(saved: &[u8]) -> Option<(Self, Origin)> {
-        let (origin, id) = saved.split_first()?;
-        let login =
-            if id.is_empty() { Self::Anonymous } else { Self::Proven(PeerId::from_public_key(id.try_into().ok()?)) };
+    pub fn from_saved(saved: &'a [u8]) -> Option<(Self, Origin)> {
+        let (origin, rest) = saved.split_first()?;
+        let login = match rest.split_first_chunk() {
+            None if rest.is_empty() => Self::Anonymous,
+            Some((id, [])) => Self::Proven(PeerId::from_public_key(*id)),
+            Some((_, [SAVED_ISSUED, login @ ..])) => Self::Issued(str::from_utf8(login).ok()?),
+            Some((_, [SAVED_TLS, login @ ..])) => Self::Tls(str::from_utf8(login).ok()?),
+            _ => return None,
+        };
         Some((login, *ORIGINS.get(usize::from(*origin))?))
     }
 
@@ -92,6 +109,9 @@ impl fmt::Debug for Login<'_> {
             Self::Secret { .. } => f.write_str("Secret(..)"),
             Self::Nkey { .. } => f.write_str("Nkey(..)"),
             Self::Proven(id) => write!(f, "Proven({id})"),
+            Self::Issued(login) => write!(f, "Issued({login:?})"),
+            Self::Tls(login) => write!(f, "Tls({login:?})"),
+            Self::Rejected(refusal) => write!(f, "Rejected({refusal})"),
             Self::Anonymous => f.write_str("Anonymous"),
         }
     }
@@ -108,6 +128,8 @@ pub enum Credential {
     Nkey(PeerId),
     /// `password = "$7$..."` or `bcrypt = "$2a$..."`, imported from another server.
     Password(PasswordHash),
+    /// `tls = true`, and the id of the line's user. See [`Credential::tls`].
+    Tls(PeerId),
 }
 
 impl Credential {
@@ -116,6 +138,11 @@ impl Credential {
         let secret = bs58::encode(seed).into_string();
         let credential = Self::of_secret(&secret);
         (secret, credential)
+    }
+
+    /// For a client whose TLS certificate has this name. It must be the `user` of the line, or else the line's name.
+    pub fn tls(login: &str) -> Self {
+        Self::Tls(tls_id(login))
     }
 
     /// Parses a hash from Mosquitto's password file.
@@ -171,7 +198,7 @@ impl Credential {
     /// The id under which the client publishes and is revoked: its key, or a hash of its name and its secret's hash.
     pub fn id(&self, name: &Name) -> PeerId {
         let hash: &[u8] = match self {
-            Self::Key(key) | Self::Nkey(key) => return *key,
+            Self::Key(key) | Self::Nkey(key) | Self::Tls(key) => return *key,
             Self::Secret(hash) => hash,
             Self::Password(password) => &password.hash,
         };
@@ -186,6 +213,7 @@ impl fmt::Display for Credential {
             Self::Secret(hash) => write!(f, "secret = \"sha256:{}\"", Hash(hash)),
             Self::Password(hash) if hash.is_bcrypt() => write!(f, "bcrypt = \"{hash}\""),
             Self::Password(hash) => write!(f, "password = \"{hash}\""),
+            Self::Tls(_) => f.write_str("tls = true"),
             Self::Nkey(key) => write!(f, "nkey = \"{}\"", encode_nkey(key)),
         }
     }

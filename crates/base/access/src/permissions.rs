@@ -244,7 +244,7 @@ impl Permissions {
     pub fn claimed_name(&self) -> Option<&str> {
         match &self.claim {
             Claim::Certified { certificate, .. } => Some(certificate.name.as_str()),
-            Claim::Unmatched(user, _) => Some(user),
+            Claim::Unmatched(user, _) | Claim::Issued(user) | Claim::Tls(user) => Some(user),
             _ => None,
         }
     }
@@ -258,7 +258,10 @@ impl Permissions {
     /// no secret, so a password that matches no line is saved as no login.
     pub fn saved_login(&self) -> Vec<u8> {
         let origin = ORIGINS.iter().position(|origin| *origin == self.origin).unwrap_or(0) as u8;
-        std::iter::once(origin).chain(self.id.iter().flat_map(|id| *id.public_key())).collect()
+        std::iter::once(origin)
+            .chain(self.id.iter().flat_map(|id| *id.public_key()))
+            .chain(self.claim.saved_name())
+            .collect()
     }
 
     /// When the certificate, its invite or the open period ends, whichever is first.

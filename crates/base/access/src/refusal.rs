@@ -28,7 +28,7 @@ pub enum Refusal {
     /// The node has neither a line nor a certificate.
     #[error("this key is not a node of the realm; the operator can invite it: sinew invite")]
     UnknownNode,
-    /// No line or invite is for this name. Only [`List::explain`](crate::List::explain) reports it.
+    /// No line is for the name in a TLS certificate, or for the name that an operator has asked about.
     #[error("the list has no client with this name")]
     UnknownName,
     /// The secret or nkey is missing or wrong. Does not reveal whether the name exists.
@@ -46,6 +46,12 @@ pub enum Refusal {
     /// The certificate is invalid.
     #[error("the certificate {0}; ask the operator for a new one")]
     Certificate(&'static str),
+    /// The token of an identity provider is invalid.
+    #[error("the token {0}")]
+    Token(&'static str),
+    /// The node lacks the token's key, and the provider does not answer.
+    #[error("this node cannot fetch the keys of the token's issuer; its log says why")]
+    IssuerUnavailable,
     /// The certificate has expired.
     #[error("the certificate was valid until {0}; check the clock, or ask the operator for a new one")]
     CertificateExpired(Timestamp),
@@ -55,6 +61,11 @@ pub enum Refusal {
     /// The node has no line, and the invite that it shows to clients has expired.
     #[error("its invite was valid until {0}; if it joined in time, the operator can keep it: sinew realm confirm")]
     Unconfirmed(Timestamp),
+}
+
+impl Refusal {
+    /// No line names the token's issuer.
+    pub const UNKNOWN_ISSUER: Self = Self::Token("comes from an issuer that is not in the list");
 }
 
 /// Refusals travel as text, also between releases. These functions are the only ones that read it.

@@ -116,7 +116,7 @@ impl Rule {
             return None;
         }
         let filled = self.fill(|placeholder, is_first| match (placeholder, values.client) {
-            (NAME, _) => Some(values.name.to_owned()),
+            (NAME, _) => token(values.name, is_first),
             (USER, _) => token(values.user, is_first),
             (_, ClientId::Of(id)) => token(id?, is_first),
             (_, ClientId::Any) => Some("*".to_owned()),

@@ -6,13 +6,24 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use crate::error::{Error, ensure, invalid};
 
+/// Leaves half of a topic's length for the rest of a pattern.
+const MAX_LOGIN_BYTES: usize = 256;
+
 /// The name of a line or certificate: 1 to 32 ASCII letters, digits, `-` or `_`. Always one literal topic token.
+///
+/// The user of an [`Issuer`](crate::Issuer) has its login as its name, which need not parse.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Name(String);
 
 impl Name {
     /// Maximum length in bytes.
     pub const MAX_BYTES: usize = 32;
+
+    /// The name of a user that has no line.
+    pub(crate) fn of_login(login: &str) -> Option<Self> {
+        let is_printable = !login.contains(|c: char| c.is_control() || is_hidden(c));
+        (is_printable && (1..=MAX_LOGIN_BYTES).contains(&login.len())).then(|| Self(login.to_owned()))
+    }
 
     /// The name as text.
     pub fn as_str(&self) -> &str {

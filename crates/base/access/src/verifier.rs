@@ -1,22 +1,58 @@
 //! A client's check that a node belongs to the realm.
 
 use std::collections::VecDeque;
+use std::fmt;
+use std::str::FromStr;
 
 use sinew_wire::PeerId;
 
 use crate::certificate::Certificate;
 use crate::entry::{Entry, InviteScope};
 use crate::error::{Error, invalid};
-use crate::head::Version;
+use crate::head::{Head, Version};
 use crate::realm::Realm;
 use crate::refusal::Refusal;
 use crate::signed::LineProof;
-use crate::text::Timestamp;
+use crate::text::{Timestamp, exactly};
 
 /// How long a replaced list still counts, so that a node which is slightly behind is not refused.
 const GRACE_SECONDS: u64 = 60;
 /// With more new versions than this within the grace period, the period of the oldest ends early.
 const MAX_RECENT: usize = 64;
+
+/// What a client without an identity file needs to recognize a realm: `NAME:RECOVERY-KEY:SIGNER:VERSION`. No secret.
+#[derive(Debug, Clone)]
+pub struct RealmPin {
+    /// The realm.
+    pub realm: Realm,
+    /// The oldest list that a node may use as proof, so that a node which was revoked earlier has none.
+    pub oldest: Version,
+}
+
+impl RealmPin {
+    /// The pin for this list and all later ones.
+    pub fn of(head: &Head) -> Self {
+        Self { realm: head.signer.realm.clone(), oldest: head.version() }
+    }
+}
+
+impl FromStr for RealmPin {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let pin = exactly(text.split(':')).and_then(|[name, root, signer, list]| {
+            let realm = Realm::new(name, root.parse().ok()?).ok()?;
+            Some(Self { realm, oldest: Version { signer: signer.parse().ok()?, list: list.parse().ok()? } })
+        });
+        pin.ok_or_else(|| invalid!("a pin is the output of `sinew realm pin`, or the keys of nodes"))
+    }
+}
+
+impl fmt::Display for RealmPin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}:{}", self.realm.name(), self.realm.root(), self.oldest.signer, self.oldest.list)
+    }
+}
 
 /// Checks nodes for a client. Keep it across reconnects.
 ///

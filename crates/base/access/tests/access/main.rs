@@ -3,6 +3,7 @@
 mod admission;
 mod decoders;
 mod formats;
+mod issuers;
 mod lists;
 mod logins;
 mod placeholders;

@@ -1,0 +1,57 @@
+//! Finds the issuer of a user that has no line. No such user can have the login of another.
+
+use sinew_wire::PeerId;
+
+use crate::grant::{Holder, grant};
+use crate::issuer::{Issuer, SEPARATOR, issued_id, issued_login, tls_id, unescaped};
+use crate::list::List;
+use crate::permissions::Grant;
+use crate::placeholder::ClientId;
+use crate::refusal::Refusal;
+use crate::text::Name;
+
+pub(crate) struct User<'a> {
+    pub(crate) id: PeerId,
+    pub(crate) name: Name,
+    /// The number of the issuer's line.
+    pub(crate) line: usize,
+    pub(crate) issuer: &'a Issuer,
+}
+
+impl User<'_> {
+    pub(crate) fn grant(&self, list: &List, client_id: ClientId<'_>) -> Result<Grant, Refusal> {
+        grant(list, self.line, Holder::of_role(&self.name, &self.issuer.role), client_id)
+    }
+}
+
+impl List {
+    pub(crate) fn issued_user(&self, login: &str) -> Result<User<'_>, Refusal> {
+        let (line, issuer) = self.provider_for(login).ok_or(Refusal::UNKNOWN_ISSUER)?;
+        let name = Name::of_login(login).ok_or(Refusal::Token("names a user of more than 256 bytes"))?;
+        Ok(User { id: issued_id(login), name, line, issuer })
+    }
+
+    pub(crate) fn tls_user(&self, login: &str) -> Result<User<'_>, Refusal> {
+        let name = Name::of_login(login).ok_or(Refusal::Certificate("has no name that can be a login"))?;
+        if self.by_user(login).is_some() || self.invite_for(&name).is_some() || self.provider_for(login).is_some() {
+            return Err(Refusal::Certificate("has the name of another client"));
+        }
+
+        let (line, issuer) = self.tls_issuer().ok_or(Refusal::UnknownName)?;
+        Ok(User { id: tls_id(login), name, line, issuer })
+    }
+
+    pub(crate) fn tls_issuer(&self) -> Option<(usize, &Issuer)> {
+        self.issuers().find_map(|(line, _, issuer)| issuer.provider.is_none().then_some((line, issuer)))
+    }
+
+    /// The user that an operator writes as `ISSUER:USER`.
+    pub(crate) fn user_named(&self, text: &str) -> Option<User<'_>> {
+        let (prefix, subject) = text.split_once(SEPARATOR).filter(|(_, subject)| !subject.is_empty())?;
+        let (_, name, issuer) = self.issuers().find(|(_, name, _)| name.as_str() == prefix)?;
+        match issuer.provider {
+            Some(_) => self.issued_user(&issued_login(name, &unescaped(subject))).ok(),
+            None => self.tls_user(subject).ok(),
+        }
+    }
+}
